@@ -25,6 +25,7 @@ from api.types.container import (
 )
 from base.ids import hex_id
 from manager.orchestrator.restart import LOST
+from worker.engine.runtime.fence import REASON as FENCED
 
 SERVICE_LABEL = "com.docker.swarm.service.name"
 DATA_PATH = "/data"
@@ -67,6 +68,7 @@ class Container:
     exit_code: int = 0
     error: str = ""
     stopping: bool = False
+    fence: tuple | None = None
     changed: asyncio.Event = field(default_factory=asyncio.Event)
     thawed: asyncio.Event = field(default_factory=asyncio.Event)
     launching_execs: int = 0
@@ -155,6 +157,9 @@ class Containers:
     async def connect_network(self, ref, network, settings):
         self.get(ref)
 
+    def set_fence(self, ref, lease, grace_s):
+        self.get(ref).fence = lease, grace_s
+
     async def start(self, ref):
         container = self.get(ref)
         if container.running:
@@ -164,6 +169,8 @@ class Containers:
         container.status, container.health = "running", "starting" if container.has_health_check else ""
         self._observer.started(container)
         self._host.kernel.spawn(self._program(container))
+        if container.fence is not None:
+            self._host.kernel.spawn(self._stop_when_lease_ends(container, *container.fence))
 
     async def stop(self, ref, timeout_s):
         container = self.get(ref)
@@ -256,6 +263,14 @@ class Containers:
             if container.health:
                 container.health = "healthy"
                 container.notify()
+
+    async def _stop_when_lease_ends(self, container, lease, grace_s):
+        """As the container's monitor does."""
+        while container.running and (left_s := float(lease.read_text()) - self._host.network.loop.time()) > 0:
+            await asyncio.sleep(left_s + 0.1)
+        if container.running:
+            container.stopping, container.error = True, FENCED
+            await self._shut_down(container, grace_s)
 
     async def _shut_down(self, container, timeout_s):
         await asyncio.sleep(min(STOP_S.get(container.role, 0.2), timeout_s))

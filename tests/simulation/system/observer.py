@@ -80,6 +80,9 @@ class Observer(logging.Handler):
             shares = other is not container and other.role == "db" and other.data_volume == container.data_volume
             text = f"{container} starts on volume {container.data_volume} while {other} still writes to it"
             self.require(not shares, "one writer", text)
+        for other in self._world.containers(container.service):
+            both = other is not container and other.slot == container.slot and other.fence and container.fence
+            self.require(not both, "one writer", f"{container} is exclusive, and starts while {other} still runs")
 
     def _check_data_stays(self, container):
         name = container.env["DATASET"]

@@ -40,11 +40,15 @@ class Entry:
     """A shell command, or a comment."""
     project: Project | None = None
     status: int | None = None
-    output: str = ""
+    printed: list = field(default_factory=list)
     running: tuple = ()
     """Before it: the service, build and setting of each container that is no job."""
     databases: dict = field(default_factory=dict)
     """Before it: the host of each database."""
+
+    @property
+    def output(self):
+        return "".join(self.printed)
 
 
 class World:
@@ -166,9 +170,9 @@ class World:
     async def _run(self, command, words, main, stdin=""):
         piped = f"printf %s {shlex.quote(stdin)} | " if stdin else ""
         entry = self.note(f"{piped}script/lab exec {command.host.name} -- {shlex.join(words)}")
-        entry.project = command.project
+        entry.project, entry.printed = command.project, command.printed
         await command.run(self.laptop, main)
-        entry.status, entry.output = command.status, command.output
+        entry.status = command.status
         self.observer.commanded_s = self.now_s
         logging.getLogger(__name__).info("exit status %s\n%s", command.status, command.output)
         return command
