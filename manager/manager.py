@@ -50,7 +50,7 @@ from manager.alerts.loop import QUORUM_ALERTS, LeaderMailboxes, Notifier, Quorum
 from manager.allocator.loop import Allocator
 from manager.attachments import Attachments
 from manager.autoscaler.loop import Scaler
-from manager.cluster import joining
+from manager.cluster import clockwatch, joining
 from manager.cluster.bootstrap import Bootstrap, own_identity
 from manager.cluster.castore import CaStore
 from manager.cluster.logfiles import LOG_FILE
@@ -447,6 +447,7 @@ class Manager:
             "scheduler": lambda: Scheduler(self.store).run(),
             "orchestrator": lambda: Orchestrator(self.store).run(),
             "rebalancer": lambda: Rebalancer(self.store).run(),
+            "clock": lambda: clockwatch.run(self.store),
             "cron": lambda: CronLoop(self.store).run(),
             "autoscaler": lambda: Scaler(self.store, parts.dispatcher).run(),
             "config-rollout": lambda: ConfigRollout(self.store).run(),

@@ -70,7 +70,7 @@ def planned(
             messages.append(replace(message, ended={name: end for name, end in ends.items() if end}))
 
     # What is not yet due is sent along, so that one event gives one message.
-    known = {name for name, incident in incidents.items() if now - incident.sent_at < REPEAT_NS}
+    known = {name for name, incident in incidents.items() if abs(now - incident.sent_at) < REPEAT_NS}
     if any(fault.key not in known and times.fault_ns(fault.key) >= delay_ns for fault in flattened(faults)):
         firing = [root for root in faults if any(fault.key not in known for fault in flattened([root]))]
         firing = firing[: max(OPEN_MAX - len(known), 0)]

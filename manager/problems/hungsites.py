@@ -48,7 +48,7 @@ class HungSites:
                     responded.add(service_id)
                 elif new.requests > old.requests:
                     silent = self._silent.setdefault(service_id, Silent(now, now))
-                    silent.first, silent.last = min(silent.first, now), now
+                    silent.last = now
                     silent.requests += new.requests - old.requests
         self._silent = {
             service_id: silent

@@ -19,6 +19,7 @@ from api.types.objects import Node, NodeState, Service, Task
 from api.types.overview import Problem
 from api.types.usage import NodeUsage
 from base.atomicfile import write_durably
+from base.clock import NS
 from manager import operations as ops
 from manager.leadership import without_leader_problems
 from manager.problems.causes import grouped
@@ -88,7 +89,7 @@ class ProblemList:
                     await self._ask_leader()
                     await self._look_around()
                     for counters in (self._error_rates, self._hung_sites):
-                        counters.read(self._store.view(), self._usages(), self._store.clock.now_ns())
+                        counters.read(self._store.view(), self._usages(), self._monotonic_ns())
                     await self.look()
                     if (times := dict(self.start_times.times)) != saved:
                         await asyncio.to_thread(_save, self._path, saved := times)
@@ -129,9 +130,13 @@ class ProblemList:
 
     def _listed(self, view: View, found: Iterable[Problem]) -> list[Problem]:
         now = self._store.clock.now_ns()
+        self.start_times.follow_clock(now, self._monotonic_ns())
         problems = grouped(view, self.start_times.stamped(found, now), now)
         self.start_times.count(problems, now)
         return problems
+
+    def _monotonic_ns(self) -> int:
+        return int(self._store.clock.monotonic() * NS)
 
     def leading(self) -> str:
         """The leading manager's node; "" without a leader."""
@@ -176,7 +181,7 @@ class ProblemList:
         return {node_id: usage for node_id, (_, usage) in self._reports.items()}
 
     def _observations(self) -> Observations:
-        view, now, leader = self._store.view(), self._store.clock.now_ns(), self.leading()
+        view, now, leader = self._store.view(), self._monotonic_ns(), self.leading()
         errors = [*self._error_rates.problems(view, now), *self._hung_sites.problems(view, now)]
         silent = self._node_health.silent if leader or not self._contacts.own else self._contacts.unreachable
         return Observations(

@@ -35,6 +35,8 @@ class StartTimes:
         self._fault_seen: dict[str, int] = {}
         self._ends: dict[str, int] = {}
         """When each problem was last in the list."""
+        self._offset: int | None = None
+        """The wall clock's lead over the monotonic clock."""
         self._looked = 0
         self._watched_ns = 0
         """For how long this manager has been looking."""
@@ -52,10 +54,19 @@ class StartTimes:
         self.times.update(times)
         self._seen.update({key: self._seen.get(key, now) for key in times})
 
+    def follow_clock(self, now: int, monotonic_ns: int) -> None:
+        """Move all times along when the wall clock is set, so that no wait becomes longer or shorter."""
+        before, self._offset = self._offset, now - monotonic_ns
+        step = self._offset - before if before is not None else 0
+        if abs(step) > GAP_NS:
+            for times in (self.times, self._seen, self._grace_began, self._fault_seen, self._ends):
+                times.update({key: time + step for key, time in times.items()})
+            self._looked += step
+
     def stamped(self, problems: Iterable[Problem], now: int) -> list[Problem]:
         """The problems with their start times. One within the grace period of its check is a warning."""
-        # A clock that was ahead leaves times in the future, which would prolong every grace period.
-        for times in (self.times, self._seen, self._grace_began, self._fault_seen, self._ends):
+        # A time from a clock that is ahead would prolong the grace period.
+        for times in (self.times, self._seen, self._grace_began):
             times.update({key: now for key, time in times.items() if time > now})
         for key in [key for key, seen in self._seen.items() if now - seen > RETURN_NS]:
             self._forget(key)

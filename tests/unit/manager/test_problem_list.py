@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 from msgspec.structs import replace
 
 from api.types.objects import NodeState, TaskState
@@ -68,3 +69,17 @@ def test_a_clock_that_was_ahead_does_not_keep_a_fault_in_its_grace_period() -> N
     times.stamped(leaderless, NOW + 7200 * NS)
     *_, last = [times.stamped(leaderless, NOW + age * NS)[0] for age in range(0, 21, 3)]
     assert (last.severity, parse_time(last.since)) == (FAULT, NOW)
+
+
+@pytest.mark.parametrize("step_s", [1800, -1800])
+def test_a_step_of_the_clock_changes_no_wait(step_s: int) -> None:
+    times, site = StartTimes(), swarm_problem("site-down", "The site is down")
+    for age in range(41):
+        now = NOW + (age + (step_s if age >= 25 else 0)) * NS
+        times.follow_clock(now, age * NS)
+        times.count(times.stamped([site, DISK] if age <= 20 else [site], now), now)
+    assert (times.fault_ns(site.key), times.gone_ns(DISK.key), now - times.times[site.key]) == (
+        25 * NS,
+        20 * NS,
+        40 * NS,
+    )
