@@ -116,6 +116,10 @@ class ControlBackend(Protocol):
         """What an update does to the service's tasks; empty if nothing."""
         ...
 
+    def why_no_node(self, spec: ServiceSpec) -> str:
+        """Empty if a node could run the tasks of this valid spec."""
+        ...
+
     async def remove_service(self, ref: str) -> None: ...
 
     def addresses_on(self, network_id: str) -> list[str]:

@@ -142,3 +142,5 @@ class PlannedResult(Api, kw_only=True):
     """What an update of a service would do to its tasks; empty: nothing."""
     labels_change: bool = False
     """For an update of a secret or config."""
+    no_node: str = ""
+    """Why no node could run the service's tasks. The request would still be accepted."""

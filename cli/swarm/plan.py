@@ -29,7 +29,9 @@ def main(words: Sequence[str]) -> str:
     found = [output.printable(line) for line in lines(changes, results, show_values=given.show_values)]
     refusal = next((result for result in results if result.error), None)
     if refusal is None:
-        return "\n".join(found) or "nothing would change"
+        # Scripts check the last line, so warnings must not take its place.
+        is_unchanged = all(line.startswith("warning: ") for line in found)
+        return "\n".join([*found, "nothing would change"] if is_unchanged else found)
     for line in found:
         output.say(line)
     raise InvalidArgument(f"docker stack deploy would fail at {refusal.name}: {refusal.error}")

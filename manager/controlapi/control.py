@@ -36,6 +36,7 @@ from manager.labels import follow, revisions
 from manager.labels import names as label_names
 from manager.labels.canary import PROMOTE
 from manager.labels.validate import needed, warnings
+from manager.spec import runnable
 from manager.store.store import Store
 from manager.store.view import View
 from manager.wireguard.plans import status_of as wireguard_status_of
@@ -252,6 +253,10 @@ class Control:
     def effect(self, before: Service, after: Service) -> str:
         """As `manager.labels.revisions.effect`."""
         return revisions.effect(self._store.view(), before, after)
+
+    def why_no_node(self, spec: ServiceSpec) -> str:
+        """As `manager.spec.runnable.why_no_node`."""
+        return runnable.why_no_node(self._store.view().all(Node), spec)
 
     def require_level(self, level: int, feature: str) -> None:
         """Raises NotSupported unless all managers have the level."""

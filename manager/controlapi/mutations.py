@@ -104,7 +104,8 @@ class Mutations:
                 check_routes(batch.view, before.spec, service.id, batch.now)
                 batch.put(before)
                 return
-            spec = _service_spec(counted(operation.spec, service.spec), operation.spec.name or service.spec.name)
+            name = operation.spec.name or service.spec.name
+            spec = _service_spec(counted(operation.spec, service.spec), name, service.spec)
             _check_service_version(service, operation.version)
             if spec.name != service.spec.name:
                 raise NotSupported("renaming services is not supported")
@@ -263,9 +264,9 @@ def _cluster(view: View) -> Cluster:
     return cluster
 
 
-def _service_spec(given: ServiceSpec, name: str) -> ServiceSpec:
+def _service_spec(given: ServiceSpec, name: str, before: ServiceSpec | None = None) -> ServiceSpec:
     """In canonical form, under this name. Raises InvalidArgument."""
-    spec = validate.service_spec(msgspec.structs.replace(given, name=name))
+    spec = validate.service_spec(msgspec.structs.replace(given, name=name), before)
     if (size := len(encode(spec))) > SPEC_BYTES_MAX:
         raise InvalidArgument(f"the service's spec is too large ({size} bytes, at most {SPEC_BYTES_MAX})")
     return spec

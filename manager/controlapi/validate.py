@@ -38,6 +38,7 @@ from api.wire import constraints
 from base.clock import NS
 from manager.labels.definitions import moves_a_minute
 from manager.labels.validate import check_labels
+from manager.labels.volumelabels import REPOSITORY
 
 S = TypeVar("S", bound=msgspec.Struct)
 NAME_LENGTH_MAX = 63
@@ -59,8 +60,8 @@ _IMAGE = re.compile(
 )
 
 
-def service_spec(spec: ServiceSpec) -> ServiceSpec:
-    """The spec in canonical form; raises its fault.
+def service_spec(spec: ServiceSpec, before: ServiceSpec | None = None) -> ServiceSpec:
+    """The spec in canonical form; raises its fault. `before`: the spec that it replaces.
 
     Canonical: an empty word is the default's, and each value is in the place where clients look. Absent parts stay
     absent (`manager.spec.specequal`).
@@ -73,7 +74,7 @@ def service_spec(spec: ServiceSpec) -> ServiceSpec:
         endpoint_spec=spec.endpoint_spec and _endpoint_words(spec.endpoint_spec),
     )
     template = _canonical(spec.task_template)
-    check_labels(msgspec.structs.replace(spec, task_template=template))
+    check_labels(msgspec.structs.replace(spec, task_template=template, labels=_labels_to_check(spec, before)))
     _task_template(template)
     _networks(spec)
     _endpoint(spec.endpoint_spec)
@@ -86,6 +87,14 @@ def service_spec(spec: ServiceSpec) -> ServiceSpec:
         mode=_mode(spec.mode),
         task_template=template,
     )
+
+
+def _labels_to_check(spec: ServiceSpec, before: ServiceSpec | None) -> dict[str, str]:
+    """Release 0.2.0 accepted a login in an S3 location. It must not block other changes of the service."""
+    location = spec.labels.get(REPOSITORY, "")
+    if before is None or not location.startswith("s3:") or location != before.labels.get(REPOSITORY):
+        return spec.labels
+    return spec.labels | {REPOSITORY: "s3:unchanged/location"}
 
 
 def worded(part: S) -> S:

@@ -22,7 +22,8 @@ def leaves_tasks_alone(before: ServiceSpec, given: ServiceSpec, *, scaling: bool
     an update must not roll out a new build. One that changes nothing at all asks for the new build, as
     `docker service update --image NAME` does, unless it is known to be `scaling` to the present count."""
     try:
-        after = validate.service_spec(replace(with_pin(given, before.task_template.pinned_image), name=before.name))
+        pinned = with_pin(given, before.task_template.pinned_image)
+        after = validate.service_spec(replace(pinned, name=before.name), before)
     except ShoalError:
         return False  # the leader reports it
     # The leader derives the variables from the labels, and the docker CLI does not send them back.

@@ -89,6 +89,7 @@ class _Planner:
             await sandbox.update_service(change.ref, spec, before.meta.version)
             after = await sandbox.get_service(change.ref)
             result.before, result.after, result.effect = before.spec, after.spec, sandbox.effect(before, after)
+        result.no_node = sandbox.why_no_node(spec)
         result.warnings = warnings_of(sandbox, spec, warnings) or []
 
     async def _dependency(self, kind: Kind, change: PlannedChange, result: PlannedResult) -> None:

@@ -19,9 +19,10 @@ from api.wire import publishing, runoptions, templates
 from api.wire.references import files_of
 from api.wire.specdiff import differences
 from api.wire.specform import normal_task
+from cli.swarm.deploy.differences import unchanged_jobs
 from cli.swarm.deploy.model import SCHEDULE, SOURCE, STACK, File, Stack, StackService
 from cli.swarm.deploy.retry import once, retried
-from cli.swarm.deploy.swarm import Deployed
+from cli.swarm.deploy.swarm import Deployed, replicas_of
 
 
 class Changes:
@@ -132,9 +133,24 @@ class Changes:
                 continue
             if change.kind == "services" and change.verb != "remove":
                 self.changed.add(result.name)
+                refusals += self._without_node(result)
             lines.append(f"{change.verb} {what}" + (f": {_effect(result.effect)}" if change.verb == "update" else ""))
             lines += changed
+        if not self.stack.is_rollback:
+            self.notes += unchanged_jobs(self.stack, self.changed)
         return refusals
+
+    def _without_node(self, result: PlannedResult) -> list[str]:
+        """The rollout would fail, after it has changed other services. A service that needs no task now can wait."""
+        if not result.no_node:
+            return []
+        (service,) = (service for service in self.stack.services if service.spec.name == result.name)
+        spec = self.spec(service)
+        is_idle = spec.mode.global_ is not None or SCHEDULE in spec.labels or not replicas_of(spec, None)
+        if is_idle or not self.stack.is_awaited:
+            self.notes.append(f"{result.name}: {result.no_node}")
+            return []
+        return [f"cannot run service {result.name}: {result.no_node}"]
 
     def _restart_dependents(self, results: Sequence[PlannedResult]) -> bool:
         """For `restart: true` in `depends_on`. Returns whether the plan has changed."""

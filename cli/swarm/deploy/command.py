@@ -10,23 +10,34 @@ from functools import partial
 
 from api.client.client import Client
 from api.errors import Cancelled, InvalidArgument, NotSupported
+from api.types.network import Network
 from api.types.stacks import RevisionBody
 from api.types.swarm import ServiceSpec
+from api.types.swarm_views import NodeView
 from api.types.system import SystemInfo
 from cli import output
 from cli.parser import STACK, Parser
 from cli.swarm.connection import connect
-from cli.swarm.deploy import anonymous, images, references, selection
+from cli.swarm.deploy import differences, hostnetworks, images, kept, references, selection
 from cli.swarm.deploy.builds import built
 from cli.swarm.deploy.compose import Project
 from cli.swarm.deploy.copies import copy_of
 from cli.swarm.deploy.deployment import Deployment, add_arguments, manager_info, refusal
 from cli.swarm.deploy.lock import history_of, locked, managers_are_upgraded
-from cli.swarm.deploy.model import Stack, Workstation, service_name
+from cli.swarm.deploy.model import IMAGE_ID, Stack, Workstation, service_name
+from cli.swarm.deploy.mounts import NOT_ON_NODES
 from cli.swarm.deploy.stack import translate
 from cli.swarm.deploy.swarm import Deployed, Json, services_of
 
 RESTARTED = 'is restarted whenever it exits, unlike under Compose. If it should run once, set restart: "no"'
+PROJECT_PATHS = (
+    "For the project's paths, deploy on the manager, or use named volumes or absolute paths of the nodes. "
+    "Configuration below 500 KiB is copied if it has :ro, or with --copy-project-mounts"
+)
+NOT_BUILT = (
+    "keeps its image, because --no-build uses no build of a dry run. To deploy what a dry run has shown, "
+    "leave out --no-build"
+)
 
 
 def _parser() -> Parser:
@@ -52,6 +63,7 @@ def _parser() -> Parser:
     add("--atomic", action="store_true", help="if one service fails, restore all of them")
     add("--ignore-unsupported", action="store_true", help="only warn about keys that a swarm cannot apply")
     add("--no-project-mounts", action="store_true", help="copy or refuse the project's paths, as from another machine")
+    add("--copy-project-mounts", action="store_true", help="copy the project's paths as if they were mounted with :ro")
     add_arguments(parser)
     return parser
 
@@ -90,21 +102,41 @@ def _deploy(client: Client, given: argparse.Namespace) -> str:
         options += [f"--build-arg={each}" for each in given.build_arg]
         with built(client, project, name, {} if given.no_build else to_build, options, dry_run=given.dry_run) as builds:
             current = services_of(client, name)
-            if not current and given.name in config["services"]:
+            if not current and given.name in config["services"] and given.name != project.directory.name:
                 output.warn(f"this creates a stack named {name}. To deploy only that service, use --service {name}")
             deployment.notes += _check_references(client, name, to_build, config, current)
             last = _last_specs(client, name) if chosen - current.keys() else {}
             for service in stack.services:
                 before = current.get(service.spec.name)
                 deployment.notes.append(images.pin(client, service, before, builds, pull=given.pull))
-                deployment.notes += anonymous.keep(client, service, before, last.get(service.spec.name))
-                deployment.notes += [f"{service.spec.name}: {RESTARTED}"] * (service.may_be_one_shot and not before)
+                deployment.notes += kept.file_modes(service, before)
+                deployment.notes += kept.volumes(client, service, before, last.get(service.spec.name))
+                if service.may_be_one_shot and before is None:
+                    deployment.notes.append(f"{service.spec.name}: {RESTARTED}")
+                if given.no_build and service.build and before and _build_of(before.spec) == _build_of(service.spec):
+                    deployment.notes.append(f"{service.spec.name}: {NOT_BUILT}")
+            deployment.notes += _fit_to_nodes(client, stack, current, info.swarm.node_id)
             orphans = _orphans(project, name, current.keys() - {service_name(name, key) for key in config["services"]})
             deployment.notes += [
                 f"{each}: is not in the file; --prune removes it" for each in orphans if not given.prune
             ]
             changes = deployment.plan(stack, current, orphans if given.prune else [], orphans=orphans)
             return deployment.carry_out(changes, RevisionBody(commit=project.commit()), atomic=given.atomic)
+
+
+def _build_of(spec: ServiceSpec) -> str:
+    return spec.task_template.container_spec.labels.get(IMAGE_ID, "")
+
+
+def _fit_to_nodes(client: Client, stack: Stack, current: Mapping[str, Deployed], this_node: str) -> list[str]:
+    """Changes the specs, and returns warnings. Raises InvalidArgument for a subnet that would cut tasks off."""
+    refusals, notes = hostnetworks.check_subnets(stack, client.get("/networks", list[Network]))
+    if refusals:
+        raise refusal("", refusals)
+    nodes = client.get("/nodes", list[NodeView])
+    active = [node.id for node in nodes if node.spec["Availability"] == "active"]
+    notes += hostnetworks.pin(client, stack, current, this_node, active)
+    return [*notes, *differences.notes(stack, current, len(nodes))]
 
 
 def _check_references(
@@ -162,6 +194,7 @@ def _workstation(
         is_project_path=project.is_project_path,
         copy_of=partial(copy_of, directories=managers_are_upgraded(client, stack)),  # else nodes would get a file
         is_manager=is_manager,
+        copies_writable=given.copy_project_mounts,
         bound=frozenset(each.source for each in mounts if each.type == "bind" and is_manager),
         salt=info.swarm.cluster.id.encode(),
     )
@@ -180,9 +213,15 @@ def _read(name: str, config: Json, workstation: Workstation, notes: list[str], g
     if findings.data_loss:
         entries = findings.data_loss + ([] if given.ignore_unsupported else findings.unsupported)
         advice = "Change the file. Without a writable mount, its data would be lost, so no flag ignores one"
-        raise refusal(", because a swarm cannot apply these keys", entries, advice)
+        raise refusal(", because a swarm cannot apply these keys", entries, _with_path_advice(entries, advice))
     if findings.unsupported and not given.ignore_unsupported:
         advice = "Change the file, or deploy without them: --ignore-unsupported"
+        advice = _with_path_advice(findings.unsupported, advice)
         raise refusal(", because a swarm cannot apply these keys", findings.unsupported, advice)
     notes += [*findings.notes, *(f"{each} (ignored)" for each in findings.unsupported)]
+    stack.is_awaited = not given.detach
     return selection.only(stack, chosen)
+
+
+def _with_path_advice(entries: Sequence[str], advice: str) -> str:
+    return f"{advice}. {PROJECT_PATHS}" if any(NOT_ON_NODES in entry for entry in entries) else advice

@@ -54,6 +54,8 @@ class Workstation(msgspec.Struct, frozen=True, kw_only=True):
     """Whether the daemon runs on this machine, and may mount the project's paths."""
     bound: frozenset[str] = frozenset()
     """The paths of this machine that the stack's present services mount. They are not replaced by copies."""
+    copies_writable: bool = False
+    """Whether a project's path is copied, and so read-only, also without `:ro`."""
     salt: bytes = b""
     """For the versions of secrets."""
 
@@ -73,6 +75,8 @@ class StackService(msgspec.Struct, kw_only=True):
     """The full names of the services that must be ready first."""
     restarts_with: list[str] = []
     """Those of them whose new tasks make it restart."""
+    started_after: list[str] = []
+    """Those of them that only need to have started under Compose."""
     force: bool = False
     """Its tasks are replaced even if nothing has changed."""
     build: bool = False
@@ -81,6 +85,10 @@ class StackService(msgspec.Struct, kw_only=True):
     may_be_one_shot: bool = False
     has_order: bool = False
     """The file sets the order of updates."""
+    has_volume_policy: bool = False
+    """The file sets `shoal.volumes`."""
+    copied_files: list[str] = []
+    """The paths in the container that have a copy of a project's file."""
     needs_project: bool = False
     """It bind-mounts a path of the project, which only this node has."""
     directories: list[str] = []
@@ -102,6 +110,8 @@ class Stack(msgspec.Struct, kw_only=True):
     external_networks: list[str] = []
     files: list[File] = []
     is_rollback: bool = False
+    is_awaited: bool = False
+    """The deployment waits for the tasks, so one that no node can run fails it."""
 
 
 def service_name(stack: str, key: str) -> str:

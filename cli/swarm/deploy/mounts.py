@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from pathlib import PurePosixPath
+from typing import Final
 
 from api.types.swarm import (
     DIRECTORY,
@@ -21,6 +22,8 @@ from cli.swarm.deploy.document import Section
 from cli.swarm.deploy.files import Files
 from cli.swarm.deploy.model import STACK, Copy, Workstation, holds_data
 
+NOT_ON_NODES: Final = "is on this machine, not on the swarm's nodes"
+
 
 class Mounts:
     """Those of one service."""
@@ -29,10 +32,10 @@ class Mounts:
         self._stack, self._document, self._files, self._workstation = stack, document, files, workstation
         mounted = [*service.get("volumes", []), *service.get("secrets", []), *service.get("configs", [])]
         self._targets = [each.get("target") or "" for each in mounted] + service.texts("tmpfs")
-        self._user = service.text("user").partition(":")[0]
         self.mounts: list[Mount] = []
         self.secrets: list[SecretReference] = []
         self.configs: list[ConfigReference] = []
+        self.copied: list[FileTarget] = []
         self.needs_project = False
         self.directories: list[str] = []
         self.read_directories: list[str] = []
@@ -100,30 +103,35 @@ class Mounts:
     def _use_path(self, entry: Section, path: str, mount: Mount) -> bool:
         """Records what a path of a host means for the placement. Returns False if it is refused."""
         if not self._workstation.is_project_path(path):
-            if holds_data(path):
+            # Every host has files in its temporary directories, and none is a service's data.
+            if holds_data(path) and path.rstrip("/") not in ("/tmp", "/var/tmp"):
                 (self.read_directories if mount.read_only else self.directories).append(path)
         elif self._workstation.is_manager:
             self.needs_project = True
         else:
-            entry.refuse(
-                "source",
-                f"{path} is on this machine, not on the swarm's nodes. COPY it into the image, "
-                "use a named volume, or mount it with :ro if it is not empty and below 500 KiB",
-                has_data=not mount.read_only,
-            )
+            reason = "is missing, empty or too large to copy" if self._is_copy(mount) else "is mounted without :ro"
+            if self._is_copy(mount) and self._workstation.copy_of(path) is not None:
+                reason = "cannot be copied, because a service writes to it or mounts something below it"
+            entry.refuse("source", f"{path} {NOT_ON_NODES}, and {reason}", has_data=not mount.read_only)
             return False
         return True
+
+    def _is_copy(self, mount: Mount) -> bool:
+        """Whether the user accepts a copy in place of the project's path."""
+        return mount.read_only or self._workstation.copies_writable
 
     def _may_copy(self, mount: Mount) -> bool:
         """A copy would not show what another service writes there, and has no room for further mount points."""
         if any(each.startswith(f"{mount.target.rstrip('/')}/") for each in self._targets if each != mount.target):
             return False
         if (
-            not mount.read_only
+            not self._is_copy(mount)
             or not self._workstation.is_project_path(mount.source)
             or mount.source in self._workstation.bound
         ):
             return False
+        if self._workstation.copies_writable:
+            return True
         source = PurePosixPath(mount.source)
         written = (PurePosixPath(each) for each in _written(self._document) if self._workstation.is_project_path(each))
         return not any(source.is_relative_to(each) or each.is_relative_to(source) for each in written)
@@ -133,8 +141,9 @@ class Mounts:
         target = FileTarget(name=mount.target, uid=str(copy.uid), gid=str(copy.gid), mode=copy.mode)
         if copy.mode == DIRECTORY:
             entry.note("source", "the directory is copied to the nodes, so changes in it need a deployment")
-        elif not copy.mode & 0o044 and self._user.isdigit() and self._user not in ("0", str(copy.uid)):
-            entry.note("source", f"only user {copy.uid} can read the file, and the service runs as user {self._user}")
+        if not mount.read_only:
+            entry.note("source", "is copied, so the service cannot write to it")
+        self.copied.append(target)
         if copy.mode & 0o004:
             self.configs.append(
                 ConfigReference(config_name=self._files.of_path("config", mount.source, copy), file=target)

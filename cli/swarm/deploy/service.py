@@ -88,7 +88,8 @@ def translate(stack: str, name: str, document: Section, files: Files, workstatio
     if not mode.on_each_node and (writable_local_volumes(container.mounts) or mounts.directories):
         labels[VOLUMES] = "stay"
     given = {key: value for key, value in own_labels.items() if key.partition(".")[0] == "shoal"}
-    labels |= references.resolved(stack, given | deploy.pairs("labels"), document, files)
+    given |= deploy.pairs("labels")
+    labels |= references.resolved(stack, given, document, files)
     labels |= {STACK: stack, IMAGE: image}
     template = TaskSpec(
         container_spec=container,
@@ -107,6 +108,13 @@ def translate(stack: str, name: str, document: Section, files: Files, workstatio
         restarts_with=[
             service_name(stack, other) for other in after if service.get("depends_on")[other].get("restart")
         ],
+        started_after=[
+            service_name(stack, other)
+            for other in after
+            if service.get("depends_on")[other].get("condition", "service_started") == "service_started"
+        ],
+        has_volume_policy=VOLUMES in given,
+        copied_files=[file.name for file in mounts.copied],
         may_be_one_shot=_may_be_one_shot(service, spec),
         build=service.get("build") is not None,
         pull=service.text("pull_policy") not in ("", "missing", "if_not_present", "never", "build"),
@@ -125,11 +133,10 @@ def _checks_own_name(container: ContainerSpec, name: str, networks: list[Network
 
 
 def _may_be_one_shot(service: Section, spec: ServiceSpec) -> bool:
-    """It has a command of its own, no restart policy, and no sign of a server."""
-    container = spec.task_template.container_spec
+    """It has no restart policy, and no sign of a server. Its command may be that of its image."""
     told = "restart" in service or service.section("deploy").section("restart_policy") or spec.mode.is_job
     serves = any(key in service for key in ("ports", "expose", "healthcheck")) or httplabels.HOST in spec.labels
-    return bool(container.command or container.args) and not (told or serves)
+    return not (told or serves)
 
 
 def _report(service: Section) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import os
 import subprocess
 from collections.abc import Callable, Iterator
@@ -177,6 +178,46 @@ def test_a_service_starts_where_its_directory_has_data(lab: Lab, tmp_path: Path)
     lab.run("m2", "rm", "/var/lib/app/row")
     project.deploy("bind")
     assert in_tasks(lab, "bind")("db", "cat /data/row") == "m3\n"
+
+
+NETWORKS = """
+x-server: &server
+  image: busybox
+  init: true
+  command: sh -c 'httpd -p 81 -h /etc; exec httpd -f -p $$PORT -h /etc'
+  environment: {PORT: "80"}
+  deploy: {update_config: {monitor: 300ms}}
+services:
+  db: {<<: *server, ports: ["127.0.0.1:15432:80"]}
+  web: {<<: *server, ports: ["18080:80"]}
+  open: {<<: *server, ports: ["18081:80"]}
+  host: {<<: *server, network_mode: host, environment: {PORT: "18082"}}
+"""
+
+
+def test_loopback_ports_and_the_network_of_the_host(lab: Lab, tmp_path: Path) -> None:
+    def reaches(service: str, port: int) -> bool:
+        """From `web` over the ingress network, which all stacks share."""
+        (task,) = lab.docker("m1", "service", "ps", "-q", f"net_{service}").split()
+        attachments = json.loads(lab.docker("m1", "inspect", task))[0]["NetworksAttachments"]
+        (address,) = (each["Addresses"][0] for each in attachments if each["Network"]["Spec"]["Name"] == "ingress")
+        url = f"{address.partition('/')[0]}:{port}/hostname"
+        return "yes" in in_tasks(lab, "net")("web", f"timeout 2 wget -qO- {url} && echo yes; true")
+
+    def fetch(host: str, url: str) -> str:
+        return lab.docker(host, "run", "--rm", "--network=host", "busybox", "wget", "-qO-", f"{url}/hostname")
+
+    project = project_on(shoald.Api(lab.socket("m2")), tmp_path)
+    project.write({"compose.yaml": NETWORKS})
+    output = project.deploy("net")
+    assert "net_host: runs only on this manager" in output
+    assert "net_db: a port on a loopback address opens on every node" in output
+    assert fetch("m1", f"{lab.host('m2').address}:18082")
+    assert len({fetch(host, "127.0.0.1:15432") for host in HOSTS}) == 1
+    assert in_tasks(lab, "net")("web", "wget -qO- db:81/hostname")
+    assert (reaches("open", 81), reaches("db", 80), reaches("db", 81)) == (True, False, False)
+    assert "nothing would change" in project_on(shoald.Api(lab.socket("m3")), tmp_path).deploy("net", "--dry-run")
+    project.docker("stack", "rm", "net")
 
 
 @pytest.mark.thorough

@@ -155,3 +155,39 @@ def test_labels_follow_the_secrets_of_their_own_stack(api: Api, project: Project
     project.replace("compose.yaml", "secret:shop_admins", "secret:admins")
     project.deploy("staging")
     assert option("staging", "basic-auth").startswith("secret:staging_admins-")
+
+
+def test_the_plan_refuses_what_no_node_can_run(api: Api, project: Project) -> None:
+    late = "  late: {image: busybox, depends_on: [app], deploy: {placement: {constraints: [node.labels.gpu==yes]}}}\n"
+    project.write({"compose.yaml": SLEEPER + late})
+    assert "cannot run service s_late: no node meets" in project.deploy("s", status=1)
+    assert api.ok("GET", "/services") == []
+    assert "s is submitted" in project.deploy("s", "--detach")
+
+
+def test_no_build_says_that_it_does_not_use_a_dry_run(project: Project) -> None:
+    project.write({"compose.yaml": BUILT})
+    release(project, "1")
+    project.deploy("s")
+    release(project, "2")
+    project.deploy("s", "--dry-run")
+    assert "To deploy what a dry run has shown, leave out --no-build" in project.deploy("s", "--no-build")
+
+
+def test_a_warning_does_not_replace_the_last_line_of_a_plan(project: Project) -> None:
+    text = "version: '3.8'\nservices: {app: {image: busybox, deploy: {replicas: 0, labels: {shoal.team: blue}}}}\n"
+    project.write({"stack.yaml": text})
+    project.docker("stack", "deploy", "-c", str(project.directory / "stack.yaml"), "s")
+    lines = project.shoald("plan", "-c", "stack.yaml", "s").stdout.decode().splitlines()
+    assert (lines[0].startswith("warning: "), lines[-1]) == (True, "nothing would change")
+
+
+def test_a_subnet_that_overlaps_the_gateway_bridge_is_refused(api: Api, project: Project) -> None:
+    project.write({"compose.yaml": SLEEPER})
+    project.deploy("s")
+    subnet = api.ok("GET", "/networks/docker_gwbridge")["IPAM"]["Config"][0]["Subnet"]
+    project.write({"compose.yaml": SLEEPER + f"networks: {{default: {{ipam: {{config: [{{subnet: {subnet}}}]}}}}}}\n"})
+    assert "overlaps this node's docker_gwbridge" in project.deploy("t", status=1)
+    project.docker("network", "create", "-d", "overlay", "--attachable", f"--subnet={subnet}", "same")
+    status, error = project.docker.told("run", "--rm", "--network=same", "busybox", "true")
+    assert (status != 0, f"of network same overlaps {subnet}" in error) == (True, True)

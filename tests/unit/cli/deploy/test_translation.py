@@ -21,7 +21,7 @@ FILES["/p/conf"] = (b"archive", DIRECTORY)
 
 
 def stack_of(
-    services: dict[str, Any], *, is_manager: bool = True, bound: str = "", **top: Any
+    services: dict[str, Any], *, is_manager: bool = True, bound: str = "", copies_writable: bool = False, **top: Any
 ) -> tuple[Stack, Findings]:
     workstation = Workstation(
         read=lambda path: FILES[path][0],
@@ -30,6 +30,7 @@ def stack_of(
         copy_of=lambda path: Copy(data=FILES[path][0], mode=FILES[path][1], uid=999, gid=70) if path in FILES else None,
         bound=frozenset([bound]),
         is_manager=is_manager,
+        copies_writable=copies_writable,
     )
     services = {name: {"image": "app", **keys} for name, keys in services.items()}
     stack, findings = translate("s", {"services": services, **top}, workstation)
@@ -208,15 +209,6 @@ def test_a_copied_file_keeps_its_mode_and_owner() -> None:
     (secret,) = spec_of(volumes=[bind("/p/private", read_only=True)]).task_template.container_spec.secrets
     assert secret.file is not None
     assert (secret.file.uid, secret.file.gid, secret.file.mode) == ("999", "70", 0o600)
-
-
-@pytest.mark.parametrize(
-    ("path", "user", "warned"),
-    [("private", "1000:70", True), ("private", "999", False), ("private", "0", False), ("public", "1000", False)],
-)
-def test_a_file_that_the_user_cannot_read_is_a_warning(path: str, user: str, warned: bool) -> None:
-    _, findings = stack_of({"a": {"user": user, "volumes": [bind(f"/p/{path}", read_only=True)]}})
-    assert any("only user 999 can read the file" in note for note in findings.notes) == warned
 
 
 def test_a_directory_is_copied_unless_it_has_to_stay_a_mount() -> None:

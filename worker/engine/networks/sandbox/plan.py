@@ -6,6 +6,7 @@ Pure but for the allocation of addresses in the catalog's subnets. On failure th
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
+from ipaddress import ip_address, ip_network
 from pathlib import Path
 
 from msgspec.structs import replace
@@ -186,12 +187,27 @@ def _joined(
     record = sandbox
     try:
         for network, settings in requests:
+            _check_gateway(network, catalog)
             record = replace(record, endpoints=(*record.endpoints, endpoint(network, settings, record, catalog)))
     except BaseException:
         addresses.release(beyond(record, sandbox).endpoints, catalog)
         raise
     served = needs_dns(record, catalog) and record.container_id != INGRESS_SANDBOX
     return replace(record, embedded_dns=record.embedded_dns or served)
+
+
+def _check_gateway(network: NetworkRecord, catalog: NetworkStore) -> None:
+    """With the gateway's address in an overlay's subnet, a container reaches neither its peers nor other hosts. A
+    larger subnet does no harm, because the bridge's route is more specific. Raises Conflict."""
+    bridge = catalog.named(GATEWAY_NETWORK)
+    if bridge is None or not bridge.gateway or network.internal or network.ingress:
+        return
+    for subnet in (ip_network(text) for text, _ in network.pools):
+        if ip_address(bridge.gateway) in subnet and subnet.prefixlen >= ip_network(bridge.subnet).prefixlen:
+            raise Conflict(
+                f"the subnet {subnet} of network {network.name} overlaps {bridge.subnet} of this node's "
+                f"{GATEWAY_NETWORK}. Create the network with another subnet"
+            )
 
 
 def _config_only() -> Forbidden:

@@ -1,0 +1,145 @@
+"""Warnings about what a service does differently in a swarm than under Compose. Pure.
+
+Each difference is told once, by the deployment that introduces it, so that an everyday deployment stays quiet.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection, Iterator, Mapping
+from typing import Final
+
+from api.types.swarm import DIRECTORY, HOST_NETWORK, ServiceSpec
+from api.wire import httplabels, publishing
+from cli.swarm.deploy.model import STACK, Stack
+from cli.swarm.deploy.swarm import Deployed
+
+HEALTH: Final = (
+    "takes no connections until its health check passes, and is replaced when the check fails, unlike under Compose. "
+    "If it starts slowly, set start_period"
+)
+WAITS: Final = (
+    "starts only when its dependencies are healthy, unlike under Compose, so their health checks must not need it"
+)
+SOCKET: Final = (
+    "the engine's socket shows only the containers of its own node. A manager's /run/shoal/swarm.sock lists all"
+)
+UNSEEN: Final = (
+    "a proxy that reads the engine's socket finds it only on the proxy's node, and gives a 404 otherwise. Use the "
+    "labels shoal.http.*, or constrain all these services to one node"
+)
+CLIENT_ADDRESS: Final = (
+    "sees a private address in place of its client's, unless the request enters on the task's node. "
+    "The label shoal.mesh keeps the address"
+)
+LOOPBACK: Final = "a port on a loopback address opens on every node, and not only on this one"
+NOT_INTERNAL: Final = (
+    "has only internal networks, but its port or route is served, and gives it outbound access, unlike under Compose"
+)
+ANY_NODE: Final = "uses the host's network, so its ports answer only on the node that runs it. Constrain it to one"
+_PROXY_LABEL: Final = re.compile(r"traefik\.(enable|http\.|tcp\.|udp\.|frontend\.)|caddy(_\d+)?(\.|$)")
+
+
+def notes(stack: Stack, current: Mapping[str, Deployed], nodes: int) -> Iterator[str]:
+    """`nodes`: how many the swarm has."""
+    internal = {network.name for network in stack.networks if network.internal}
+    checked = {service.spec.name for service in stack.services if _has_health_check(service.spec)}
+    readers = [service.spec for service in stack.services if _reads_socket(service.spec)]
+    has_new_reader = any(spec.name not in current or not _reads_socket(current[spec.name].spec) for spec in readers)
+    for service in stack.services:
+        spec, before = service.spec, current.get(service.spec.name)
+        known = set(_of_spec(before.spec, nodes)) if before is not None else set()
+        found = [text for text in _of_spec(spec, nodes) if text not in known]
+        if before is None and checked & set(service.started_after):
+            found.append(WAITS)
+        targets = {attachment.target for attachment in spec.task_template.networks}
+        if targets and targets <= internal and _is_served(spec) and not (before and _is_served(before.spec)):
+            found.append(NOT_INTERNAL)
+        is_new = has_new_reader or before is None or not _is_proxied(before.spec)
+        # The proxy may also belong to another stack.
+        if nodes > 1 and is_new and _is_proxied(spec) and not _share_a_node(spec, readers):
+            found.append(UNSEEN)
+        yield from (f"{spec.name}: {text}" for text in found)
+
+
+def unchanged_jobs(stack: Stack, changed: Collection[str]) -> Iterator[str]:
+    """Compose runs an awaited job again with each `up`."""
+    awaited = {name for service in stack.services if service.spec.name in changed for name in service.after}
+    for service in stack.services:
+        if service.spec.mode.is_job and service.spec.name in awaited and service.spec.name not in changed:
+            key = service.spec.name.removeprefix(f"{service.spec.labels[STACK]}_")
+            yield (
+                f"{service.spec.name}: is unchanged, so it does not run again, unlike under Compose. To run it, pass "
+                f"--force-recreate --no-deps --service {key}"
+            )
+
+
+def _of_spec(spec: ServiceSpec, nodes: int) -> Iterator[str]:
+    container = spec.task_template.container_spec
+    if _has_health_check(spec) and container.healthcheck is not None and not container.healthcheck.start_period:
+        yield HEALTH
+    yield from _unreadable_files(spec)
+    if nodes < 2:
+        return
+    if _reads_socket(spec) and not spec.mode.on_each_node:
+        yield SOCKET
+    addresses = publishing.wanted(spec.labels)
+    for port in spec.endpoint_spec.ports if spec.endpoint_spec is not None else ():
+        if port.on_host:
+            continue
+        if publishing.is_loopback(addresses.get(port.published_port, "0.0.0.0")):
+            yield LOOPBACK
+        elif "shoal.mesh" not in spec.labels:
+            yield CLIENT_ADDRESS
+    if uses_host_network(spec) and not spec.mode.on_each_node and not constraints_of(spec):
+        yield ANY_NODE
+
+
+def _unreadable_files(spec: ServiceSpec) -> Iterator[str]:
+    """Only numbers can be compared here. A user's name, and the image's `USER`, are known inside the container."""
+    container = spec.task_template.container_spec
+    user, _, group = container.user.partition(":")
+    for file in (secret.file for secret in container.secrets):
+        if file is None or file.mode == DIRECTORY or file.mode & 0o004 or user in ("0", "root", file.uid):
+            continue
+        if file.mode & 0o040 and file.gid in (group, *container.groups):
+            continue
+        runs_as = f"the service runs as user {user}" if user else "its image may have another USER"
+        yield f"only user {file.uid} can read {file.name} (mode {file.mode:04o}), and {runs_as}"
+
+
+def uses_host_network(spec: ServiceSpec) -> bool:
+    return any(attachment.target == HOST_NETWORK for attachment in spec.task_template.networks)
+
+
+def constraints_of(spec: ServiceSpec) -> list[str]:
+    placement = spec.task_template.placement
+    return placement.constraints if placement is not None else []
+
+
+def _has_health_check(spec: ServiceSpec) -> bool:
+    check = spec.task_template.container_spec.healthcheck
+    return check is not None and check.test != ["NONE"] and not spec.mode.is_job
+
+
+def _reads_socket(spec: ServiceSpec) -> bool:
+    sources = (mount.source for mount in spec.task_template.container_spec.mounts if mount.type == "bind")
+    return any(source.endswith(("/docker.sock", "/shoal.sock")) for source in sources)
+
+
+def _is_served(spec: ServiceSpec) -> bool:
+    return httplabels.on_ingress(spec)
+
+
+def _is_proxied(spec: ServiceSpec) -> bool:
+    """For Traefik, Caddy's Docker proxy or nginx-proxy, which read the labels and variables of containers."""
+    container = spec.task_template.container_spec
+    if container.labels.get("traefik.enable") == "false" or httplabels.HOST in spec.labels or _reads_socket(spec):
+        return False
+    has_label = any(_PROXY_LABEL.match(name) for name in container.labels)
+    return has_label or any(variable.startswith("VIRTUAL_HOST=") for variable in container.env)
+
+
+def _share_a_node(spec: ServiceSpec, readers: Collection[ServiceSpec]) -> bool:
+    one_node = {text for text in constraints_of(spec) if re.match(r"node\.(id|hostname)\s*==", text)}
+    return any(one_node & set(constraints_of(reader)) for reader in readers)

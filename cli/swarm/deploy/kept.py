@@ -1,0 +1,146 @@
+"""A running service keeps its file modes, placement and update order until its file asks for others.
+
+Release 0.2.0 gave copied files fixed modes, and did not tie a service to its node for a directory or an anonymous
+volume. Later releases do, for new services. Applied to a running one, that would restart it and end its failover.
+"""
+
+from __future__ import annotations
+
+import copy
+from collections.abc import Iterator
+from typing import Final, TypeVar
+
+from msgspec.structs import replace
+
+from api.client.client import Client
+from api.errors import ShoalError
+from api.types.mountsharing import is_persistent
+from api.types.swarm import DIRECTORY, ConfigReference, FileTarget, Mount, SecretReference, ServiceSpec
+from api.wire.specform import normal_task
+from cli.swarm.deploy import anonymous, images
+from cli.swarm.deploy.model import VOLUMES, StackService
+from cli.swarm.deploy.swarm import Deployed, replicas_of
+
+Reference = TypeVar("Reference", SecretReference, ConfigReference)
+
+KEPT_PLACEMENT: Final = "com.docker.stack.placement"
+"""On a service whose `shoal.volumes=prefer` comes from here, and not from its file."""
+FAILS_OVER: Final = (
+    "keeps its failover, so it can start on another node without the data of its directories and anonymous volumes. "
+    f"To keep it with its data, set the label {VOLUMES}: stay. For shared or disposable data, set {VOLUMES}: prefer"
+)
+NOT_KEPT: Final = (
+    "keeps its placement and update order, so each new task starts with empty anonymous volumes. To keep their data, "
+    f"set the label {VOLUMES}: stay, which ends its failover. For disposable data, mount a tmpfs"
+)
+
+
+def file_modes(service: StackService, current: Deployed | None) -> Iterator[str]:
+    """Changes the service's spec, and yields notes. With `--force-recreate`, the project's modes apply."""
+    if current is None or service.force:
+        return
+    task, was = service.spec.task_template, current.spec.task_template.container_spec
+    stored = [reference.file for reference in was.secrets] + [reference.file for reference in was.configs]
+    before = {file.name: file for file in stored if file is not None and file.name in service.copied_files}
+    container = replace(
+        task.container_spec,
+        secrets=[_with_mode(reference, before) for reference in task.container_spec.secrets],
+        configs=[_with_mode(reference, before) for reference in task.container_spec.configs],
+    )
+    # Only a secret is a file that not all users of this machine can read.
+    for wanted, kept in zip(task.container_spec.secrets, container.secrets, strict=True):
+        if wanted != kept and kept.file is not None:
+            yield (
+                f"{service.spec.name}: {kept.file.name} stays readable for all users of the container. To give it the "
+                "owner and mode of the project's file, pass --force-recreate"
+            )
+    service.spec = replace(service.spec, task_template=replace(task, container_spec=container))
+
+
+def _with_mode(reference: Reference, before: dict[str, FileTarget]) -> Reference:
+    file = reference.file
+    if file is None or file.mode == DIRECTORY or file.name not in before:
+        return reference
+    # A file that has become executable, or no longer is, asks for another mode.
+    fixed = FileTarget(name=file.name, uid="0", gid="0", mode=0o555 if file.mode & 0o100 else 0o444)
+    return replace(reference, file=fixed) if before[file.name] == fixed else reference
+
+
+def volumes(client: Client, service: StackService, current: Deployed | None, last: ServiceSpec | None) -> list[str]:
+    """`anonymous.keep`, unless that would take its failover or its update order from a running service. Changes the
+    service's spec, and returns notes."""
+    if current is None:
+        return list(anonymous.keep(client, service, current, last))
+    trial = copy.deepcopy(service)
+    notes = list(anonymous.keep(client, trial, current, last))
+    adopted = {mount.target for mount in _mounts(trial.spec) if mount not in _mounts(service.spec)}
+    if not _had_failover(service, current.spec):
+        has_same_policy = service.spec.labels.get(VOLUMES) == current.spec.labels.get(VOLUMES)
+        if adopted and has_same_policy and not _replaces_tasks(service, current.spec):
+            return []  # the deployment that next replaces its task keeps those volumes
+        service.spec, service.risks = trial.spec, trial.risks
+        return notes
+    if not (adopted or service.directories):
+        return notes
+    if adopted and _is_new_data(client, adopted, current):
+        service.spec, service.risks = trial.spec, trial.risks
+        return notes
+    labels = {name: value for name, value in service.spec.labels.items() if name != VOLUMES}
+    config = current.spec.update_config
+    overlaps = config is not None and config.order == "start-first"
+    if KEPT_PLACEMENT not in current.spec.labels and (overlaps or not _replaces_tasks(service, current.spec)):
+        service.spec = replace(service.spec, labels=labels)
+        return [f"{service.spec.name}: {NOT_KEPT if adopted else FAILS_OVER}"]
+    # Its new task stays with the data while that node is available.
+    service.spec = replace(trial.spec, labels=labels | {VOLUMES: "prefer", KEPT_PLACEMENT: "kept"})
+    service.risks = trial.risks
+    return [f"{service.spec.name}: {FAILS_OVER}"]
+
+
+def _had_failover(service: StackService, before: ServiceSpec) -> bool:
+    """Whether `shoal deploy` has left it free to move, and the file asks for nothing else."""
+    # `docker stack deploy` adds no rollback rules. A stack that comes from there is treated as a new one.
+    if before.rollback_config is None or service.has_volume_policy or service.spec.mode.on_each_node:
+        return False
+    if VOLUMES in before.labels and KEPT_PLACEMENT not in before.labels:
+        return False
+    known = {(mount.type, mount.source, mount.target) for mount in _mounts(before)}
+    known |= {("volume", "", mount.target) for mount in _mounts(before) if mount.type == "volume"}
+    written = [mount for mount in _mounts(service.spec) if _holds_data(mount)]
+    is_named = any(mount.type == "volume" and mount.source for mount in written)
+    return not is_named and all((mount.type, mount.source, mount.target) in known for mount in written)
+
+
+def _holds_data(mount: Mount) -> bool:
+    return not mount.read_only and (is_persistent(mount) or mount.type == "volume")
+
+
+def _is_new_data(client: Client, paths: set[str], current: Deployed) -> bool:
+    """Whether the service has not run as a single replica with all these volumes."""
+    try:
+        known = {path.rstrip("/") for path in images.volumes_of(client, current.spec)}
+    except ShoalError:
+        return False
+    known |= {mount.target.rstrip("/") for mount in _mounts(current.spec) if mount.type == "volume"}
+    return not {path.rstrip("/") for path in paths} <= known or replicas_of(current.spec, current) > 1
+
+
+def _replaces_tasks(service: StackService, before: ServiceSpec) -> bool:
+    return service.force or _without_ids(service.spec) != _without_ids(before)
+
+
+def _without_ids(spec: ServiceSpec) -> object:
+    """The task template, as far as it can be compared before the swarm's objects are looked up."""
+    task = normal_task(spec.task_template)
+    container = replace(
+        task.container_spec,
+        secrets=[replace(reference, secret_id="") for reference in task.container_spec.secrets],
+        configs=[replace(reference, config_id="") for reference in task.container_spec.configs],
+        secret_env={},
+    )
+    networks = [replace(attachment, target="") for attachment in task.networks]
+    return replace(task, container_spec=container, networks=networks, placement=None, force_update=0)
+
+
+def _mounts(spec: ServiceSpec) -> list[Mount]:
+    return spec.task_template.container_spec.mounts

@@ -1,0 +1,31 @@
+"""Whether any node of the swarm could ever run a service's tasks, whatever runs there now. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from api.types.objects import Node
+from api.types.swarm import ServiceSpec
+from api.wire import constraints, runoptions
+from manager.spec.reservations import reservations_of
+
+
+def why_no_node(nodes: Sequence[Node], spec: ServiceSpec) -> str:
+    """Empty if there is such a node. One that is down or drained counts, because it may return."""
+    placement = spec.task_template.placement
+    texts = placement.constraints if placement is not None else []
+    wanted = constraints.parse(texts)
+    suitable = [node.description for node in nodes if constraints.satisfied(wanted, node)]
+    if not suitable:
+        return f"no node meets its constraints {', '.join(texts)}"
+    described = [description for description in suitable if description is not None]
+    if len(described) < len(suitable):  # a node that is still joining
+        return ""
+    if options := runoptions.wanted(spec.labels):
+        described = [description for description in described if description.service_options]
+        if not described:
+            return f"no suitable node allows {', '.join(sorted(options))}. Start shoald with --allow-service-options"
+    needed = reservations_of(spec.task_template)
+    if not any(node.nano_cpus >= needed.nano_cpus and node.memory_bytes >= needed.memory_bytes for node in described):
+        return "no suitable node has the CPUs and the memory that it reserves"
+    return ""

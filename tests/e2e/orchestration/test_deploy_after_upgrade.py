@@ -1,0 +1,108 @@
+"""An earlier release deploys a corpus of services. After the upgrade, the unchanged file restarts and runs nothing."""
+
+from __future__ import annotations
+
+import random
+import sys
+from pathlib import Path
+
+import pytest
+
+from lab import swarm
+from lab.lab import running
+from lab.wait import until
+from tests.e2e.cluster.test_release_upgrade import MixedSwarm
+from tests.e2e.conftest import RUN
+from tests.integration.shoald import Api
+from tests.releases import START, V0_2_0, V0_3_0, V0_3_1, Release, unpack
+from tests.support.composefiles import SEED, draw_service, write
+from tests.support.deploy import Project
+
+HOSTS = ("w1", "m1")
+
+
+def corpus() -> dict:
+    draw = random.Random(SEED)
+    plain = draw_service(draw, share=0)
+    after_job = {"depends_on": {"migrate": {"condition": "service_completed_successfully"}}}
+    services = {
+        "web": plain | after_job | {"image": "with-cache", "ports": ["8090:80"]},
+        "worker": plain | {"image": "with-cache", "environment": {"RELEASE": "1"}},
+        "api": plain | {"volumes": ["/var/lib/shared:/shared"], "scale": 2},
+        "db": plain | {"image": "with-cache", "volumes": ["rows:/rows"]},
+        "reports": plain | {"volumes": ["rows:/rows:ro"]},
+        "host": plain | {"network_mode": "host"},
+        "private": plain | {"user": "1234:1234", "volumes": ["./files/group-only:/page:ro"]},
+        "migrate": {"image": "busybox", "command": "true", "volumes": ["./files/run.sh:/migrate.sh:ro"]},
+    }
+    for number in range(2):
+        drawn = draw_service(draw, share=0.5)
+        drawn.pop("devices", None)  # the lab's nodes allow none
+        services[f"drawn{number}"] = drawn
+    return services
+
+
+def state(api: Api) -> dict:
+    found = {"tasks": sorted(task["ID"] for task in api.ok("GET", "/tasks"))}
+    for service in api.ok("GET", "/services"):
+        spec = service["Spec"]
+        found[spec["Name"]] = [service.get("JobStatus"), spec["Labels"].get("shoal.volumes"), spec.get("UpdateConfig")]
+    return found
+
+
+@pytest.mark.timeout(400)
+@pytest.mark.parametrize(
+    "release",
+    [V0_2_0, V0_3_1, pytest.param(V0_3_0, marks=pytest.mark.thorough)],
+    ids=lambda release: release.version,
+)
+def test_an_unchanged_file_restarts_nothing(tmp_path: Path, release: Release) -> None:
+    (tree := tmp_path / "tree").mkdir()
+    program = unpack(release, tree)
+    with running(f"{RUN}-redeploy", managers=1, workers=1, registry=False) as lab:
+        for host in HOSTS:
+            MixedSwarm(lab, release, tree, program).install_release(host)
+        swarm.form(lab)
+        # On a busy machine a restart can take longer than three heartbeats, and then the node's tasks are replaced.
+        lab.docker("m1", "swarm", "update", "--dispatcher-heartbeat", "20s")
+        api = Api(lab.socket("m1")).at("1.44")
+        project = Project(api, tmp_path)
+        write(project, corpus())
+        project.write({"Dockerfile": "FROM busybox\nVOLUME /cache\n"})
+        project.docker("build", "-qt", "with-cache", str(project.directory))
+        # The first argument is the path of this checkout's program.
+        project.prefix = [
+            "env",
+            f"PYTHONPATH={tree}",
+            sys.executable,
+            "-P",
+            "-c",
+            f"import sys; del sys.argv[1]; {START}",
+        ]
+        project.deploy("s", "--timeout=120")
+        project.prefix = []
+        before = state(api)
+        for host in HOSTS:
+            lab.stop(host)
+            lab.start(host, program=[])
+        until(lambda: not project.shoald("deploy", "--dry-run", "s").returncode, timeout_s=60, what="the manager")
+        output = project.deploy("s")
+        assert state(api) == before, output
+        if release == V0_2_0:
+            assert "s_api: keeps its failover" in output
+            check_a_changed_service_keeps_data_and_failover(api, project)
+
+
+def check_a_changed_service_keeps_data_and_failover(api: Api, project: Project) -> None:
+    (task,) = api.ok("GET", "/tasks", filters='{"service": ["s_worker"], "desired-state": ["running"]}')
+    volume = next(mount["Name"] for mount in api.ok("GET", f"/containers/task/{task['ID']}/json")["Mounts"])
+    project.replace("compose.yaml", '"RELEASE": "1"', '"RELEASE": "2"')
+    project.deploy("s")
+    spec = api.ok("GET", "/services/s_worker")["Spec"]
+    assert [mount["Source"] for mount in spec["TaskTemplate"]["ContainerSpec"]["Mounts"]] == [volume]
+    assert spec["Labels"]["shoal.volumes"] == "prefer"
+    (new,) = api.ok("GET", "/tasks", filters='{"service": ["s_worker"], "desired-state": ["running"]}')
+    assert (new["ID"] != task["ID"], new["NodeID"]) == (True, task["NodeID"])
+    before = state(api)
+    project.deploy("s")
+    assert state(api) == before

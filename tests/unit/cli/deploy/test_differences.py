@@ -1,0 +1,124 @@
+"""The plan says how a stack differs from Compose, and refuses what cannot work."""
+
+from __future__ import annotations
+
+import pytest
+from msgspec.structs import replace
+
+from api.types.network import IPAM, IPAMConfig
+from api.types.swarm import Placement, ResourceRequirements, Resources
+from cli.swarm.deploy import differences, hostnetworks
+from cli.swarm.deploy.swarm import Deployed
+from manager.spec.runnable import why_no_node
+from tests.unit.cli.deploy.test_translation import bind, spec_of, stack_of
+from tests.unit.manager import make
+
+SOCKET = bind("/var/run/docker.sock", read_only=True)
+PORT = {"target": 80, "published": "8080"}
+CHECK = {"test": ["CMD", "true"]}
+
+
+def notes(services: dict, nodes: int = 3, **top) -> list[str]:
+    """Also checks that a second deployment has none."""
+    stack, _ = stack_of(services, **top)
+    current = {service.spec.name: Deployed("id", 1, service.spec) for service in stack.services}
+    assert not list(differences.notes(stack, current, nodes))
+    return list(differences.notes(stack, {}, nodes))
+
+
+@pytest.mark.parametrize(
+    ("keys", "text"),
+    [
+        ({"ports": [PORT]}, differences.CLIENT_ADDRESS),
+        ({"ports": [PORT | {"host_ip": "127.0.0.1"}]}, differences.LOOPBACK),
+        ({"volumes": [SOCKET]}, differences.SOCKET),
+        ({"network_mode": "host"}, differences.ANY_NODE),
+        ({"labels": {"traefik.http.routers.a.rule": "Host(`a`)"}}, differences.UNSEEN),
+        ({"environment": {"VIRTUAL_HOST": "a"}}, differences.UNSEEN),
+    ],
+)
+def test_what_differs_only_with_several_nodes(keys: dict, text: str) -> None:
+    assert (notes({"a": keys}), notes({"a": keys}, nodes=1)) == ([f"s_a: {text}"], [])
+
+
+def test_a_service_on_the_node_of_its_proxy_is_found() -> None:
+    placed = {"deploy": {"placement": {"constraints": ["node.hostname==m1"]}}}
+    services = {"proxy": {"volumes": [SOCKET], **placed}, "a": {"labels": {"traefik.enable": "true"}, **placed}}
+    assert notes(services) == [f"s_proxy: {differences.SOCKET}"]
+
+
+def test_health_checks() -> None:
+    services = {"db": {"healthcheck": CHECK}, "a": {"depends_on": {"db": {"condition": "service_started"}}}}
+    assert notes(services) == [f"s_db: {differences.HEALTH}", f"s_a: {differences.WAITS}"]
+    services["db"] = {"healthcheck": CHECK | {"start_period": "1m"}}
+    services["a"] = {"depends_on": {"db": {"condition": "service_healthy"}}}
+    assert notes(services) == []
+
+
+def test_a_port_of_a_service_on_internal_networks() -> None:
+    found = notes({"a": {"ports": [PORT], "networks": {"n": None}}}, nodes=1, networks={"n": {"internal": True}})
+    assert found == [f"s_a: {differences.NOT_INTERNAL}"]
+
+
+@pytest.mark.parametrize(
+    ("path", "user", "warned"),
+    [
+        *(("private", user, True) for user in ("1000:70", "nobody", "")),
+        *(("private", user, False) for user in ("999", "0", "root")),
+        ("public", "1000", False),
+    ],
+)
+def test_a_file_that_the_user_may_be_unable_to_read(path: str, user: str, warned: bool) -> None:
+    found = notes({"a": {"user": user, "volumes": [bind(f"/p/{path}", read_only=True)]}})
+    assert any("only user 999 can read" in note for note in found) == warned
+
+
+def test_an_awaited_job_that_does_not_run_again() -> None:
+    stack, _ = stack_of({"seed": {}, "a": {"depends_on": {"seed": {"condition": "service_completed_successfully"}}}})
+    assert "--service seed" in next(differences.unchanged_jobs(stack, {"s_a"}))
+    assert not [*differences.unchanged_jobs(stack, {"s_a", "s_seed"}), *differences.unchanged_jobs(stack, set())]
+
+
+def test_a_one_shot_service_may_have_the_command_of_its_image() -> None:
+    assert stack_of({"a": {}})[0].services[0].may_be_one_shot
+
+
+def test_the_temporary_directory_is_no_data() -> None:
+    (service,) = stack_of({"a": {"volumes": [bind("/tmp", read_only=False)]}})[0].services
+    assert (service.directories, "shoal.volumes" in service.spec.labels) == ([], False)
+
+
+def test_configuration_without_ro_is_copied_on_request() -> None:
+    services = {"a": {"volumes": [bind("/p/public", read_only=False)]}}
+    assert "is mounted without :ro" in stack_of(services, is_manager=False)[1].data_loss[0]
+    stack, findings = stack_of(services, is_manager=False, copies_writable=True)
+    assert (findings.data_loss, [file.spec.data for file in stack.files]) == ([], [b"a"])
+    assert "cannot write" in findings.notes[0]
+    _, findings = stack_of({"a": {"volumes": [bind("/p/missing", read_only=True)]}}, is_manager=False)
+    assert findings.unsupported[0].endswith("is missing, empty or too large to copy")
+
+
+@pytest.mark.parametrize(
+    ("subnet", "refused", "warned"),
+    [("172.19.0.0/16", 1, 0), ("172.18.0.0/24", 0, 1), ("172.19.5.0/24", 0, 0), ("172.16.0.0/12", 0, 0)],
+)
+def test_a_subnet_that_hides_the_gateway(subnet: str, refused: int, warned: int) -> None:
+    stack, _ = stack_of({"a": {"networks": {"n": None}}}, networks={"n": {"ipam": {"config": [{"subnet": subnet}]}}})
+    pool = IPAMConfig(subnet="172.19.0.0/16", gateway="172.19.0.1")
+    bridge = replace(stack.networks[0], name="docker_gwbridge", ipam=IPAM(config=[pool]))
+    assert [len(found) for found in hostnetworks.check_subnets(stack, [bridge])] == [refused, warned]
+
+
+def test_what_no_node_can_run() -> None:
+    nodes, plain = [make.node("n1")], spec_of()
+
+    def with_task(**parts):
+        return replace(plain, task_template=replace(plain.task_template, **parts))
+
+    assert why_no_node(nodes, plain) == ""
+    assert "--allow-service-options" in why_no_node(nodes, spec_of(privileged=True))
+    assert "node.role==manager" in why_no_node(
+        nodes, with_task(placement=Placement(constraints=["node.role==manager"]))
+    )
+    too_much = ResourceRequirements(reservations=Resources(memory_bytes=2**40))
+    assert "memory" in why_no_node(nodes, with_task(resources=too_much))
