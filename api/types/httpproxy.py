@@ -79,6 +79,8 @@ class HttpPolicy(Record, frozen=True, kw_only=True):
     """The name of the config with the maintenance page."""
     rate_limit: RateLimit | None = None
     body_limit: int = 0
+    preflight: bool = False
+    """CORS preflight requests need no login. A node before 0.4.0 still asks for one."""
     stripped: tuple[str, ...] = ()
     """The prefixes that `strip_prefix` removes, if not the route's own. A node before 0.4.0 removes the own ones."""
 

@@ -139,6 +139,7 @@ _FIELDS: Final[dict[str, tuple[str, Callable[[str], Any]]]] = {
     BASIC_AUTH: ("users_secret", _reference("secret")),
     FORWARD_AUTH: ("forward_auth", _forward_auth),
     FORWARD_AUTH_HEADERS: ("identity_headers", _header_names),
+    "preflight": ("preflight", boolean),
     "redirect": ("redirect", _host),
     "strip-prefix": ("strip_prefix", boolean),
     "compress": ("compress", boolean),

@@ -60,7 +60,7 @@ def _for_whole_route(route: HttpLabels, wanted: Mapping[tuple[str, str], tuple[H
 
 
 def _protection(policy: HttpPolicy) -> object:
-    return policy.allow, policy.users_secret, policy.forward_auth
+    return policy.allow, policy.users_secret, policy.forward_auth, policy.preflight
 
 
 def _added(route: HttpLabels, host: str, path: str, policy: HttpPolicy, number: int) -> HttpLabels:
@@ -91,6 +91,8 @@ def _merged(policy: HttpPolicy, earlier: HttpPolicy) -> HttpPolicy:
     """Another password file, login service or list of addresses applies at once, unless the list only grows."""
     if earlier.allow and (not policy.allow or _contains(policy.allow, earlier.allow)):
         policy = replace(policy, allow=earlier.allow)
+    if (earlier.users_secret or earlier.forward_auth) and not earlier.preflight:
+        policy = replace(policy, preflight=False)
     if not policy.users_secret:
         policy = replace(policy, users_secret=earlier.users_secret)
     if policy.forward_auth is None and earlier.forward_auth is not None:

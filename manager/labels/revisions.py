@@ -11,9 +11,9 @@ from msgspec.structs import replace
 
 from api.errors import Conflict, InvalidArgument
 from api.types.lease import is_exclusive
-from api.types.objects import Service, Task, TaskState, UpdateStatus
-from api.types.swarm import PinnedImage, ServiceSpec
-from api.wire import httplabels
+from api.types.objects import Node, Service, Task, TaskState, UpdateStatus
+from api.types.swarm import PinnedImage, Placement, ServiceSpec
+from api.wire import constraints, httplabels
 from manager.cron import runs
 from manager.cron import schedule as cron
 from manager.cron.jobiteration import next_iteration
@@ -118,9 +118,22 @@ def effect(view: View, before: Service, after: Service) -> str:
         return "its canary would be promoted"
     if was is not None and specs_equal(was.task_template, after.spec.task_template):
         return "its canary would go back to the promoted spec"
+    same_tasks = same_tasks or _only_placement_differs(view, before, after)
     same_tasks &= not httplabels.replaces_task(before.spec.labels, after.spec)
     same_tasks = same_tasks and is_exclusive(before.spec.labels) == is_exclusive(after.spec.labels)
     return "" if same_tasks and before.spec.host_ports == after.spec.host_ports else "its tasks would be replaced"
+
+
+def _only_placement_differs(view: View, before: Service, after: Service) -> bool:
+    """And only in constraints that the nodes of all tasks meet. The orchestrator then keeps the tasks."""
+    old, new = before.spec.task_template, after.spec.task_template
+    placement = replace(old.placement or Placement(), constraints=(new.placement or Placement()).constraints)
+    if not specs_equal(replace(old, placement=placement), new):
+        return False
+    wanted = constraints.parse(placement.constraints)
+    tasks = (task for task in view.tasks_of_service(before.id) if task.desired_state <= TaskState.RUNNING)
+    nodes = [view.get(Node, task.node_id) for task in tasks]
+    return all(node is not None and constraints.satisfied(wanted, node) for node in nodes)
 
 
 def promoted(view: View, service: Service) -> Service:

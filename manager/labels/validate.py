@@ -26,6 +26,8 @@ from manager.labels.definitions import (
     moves_a_minute,
 )
 
+PREFLIGHT_LEVEL: Final = 5
+
 
 class ServiceLabel(NamedTuple):
     name: str
@@ -77,6 +79,8 @@ def needed(labels: Mapping[str, str]) -> Need:
         found.append(Need(3, f"label {runoptions.PREFIX}devices with a CDI name"))
     if later := httplabels.later_label(labels):
         found.append(Need(HTTP_OPTIONS_LEVEL, f"label {later}"))
+    if any(route.policy.preflight for route in httplabels.routes(labels)):
+        found.append(Need(PREFLIGHT_LEVEL, f"label {httplabels.PREFIX}preflight"))
     if volumelabels.moves(labels):
         found.append(Need(3, f"label {VOLUMES}={labels[VOLUMES]}"))
     if cron.is_interval(labels.get(cron.SCHEDULE, "")):
@@ -98,4 +102,10 @@ def warnings(spec: ServiceSpec) -> list[str]:
         found.append(f"the swarm starts no scheduled runs of this service: {error}")
     if canary.CANARY in spec.labels and not canary.applies(spec):
         found.append(f"label {canary.CANARY} has no effect on jobs and scheduled services: each run uses the new spec")
+    replicas = spec.mode.replicated.replicas if spec.mode.replicated is not None else None
+    if replicas and replicas <= canary.count_of(spec):
+        found.append(
+            f"label {canary.CANARY} covers all replicas, so an update replaces them all, and a later failure does not "
+            "roll it back. Add a replica"
+        )
     return found

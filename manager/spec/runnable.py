@@ -27,5 +27,5 @@ def why_no_node(nodes: Sequence[Node], spec: ServiceSpec) -> str:
             return f"no suitable node allows {', '.join(sorted(options))}. Start shoald with --allow-service-options"
     needed = reservations_of(spec.task_template)
     if not any(node.nano_cpus >= needed.nano_cpus and node.memory_bytes >= needed.memory_bytes for node in described):
-        return "no suitable node has the CPUs and the memory that it reserves"
+        return "insufficient resources: no suitable node has the CPUs and the memory that it reserves"
     return ""

@@ -172,10 +172,28 @@ def test_basic_authentication(run: Run) -> None:
         assert (await statuses(node, "/bob", *ANN), await statuses(node, "/bob", "-u", "bob:hunter2")) == ({401}, {200})
         await shop(node, {"basic-auth": "secret:users"}, access_log=False)  # a new process, which has counted nothing
         assert (await node.curl(f"{URL}/[1-50]", *ANN)).count(" 200") == 50
-        assert (await node.curl(f"{URL}/[1-50]", "-u", "ann:wrong")).count(" 401") < policy.CHECKS_MAX
+        assert (await node.curl(f"{URL}/[1-50]", "-u", "ann:stale")).count(" 401") == 50, "one password counts once"
+        assert (await node.curl("https://ann:wrong[1-50]@shop.test/")).count(" 401") < policy.CHECKS_MAX
         assert (await node.status(URL, "-u", "bob:hunter2"), await node.status(URL, *ANN)) == (429, 200)
         await shop(node, {"basic-auth": "secret:only-bob"})
         assert await statuses(node, "/", *ANN) == {401}
+
+    run(test)
+
+
+@pytest.mark.parametrize(
+    ("login", "refused"), [({"basic-auth": "secret:users"}, 401), ({"forward-auth": "service:auth/"}, 503)]
+)
+def test_only_preflight_requests_are_exempt_and_only_on_request(run: Run, login: dict[str, str], refused: int) -> None:
+    headers = ("-HOrigin: https://a.test", "-HAccess-Control-Request-Method: PUT")
+
+    async def test(node: Node) -> None:
+        await shop(node, login)
+        assert await node.status(URL, "-XOPTIONS", *headers) == refused
+        await shop(node, login | {"preflight": "true"})
+        assert await node.status(URL, "-XOPTIONS", *headers, "-u", "ann:wrong") == 200
+        assert await node.status(URL, "-XOPTIONS") == refused
+        assert await statuses(node, "/", *headers, "-u", "ann:wrong") == {refused}
 
     run(test)
 

@@ -23,7 +23,7 @@ from api.wire.httppolicy import HEADER_PATTERN, HOST_PATTERN, SERVICE_PATTERN, U
 from worker.engine.networks.httpproxy.forwardauth import COOKIES_MAX
 
 CHECKS_MAX: Final = 30
-"""Of passwords, for one client address in 10 s. A correct password is remembered, and counts once."""
+"""Of passwords, for one client address in 10 s. A password is remembered, right or wrong, and counts once."""
 COMPRESSED_TYPES: Final = (
     "text/html text/plain text/css text/csv text/xml text/javascript text/markdown image/svg+xml application/json "
     "application/javascript application/xml application/xhtml+xml application/rss+xml application/atom+xml "
@@ -37,6 +37,8 @@ DEFAULT_PAGE: Final = (
 LOGIN_TABLES: Final = """
 backend logins
   stick-table type binary len 32 size 100k expire 5m
+backend refusals
+  stick-table type binary len 32 size 100k expire 5m
 backend checks
   stick-table type ipv6 size 100k expire 20s store http_req_rate(10s)
 """
@@ -48,6 +50,7 @@ PARENT_SEGMENT: Final = rf"({_SEPARATOR})([.]|%(25)*2e){{2}}{_END_OF_SEGMENT}|[\
 parameters, or drop white space."""
 _PARAMETERS: Final = r"(;|%(25)*3b)[^/]*+"
 _BETWEEN_SEGMENTS: Final = rf"({_SEPARATOR}|{_PARAMETERS}|([.]|%(25)*2e)(?={_END_OF_SEGMENT})|%(25)*([01].|20))++"
+_IS_PREFLIGHT: Final = "{ var(req.preflight) -m bool }"
 _CLIENT: Final = "var(txn.client),ipmask(32,64)"
 """An IPv6 client has a whole subnet."""
 
@@ -91,6 +94,7 @@ def rules(subject: Subject) -> Rules:
             *_limit_rate(policy),
             *_redirect(policy.redirect, subject.origin),
             *_maintenance(policy, page),
+            *_preflight(policy),
             *_basic_auth(policy, name if subject.users else ""),
             *_forward_auth(policy),
             *_limit_body(policy.body_limit),
@@ -192,13 +196,29 @@ def _basic_auth(policy: HttpPolicy, userlist: str) -> Iterator[str]:
     yield "acl login var(req.login) -m found"
     yield "acl known var(req.login),in_table(logins) -m bool"
     yield f"http-request set-var(req.login) req.fhdr(authorization,1),concat({userlist}),sha2(256)"
-    yield f"http-request track-sc1 {_CLIENT} table checks if login !known"
+    # A browser that repeats a stale password must not use up the attempts of everybody at its address.
+    yield "acl wrong var(req.login),in_table(refusals) -m bool"
+    yield f"http-request track-sc1 {_CLIENT} table checks if login !known !wrong"
     rest = f"hdr Retry-After 10 if {{ sc1_http_req_rate gt {CHECKS_MAX} }}"
     yield from _refuse("logins", 429, "too many attempts to log in", rest)
+    yield "acl valid var(req.valid) -m bool"
+    yield f"http-request set-var(req.valid) bool(true) if known || !wrong {{ http_auth({userlist}) }}"
+    yield "http-request track-sc2 var(req.login) table refusals if login !valid"
     challenge = """hdr WWW-Authenticate 'Basic realm="Restricted", charset="UTF-8"'"""
-    rest = f"{challenge} unless known || {{ http_auth({userlist}) }}"
-    yield from _refuse("basic-auth", 401, "authentication is required", rest)
-    yield "http-request track-sc2 var(req.login) table logins"
+    yield from _refuse("basic-auth", 401, "authentication is required", f"{challenge} unless valid{_exempt(policy)}")
+    yield "http-request track-sc2 var(req.login) table logins if valid"
+
+
+def _preflight(policy: HttpPolicy) -> Iterator[str]:
+    """Browsers send no credentials with a CORS preflight request."""
+    if policy.preflight:
+        headers = "{ req.hdr(origin) -m found } { req.hdr(access-control-request-method) -m found }"
+        yield f"http-request set-var(req.preflight) bool(true) if METH_OPTIONS {headers}"
+
+
+def _exempt(policy: HttpPolicy) -> str:
+    """Continues an `unless` condition."""
+    return f" || {_IS_PREFLIGHT}" if policy.preflight else ""
 
 
 def _forward_auth(policy: HttpPolicy) -> Iterator[str]:
@@ -210,8 +230,10 @@ def _forward_auth(policy: HttpPolicy) -> Iterator[str]:
         copied = ",".join(_valid(HEADER_PATTERN, each).lower() for each in policy.identity_headers)
         yield f"http-request set-var(req.auth_path) {_data(target.path)}"
         yield _reason("forward-auth")
-        yield f"http-request lua.forward_auth {_valid(SERVICE_PATTERN, target.service)} ,{copied}"
-        yield from _refuse("no-auth", 503, "authentication is not available", "unless { var(req.authorized) -m bool }")
+        when = f" unless {_IS_PREFLIGHT}" if policy.preflight else ""
+        yield f"http-request lua.forward_auth {_valid(SERVICE_PATTERN, target.service)} ,{copied}{when}"
+        rest = f"unless {{ var(req.authorized) -m bool }}{_exempt(policy)}"
+        yield from _refuse("no-auth", 503, "authentication is not available", rest)
         for number in range(1, COOKIES_MAX + 1):
             cookie = f"var(txn.auth_cookie{number})"
             yield f"http-after-response add-header Set-Cookie %[{cookie}] if {{ {cookie} -m found }}"

@@ -1,0 +1,26 @@
+"""What the managers say about an update before it is made."""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from manager.labels import revisions, validate
+from tests.support.controlapi import api
+from tests.unit.manager import make
+
+
+async def test_a_constraint_replaces_only_the_tasks_that_it_excludes() -> None:
+    store, _, _ = await api(make.node("n1"))
+    before = make.service(task=make.template(constraints=["node.id==n1"]))
+    store._memory.rows["tasks"].put(make.task(before))  # the store lets tasks in only as new ones
+    effects = [
+        revisions.effect(store.view(), before, make.service(task=make.template(constraints=constraints)))
+        for constraints in ([], ["node.id==n2"])
+    ]
+    assert effects == ["", "its tasks would be replaced"]
+
+
+def test_a_canary_that_is_the_whole_service_gets_a_warning() -> None:
+    one, two = (replace(make.service(count).spec, labels={"shoal.canary": "1"}) for count in (1, 2))
+    assert "covers all replicas" in validate.warnings(one)[0]
+    assert validate.warnings(two) == []
