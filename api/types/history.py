@@ -39,7 +39,7 @@ class TimelineEntry(Record, frozen=True, kw_only=True):
     """Of a problem; so is the next."""
     ongoing: bool = False
     stack: str | None = None
-    """On the events of a service: its stack, or empty."""
+    """On the events of a service: its stack, if it has one."""
 
 
 class ServiceRecord(Record, frozen=True, kw_only=True):

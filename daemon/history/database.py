@@ -81,7 +81,7 @@ EXISTS (SELECT 1 FROM (SELECT ? AS wanted) WHERE type = 'stack' AND name = wante
     (SELECT stack = wanted FROM stacks WHERE stacks.id = entries.id), instr(name, wanted || '_') = 1
 ))
 """
-"""Only the name tells the stack of a service that was removed before release 0.4.0."""
+"""The name decides for a service without a stack's label, and for one that was removed before release 0.4.0."""
 _FIRST_FAILURE: Final = """
 SELECT data FROM entries WHERE type = 'service' AND id = ? AND kind = 'task' AND severity = 'fault'
 ORDER BY time LIMIT 1
@@ -133,7 +133,7 @@ class Database:
             f"INSERT OR {conflict} INTO entries VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?)",
             (entry.key, *times, *about, msgspec.msgpack.encode(entry)),
         )
-        if entry.stack is not None:
+        if entry.stack:
             self._db.execute("INSERT OR REPLACE INTO stacks VALUES (?, ?)", (entry.id, entry.stack))
 
     def end_problems(self) -> None:

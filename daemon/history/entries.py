@@ -128,7 +128,7 @@ def _of_object(change: Change, now_ns: int) -> Iterator[TimelineEntry]:
             reason=reason[:TEXT_MAX],
             severity=severity,
             node_id=change.id if kind == "node" else "",
-            stack=(new or old).spec.labels.get(STACK_LABEL, "") if kind == "service" else None,
+            stack=(new or old).spec.labels.get(STACK_LABEL) if kind == "service" else None,
         )
 
 
