@@ -8,10 +8,11 @@ from api.client.client import Client
 from api.errors import NotSupported
 from api.types.objects import EngineDescription, Node, NodeDescription, NodeStatus
 from api.types.servicestatus import ServiceReport
-from api.types.swarm import NodeSpec
+from api.types.swarm import NodeSpec, ServiceSpec
 from api.types.swarm_views import NodeView
 from api.types.volumelocations import Location, Locations
 from api.types.volumeviews import PathsBody, SwarmVolumes
+from cli.swarm.deploy.lock import history_of
 from cli.swarm.deploy.model import Stack
 from cli.swarm.deploy.sources import Cluster, changed_sources, is_path, mounts_of, project_paths, volume_names
 from cli.swarm.deploy.swarm import Deployed
@@ -20,15 +21,16 @@ from cli.swarm.services import tasks_of
 
 def survey(client: Client, stack: Stack, current: Mapping[str, Deployed], this_node: str) -> Cluster:
     volumes = SwarmVolumes(volumes=[])
-    specs = [each.spec for each in stack.services] + [
-        current[each.spec.name].spec for each in stack.services if each.spec.name in current
-    ]
+    removed = _removed(client, stack, current)
+    earlier = removed | {name: service.spec for name, service in current.items()}
+    specs = [service.spec for service in stack.services]
+    specs += [earlier[spec.name] for spec in specs if spec.name in earlier]
     if any(volume_names(spec, 1) for spec in specs):
         volumes = client.get("/swarm/volumes", SwarmVolumes)
     paths = {path for each in stack.services for path in (*each.directories, *each.read_directories)}
     for service in stack.services:
         paths.update(project_paths(service))
-        for pair in changed_sources(service.spec, current.get(service.spec.name)):
+        for pair in changed_sources(service.spec, earlier.get(service.spec.name)):
             paths.update(filter(is_path, pair))
     directories = _directories(client, sorted(paths))
     return Cluster(
@@ -43,8 +45,23 @@ def survey(client: Client, stack: Stack, current: Mapping[str, Deployed], this_n
             for name, each in current.items()
             if each.spec.task_template.container_spec.mounts
         },
+        removed=removed,
         locations=_locations(client, stack.name) if any(map(mounts_of, specs)) else {},
     )
+
+
+def _removed(client: Client, stack: Stack, current: Mapping[str, Deployed]) -> dict[str, ServiceSpec]:
+    """See `Cluster.removed`. Only the history knows the volumes of such a service."""
+    new = {service.spec.name for service in stack.services if mounts_of(service.spec)} - current.keys()
+    if not new:
+        return {}
+    try:
+        revisions = history_of(client, stack.name).revisions
+    except NotSupported:
+        return {}
+    found = {spec.name: spec for revision in revisions for spec in revision.services if spec.name in new}
+    last = revisions[-1].services if revisions else []
+    return found | {spec.name: spec for spec in last if spec.name not in current}
 
 
 def _locations(client: Client, stack: str) -> dict[str, Location] | None:

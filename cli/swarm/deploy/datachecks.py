@@ -16,12 +16,16 @@ from cli.swarm.deploy.swarm import Deployed, replicas_of
 def risks(stack: Stack, current: Mapping[str, Deployed], cluster: Cluster, leaving: Collection[str]) -> list[str]:
     """Why services might start without their data, wherever they run. `leaving`: the present services that are no
     longer part of the stack."""
+    names = {service.spec.name for service in stack.services}
+    others = [current[name].spec for name in leaving]
+    others += [spec for name, spec in cluster.removed.items() if name not in names]
     found = []
     for service in stack.services:
         before = current.get(service.spec.name)
-        texts = [*service.risks, *_new_volumes(stack, service, before, cluster), *_changed(service, before, cluster)]
-        if before is None:
-            texts += _renamed(service, [current[name].spec for name in leaving], cluster)
+        earlier = before.spec if before is not None else cluster.removed.get(service.spec.name)
+        texts = [*service.risks, *_new_volumes(stack, service, before, cluster), *_changed(service, earlier, cluster)]
+        if earlier is None:
+            texts += _renamed(service, others, cluster)
         found += [f"{service.spec.name}: {text}" for text in texts]
     return found
 
@@ -43,8 +47,8 @@ def _new_volumes(stack: Stack, service: StackService, before: Deployed | None, c
                 yield f"container {container} on {row.node} still writes to volume {name}. Stop it first"
 
 
-def _changed(service: StackService, before: Deployed | None, cluster: Cluster) -> Iterator[str]:
-    for old, new in changed_sources(service.spec, before):
+def _changed(service: StackService, earlier: ServiceSpec | None, cluster: Cluster) -> Iterator[str]:
+    for old, new in changed_sources(service.spec, earlier):
         # To create the new volume beforehand is the choice to start empty.
         if _has_data(cluster, old) and not _copies(cluster, new):
             yield f"its data is in {_shown(old)}, but it would mount {_shown(new)}, which is empty"

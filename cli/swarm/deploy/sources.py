@@ -15,7 +15,6 @@ from api.types.volumelocations import Location
 from api.types.volumeviews import SwarmVolume
 from api.wire import templates
 from cli.swarm.deploy.model import StackService, holds_data
-from cli.swarm.deploy.swarm import Deployed
 
 SLOTS_MAX: Final = 1000
 
@@ -35,6 +34,9 @@ class Cluster(msgspec.Struct, frozen=True, kw_only=True):
     """By name, the nodes on which the stack's present services have their data."""
     locations: dict[str, Location] | None = {}
     """The stack's, by name. None while a manager runs a release that stores none."""
+    removed: dict[str, ServiceSpec] = {}
+    """By name, the last specs of the services that other commands have removed since the last deployment, and of
+    those that return now."""
 
 
 def mounts_of(spec: ServiceSpec) -> list[Mount]:
@@ -69,9 +71,9 @@ def written(spec: ServiceSpec) -> dict[str, str]:
     return found
 
 
-def changed_sources(spec: ServiceSpec, current: Deployed | None) -> list[tuple[str, str]]:
+def changed_sources(spec: ServiceSpec, earlier: ServiceSpec | None) -> list[tuple[str, str]]:
     """The old and the new source of each writable mount that gets another one."""
-    before = written(current.spec) if current is not None else {}
+    before = written(earlier) if earlier is not None else {}
     return [
         (before[target], source) for target, source in written(spec).items() if before.get(target, source) != source
     ]

@@ -57,6 +57,15 @@ def test_an_empty_volume_of_an_older_client_does_not_replace_the_data(project, t
     assert "the last deployment kept /data in the volume undone_app_data-" in project.deploy("undone", status=1)
 
 
+def test_a_renamed_volume_is_refused_also_after_its_service_was_removed(project):
+    write_file(project, db={"volumes": ["data:/data"]})
+    project.deploy("gone")
+    project.run("gone_db", "--", "touch", "/data/row")
+    project.docker("service", "rm", "gone_db")
+    project.replace("compose.yaml", '"data": {}', '"data": {"name": "other"}')
+    assert "its data is in volume gone_data, but it would mount volume other" in project.deploy("gone", status=1)
+
+
 def test_a_second_server_cannot_write_to_the_data(project):
     write_file(
         project,
