@@ -13,17 +13,14 @@ from typing import Final
 from msgspec.structs import replace
 
 from api.client.client import Client
-from api.errors import NotFound, NotSupported, ShoalError
+from api.errors import NotFound, ShoalError
 from api.types.base import Api
 from api.types.container import ContainerBrief, MountPoint
 from api.types.mountsharing import is_anonymous
-from api.types.stacks import Result
 from api.types.swarm import Mount, ServiceSpec, VolumeOptions
 from cli.swarm.deploy import images
-from cli.swarm.deploy.lock import history_of
 from cli.swarm.deploy.model import ANONYMOUS, IMAGE_ID, STACK, StackService, holds_data, service_name
 from cli.swarm.deploy.service import with_data
-from cli.swarm.deploy.sources import source_of
 from cli.swarm.deploy.swarm import Deployed, replicas_of
 from cli.swarm.services import tasks_of
 
@@ -72,8 +69,6 @@ def keep(client: Client, service: StackService, current: Deployed | None, last: 
             yield f"{spec.name}: {KEPT}"
         else:
             yield f"{spec.name}: each new task starts with an empty {path}. Mount a named volume there to keep its data"
-    if current is not None and kept.keys() - named.keys():
-        service.risks += _replaced(client, spec, {path: kept[path] for path in kept.keys() - named.keys()})
     if kept:
         mounts = declared | {
             path: _mount(declared.get(path) or Mount(target=path), source, spec.labels[STACK])
@@ -83,28 +78,6 @@ def keep(client: Client, service: StackService, current: Deployed | None, last: 
         container = replace(task.container_spec, mounts=list(mounts.values()))
         service.spec = replace(spec, task_template=replace(task, container_spec=container))
         service.spec = with_data(service)
-
-
-def _replaced(client: Client, spec: ServiceSpec, kept: dict[str, str]) -> Iterator[str]:
-    """A client of release 0.2.0, or `docker stack deploy`, drops the mount of a kept volume. The task then has a new,
-    empty one, which must not take the place of the data."""
-    try:
-        revisions = history_of(client, spec.labels[STACK]).revisions
-    except NotSupported:
-        return
-    deployed = [
-        earlier
-        for each in revisions
-        if each.result is not Result.FOUND and each.result.is_good
-        for earlier in each.services
-    ]
-    for last in [earlier for earlier in deployed if earlier.name == spec.name][-1:]:
-        for mount in filter(is_anonymous, _mounts(last)):
-            if kept.get(_path(mount.target), mount.source) != mount.source:
-                yield (
-                    f"the last deployment kept {mount.target} in the volume {source_of(last, mount)}, but another "
-                    "client has given the task a new one since. To return to it, mount it there as an external volume"
-                )
 
 
 def _left_in_compose(client: Client, spec: ServiceSpec, paths: set[str]) -> Iterator[str]:

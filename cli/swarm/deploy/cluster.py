@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 
 from api.client.client import Client
 from api.errors import NotSupported
+from api.types.mountsharing import is_anonymous
 from api.types.objects import EngineDescription, Node, NodeDescription, NodeStatus
 from api.types.servicestatus import ServiceReport
+from api.types.stacks import Result, RevisionView
 from api.types.swarm import NodeSpec, ServiceSpec
 from api.types.swarm_views import NodeView
 from api.types.volumelocations import Location, Locations
@@ -21,11 +23,15 @@ from cli.swarm.services import tasks_of
 
 def survey(client: Client, stack: Stack, current: Mapping[str, Deployed], this_node: str) -> Cluster:
     volumes = SwarmVolumes(volumes=[])
-    removed = _removed(client, stack, current)
+    revisions = _revisions(client, stack.name)
+    removed = _removed(revisions, stack, current)
+    deployments = [revision for revision in revisions if revision.result in (Result.SUCCEEDED, Result.SUBMITTED)]
+    last_deployed = {spec.name: spec for spec in deployments[-1].services} if deployments else {}
     earlier = removed | {name: service.spec for name, service in current.items()}
     specs = [service.spec for service in stack.services]
     specs += [earlier[spec.name] for spec in specs if spec.name in earlier]
-    if any(volume_names(spec, 1) for spec in specs):
+    anonymous = [mount for spec in last_deployed.values() for mount in mounts_of(spec) if is_anonymous(mount)]
+    if anonymous or any(volume_names(spec, 1) for spec in specs):
         volumes = client.get("/swarm/volumes", SwarmVolumes)
     paths = {path for each in stack.services for path in (*each.directories, *each.read_directories)}
     for service in stack.services:
@@ -46,19 +52,23 @@ def survey(client: Client, stack: Stack, current: Mapping[str, Deployed], this_n
             if each.spec.task_template.container_spec.mounts
         },
         removed=removed,
+        last_deployed=last_deployed,
         locations=_locations(client, stack.name) if any(map(mounts_of, specs)) else {},
     )
 
 
-def _removed(client: Client, stack: Stack, current: Mapping[str, Deployed]) -> dict[str, ServiceSpec]:
-    """See `Cluster.removed`. Only the history knows the volumes of such a service."""
-    new = {service.spec.name for service in stack.services if mounts_of(service.spec)} - current.keys()
-    if not new:
-        return {}
+def _revisions(client: Client, stack: str) -> list[RevisionView]:
     try:
-        revisions = history_of(client, stack.name).revisions
+        return history_of(client, stack).revisions
     except NotSupported:
-        return {}
+        return []
+
+
+def _removed(
+    revisions: Sequence[RevisionView], stack: Stack, current: Mapping[str, Deployed]
+) -> dict[str, ServiceSpec]:
+    """See `Cluster.removed`. Only the history knows the volumes of such a service."""
+    new = {service.spec.name for service in stack.services} - current.keys()
     found = {spec.name: spec for revision in revisions for spec in revision.services if spec.name in new}
     last = revisions[-1].services if revisions else []
     return found | {spec.name: spec for spec in last if spec.name not in current}

@@ -26,6 +26,8 @@ def risks(stack: Stack, current: Mapping[str, Deployed], cluster: Cluster, leavi
         texts = [*service.risks, *_new_volumes(stack, service, before, cluster), *_changed(service, earlier, cluster)]
         if earlier is None:
             texts += _renamed(service, others, cluster)
+        elif before is not None and not stack.is_rollback:
+            texts += _dropped(service, before, cluster)
         found += [f"{service.spec.name}: {text}" for text in texts]
     return found
 
@@ -52,6 +54,24 @@ def _changed(service: StackService, earlier: ServiceSpec | None, cluster: Cluste
         # To create the new volume beforehand is the choice to start empty.
         if _has_data(cluster, old) and not _copies(cluster, new):
             yield f"its data is in {_shown(old)}, but it would mount {_shown(new)}, which is empty"
+
+
+def _dropped(service: StackService, before: Deployed, cluster: Cluster) -> Iterator[str]:
+    """A client of release 0.2.0, or `docker stack deploy`, drops the mount of a kept anonymous volume. The task then
+    has a new, empty one, which must not take the place of the data."""
+    last = cluster.last_deployed.get(service.spec.name)
+    if last is None:
+        return
+    mounted = {mount.source for spec in (before.spec, service.spec) for mount in mounts_of(spec)}
+    own_mounts = (mount for mount in mounts_of(service.spec) if not is_anonymous(mount))
+    chosen = {mount.target for mount in own_mounts if mount.source or mount.type != "volume"}
+    for mount in filter(is_anonymous, mounts_of(last)):
+        name = source_of(last, mount)
+        if mount.source not in mounted and mount.target not in chosen and _has_data(cluster, name):
+            yield (
+                f"the last deployment kept {mount.target} in the volume {name}, but another client has given the task "
+                "a new one since. Mount it there as an external volume, or remove it"
+            )
 
 
 def _renamed(service: StackService, leaving: list[ServiceSpec], cluster: Cluster) -> Iterator[str]:

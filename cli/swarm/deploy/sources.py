@@ -37,6 +37,8 @@ class Cluster(msgspec.Struct, frozen=True, kw_only=True):
     removed: dict[str, ServiceSpec] = {}
     """By name, the last specs of the services that other commands have removed since the last deployment, and of
     those that return now."""
+    last_deployed: dict[str, ServiceSpec] = {}
+    """By name, the specs of the last deployment that succeeded."""
 
 
 def mounts_of(spec: ServiceSpec) -> list[Mount]:

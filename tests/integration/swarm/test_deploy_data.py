@@ -53,6 +53,7 @@ def test_the_constraints_of_the_last_release_become_a_location_without_a_restart
 def test_an_empty_volume_of_an_older_client_does_not_replace_the_data(project, tmp_path):
     write_file(project, app={"volumes": ["/data"]})
     project.deploy("undone")
+    project.run("undone_app", "--", "touch", "/data/row")
     deploy_with(V0_2_0, project, tmp_path, "undone")
     assert "the last deployment kept /data in the volume undone_app_data-" in project.deploy("undone", status=1)
 
