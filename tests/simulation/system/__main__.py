@@ -20,7 +20,7 @@ def _arguments():
     add("--count", type=int, default=1, help="the number of seeds")
     add("--minutes", type=float, help="search for this long instead")
     add("--steps", nargs="*", metavar="NAME:SEED", help="run these steps instead of the seed's own")
-    add("--only", action="append", default=[], metavar="GUARANTEE", help="check only this one; repeatable")
+    add("--until", nargs="*", metavar="GUARANTEE", help="go on after violations of all other guarantees")
     add("--no-shorten", action="store_true", help="only name the failures")
     add("--output", action="store_true", help="also print the commands' output, and that of passing sequences")
     add("--save", type=Path, metavar="FILE", help="write the last result to this file, for replay.py")
@@ -36,23 +36,30 @@ def main():
         if time.monotonic() - began > given.minutes * 60 if given.minutes else count == given.count:
             break
         steps = scenario.draw(seed) if given.steps is None else [_step(word) for word in given.steps]
-        result = search.run(seed, steps, only=given.only, verbose=given.verbose)
-        count, virtual_s = count + 1, virtual_s + result.virtual_s
-        failures += bool(result.guarantee)
-        if result.guarantee and not given.no_shorten and given.steps is None:
-            steps, result = search.shorten(seed, steps, result, only=given.only)
-        if given.save:
-            given.save.write_bytes(pickle.dumps(result))
-        if given.output or (result.guarantee and not given.no_shorten):
-            print(search.report(seed, steps, result, with_output=given.output), end="\n\n")
-        elif result.guarantee:
-            first, *more = result.text.strip().splitlines()
-            print(f"seed {seed}:", first, *more[-1:])
+        result = _run(seed, steps, given)
+        count, virtual_s, failures = count + 1, virtual_s + result.virtual_s, failures + bool(result.violations)
     minutes = (time.monotonic() - began) / 60
     print(
         f"{count} sequences, {failures} failures, {count / minutes:.1f} a minute, {virtual_s / 60:.0f} virtual minutes"
     )
     return 1 if failures else 0
+
+
+def _run(seed, steps, given):
+    result = search.run(seed, steps, until=given.until, verbose=given.verbose)
+    if given.save:
+        given.save.write_bytes(pickle.dumps(result))
+    if given.no_shorten and not given.output:
+        for guarantee, text in result.violations.items():
+            first, *more = text.strip().splitlines()
+            print(f"seed {seed}: {guarantee}:", first, *more[-1:])
+        return result
+    shown, ending = result, [name for name in result.violations if given.until is None or name in given.until]
+    if ending and not given.no_shorten and given.steps is None:
+        steps, shown = search.shorten(seed, steps, result, ending[0])
+    if given.output or result.violations:
+        print(search.report(seed, steps, shown, with_output=given.output), end="\n\n")
+    return result
 
 
 def _step(word):

@@ -108,8 +108,8 @@ class Container:
 class Containers:
     """Outlives the daemon, as real containers do. `engine` is that of the present daemon."""
 
-    def __init__(self, host, observer):
-        self._host, self._observer = host, observer
+    def __init__(self, host, world):
+        self._host, self._world, self._observer = host, world, world.observer
         self.all = {}
         self.engine = None
         self.secret_mounts, self.secret_env, self.execs = SimpleNamespace(), SimpleNamespace(), None
@@ -250,7 +250,7 @@ class Containers:
     # --- the program ------------------------------------------------------------------------------------------------
 
     async def _program(self, container):
-        if container.env.get("BROKEN"):
+        if container.env.get("BROKEN") or (container.role == "web" and self._world.site_crashes):
             await asyncio.sleep(0.5)
             self.end(container, 1)
         elif container.role == "job":

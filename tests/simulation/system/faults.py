@@ -137,6 +137,20 @@ async def hang_site(user, rng):
 
 
 @fault(2)
+async def crash_loop(user, rng):
+    """Every build of the site crashes, as after a migration that has broken its database."""
+    world = user.world
+    if not world.site_crashes:
+        line = "# from now on the site's program crashes"
+        _begin(user, "crashes", line, "# it works again", lambda: setattr(world, "site_crashes", False))
+        world.site_crashes, user.replayable = True, False
+        for container in world.containers():
+            if container.role == "web":
+                container.host.containers.end(container, 1)
+        await world.sleep(rng.choice([20, 140]))
+
+
+@fault(2)
 async def full_disk(user, rng):
     """Records still fit, and images do not."""
     host = _host(user, rng)

@@ -90,7 +90,7 @@ class Host(Computer):
         super().__init__(name, address)
         self.network = world.network
         self.config = Config(data_root=directory / "data", exec_root=directory / "run")
-        self.containers = Containers(self, world.observer)
+        self.containers = Containers(self, world)
         self.networks = Networks(self, world)
         self.no_room_for_images = False
         self.kernel = Process(self)

@@ -11,11 +11,7 @@ from dataclasses import dataclass
 
 from tests.simulation.system.containers import ROWS
 
-
-class Violation(Exception):
-    def __init__(self, guarantee, text):
-        super().__init__(f"{guarantee}: {text}")
-        self.guarantee = guarantee
+INTERNAL_ERROR = "no internal error"
 
 
 @dataclass
@@ -29,8 +25,9 @@ class Observer(logging.Handler):
     def __init__(self, world):
         super().__init__(logging.ERROR)
         self._world = world
-        self.violation = world.loop.create_future()
-        self.checked = lambda guarantee: True
+        self.violations = {}
+        """By guarantee, the text of the first one."""
+        self.ends_run = lambda guarantee: True
         self.datasets = {}
         self.changed_s = self.commanded_s = 0.0
         """When a service's container last started or ended, and when the last command ended."""
@@ -39,14 +36,16 @@ class Observer(logging.Handler):
         self._rows = itertools.count(1)
 
     def require(self, condition, guarantee, text):
-        """Ends the run at the first violation. It may be found in the middle of the product's code, so it is not
-        raised there."""
-        if not condition and self.checked(guarantee) and not self.violation.done():
-            self.violation.set_result(Violation(guarantee, text))
+        """A violation may be found in the middle of the product's code, so it is not raised there."""
+        if not condition and guarantee not in self.violations:
+            self.violations[guarantee] = text
+            self._world.note(f"# violated: {guarantee}")
+            if self.ends_run(guarantee):
+                self._world.loop.stop()
 
     def emit(self, record):
         """A traceback in any log is a fault of the product."""
-        self.require(not record.exc_info, "no internal error", self.format(record))
+        self.require(not record.exc_info, INTERNAL_ERROR, self.format(record))
 
     # --- containers -------------------------------------------------------------------------------------------------
 

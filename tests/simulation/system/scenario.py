@@ -11,6 +11,7 @@ from dataclasses import dataclass
 
 from tests.simulation.system import convergence, kernel
 from tests.simulation.system.faults import FAULTS
+from tests.simulation.system.observer import INTERNAL_ERROR
 from tests.simulation.system.outages import Monitor
 from tests.simulation.system.steps import STEPS, set_up
 from tests.simulation.system.user import User
@@ -23,9 +24,8 @@ STEP_S = 1800.0
 
 @dataclass
 class Result:
-    guarantee: str
-    """The one that was violated; empty if the run has passed."""
-    text: str
+    violations: dict
+    """Texts by guarantee, in their order."""
     transcript: list
     virtual_s: float
     replayable: bool
@@ -42,24 +42,23 @@ def draw(seed):
     return [(name, rng.randrange(1 << 30)) for name in chosen]
 
 
-def run(seed, steps, directory, *, only=(), verbose=False):
-    """Changes this process for good (`kernel.py`). `only`: the guarantees to check; by default all."""
+def run(seed, steps, directory, *, until=None, verbose=False):
+    """Changes this process for good (`kernel.py`).
+
+    `until`: the guarantees whose violation ends the run; by default all.
+    """
     world = World(seed, directory)
     user = User(world)
-    world.observer.checked = lambda guarantee: not only or guarantee in only or guarantee == "no internal error"
+    world.observer.ends_run = lambda guarantee: until is None or guarantee in until
     _set_up_logging(world, verbose)
     kernel.install(world)
     playing = world.loop.create_task(_play(user, seed, steps), context=world.user.context)
     playing.add_done_callback(lambda _: world.loop.stop())
-    world.observer.violation.add_done_callback(lambda _: world.loop.stop())
     world.user.context.copy().run(world.loop.run_forever)
-    guarantee = text = ""
-    if world.observer.violation.done():
-        violation = world.observer.violation.result()
-        guarantee, text = violation.guarantee, str(violation)
-    elif playing.exception() is not None:
-        guarantee, text = "no internal error", "".join(traceback.format_exception(playing.exception()))
-    return Result(guarantee, text, world.transcript, world.now_s, user.replayable)
+    violations = world.observer.violations
+    if playing.done() and playing.exception() is not None:
+        violations[INTERNAL_ERROR] = "".join(traceback.format_exception(playing.exception()))
+    return Result(violations, world.transcript, world.now_s, user.replayable)
 
 
 async def _play(user, seed, steps):

@@ -13,6 +13,7 @@ import traceback
 from pathlib import Path
 
 from tests.simulation.system import scenario
+from tests.simulation.system.observer import INTERNAL_ERROR
 
 RUN_S = 300
 """Of real time."""
@@ -38,7 +39,7 @@ def run(seed, steps=None, **options):
             _run_and_exit(seed, steps, directory, options)
         status = os.waitpid(child, 0)[1]
         if status:
-            return scenario.Result("no internal error", f"the process has ended with status {status}", [], 0, False)
+            return scenario.Result({INTERNAL_ERROR: f"the process has ended with status {status}"}, [], 0, False)
         return pickle.loads((directory / "result").read_bytes())
 
 
@@ -56,15 +57,15 @@ def _run_and_exit(seed, steps, directory, options):
         os._exit(1)
 
 
-def shorten(seed, steps, result, **options):
-    """Leaves out steps for as long as the same guarantee is violated. Returns the remaining steps and their result."""
+def shorten(seed, steps, result, guarantee):
+    """Leaves out steps for as long as the guarantee is violated. Returns the remaining steps and their result."""
     size = max(len(steps) // 2, 1)
     while size:
         at = len(steps) - size
         while at >= 0 and steps:
             fewer = steps[:at] + steps[at + size :]
-            attempt = run(seed, fewer, **options)
-            if attempt.guarantee == result.guarantee:
+            attempt = run(seed, fewer, until=[guarantee])
+            if guarantee in attempt.violations:
                 steps, result = fewer, attempt
             at -= size
         size //= 2
@@ -72,7 +73,8 @@ def shorten(seed, steps, result, **options):
 
 
 def report(seed, steps, result, *, with_output=False):
-    lines = [f"seed {seed}: {result.text}", f"steps: {' '.join(f'{name}:{number}' for name, number in steps)}", ""]
+    lines = [f"seed {seed}: {guarantee}: {text}" for guarantee, text in result.violations.items()]
+    lines += [f"--seed {seed} --steps {' '.join(f'{name}:{number}' for name, number in steps)}", ""]
     project = None
     for entry in result.transcript:
         if entry.project is not None and entry.project.services and project is None:

@@ -25,12 +25,13 @@ def first_project(rng):
     uploads = rng.choice(["", "", "uploads"])
     order, parallelism = rng.choice(["", "", "stop-first"]), rng.choice([None, None, 0, 2])
     replicas = rng.choice([None, 2, 3, 5])
-    services = [Service("web", "web", replicas=replicas, volume=uploads, order=order, parallelism=parallelism)]
+    web = Service("web", "web", replicas=replicas, volume=uploads, order=order, parallelism=parallelism)
+    services = [replace(web, has_admin=rng.random() < 0.4)]
     if rng.random() < 0.4:
         services.append(Service("worker", "worker", replicas=rng.choice([None, 4]), volume=uploads, has_secret=True))
     if rng.random() < 0.8:
         services.append(_database(rng, "db"))
-    if rng.random() < 0.3:
+    if rng.random() < 0.4:
         services.append(Service("tick", "job", overlap=rng.choice(["", "replace"])))
     return Project(tuple(services))
 
@@ -127,11 +128,12 @@ async def toggle_canary(user, rng):
     await _edit(user, rng, service, canary=not service.canary)
 
 
-@step(1)
+@step(2)
 async def toggle_hanging_job(user, rng):
     if service := _pick(user, rng, "job"):
         user.had_trouble = True
         await _edit(user, rng, service, hangs=not service.hangs)
+        await user.world.sleep(rng.choice([0, 340]))
 
 
 @step(2)

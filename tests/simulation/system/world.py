@@ -65,7 +65,7 @@ class World:
         self.project = Project()
         self.images = {}
         """The service of the Compose file that each image was built for, by the image's ID."""
-        self.site_hangs = False
+        self.site_hangs = self.site_crashes = False
         self.transcript = []
         self.observer = Observer(self)
         self._commands_running = 0
