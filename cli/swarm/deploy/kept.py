@@ -74,6 +74,9 @@ def volumes(client: Client, service: StackService, current: Deployed | None, las
     trial = copy.deepcopy(service)
     notes = list(anonymous.keep(client, trial, current, last))
     adopted = {mount.target for mount in _mounts(trial.spec) if mount not in _mounts(service.spec)}
+    if trial.risks != service.risks:  # it had such a volume, and an older client has dropped the mount
+        service.spec, service.risks = trial.spec, trial.risks
+        return notes
     if not _had_failover(service, current.spec):
         has_same_policy = service.spec.labels.get(VOLUMES) == current.spec.labels.get(VOLUMES)
         if adopted and has_same_policy and not _replaces_tasks(service, current.spec):
