@@ -3,7 +3,7 @@ groups:
   - name: shoal
     rules:
       - alert: ShoalTrouble
-        expr: sum by (about, kind, name) (shoal_trouble) > 0
+        expr: sum by (about, kind, name) (shoal_trouble{about!="labels"}) > 0 # labels only get warnings
         for: 5m # longer than a reboot
         labels: {severity: warning}
         annotations:

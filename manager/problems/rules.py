@@ -12,11 +12,13 @@ from typing import Final
 import msgspec
 from cryptography import x509
 
+from api.errors import InvalidArgument
 from api.types.mountsharing import start_first_warning, writable_local_volumes
 from api.types.objects import Eviction, EvictionCause, Node, NodeState, Service, Task, TaskState, Waiting
 from api.types.overview import Problem
 from api.types.usage import BACKGROUND_PROBLEMS_MAX, NodeUsage
 from api.wire import httplabels
+from api.wire.backups import refuse_password
 from api.wire.hints import hint as hint_for
 from base.clock import NS
 from manager.controlapi.pendingreasons import span, waiting
@@ -26,6 +28,7 @@ from manager.labels import names as label_names
 from manager.labels.availability import DRAIN_TIMEOUT
 from manager.labels.definitions import VOLUMES
 from manager.labels.dependson import ABSENT, WAITING
+from manager.labels.volumelabels import REPOSITORY
 from manager.orchestrator.progress import progress
 from manager.orchestrator.slots import meets
 from manager.problems import failures, stalls
@@ -312,6 +315,11 @@ def _of_service(view: View, service: Service, now: int) -> Iterator[Problem]:
     yield from service_problems(view, service, now)
     if ignored := label_names.warnings(service.spec):
         yield problem("label", f"{name} has a label without effect", "; ".join(ignored), HINT)
+    try:
+        refuse_password(service.spec.labels.get(REPOSITORY, ""))
+    except InvalidArgument as refusal:  # release 0.2.0 accepted it
+        what = f"{name} has a login in its label {REPOSITORY}"
+        yield problem("label", what, refusal.message, "change that password, and remove it from the label", "login")
     status = service.update_status
     if status is not None and status.state in PAUSED:
         far = progress(service, tasks)

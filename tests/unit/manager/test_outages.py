@@ -197,6 +197,12 @@ def test_a_single_task_that_starts_without_its_data_is_a_fault(old_node):
         assert faults(old_node, service, *slot_history(service, "n2", "n1")) == []
 
 
+def test_a_stored_login_in_a_backup_location_is_listed_without_its_password():
+    found = listed(with_labels(make.service(), {"shoal.backup.repository": "s3:https://ann:hunter2@host/bucket"}))
+    assert "web has a login in its label shoal.backup.repository" in [problem.what for problem in found]
+    assert "hunter2" not in repr(found)
+
+
 # --- without a leader -------------------------------------------------------------------------------------------------
 
 MANAGERS = [
