@@ -56,6 +56,7 @@ def decide(
     now: int = 0,
     totals: Mapping[str, Totals] | None = None,
     limits: Mapping[str, NodeLimit] | None = None,
+    replaced: Iterable[Task] = (),
 ) -> list[Decision]:
     """Schedule the pending tasks.
 
@@ -66,6 +67,7 @@ def decide(
         now: ns; recent failures before this time count against a node.
         totals: by node, the sum of further tasks that are not in `placed`.
         limits: by task ID, the nodes that its data allows.
+        replaced: tasks that still take their space, and will stop once the successor in their slot runs.
     """
     infos = {node.id: _info(node, (totals or {}).get(node.id)) for node in nodes}
     failures: Counter[tuple[str, int, str]] = Counter()
@@ -78,6 +80,9 @@ def decide(
             # A full disk is no matter of luck: the next task would fail there, too.
             count = FAILURES_MAX if NO_SPACE in task.status.err else 1
             failures[task.service_id, task.spec_version, task.node_id] += count
+    for task in replaced:
+        if task.node_id in infos:
+            infos[task.node_id].replaced[task.service_id] += 1
     decisions: list[Decision] = []
     limits = limits or {}
     for group in _groups(pending, limits):
@@ -204,7 +209,7 @@ def _ranking(task: Task, failures: Failures) -> Callable[[NodeInfo], Rank]:
     def rank(info: NodeInfo) -> Rank:
         failed_here = failures.get((service_id, spec_version, info.node.id), 0) if failures else 0
         avoided = failed_here if failed_here >= FAILURES_MAX else 0
-        return avoided, info.service_tasks.get(service_id, 0), info.tasks, info.node.id
+        return avoided, info.staying(service_id), info.tasks, info.node.id
 
     return rank
 
@@ -228,7 +233,7 @@ class _Sites:
         keys = constraints.spread_keys(task.spec.placement)
         for info in candidates:
             site = tuple(constraints.label(key, info.node) for key in keys)
-            self._held.update(dict.fromkeys(_around(site), info.service_tasks.get(task.service_id, 0)))
+            self._held.update(dict.fromkeys(_around(site), info.staying(task.service_id)))
             if fits(info):
                 self._heaps.setdefault(site, []).append((rank(info), info))
         for heap in self._heaps.values():

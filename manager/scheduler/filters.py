@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable
 from typing import Final
 
@@ -46,6 +47,13 @@ class NodeInfo(msgspec.Struct):
     ports: dict[Port, str] = msgspec.field(default_factory=dict)
     """Holders of the node's ports: empty for a task that is to stay, its slot for a task about to stop."""
     generic_resources: GenericResourcePool = msgspec.field(default_factory=GenericResourcePool)
+    replaced: Counter[str] = msgspec.field(default_factory=Counter)
+    """By service: those of `service_tasks` that have a successor."""
+
+    def staying(self, service_id: str) -> int:
+        """The count by which a service is spread. If a task counted while it is being replaced, its successor would go
+        to another replica's node, and a `start-first` update would end with one node empty."""
+        return self.service_tasks.get(service_id, 0) - self.replaced[service_id]
 
     def add(self, task: Task) -> None:
         """Count a present or future task of this node."""

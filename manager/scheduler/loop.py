@@ -17,6 +17,7 @@ from manager.labels import dependson, exclusive, locations, volumesets
 from manager.labels.pendingtasks import following
 from manager.scheduler.decide import Decision, decide
 from manager.scheduler.load import Load
+from manager.spec.reservations import occupies
 from manager.store.memory import Change
 from manager.store.store import Batch, Store
 from manager.store.transitions import Component
@@ -86,15 +87,33 @@ class Scheduler:
                     free.append(task)
         self._held, self._fencing = bool(held), any(is_exclusive(each.task.labels) for each in held)
         self._load.update(view.by_id(Task))
-        return held + _decide(free, nodes, self._load, now, limits)
+        return held + _decide(free, nodes, self._load, now, limits, _replaced(view, free))
+
+
+def _replaced(view: View, pending: list[Task]) -> list[Task]:
+    """The tasks that run beside their successors, in the services of the pending tasks that are such successors. Most
+    tasks follow one that has been told to stop, and then no service has to be read."""
+    successors = (task for task in pending if any(map(occupies, view.tasks_of_slot(task.service_id, task.slot))))
+    replaced: list[Task] = []
+    for service_id in dict.fromkeys(task.service_id for task in successors if task.slot):
+        wanted = [task for task in view.tasks_of_service(service_id) if task.wanted]
+        wanted.sort(key=lambda task: task.meta.created_at)
+        newest = {task.slot: task for task in wanted}
+        replaced += [task for task in wanted if task is not newest[task.slot] and occupies(task)]
+    return replaced
 
 
 def _decide(
-    tasks: list[Task], nodes: Mapping[str, Node], load: Load, now: int, limits: Mapping[str, locations.NodeLimit]
+    tasks: list[Task],
+    nodes: Mapping[str, Node],
+    load: Load,
+    now: int,
+    limits: Mapping[str, locations.NodeLimit],
+    replaced: list[Task],
 ) -> list[Decision]:
     """All tasks are decided together. If that fails, the services that fail on their own are left out."""
     with suppress(Exception):  # raised again below, unless a service is the cause
-        return decide(tasks, nodes.values(), load.others.values(), now, load.totals, limits)
+        return decide(tasks, nodes.values(), load.others.values(), now, load.totals, limits, replaced)
     by_service: dict[str, list[Task]] = {}
     for task in tasks:
         by_service.setdefault(task.service_id, []).append(task)
@@ -103,7 +122,7 @@ def _decide(
         with isolated(service_id):
             decide(own, nodes.values(), (), now)
             sound += own
-    return decide(sound, nodes.values(), load.others.values(), now, load.totals, limits)
+    return decide(sound, nodes.values(), load.others.values(), now, load.totals, limits, replaced)
 
 
 def _current(view: View, task: Task) -> Task:
