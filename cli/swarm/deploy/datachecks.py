@@ -126,6 +126,22 @@ def second_writers(stack: Stack, current: Mapping[str, Deployed], left_running: 
     return found
 
 
+def other_users(stack: Stack, current: Mapping[str, Deployed], cluster: Cluster, leaving: Collection[str]) -> list[str]:
+    """A warning for each volume that a service gets while one outside this deployment uses it, as after a stack was
+    renamed. Stacks may share a volume on purpose, so this is no refusal."""
+    known = {*leaving, *(service.spec.name for service in stack.services)}
+    found = []
+    for service in stack.services if not stack.is_rollback else ():
+        for name in sorted(_gained(service, current) - {service.shared_volume}):
+            users = {slot.partition(".")[0] for row in _copies(cluster, name) for slot in row.slots} - known
+            if users:
+                found.append(
+                    f"{service.spec.name}: writes to volume {name}, which {min(users)} uses too. Two servers on one "
+                    "volume corrupt a database"
+                )
+    return found
+
+
 def order_handovers(stack: Stack, current: Mapping[str, Deployed]) -> list[str]:
     """Changes the stack so that a service gives data up before another one gets it. Returns why that is impossible."""
     handovers = []

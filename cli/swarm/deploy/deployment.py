@@ -117,7 +117,7 @@ class Deployment:
         cluster = survey(self._client, stack, current, self._node_id)
         placer = Placer(stack, current, cluster)
         self._locations = placer.place()
-        self.notes += placer.notes
+        self.notes += placer.notes + datachecks.other_users(stack, current, cluster, leaving)
         risks = placer.risks + datachecks.risks(stack, current, cluster, leaving)
         if risks and not self._given.allow_empty_volumes:
             raise refusal(

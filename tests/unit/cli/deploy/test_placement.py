@@ -309,6 +309,16 @@ def test_a_service_that_has_left_the_file_must_not_keep_writing() -> None:
     assert not datachecks.second_writers(renamed, present({"db": mounting("v"), "pg": mounting("v")}), ["s_db"])
 
 
+def test_a_volume_that_another_stack_uses_gets_a_warning() -> None:
+    stack, cluster = (
+        stack_of({"db": mounting("v")}),
+        Cluster(this_node="m1", nodes=NODES, volumes=[copy("v", "w1", "old_db.1")]),
+    )
+    assert "which old_db uses too" in datachecks.other_users(stack, {}, cluster, [])[0]
+    assert not datachecks.other_users(stack, {}, cluster, ["old_db"])
+    assert not datachecks.other_users(stack, present(stack), cluster, [])
+
+
 def test_a_service_gives_a_volume_up_before_another_one_gets_it() -> None:
     current = present({"a": mounting("x"), "b": mounting("y")})
     stack = stack_of({"a": mounting("y"), "b": mounting("z")})
