@@ -49,14 +49,35 @@ def recorded(before: Service, after: Service, tasks: Sequence[Task]) -> Service:
     return replace(after, relabelings=[Relabeling(task_ids=ids, labels=dict(key)) for key, ids in groups.items()])
 
 
-def addresses(service: Service, tasks: Iterable[Task]) -> dict[int, str]:
+def addresses(service: Service, tasks: Sequence[Task]) -> dict[int, str]:
     """As `publishing.wanted`, with the addresses that earlier tasks still need."""
     found = publishing.wanted(service.spec.labels)
     for labels in earlier_labels(service, tasks):
-        for port, value in publishing.wanted(labels).items():
-            opened = port not in found or publishing.is_everywhere(found[port])
-            if opened or (publishing.is_loopback(value) and not publishing.is_loopback(found[port])):
-                found[port] = value
+        for number, value in publishing.wanted(labels).items():
+            opened = number not in found or publishing.is_everywhere(found[number])
+            if opened or (publishing.is_loopback(value) and not publishing.is_loopback(found[number])):
+                found[number] = value
+    # An update can also publish a private port of the tasks under another number.
+    private = _private_targets(service, tasks)
+    for port in service.endpoint.ports if private and service.endpoint is not None else ():
+        if (port.protocol, port.target_port) in private:
+            found.setdefault(port.published_port, private[port.protocol, port.target_port])
+    return found
+
+
+def _private_targets(service: Service, tasks: Iterable[Task]) -> dict[tuple[str, int], str]:
+    """By protocol and port in the container, the addresses of ports that earlier tasks had only on such addresses."""
+    recorded, found = _recorded(service), {}
+    for task in filter(_may_serve, tasks):
+        private = publishing.wanted(recorded.get(task.id, task.labels))
+        if not private or task.endpoint is None or _is_current(task, service):
+            continue
+        public = {
+            (port.protocol, port.target_port) for port in task.endpoint.ports if port.published_port not in private
+        }
+        for port in task.endpoint.ports:
+            if (port.protocol, port.target_port) not in public:
+                found[port.protocol, port.target_port] = private[port.published_port]
     return found
 
 

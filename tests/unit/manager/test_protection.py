@@ -138,6 +138,18 @@ async def test_a_private_address_stays_while_an_old_task_serves() -> None:
     assert protection.addresses(site.service, [site.start()]) == {}
 
 
+def test_a_private_port_stays_private_under_another_number() -> None:
+    def endpoint(*numbers: tuple[int, int]) -> Endpoint:
+        return Endpoint(
+            ports=[PortConfig(published_port=published, target_port=target) for published, target in numbers]
+        )
+
+    old = make.task(make.service(task=make.template("old")))
+    old = replace(old, labels={"shoal.publish.9000": "127.0.0.1"}, endpoint=endpoint((80, 80), (9000, 9000)))
+    found = protection.addresses(make.service(version=2, endpoint=endpoint((80, 80), (9001, 9000))), [old])
+    assert (found.get(9001), found.get(80)) == ("127.0.0.1", None)
+
+
 @pytest.mark.parametrize(("address", "isolated"), [("127.0.0.1,::1", True), ("10.0.0.5", False), ("", False)])
 async def test_other_stacks_cannot_reach_a_service_on_loopback(address: str, isolated: bool) -> None:
     store, _ = await nets.told(net=nets.network(ingress=True))
