@@ -32,9 +32,9 @@ def _act(user, command, kind, request, count):
     if kind == "kill client":
         command.kill()
     if kind == "kill leader" and "daemon" not in user.faults and (leader := world.leader()) is not None:
+        name = leader.name
+        user.begin_fault("daemon", f"script/lab kill {name}", f"script/lab start {name}", leader.start_daemon)
         leader.kill_daemon()
-        user.faults["daemon"] = leader.start_daemon
-        user.disturb()
     if kind in ("second client", "lose request and scale"):
         name = command.project.with_role("web")[0].full_name
         user.second_client = world.user.spawn(world.docker("service", "scale", "--detach", f"{name}={count}"))

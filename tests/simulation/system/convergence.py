@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 
-from tests.simulation.system.faults import end_fault
 from tests.simulation.system.project import PERIOD_S
 
 WITHIN_S = 180.0
@@ -19,7 +18,7 @@ async def check(user):
         for message in world.receivers.hook.messages:
             user.require(False, "outages are sent", f"ordinary operation has sent: {message.text}")
     for name in list(user.faults):
-        await end_fault(user, name)
+        await user.end_fault(name)
     if user.drained:
         await _repeat(world, "node", "update", "--availability", "active", user.drained)
         user.drained = None

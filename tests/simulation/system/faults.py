@@ -26,30 +26,11 @@ def _host(user, rng):
     return host if host is not None and host.daemon_runs else None
 
 
-def _begin(user, name, line, repair_line, repair):
-    """`repair`: a function, which may return a coroutine."""
-
-    async def end():
-        user.world.note(repair_line)
-        if (pending := repair()) is not None:
-            await pending
-
-    user.world.note(line)
-    user.faults[name] = end
-    user.had_trouble = True
-
-
-def _power_off(user, host):
-    name = host.name
-    _begin(user, f"power {name}", f"script/lab kill --host {name}", f"script/lab start {name}", host.power_on)
-    host.power_off()
-
-
 @fault(4)
 async def power_loss(user, rng):
     host = _host(user, rng)
     if host is not None and sum(not other.powered for other in user.world.hosts.values()) < 3:
-        _power_off(user, host)
+        user.power_off(host)
         await user.world.sleep(rng.choice([0, 5, 30, 140]))
 
 
@@ -57,7 +38,7 @@ async def power_loss(user, rng):
 async def lose_quorum(user, rng):
     for name in rng.sample(MANAGERS, 2):
         if (host := user.world.hosts[name]).daemon_runs:
-            _power_off(user, host)
+            user.power_off(host)
     await user.world.sleep(rng.choice([30, 140]))
     await repair(user, rng)
 
@@ -66,10 +47,10 @@ async def lose_quorum(user, rng):
 async def kill_daemon(user, rng):
     host = _host(user, rng)
     if host is not None and "daemon" not in user.faults:
-        _begin(user, "daemon", f"script/lab kill {host.name}", f"script/lab start {host.name}", host.start_daemon)
+        user.begin_fault("daemon", f"script/lab kill {host.name}", f"script/lab start {host.name}", host.start_daemon)
         host.kill_daemon()
         await user.world.sleep(rng.choice([1, 10, 40]))
-        await end_fault(user, "daemon")
+        await user.end_fault("daemon")
 
 
 @fault(2)
@@ -81,7 +62,7 @@ async def partition(user, rng):
     host = _host(user, rng)
     if host is not None and "partition" not in user.faults:
         line = f"script/lab partition {host.name} / {','.join(name for name in user.world.hosts if name != host.name)}"
-        _begin(user, "partition", line, "script/lab heal", lambda: set_cut_off(False))
+        user.begin_fault("partition", line, "script/lab heal", lambda: set_cut_off(False))
         set_cut_off(True)
         await user.world.sleep(rng.choice([0, 3, 30]))
 
@@ -93,7 +74,7 @@ async def slow_host(user, rng):
         name, normal, slow = rng.choice([("disk_s", host.disk_s, 0.3), ("latency_s", host.latency_s, 0.15)])
         part = "each write" if name == "disk_s" else "each packet"
         line = f"# {part} of {host.name} takes {slow} s"
-        _begin(user, "slow host", line, f"# {host.name} is fast again", lambda: setattr(host, name, normal))
+        user.begin_fault("slow host", line, f"# {host.name} is fast again", lambda: setattr(host, name, normal))
         setattr(host, name, slow)
         user.replayable = False
 
@@ -104,12 +85,12 @@ async def clock_step(user, rng):
     host, error_s = _host(user, rng), rng.choice([-1800, -90, 90, 1800, 1800])
     if host is not None:
         line = f"# the clock of {host.name} is set by {error_s:+} s"
-        _begin(user, "clock", line, "# the clock is corrected", lambda: setattr(host, "clock_error_s", 0))
+        user.begin_fault("clock", line, "# the clock is corrected", lambda: setattr(host, "clock_error_s", 0))
         host.clock_error_s, user.replayable = error_s, False
         await user.world.sleep(rng.choice([3, 20, 70]))
         # Any change stores the leader's time.
         await user.world.docker("node", "update", "--availability", "drain" if user.drained == "m3" else "active", "m3")
-        await end_fault(user, "clock")
+        await user.end_fault("clock")
 
 
 @fault(2)
@@ -125,8 +106,7 @@ async def hang_site(user, rng):
     """Its program accepts requests and never responds, although its health check passes."""
     world = user.world
     if not world.site_hangs:
-        _begin(
-            user,
+        user.begin_fault(
             "hang",
             "# the site's program hangs",
             "# it responds again",
@@ -142,7 +122,7 @@ async def crash_loop(user, rng):
     world = user.world
     if not world.site_crashes:
         line = "# from now on the site's program crashes"
-        _begin(user, "crashes", line, "# it works again", lambda: setattr(world, "site_crashes", False))
+        user.begin_fault("crashes", line, "# it works again", lambda: setattr(world, "site_crashes", False))
         world.site_crashes, user.replayable = True, False
         for container in world.containers():
             if container.role == "web":
@@ -156,7 +136,7 @@ async def full_disk(user, rng):
     host = _host(user, rng)
     if host is not None and "full disk" not in user.faults:
         line = f"# the disk of {host.name} has no room for images"
-        _begin(user, "full disk", line, "# it has room again", lambda: setattr(host, "no_room_for_images", False))
+        user.begin_fault("full disk", line, "# it has room again", lambda: setattr(host, "no_room_for_images", False))
         host.no_room_for_images, user.replayable = True, False
 
 
@@ -165,7 +145,9 @@ async def repository_down(user, rng):
     repository = user.world.repository
     if repository.reachable:
         line = "# the backup server goes down"
-        _begin(user, "repository", line, "# the backup server is back", lambda: setattr(repository, "reachable", True))
+        user.begin_fault(
+            "repository", line, "# the backup server is back", lambda: setattr(repository, "reachable", True)
+        )
         repository.reachable, user.replayable = False, False
 
 
@@ -174,17 +156,12 @@ async def receiver_down(user, rng):
     receiver = rng.choice(user.world.receivers.all)
     if "receiver" not in user.faults:
         line = f"# the receiver {receiver.name} responds with 503"
-        _begin(user, "receiver", line, "# the receiver is back", lambda: setattr(receiver, "down", False))
+        user.begin_fault("receiver", line, "# the receiver is back", lambda: setattr(receiver, "down", False))
         receiver.down = True
 
 
 @fault(4)
 async def repair(user, rng):
     for name in list(user.faults):
-        await end_fault(user, name)
+        await user.end_fault(name)
     await user.world.sleep(rng.choice([0, 10, 50]))
-
-
-async def end_fault(user, name):
-    await user.faults.pop(name)()
-    user.disturb()

@@ -261,10 +261,20 @@ async def toggle_drain(user, rng):
     user.disturb()
 
 
+async def _database_with(user, rng, **labels):
+    """A database with a named volume. If it lacks the labels that a command needs, they are deployed first."""
+    service = _pick(user, rng, "db")
+    if service is None or service.volume == ANONYMOUS:
+        return None
+    if service != replace(service, **labels):
+        await _edit(user, rng, service, **labels)
+        await user.world.sleep(10)
+    return replace(service, **labels)
+
+
 @step(2)
 async def move_volume(user, rng):
-    service = _pick(user, rng, "db")
-    if service is not None and user.is_calm():
+    if user.is_calm() and (service := await _database_with(user, rng, moves=True)):
         command = await user.world.shoal("volume", "move", service.full_name, host=_manager(user, rng))
         user.check_runs(command, service, r" to (\w+)")
 
@@ -272,26 +282,31 @@ async def move_volume(user, rng):
 @step(3)
 async def failover(user, rng):
     """Of a database whose host has failed, or else for practice."""
-    service = _pick(user, rng, "db")
-    if service is not None and service.moves:
-        user.accept_older_data(service)
-        user.had_trouble = True
-        force = ["--force"] if user.world.containers(service.full_name) else []
-        command = await user.world.shoal("volume", "failover", service.full_name, *force)
-        user.check_runs(command, service, r" on (\w+)\. ")
+    world, service = user.world, await _database_with(user, rng, moves=True)
+    if service is None:
+        return
+    hosts = [container.host for container in world.containers(service.full_name)]
+    if hosts and not user.faults and rng.random() < 0.6:
+        user.power_off(hosts[0])
+        await world.sleep(rng.choice([5, 30]))
+    user.accept_older_data(service)
+    user.had_trouble = True
+    force = ["--force"] if world.containers(service.full_name) else []
+    command = await world.shoal("volume", "failover", service.full_name, *force)
+    user.check_runs(command, service, r" on (\w+)\. ")
 
 
 @step(2)
 async def back_up(user, rng):
-    service = _pick(user, rng, "db")
-    if service is not None and service.backed_up:
+    if service := await _database_with(user, rng, backed_up=True):
         await user.back_up(service)
 
 
 @step(1)
 async def restore(user, rng):
-    service = _pick(user, rng, "db")
-    if service is not None and service.backed_up:
+    if service := await _database_with(user, rng, backed_up=True):
+        if rng.random() < 0.7:
+            await user.back_up(service)
         user.accept_older_data(service)
         user.had_trouble = True
         command = await user.world.shoal("volume", "restore", service.full_name, "--replace")

@@ -23,7 +23,7 @@ class User:
         """Since that deployment."""
         self.drained = None
         self.faults = {}
-        """The open ones: by name, a coroutine function that ends it."""
+        """The open ones, by name."""
         self.disturbed_s = -CALM_S
         self.had_trouble = False
         """A fault, a bad build, or a failed command: something that may be worth a message."""
@@ -43,6 +43,24 @@ class User:
 
     def disturb(self):
         self.disturbed_s, self.had_trouble = self.world.now_s, True
+
+    def begin_fault(self, name, line, repair_line, repair):
+        """The lines are for the transcript. `repair`: a function, which may return a coroutine."""
+        self.world.note(line)
+        self.faults[name] = repair_line, repair
+        self.had_trouble = True
+
+    async def end_fault(self, name):
+        line, repair = self.faults.pop(name)
+        self.world.note(line)
+        if (pending := repair()) is not None:
+            await pending
+        self.disturb()
+
+    def power_off(self, host):
+        name = host.name
+        self.begin_fault(f"power {name}", f"script/lab kill --host {name}", f"script/lab start {name}", host.power_on)
+        host.power_off()
 
     def is_calm(self, tolerated=()):
         return not self.faults.keys() - set(tolerated) and self.world.now_s - self.disturbed_s >= CALM_S

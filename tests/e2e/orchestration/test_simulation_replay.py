@@ -1,0 +1,17 @@
+"""The simulation of the whole system is faithful: a lab gives the same results for the same commands."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.e2e.conftest import RUN
+from tests.simulation.system.replay import replay, simulate
+
+
+@pytest.mark.thorough
+@pytest.mark.timeout(900)
+def test_a_simulated_sequence_has_the_same_results_on_a_lab():
+    result = simulate(1020)
+    assert (result.violations, result.replayable) == ({}, True)
+    assert sum("shoal deploy" in entry.line for entry in result.transcript) > 2
+    assert replay(f"{RUN}-replay", result.transcript) == []

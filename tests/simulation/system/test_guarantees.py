@@ -1,0 +1,68 @@
+"""The guarantees hold in fixed random sequences, and the checkers find what an earlier release got wrong."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import subprocess
+import sys
+
+import pytest
+
+from lab.paths import ROOT
+from tests.releases import V0_3_1, unpack
+
+SEEDS = range(1, 13)
+FOUND_IN_0_3_1 = {
+    "one writer": "--seed 24 --steps rename_service:73085434",
+    "data stays": "--seed 17 --steps rename_volume:1056111127",
+    "success is true": "--seed 5 --steps change_secret:990598696 change_secret:346521436",
+    "no side effects": "--seed 6 --steps docker_scale:797974269",
+    "old until new": "OLD",
+    "spread": "SPREAD",
+    "protection holds": "--seed 14 --steps toggle_admin_page:250759716",
+    "convergence": "CONV",
+    "outages are sent": "--seed 23 --steps toggle_hanging_job:555146385",
+}
+"""For each checker, a short sequence that violates its guarantee in that release."""
+
+
+def simulate(*words, tree=ROOT):
+    """In a process of its own, because the simulation replaces parts of the standard library."""
+    command = [sys.executable, "-m", "tests.simulation.system", "--no-shorten", *words]
+    environment = {name: value for name, value in os.environ.items() if name != "PYTHONDONTWRITEBYTECODE"}
+    return subprocess.run(command, cwd=tree, env=environment, capture_output=True, text=True, check=False)
+
+
+@pytest.mark.parametrize("seed", SEEDS)
+def test_random_sequences_keep_every_guarantee(seed):
+    done = simulate(f"--seed={seed}", "--output")
+    assert done.returncode == 0, done.stdout + done.stderr
+
+
+@pytest.mark.parametrize("guarantee", FOUND_IN_0_3_1)
+def test_a_sequence_that_violated_a_guarantee_keeps_it(guarantee):
+    done = simulate(*FOUND_IN_0_3_1[guarantee].split(), "--output")
+    assert done.returncode == 0, done.stdout + done.stderr
+
+
+@pytest.fixture(scope="module")
+def release_0_3_1(tmp_path_factory):
+    tree = tmp_path_factory.mktemp("release")
+    unpack(V0_3_1, tree)
+    shutil.copytree(ROOT / "tests/simulation/system", tree / "tests/simulation/system")
+    (tree / "tests/__init__.py").touch()
+    return tree
+
+
+@pytest.mark.parametrize("guarantee", FOUND_IN_0_3_1)
+def test_each_checker_finds_its_fault_in_release_0_3_1(release_0_3_1, guarantee):
+    done = simulate("--until", guarantee, *FOUND_IN_0_3_1[guarantee].split(), tree=release_0_3_1)
+    assert f": {guarantee}: " in done.stdout, done.stdout + done.stderr
+
+
+def test_a_seed_gives_the_same_run_each_time():
+    words = ["--seed=3", "--verbose", "--steps", "new_build:1", "power_loss:2", "rollback:3"]
+    first, second = simulate(*words), simulate(*words)
+    assert "script/lab kill --host" in first.stderr
+    assert first.stderr == second.stderr
