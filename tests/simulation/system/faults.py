@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tests.simulation.system.steps import step
+from tests.simulation.system.steps import new_build, step
 from tests.simulation.system.world import MANAGERS
 
 FAULTS = []
@@ -138,6 +138,8 @@ async def full_disk(user, rng):
         line = f"# the disk of {host.name} has no room for images"
         user.begin_fault("full disk", line, "# it has room again", lambda: setattr(host, "no_room_for_images", False))
         host.no_room_for_images, user.replayable = True, False
+        if rng.random() < 0.6:  # otherwise nothing may need an image before the repair
+            await new_build(user, rng)
 
 
 @fault(2)

@@ -108,8 +108,7 @@ class _Player:
         environment = self._lab.environment()
         environment["PATH"] = f"{self._programs}:{environment['PATH']}"
         done = subprocess.run(
-            self._lab.command(host, words),
-            cwd=self._project,
+            self._lab.command(host, ["env", f"--chdir={self._project}", *words]),
             env=environment,
             input=stdin,
             capture_output=True,

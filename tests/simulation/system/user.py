@@ -120,15 +120,25 @@ class User:
     @contextlib.asynccontextmanager
     async def _keeping_databases(self, project):
         """A node without room for the new image keeps its database running."""
-        full = [host for host in self.world.hosts.values() if host.no_room_for_images]
         healthy = self.deployed is not None and self.is_calm(tolerated=["full disk"]) and not self.drained
-        names = {service.full_name for service in project.with_role("db") if not service.broken}
-        before = [found for host in full for found in host.containers.running() if healthy and found.service in names]
+        kept = [
+            container
+            for service in project.with_role("db")
+            for container in self.world.containers(service.full_name)
+            if container.host.no_room_for_images and not self._has_build(container.host, service.build)
+        ]
+        if healthy and kept and await self.world.until_quiet():
+            kept = [container for container in kept if container.running]
+        else:
+            kept = []
         yield
-        for container in before if self.is_calm(tolerated=["full disk"]) else ():
-            text = f"{container} was stopped for a successor whose image did not fit on the disk"
-            serves = any(found.service == container.service for found in self.world.containers())
-            self.require(serves, "old until new", text)
+        if self.is_calm(tolerated=["full disk"]):
+            for container in kept:
+                text = f"{container} was stopped for a successor whose image did not fit on the disk"
+                self.require(container.running, "old until new", text)
+
+    def _has_build(self, host, build):
+        return any(self.world.images[image].build == build for image in host.engine.store.index.images)
 
     # --- checks around any command ----------------------------------------------------------------------------------
 
