@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import itertools
 import os
 import random
 import signal
@@ -47,6 +48,7 @@ PRODUCT = ("api.", "base.", "ca.", "cli.", "daemon.", "manager.", "raft.", "work
 def install(world):
     _time(world.loop)
     _randomness(world.seed)
+    _order_of_sets()
     _threads(world.loop)
     _network(world)
     _grpc(world.network)
@@ -78,6 +80,20 @@ def _time(loop):
 def _randomness(seed):
     random.seed(seed)
     os.urandom = random._urandom = random.Random(f"kernel {seed}").randbytes
+
+
+def _order_of_sets():
+    """Objects are hashed by their address, so a set of them would have another order in each replay."""
+    numbers = itertools.count()
+
+    def number(item):
+        return vars(item).setdefault("_number", next(numbers))
+
+    modules = [module for name, module in sys.modules.items() if name.startswith(PRODUCT)]
+    classes = {kind for module in modules for kind in vars(module).values() if type(kind) is type}
+    for kind in (asyncio.Event, *(kind for kind in classes if kind.__module__.startswith(PRODUCT))):
+        if kind.__hash__ is object.__hash__ and kind.__dictoffset__:
+            kind.__hash__ = number
 
 
 def _threads(loop):
