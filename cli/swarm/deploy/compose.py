@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import contextlib
 import json
 import os
+import re
 import subprocess
 import sys
 import tempfile
@@ -14,9 +16,18 @@ from typing import Any, Final
 
 from api.client.stackcli import docker_program
 from api.errors import InvalidArgument, NotFound
+from cli import output
 from cli.swarm.deploy import references
 
-FILE_NAMES: Final = ("compose.yaml", "compose.yml", "docker-compose.yaml", "docker-compose.yml")
+FILE_NAMES: Final = ("compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml")
+OVERRIDE_NAMES: Final = (
+    *("compose.override.yml", "compose.override.yaml"),
+    *("docker-compose.override.yml", "docker-compose.override.yaml"),
+)
+"""Both in the order in which Compose prefers them."""
+_EXTRA_SERVICE: Final = "references-in-labels"
+_KEY: Final = re.compile(r"[A-Za-z0-9._-]+")
+_MAPPING_KEY: Final = re.compile(r"""(?<![A-Za-z0-9._-])([A-Za-z0-9._-]+)["']?[ \t]*:""")
 READ_BYTES_MAX: Final = 1000 * 1024
 
 
@@ -46,29 +57,66 @@ class Project:
         InvalidArgument with Compose's message, or NotFound."""
         config = self._with_profiles_of(wanted)
         named = {(named.kind, named.name) for found in references.in_file(config).values() for named in found}
-        if any(kind != "service" and name not in config.get(f"{kind}s", {}) for kind, name in named):
-            for kind, declared in self._unmounted_files(config["name"]).items():
+        missing = [name for kind, name in named if kind != "service" and name not in config.get(f"{kind}s", {})]
+        if missing:
+            for kind, declared in self._unmounted_files(missing).items():
                 config[kind] = declared | config.get(kind, {})
         return config
 
-    def _unmounted_files(self, name: str) -> dict[str, dict[str, Any]]:
-        """Compose leaves out the secrets and configs that no service mounts, unless it does not interpolate. So it
-        reads them a second time, from a file whose only service mounts them all."""
-        raw = self._run("config", "--format=json", "--no-interpolate", "--no-path-resolution", directory=self.directory)
-        if raw.returncode:
-            raise InvalidArgument(f"cannot read the secrets and configs of the Compose file: {raw.stderr.strip()}")
-        declared = {kind: json.loads(raw.stdout).get(kind, {}) for kind in ("secrets", "configs")}
-        service = {"image": "none", **{kind: list(keys) for kind, keys in declared.items()}}
-        command = [word for word in self._command if not word.startswith("--file=")]
-        command += [f"--project-directory={self.directory}", "--file=-", "config", "--format=json"]
-        text = json.dumps({"name": name, "services": {"all": service}, **declared}, ensure_ascii=False)
-        done = subprocess.run(
-            command, env=self._environment, input=text, capture_output=True, encoding="utf-8", check=False
-        )
+    def _unmounted_files(self, names: Sequence[str]) -> dict[str, dict[str, Any]]:
+        """Compose leaves out the secrets and configs that no service mounts. So it reads the files a second time, with
+        a further service that mounts every key that may be declared. `names`: those that labels use."""
+        paths = self._paths()
+        keys = sorted(self._possible_keys(paths, names))
+        service = {"image": "none", "secrets": keys, "configs": keys}
+        with tempfile.NamedTemporaryFile("w", suffix=".yaml") as override:
+            json.dump({"services": {_EXTRA_SERVICE: service}}, override)
+            override.flush()
+            # Unlike --file, the variable does not change which .env files Compose reads.
+            variables = {"COMPOSE_FILE": "\n".join([*paths, override.name]), "COMPOSE_PATH_SEPARATOR": "\n"}
+            options = [f"--file={override.name}"] if self._files else []
+            done = self._run(*options, "config", "--format=json", "--no-consistency", variables=variables)
         if done.returncode:
             raise InvalidArgument(f"cannot read the secrets and configs of the Compose file: {done.stderr.strip()}")
         found = json.loads(done.stdout.replace("$$", "$"))
-        return {kind: found.get(kind, {}) for kind in declared}
+        return {kind: found.get(kind, {}) for kind in ("secrets", "configs")}
+
+    def _possible_keys(self, paths: Sequence[str], names: Sequence[str]) -> set[str]:
+        """A label has the key, the key after a stack's name, or the `name` that the file gives to any key."""
+        keys = {name.split("_", count)[-1] for name in names for count in range(name.count("_") + 1)}
+        for path in paths:
+            with contextlib.suppress(OSError):  # Compose reports it
+                keys.update(_MAPPING_KEY.findall(Path(path).read_text(encoding="utf-8", errors="replace")))
+        if "include" in keys:
+            # Without interpolation Compose lists all keys, but it rejects many valid files.
+            raw = self._run("config", "--format=json", "--no-interpolate")
+            if raw.returncode:
+                output.warn(
+                    "cannot list the secrets and configs of included files. A label finds one that no service mounts "
+                    "by its key, but not by its name attribute"
+                )
+            else:
+                keys.update(key for kind in ("secrets", "configs") for key in json.loads(raw.stdout).get(kind, {}))
+        return {key for key in keys if _KEY.fullmatch(key)}
+
+    def _paths(self) -> list[str]:
+        """Of the files that Compose merges."""
+        if self._files:
+            return self._files
+        # The variables may be in a .env file, which Compose before 2.29 reveals only by interpolation.
+        labels = {"files": "${COMPOSE_FILE:-}", "separator": "${COMPOSE_PATH_SEPARATOR:-}"}
+        text = json.dumps({"name": "paths", "services": {_EXTRA_SERVICE: {"image": "none", "labels": labels}}})
+        done = self._run("--file=-", "config", "--format=json", text=text)
+        if done.returncode:
+            raise InvalidArgument(f"cannot read the variable COMPOSE_FILE: {done.stderr.strip()}")
+        values = json.loads(done.stdout.replace("$$", "$"))["services"].get(_EXTRA_SERVICE, {}).get("labels", {})
+        if values.get("files"):
+            return [os.path.abspath(path) for path in values["files"].split(values.get("separator") or os.pathsep)]
+        paths = []
+        for names in (FILE_NAMES, OVERRIDE_NAMES):
+            existing = [str(self.directory / name) for name in names if (self.directory / name).exists()]
+            paths += existing[:1]
+        return paths
 
     def _with_profiles_of(self, wanted: Sequence[str]) -> dict[str, Any]:
         config = self._config()
@@ -126,13 +174,18 @@ class Project:
                 raise InvalidArgument("the build failed, see its output above. The stack is unchanged")
 
     def _run(
-        self, *arguments: str, options: bool = True, directory: Path | None = None
+        self,
+        *arguments: str,
+        options: bool = True,
+        directory: Path | None = None,
+        variables: Mapping[str, str] | None = None,
+        text: str = "",
     ) -> subprocess.CompletedProcess[str]:
         return subprocess.run(
             [*(self._command if options else self._command[:2]), *arguments],
-            env=self._environment,
+            env={**self._environment, **(variables or {})},
             cwd=directory,
-            stdin=subprocess.DEVNULL,
+            input=text,
             capture_output=True,
             encoding="utf-8",
             errors="replace",

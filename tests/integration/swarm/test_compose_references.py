@@ -1,0 +1,69 @@
+"""Compose tells the secrets that only a label names, for any file that it accepts."""
+
+from __future__ import annotations
+
+import os
+
+import pytest
+
+from cli.swarm.deploy.compose import Project
+from tests.support.deploy import docker_with_compose
+
+FILE = """
+services:
+  web:
+    image: nginx
+    labels: {shoal.http.basic-auth: "secret:%s"}
+    %s
+secrets: {admins: {file: "${USERS:-./users}", name: passwords}}
+"""
+
+
+@pytest.fixture(scope="module")
+def programs():
+    with docker_with_compose() as directory:
+        yield directory
+
+
+@pytest.fixture
+def secrets(programs, tmp_path, monkeypatch):
+    monkeypatch.setenv("PATH", f"{programs}:{os.environ['PATH']}")
+    monkeypatch.chdir(tmp_path)
+
+    def read(texts, **options):
+        for name, text in ({"base.yaml": "services: {b: {image: nginx}}"} | texts).items():
+            (tmp_path / name).write_text(text)
+        config = Project("shop", dict(os.environ), **options).config([])
+        assert set(config["services"]) <= {"web", "b"}
+        return {key: os.path.relpath(secret["file"]) for key, secret in config["secrets"].items()}
+
+    return read
+
+
+@pytest.mark.parametrize(
+    ("name", "line"),
+    [
+        ("admins", 'volumes: ["${D:-/srv/x}:/data:ro"]'),
+        ("passwords", "pull_policy: ${PP:-always}"),
+        ("handmade", 'extends: {file: "${B:-base.yaml}", service: b}'),
+        ("admins", '\ninclude: ["${B:-base.yaml}"]'),
+    ],
+)
+def test_variables_may_be_anywhere(secrets, name, line):
+    assert secrets({"compose.yaml": FILE % (name, line), ".env": "USERS=./new"}) == {"admins": "new"}
+
+
+def test_the_same_files_are_merged_as_at_first(secrets):
+    files = {"compose.yaml": FILE % ("admins", ""), "compose.override.yaml": "secrets: {admins: {file: ./second}}"}
+    files["other.yaml"] = "secrets: {admins: {file: ./third}}"
+    assert secrets(files) == {"admins": "second"}
+    assert secrets(files, files=["compose.yaml"]) == {"admins": "users"}
+    assert secrets(files | {".env": "COMPOSE_FILE=compose.yaml:other.yaml"}) == {"admins": "third"}
+
+
+def test_a_secret_of_an_included_file_is_found_by_its_name(secrets):
+    files = {
+        "compose.yaml": FILE % ("staff-list", "\ninclude: [base.yaml]"),
+        "base.yaml": "services: {b: {image: nginx}}\nsecrets: {staff: {file: ./staff, name: staff-list}}",
+    }
+    assert secrets(files)["staff"] == "staff"
