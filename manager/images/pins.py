@@ -55,7 +55,9 @@ def choose(current: PinnedImage | None, local: PinnedImage | None) -> PinnedImag
 
 
 def was_rolled_back_from(service: Service, build: PinnedImage) -> bool:
-    """Whether the service has had this build, and has returned to an older one. The image's name still stands for it,
-    but it is no new build."""
+    """Whether the service has returned to an older build, and this one is not newer than all that it has had. The
+    image's name stands for another of those on each manager that has built one, and none of them is a new build."""
     current, newest = service.spec.task_template.pinned_image, newest_build(service)
-    return current is not None and newest is not None and current.images != newest.images == build.images
+    if current is None or newest is None or current.images in (newest.images, build.images):
+        return False
+    return build.images == newest.images or build.named_at <= newest.named_at

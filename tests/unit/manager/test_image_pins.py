@@ -58,3 +58,10 @@ def test_scaling_keeps_the_pin_of_a_service_with_secrets_as_variables() -> None:
         sent, mode=make.service(1).spec.mode, task_template=replace(sent.task_template, container_spec=container)
     )
     assert pins.leaves_tasks_alone(pins.with_pin(service_spec(stored), OLD), sent)
+
+
+def test_every_build_up_to_the_newest_counts_as_rolled_back() -> None:
+    third = PinnedImage(id="sha256:3", name="app", node_id="m3", named_at=3)
+    service = replace(make.service(task=replace(make.template(), pinned_image=OLD)), newest_build=third)
+    builds = (OLD, NEW, third, replace(NEW, id="sha256:4", named_at=4))
+    assert [pins.was_rolled_back_from(service, build) for build in builds] == [False, True, True, False]
