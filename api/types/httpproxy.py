@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import Final
 
+from msgspec.structs import replace
+
 from api.types.base import Api, Record
 from api.types.objects import Meta
 
@@ -82,7 +84,7 @@ class HttpPolicy(Record, frozen=True, kw_only=True):
     preflight: bool = False
     """CORS preflight requests need no login. A node before 0.4.0 still asks for one."""
     stripped: tuple[str, ...] = ()
-    """The prefixes that `strip_prefix` removes, if not the route's own. A node before 0.4.0 removes the own ones."""
+    """The prefixes that `strip_prefix` removes, if not the route's own. See `HttpRoute.closed_on_older_nodes`."""
 
     @property
     def controls_access(self) -> bool:
@@ -126,10 +128,17 @@ class HttpRoute(Record, frozen=True, kw_only=True):
     users: HttpUsers | None = None
     """None if the policy's secret is missing or unusable."""
     page: bytes = b""
+    closed_on_older_nodes: bool = False
+    """The policy has `maintenance` only for nodes before 0.4.0, which would strip another prefix than `stripped`."""
 
     @property
     def served(self) -> list[HttpRoute]:
-        return self.routes or [self]
+        return [route._opened() for route in self.routes] or [self]
+
+    def _opened(self) -> HttpRoute:
+        if not self.closed_on_older_nodes or self.policy is None:
+            return self
+        return replace(self, policy=replace(self.policy, maintenance=False), closed_on_older_nodes=False)
 
 
 # --- stored by managers -----------------------------------------------------------------------------------------------

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping, Sequence
-from functools import lru_cache
+from functools import lru_cache, partial
 from typing import Final, NamedTuple
 
 from msgspec.structs import replace
@@ -46,6 +46,9 @@ HOSTS_MAX: Final = 50
 PATHS_MAX: Final = 20
 PRIORITY_MAX: Final = 1_000_000
 ROUTES_MAX: Final = 10
+
+NAMED_PREFIX_LEVEL: Final = 5
+"""Of nodes that know `strip-prefix=/PREFIX`."""
 
 PATH_PATTERN: Final = re.compile(r"(?=.{1,256}\Z)/(?:(?!\.\.?/)[A-Za-z0-9._~@-]+/)*")
 ROUTE_PATTERN: Final = re.compile(r"[a-z0-9][a-z0-9-]{0,31}")
@@ -204,21 +207,11 @@ def _parse(labels: tuple[tuple[str, str], ...]) -> tuple[HttpLabels, ...]:
         raise InvalidArgument(f"the labels {ROUTE}* give the service {len(given)} routes: the limit is {ROUTES_MAX}")
     found = [_route(name or "", Options(_inherited(given[None], own) | own)) for name, own in given.items()]
     _check_together(found)
-    found = [_below(found[0], route) if "strip-prefix" not in given[route.name or None] else route for route in found]
     # The tasks trust these headers, so a client must not send them through a route without authentication either.
     trusted = {header: None for each in found for header in each.policy.identity_headers}
     if any(each.policy.forward_auth for each in found):
         trusted |= dict.fromkeys(httppolicy.IDENTITY_HEADERS)
     return tuple(each._replace(policy=replace(each.policy, removed_headers=tuple(trusted))) for each in found)
-
-
-def _below(main: HttpLabels, route: HttpLabels) -> HttpLabels:
-    """A part of the main route's program, such as its `/admin`, needs the same prefix stripped as the rest."""
-    prefixes = tuple(path for path in main.paths if path != "/")
-    is_part = route.backend == main.backend and all(path.startswith(prefixes) for path in route.paths)
-    if not (route.policy.strip_prefix and is_part) or set(route.paths) <= set(prefixes):
-        return route
-    return route._replace(policy=replace(route.policy, stripped=prefixes))
 
 
 def _inherited(main: Mapping[str, tuple[str, str]], own: Mapping[str, object]) -> dict[str, tuple[str, str]]:
@@ -237,17 +230,32 @@ def _route(name: str, options: Options) -> HttpLabels:
             f"label {options.labels['host'][0]}: ACME's HTTP-01 challenge cannot validate the wildcard {wildcard}. "
             f"List the names, or set {TLS} to {DNS}NAME, {SECRET}NAME or {INTERNAL}"
         )
+    paths: tuple[str, ...] = options.read("path", _paths, ("/",))
+    stripped: tuple[str, ...] = options.read("strip-prefix", partial(_stripped, paths), ())
     return HttpLabels(
         hosts=hosts,
-        paths=options.read("path", _paths, ("/",)),
+        paths=paths,
         backend=HttpBackend(port=port, h2c=options.read("protocol", _is_h2c, False)),
         tls=tls,
         sticky=options.read("sticky", boolean, False),
         priority=options.read("priority", _priority, 0),
         name=name,
         log=options.read("log", boolean, True),
-        policy=httppolicy.policy(options),
+        policy=replace(httppolicy.policy(options), stripped=stripped),
     )
+
+
+def _stripped(paths: Sequence[str], text: str) -> tuple[str, ...]:
+    """The prefixes that the value names. `true` names none: it stands for the route's own `paths`."""
+    if not text.startswith("/"):
+        return ()
+    prefixes = _paths(text)
+    if "/" in prefixes:
+        raise ValueError("/ is no prefix. To strip nothing, write false")
+    for path in paths:
+        if not path.startswith(prefixes):
+            raise ValueError(f"the path {path} does not begin with it. Give that route its own strip-prefix")
+    return prefixes
 
 
 def _check_together(found: Sequence[HttpLabels]) -> None:

@@ -134,6 +134,14 @@ def _size(text: str) -> int:
     return number
 
 
+def _strips(text: str) -> bool:
+    """`httplabels` reads the prefixes, because they depend on the route's paths."""
+    try:
+        return text.startswith("/") or boolean(text)
+    except ValueError:
+        raise ValueError("expected true or false, or the prefixes to strip (example: /git)") from None
+
+
 _FIELDS: Final[dict[str, tuple[str, Callable[[str], Any]]]] = {
     ALLOW: ("allow", _subnets),
     BASIC_AUTH: ("users_secret", _reference("secret")),
@@ -141,7 +149,7 @@ _FIELDS: Final[dict[str, tuple[str, Callable[[str], Any]]]] = {
     FORWARD_AUTH_HEADERS: ("identity_headers", _header_names),
     "preflight": ("preflight", boolean),
     "redirect": ("redirect", _host),
-    "strip-prefix": ("strip_prefix", boolean),
+    "strip-prefix": ("strip_prefix", _strips),
     "compress": ("compress", boolean),
     "maintenance": ("maintenance", boolean),
     MAINTENANCE_PAGE: ("page_config", _reference("config")),
@@ -157,7 +165,7 @@ def policy(options: Options) -> HttpPolicy:
     fields: dict[str, Any] = {
         field: options.read(option, parse, None)
         for option, (field, parse) in _FIELDS.items()
-        if option in options.labels and (parse is boolean or options.labels[option][1] != OFF)
+        if option in options.labels and (parse in (boolean, _strips) or options.labels[option][1] != OFF)
     }
     if "forward_auth" in fields and FORWARD_AUTH_HEADERS not in options.labels:
         fields["identity_headers"] = IDENTITY_HEADERS

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator
+from difflib import SequenceMatcher
 
 from api.errors import Conflict, InvalidArgument
 from api.types.httpproxy import HttpConfig
@@ -18,7 +19,7 @@ from manager.httpproxy.routes import config_of, listeners_of, page_of, routed_se
 from manager.store.view import View
 
 _OTHER_PORTS = "choose other ports for the proxy with shoal http set --http-port and --https-port"
-_PROTECTION = re.compile(r"shoal\.(.*\.)?(allow|basic-auth|forward-auth)", re.IGNORECASE)
+_PROTECTION = re.compile(r"shoal\.(?:(?P<family>[^.]+)\.)??(?:routes?\.[^.]+\.)?(?:allow|basic-auth|forward-auth)")
 
 
 def check_service(view: View, spec: ServiceSpec, service_id: str, now: int) -> None:
@@ -50,6 +51,12 @@ def check_service(view: View, spec: ServiceSpec, service_id: str, now: int) -> N
     if httplabels.needs_options(routes) and not unchanged and (old := _older_proxies(view, HTTP_OPTIONS_LEVEL)):
         raise Conflict(
             f"the proxy on {', '.join(old)} cannot serve a route with options, or several routes of a service. "
+            "Upgrade shoald there, or exclude the node with shoal http set --constraint"
+        )
+    names_prefix = any(route.policy.stripped for route in routes)
+    if names_prefix and not unchanged and (old := _older_proxies(view, httplabels.NAMED_PREFIX_LEVEL)):
+        raise Conflict(
+            f"the proxy on {', '.join(old)} cannot serve a route whose strip-prefix is a path. "
             "Upgrade shoald there, or exclude the node with shoal http set --constraint"
         )
 
@@ -90,7 +97,16 @@ def _check_misspelled(spec: ServiceSpec, before: Service | None) -> None:
 def _ineffective_protections(spec: ServiceSpec) -> list[str]:
     names = [name for name in spec.task_template.container_spec.labels if name not in spec.labels]
     names += [name for name in spec.labels if not name.startswith(httplabels.PREFIX)]
-    return [name for name in names if _PROTECTION.fullmatch(name)]
+    return [name for name in names if _resembles_protection(name)]
+
+
+def _resembles_protection(label: str) -> bool:
+    """With `http` left out or mistyped. Other labels, such as `shoal.env.ALLOW`, have a meaning of their own."""
+    found = _PROTECTION.fullmatch(label.lower())
+    if found is None:
+        return False
+    family = found["family"] or "http"
+    return family.startswith("http") or SequenceMatcher(None, family, "http").ratio() >= 0.75
 
 
 def warnings(spec: ServiceSpec) -> Iterator[str]:

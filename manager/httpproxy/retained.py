@@ -15,13 +15,16 @@ from manager.spec import protection
 
 _ADDED = "kept_"
 """Begins the name of an added route. Users' names have no underscore."""
+_NOBODY = ("0.0.0.0/32",)
+"""No client has this address. An empty list would admit all."""
 
 
 def routes_in_force(service: Service, tasks: Iterable[Task]) -> list[HttpLabels]:
     """Among routes with the same host and path, the first one counts."""
     routes = list(httplabels.routes(service.spec.labels))
     for labels in protection.earlier_labels(service, tasks) if routes else ():
-        if earlier := httplabels.routes(labels):
+        earlier = httplabels.routes(labels)
+        if earlier and list(earlier) != routes:
             routes = _with_earlier(routes, earlier)
     return routes
 
@@ -36,10 +39,17 @@ def _with_earlier(routes: Sequence[HttpLabels], earlier: Sequence[HttpLabels]) -
     wanted: dict[tuple[str, str], tuple[HttpLabels, HttpPolicy]] = {}
     hosts = dict.fromkeys(host for route in (*routes, *earlier) for host in route.hosts)
     paths = dict.fromkeys(path for route in (*routes, *earlier) for path in route.paths)
+    # The tasks know a path without the stripped prefix, and each present prefix leads to it.
+    protected = [_task_path(old, path) for old in earlier if old.policy.controls_access for path in old.paths]
+    paths |= dict.fromkeys(prefix + path[1:] for route in routes for prefix in _prefixes(route) for path in protected)
+    main = next(route for route in routes if not route.name)
     for host in hosts:
         for path in paths:
             if (route := _match(routes, host, path)) is not None:
-                wanted[host, path] = route, _merged(route.policy, _earlier_route(earlier, route, host, path).policy)
+                policy = route.policy
+                for old in _earlier_routes(earlier, route, main, host, path):
+                    policy = _merged(policy, old.policy)
+                wanted[host, path] = route, policy
     if all(policy == route.policy for route, policy in wanted.values()):
         return list(routes)
     kept = [_for_whole_route(route, wanted) for route in routes]
@@ -65,8 +75,9 @@ def _protection(policy: HttpPolicy) -> object:
 
 def _added(route: HttpLabels, host: str, path: str, policy: HttpPolicy, number: int) -> HttpLabels:
     """Another service that has exactly this host and path keeps it."""
-    if policy.strip_prefix:
-        policy = replace(policy, stripped=policy.stripped or route.paths)
+    prefix = _prefix(route, path)
+    # Older nodes refuse the requests of a route with `stripped`, so it is set only where they would strip wrongly.
+    policy = replace(policy, strip_prefix=prefix != "/", stripped=() if prefix in ("/", path) else (prefix,))
     priority = route.priority if host in route.hosts and path in route.paths else -1
     name = f"{_ADDED}{number}_{original_name(route)}"
     return route._replace(name=name, hosts=(host,), paths=(path,), policy=policy, priority=priority)
@@ -81,16 +92,63 @@ def _match(routes: Sequence[HttpLabels], host: str, path: str) -> HttpLabels | N
     return None
 
 
-def _earlier_route(earlier: Sequence[HttpLabels], route: HttpLabels, host: str, path: str) -> HttpLabels:
-    """A new host name or path leads to the old tasks too. It counts as that of the same route, or of the main one."""
-    same = next((old for old in earlier if old.name == original_name(route)), earlier[0])
-    return _match(earlier, host, path) or _match(earlier, same.hosts[0], path) or same
+def _prefixes(route: HttpLabels) -> tuple[str, ...]:
+    """Those that the route replaces by a slash."""
+    return (route.policy.stripped or route.paths) if route.policy.strip_prefix else ("/",)
+
+
+def _prefix(route: HttpLabels, path: str) -> str:
+    return max((prefix for prefix in _prefixes(route) if path.startswith(prefix)), key=len, default="/")
+
+
+def _task_path(route: HttpLabels, path: str) -> str:
+    """The path that a task receives."""
+    return path[len(_prefix(route, path)) - 1 :]
+
+
+def _earlier_routes(
+    earlier: Sequence[HttpLabels], route: HttpLabels, main: HttpLabels, host: str, path: str
+) -> list[HttpLabels]:
+    """Those whose protection an old task expects when `route` sends it a request for this host and path."""
+    name, seen = original_name(route), _task_path(route, path)
+    backend = httplabels.backend_in(earlier, route._replace(name=name), main)
+    same_port = [old for old in earlier if old.backend.port == backend.port]
+    # A host name that was added to a route is an alias of those that the route had.
+    known = [alias for alias in (host, *route.hosts) if any(_serves(old, alias) for old in earlier)]
+    direct = _match(earlier, known[0], path) if known else None
+    found = [direct] if direct is not None else []
+    if direct is not None and direct in same_port and _task_path(direct, path) == seen:
+        if not direct.policy.strip_prefix:
+            return found
+        # The proxy has refused what led through a stripped prefix to a part with a route of its own.
+        return found + [old for old in same_port if _depth(old, seen) > _depth(direct, seen)]
+    on_host = [old for old in same_port if known and _has_sent(earlier, old, known[0], seen)]
+    anywhere = [old for old in same_port if any(_has_sent(earlier, old, own, seen) for own in old.hosts)]
+    if on_host or anywhere:
+        return found + (on_host or anywhere)
+    # No client could reach this path of the tasks.
+    return found + ([old for old in earlier if old.name == name] or same_port or [earlier[0]])
+
+
+def _serves(route: HttpLabels, host: str) -> bool:
+    return host in route.hosts or f"*.{host.partition('.')[2]}" in route.hosts
+
+
+def _has_sent(routes: Sequence[HttpLabels], route: HttpLabels, host: str, seen: str) -> bool:
+    """Whether a request for the host reaches a task as the path `seen`, through this one of `routes`."""
+    return any(_match(routes, host, prefix + seen[1:]) is route for prefix in _prefixes(route))
+
+
+def _depth(route: HttpLabels, seen: str) -> int:
+    """The length of the route's longest path that covers `seen`, as the tasks receive both; 0 without one."""
+    own = (_task_path(route, path) for path in route.paths)
+    return max((len(path) for path in own if seen.startswith(path)), default=0)
 
 
 def _merged(policy: HttpPolicy, earlier: HttpPolicy) -> HttpPolicy:
-    """Another password file, login service or list of addresses applies at once, unless the list only grows."""
-    if earlier.allow and (not policy.allow or _contains(policy.allow, earlier.allow)):
-        policy = replace(policy, allow=earlier.allow)
+    """Another password file or login service applies at once."""
+    if earlier.allow:
+        policy = replace(policy, allow=_allowed(policy.allow, earlier.allow) if policy.allow else earlier.allow)
     if (earlier.users_secret or earlier.forward_auth) and not earlier.preflight:
         policy = replace(policy, preflight=False)
     if not policy.users_secret:
@@ -100,9 +158,22 @@ def _merged(policy: HttpPolicy, earlier: HttpPolicy) -> HttpPolicy:
     return policy
 
 
-def _contains(subnets: Sequence[str], others: Sequence[str]) -> bool:
-    outer = [ip_network(text) for text in subnets]
-    return all(
-        any(inner.network_address in subnet and inner.broadcast_address in subnet for subnet in outer)
-        for inner in map(ip_network, others)
-    )
+def _allowed(present: Sequence[str], earlier: Sequence[str]) -> tuple[str, ...]:
+    """The addresses that both lists admit. A new subnet also counts if it replaces one that is at least as large, as
+    when an office gets another address: that opens the tasks no further, and the office must not be locked out."""
+    new, old = [ip_network(text) for text in present], [ip_network(text) for text in earlier]
+    dropped = [subnet for subnet in old if not any(subnet.overlaps(other) for other in new)]
+    dropped.sort(key=lambda subnet: subnet.num_addresses)
+    found: list[str] = []
+    for text, subnet in zip(present, new, strict=True):
+        overlapping = [other for other in old if other.overlaps(subnet)]
+        replaced = [other for other in dropped if other.version == subnet.version]
+        replaced = [other for other in replaced if other.prefixlen <= subnet.prefixlen]
+        if any(other.prefixlen <= subnet.prefixlen for other in overlapping):
+            found.append(text)
+        elif overlapping:
+            found += map(str, overlapping)
+        elif replaced:
+            dropped.remove(replaced[0])
+            found.append(text)
+    return tuple(dict.fromkeys(found)) or _NOBODY

@@ -83,6 +83,8 @@ def _route(view: View, labels: HttpLabels, main: HttpLabels, own: Mapping[str, S
         users = users_of(view, labels)
     with contextlib.suppress(ValueError):
         page = page_of(view, labels)
+    is_closed = bool(labels.policy.stripped) and not labels.policy.maintenance
+    policy = replace(labels.policy, maintenance=True) if is_closed else labels.policy
     return HttpRoute(
         hosts=list(labels.hosts),
         paths=list(labels.paths),
@@ -94,7 +96,8 @@ def _route(view: View, labels: HttpLabels, main: HttpLabels, own: Mapping[str, S
         acme_thumbprint=config_of(view).acme_thumbprint if labels.tls == httplabels.ACME else "",
         log=labels.log,
         name=labels.name,
-        policy=labels.policy if labels.policy != httplabels.NO_POLICY else None,
+        policy=policy if policy != httplabels.NO_POLICY else None,
+        closed_on_older_nodes=is_closed,
         users=users,
         page=page,
     )

@@ -81,6 +81,8 @@ def needed(labels: Mapping[str, str]) -> Need:
         found.append(Need(HTTP_OPTIONS_LEVEL, f"label {later}"))
     if any(route.policy.preflight for route in httplabels.routes(labels)):
         found.append(Need(PREFLIGHT_LEVEL, f"label {httplabels.PREFIX}preflight"))
+    if any(route.policy.stripped for route in httplabels.routes(labels)):
+        found.append(Need(httplabels.NAMED_PREFIX_LEVEL, f"label {httplabels.PREFIX}strip-prefix with a path"))
     if volumelabels.moves(labels):
         found.append(Need(3, f"label {VOLUMES}={labels[VOLUMES]}"))
     if cron.is_interval(labels.get(cron.SCHEDULE, "")):

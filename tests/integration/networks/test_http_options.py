@@ -294,7 +294,7 @@ def test_a_protected_part_of_a_program_gets_the_paths_that_the_rest_gets(run: Ru
     admin = {"route.a.path": "/git/-/admin", "route.a.basic-auth": "secret:users"}
 
     async def test(node: Node) -> None:
-        await shop(node, {"path": "/git, /g", "strip-prefix": "true"} | admin)
+        await shop(node, {"path": "/git, /g", "strip-prefix": "/git, /g"} | admin)
         assert await statuses(node, "/git/-/admin/users") == {401}
         assert await statuses(node, "/g/-/admin/users") == {400}
         assert ["x-forwarded-prefix", "/git"] in await received_headers(node, "/git/-/admin/users", *ANN)

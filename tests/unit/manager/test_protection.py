@@ -5,16 +5,18 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from api.errors import InvalidArgument
-from api.types.objects import Endpoint, Service, Task, TaskState, UpdateStatus, VirtualIP
+from api.errors import Conflict, InvalidArgument
+from api.types.objects import Endpoint, NodeDescription, Service, Task, TaskState, UpdateStatus, VirtualIP
 from api.types.secret import DependencySpec, Secret
 from api.types.swarm import EndpointSpec, PortConfig, ServiceSpec, UpdateConfig
-from api.wire import httppolicy
+from api.wire import httplabels, httppolicy
 from manager import operations as ops
 from manager.controlapi.secrets import DependencyMutations
 from manager.dispatcher.networks import entries_of
 from manager.httpproxy import checks, renewal, x509
 from manager.httpproxy.retained import routes_in_force
+from manager.httpproxy.routes import route_of
+from manager.labels.validate import needed
 from manager.spec import protection
 from tests.support import manager_networks as nets
 from tests.support.controlapi import api, spec
@@ -188,7 +190,9 @@ async def test_services_on_one_host_name_change_their_certificate_one_after_the_
     assert renewal.wanted(store.view()) == {"shop.test": "secret:newer"}
 
 
-@pytest.mark.parametrize("name", ["shoal.https.allow", "shoal.htp.route.a.allow", "Shoal.http.basic-auth"])
+@pytest.mark.parametrize(
+    "name", ["shoal.https.allow", "shoal.htp.route.a.allow", "Shoal.http.basic-auth", "shoal.allow"]
+)
 async def test_a_misspelled_protection_is_refused(name: str) -> None:
     _, writes, _ = await api()
     with pytest.raises(InvalidArgument, match="would leave the route open"):
@@ -218,3 +222,91 @@ def test_ways_around_the_protection_get_a_warning() -> None:
 def test_each_fault_of_a_password_file_has_its_own_message(line: str, reason: str) -> None:
     with pytest.raises(ValueError, match=reason):
         httppolicy.read_users(line.encode())
+
+
+GIT = {"path": "/git", "route.admin.path": "/git/admin", "route.admin.basic-auth": "secret:users"}
+CODE = {"path": "/code", "strip-prefix": "true"}
+
+
+@pytest.mark.parametrize(
+    ("before", "after", "protected", "public"),
+    [
+        (GIT | {"strip-prefix": "/git"}, CODE, "/code/admin/", "/code/"),
+        (GIT | {"strip-prefix": "true"}, CODE, "/code/admin/", None),
+        (GIT | {"strip-prefix": "/git"}, {}, "/admin/", "/"),
+        (ADMIN, CODE, "/code/admin/", "/code/"),
+        (ADMIN | CODE | {"route.admin.strip-prefix": "false"}, CODE, "/code/admin/", "/code/"),
+    ],
+)
+async def test_the_protection_follows_the_path_that_a_task_receives(before, after, protected, public) -> None:
+    site = await Site().create(release("1", before))
+    await site.update(release("2", after))
+    assert site.policy(protected).users_secret == "users"
+    assert public is None or not site.policy(public).controls_access
+    site.stop(site.task)
+    assert not site.policy(protected).controls_access
+
+
+async def test_a_route_with_a_new_name_and_host_keeps_its_protection() -> None:
+    site = await Site().create(release("1", {"route.ui.host": "ui.test", "route.ui.basic-auth": "secret:users"}))
+    await site.update(release("2", {"host": "www.test, shop.test", "route.console.host": "console.test"}))
+    found = [site.policy("/", host).users_secret for host in ("console.test", "www.test", "shop.test")]
+    assert found == ["users", "", ""]
+
+
+@pytest.mark.parametrize(
+    ("before", "after", "allowed"),
+    [
+        ("10.0.0.0/24, fd00::/8", "0.0.0.0/0", ("10.0.0.0/24",)),
+        ("10.0.0.0/24, 192.0.2.7/32", "10.0.0.0/8", ("10.0.0.0/24",)),
+        ("10.0.0.0/24, 192.0.2.7/32", "10.0.0.0/25, 192.0.2.9/32", ("10.0.0.0/25", "192.0.2.9/32")),
+        ("192.0.2.7/32", "192.0.2.7/32, 192.0.2.9/32", ("192.0.2.7/32",)),
+        ("fd00::/8", "0.0.0.0/0", ("0.0.0.0/32",)),
+    ],
+)
+async def test_an_address_may_be_replaced_at_once_but_no_list_grows(before, after, allowed) -> None:
+    site = await Site().create(release("1", {"allow": before}))
+    await site.update(release("2", {"allow": after}))
+    assert site.policy().allow == allowed
+
+
+async def test_an_older_node_refuses_what_it_would_send_to_another_path() -> None:
+    site = await Site().create(release("1", ADMIN))
+    await site.update(release("2", CODE))
+    sent = route_of(site.store.view(), site.service, [site.task])
+    assert [(route.paths, route.policy.maintenance) for route in sent.routes] == [
+        (["/code/admin/"], True),
+        (["/code/"], False),
+    ]
+    assert [(route.policy.stripped, route.policy.maintenance) for route in sent.served] == [
+        (("/code/",), False),
+        ((), False),
+    ]
+
+
+async def test_only_a_named_prefix_is_stripped_in_place_of_the_own_and_it_waits_for_older_proxies() -> None:
+    assert [route.policy.stripped for route in httplabels.routes(routed(GIT | {"strip-prefix": "true"}).labels)] == [
+        (),
+        (),
+    ]
+    store, writes, _ = await api()
+    with pytest.raises(InvalidArgument, match="the path /code/ does not begin with it"):
+        await writes.create_service(ops.CreateService(spec=routed(CODE | {"strip-prefix": "/git"})))
+    named = routed(CODE | {"strip-prefix": "/code"})
+    assert needed(named.labels).level == 5
+    await nets.fill(store, replace(nets.node("w1", "192.168.0.1"), description=NodeDescription(hostname="w1", level=4)))
+    with pytest.raises(Conflict, match="the proxy on w1 cannot serve a route whose strip-prefix is a path"):
+        await writes.create_service(ops.CreateService(spec=named))
+
+
+@pytest.mark.parametrize("name", ["shoal.env.ALLOW", "shoal.ssh.allow", "shoal.smtp.basic-auth"])
+async def test_other_labels_are_no_misspelled_protection(name: str) -> None:
+    site = await Site().create(release("1", {}, **{name: "users"}))
+    assert site.service.spec.labels[name] == "users"
+
+
+async def test_a_stored_misspelling_does_not_block_updates() -> None:
+    site, labels = await Site().create(release("1", {})), {"shoal.https.allow": "10.0.0.0/8"}
+    await nets.fill(site.store, replace(site.service, spec=release("1", {}, **labels)))
+    await site.update(release("2", {}, **labels))
+    assert site.service.spec.task_template.container_spec.args == ["2"]

@@ -134,7 +134,8 @@ def _confined(
     found = {(host, prefix) for host in claim.hosts for prefix in protected.get(host, ())}
     if (claim.route.policy or NO_POLICY).strip_prefix:
         seen = unstripped.get(claim.service.id, ())
-        found |= {(host, own + prefix[1:]) for host in claim.hosts for own in claim.paths for prefix in seen}
+        stripped = (claim.route.policy or NO_POLICY).stripped or claim.paths
+        found |= {(host, own + prefix[1:]) for host in claim.hosts for own in stripped for prefix in seen}
     return sorted(each for each in found if each[1] not in claim.paths and each[1].startswith(tuple(claim.paths)))
 
 
