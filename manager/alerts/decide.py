@@ -10,7 +10,7 @@ repeats nor forgets one.
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Final, NamedTuple
 
 import msgspec
@@ -55,10 +55,26 @@ def unsilenced(view: View, silences: Iterable[Silence], problems: Sequence[Probl
     return [replace(root, consequences=list(filter(is_sent, root.consequences))) for root in problems if is_sent(root)]
 
 
+def update_starts(view: View, faults: Sequence[Problem]) -> dict[str, int]:
+    """By key, for the faults that are about one update: when it began. A service's next update has the same key."""
+    starts = {}
+    for fault in flattened(faults):
+        service = view.get(Service, fault.id) if check_of(fault) in ("update", "update-stalled") else None
+        if service is not None and service.update_status is not None:
+            starts[fault.key] = service.update_status.started_at
+    return starts
+
+
 def planned(
-    mailbox: Mailbox, faults: Sequence[Problem], times: StartTimes, origin: Origin, delay_ns: int, now: int
+    mailbox: Mailbox,
+    faults: Sequence[Problem],
+    times: StartTimes,
+    origin: Origin,
+    delay_ns: int,
+    now: int,
+    starts: Mapping[str, int],
 ) -> Mailbox:
-    """The mailbox with the messages that are due. `faults`: from `unsilenced`."""
+    """The mailbox with the messages that are due. `faults`: from `unsilenced`. `starts`: from `update_starts`."""
     incidents = {incident.problem.key: incident for incident in mailbox.open}
     messages = []
 
@@ -71,6 +87,8 @@ def planned(
 
     # What is not yet due is sent along, so that one event gives one message.
     known = {name for name, incident in incidents.items() if abs(now - incident.sent_at) < REPEAT_NS}
+    # A message cannot have told of a later update. A start from a clock that is ahead waits, or it would repeat.
+    known -= {name for name in known if incidents[name].sent_at < starts.get(name, 0) <= now}
     if any(fault.key not in known and times.fault_ns(fault.key) >= delay_ns for fault in flattened(faults)):
         firing = [root for root in faults if any(fault.key not in known for fault in flattened([root]))]
         firing = firing[: max(OPEN_MAX - len(known), 0)]

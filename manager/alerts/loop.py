@@ -118,6 +118,7 @@ class Notifier:
                 times=self._problem_list.start_times,
                 origin=origin_of(view, self._node_id),
                 delay_ns=settings.delay_s * NS,
+                starts=decide.update_starts(view, faults),
                 now=now,
             )
             if plan(mailbox := self._mailboxes.get(receiver)) != mailbox:

@@ -13,6 +13,7 @@ from msgspec.structs import replace
 
 from api.errors import InvalidArgument
 from api.types.alerts import FIRING, Destination, Mailbox, ReceiverBody, Silence
+from api.types.objects import UpdateStatus
 from api.types.overview import Problem, flattened
 from api.types.stacks import STACK_LABEL
 from base.clock import NS, rfc3339nano
@@ -40,7 +41,8 @@ class Leader:
             self.now += NS
             self.times.count(problems, self.now)
             faults = decide.unsilenced(self.view, self.silences, problems, self.now)
-            self.mailbox = decide.planned(self.mailbox, faults, self.times, ORIGIN, DELAY, self.now)
+            starts = decide.update_starts(self.view, faults)
+            self.mailbox = decide.planned(self.mailbox, faults, self.times, ORIGIN, DELAY, self.now, starts)
         queue, self.mailbox = self.mailbox.queue, replace(self.mailbox, queue=[])
         self.sent += queue
         return [(message.status, *(problem.what for problem in flattened(message.problems))) for message in queue]
@@ -88,6 +90,13 @@ def test_a_consequence_stays_open_when_its_cause_is_resolved() -> None:
     assert [(entry["Key"], entry.get("Cause")) for entry in listed] == [(DOWN.key, None), (SITE.key, DOWN.key)]
     assert leader.sees(600, SITE) == [("resolved", DOWN.what)]
     assert leader.sees(61) == [("resolved", SITE.what)]
+
+
+def test_each_failed_update_is_sent_once() -> None:
+    leader, failed = Leader(), service_problem("update", make.service(), "failed")
+    for _ in range(2):
+        leader.view = view(make.service(update_status=UpdateStatus(state="paused", started_at=leader.now + NS)))
+        assert leader.sees(10) + leader.sees(600, failed) == [("firing", "failed")]
 
 
 def test_an_open_fault_is_repeated_daily() -> None:
@@ -192,5 +201,5 @@ def test_a_bad_receiver_is_refused_without_quoting_its_address(body: ReceiverBod
 
 def test_credentials_in_an_error_are_not_sent() -> None:
     fault = replace(CRASH, why="failed to mount: user=a,password=hunter2 at smb://a:hunter2@nas")
-    (message,) = decide.planned(Mailbox(), [fault], StartTimes(), ORIGIN, 0, NOW).queue
+    (message,) = decide.planned(Mailbox(), [fault], StartTimes(), ORIGIN, 0, NOW, {}).queue
     assert message.problems[0].why == "failed to mount: user=a,password=<hidden> at smb://<hidden>@nas"
