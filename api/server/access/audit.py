@@ -70,6 +70,8 @@ class Recording:
         body = summary.document(request.get(BODY))
         if self._action == "stack.lock" and body.get("Renew") and status == 204:
             return
+        if self._action == "stack.unlock" and not request.query.get("token"):
+            return  # it releases nothing: `shoal deploy` asks in this way whether all managers are upgraded
         created = _created(response)
         if not target.name:
             target = self._backend.find(self._action.partition(".")[0], created) if created else target

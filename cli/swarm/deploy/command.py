@@ -18,7 +18,7 @@ from api.types.system import SystemInfo
 from cli import output
 from cli.parser import STACK, Parser
 from cli.swarm.connection import connect
-from cli.swarm.deploy import differences, hostnetworks, images, kept, references, selection
+from cli.swarm.deploy import differences, hostnetworks, images, kept, pruning, references, selection
 from cli.swarm.deploy.builds import built
 from cli.swarm.deploy.compose import Project
 from cli.swarm.deploy.copies import copy_of
@@ -120,7 +120,9 @@ def _deploy(client: Client, given: argparse.Namespace) -> str:
             deployment.notes += [
                 f"{each}: is not in the file; --prune removes it" for each in orphans if not given.prune
             ]
-            changes = deployment.plan(stack, current, orphans if given.prune else [], orphans=orphans)
+            removals = pruning.order(stack, current, orphans if given.prune else [], detach=given.detach)
+            deployment.notes += removals.notes
+            changes = deployment.plan(stack, current, removals.first, removals.last, orphans=orphans)
             return deployment.carry_out(changes, RevisionBody(commit=project.commit()), atomic=given.atomic)
 
 
@@ -134,8 +136,8 @@ def _fit_to_nodes(client: Client, stack: Stack, current: Mapping[str, Deployed],
     if refusals:
         raise refusal("", refusals)
     nodes = client.get("/nodes", list[NodeView])
-    active = [node.id for node in nodes if node.spec["Availability"] == "active"]
-    notes += hostnetworks.pin(client, stack, current, this_node, active)
+    availability = {node.id: node.spec["Availability"] for node in nodes}
+    notes += hostnetworks.pin(client, stack, current, this_node, availability)
     return [*notes, *differences.notes(stack, current, len(nodes))]
 
 

@@ -23,17 +23,19 @@ _NODE_IS: Final = "node.id=="
 
 
 def pin(
-    client: Client, stack: Stack, current: Mapping[str, Deployed], this_node: str, active: Collection[str]
+    client: Client, stack: Stack, current: Mapping[str, Deployed], this_node: str, nodes: Mapping[str, str]
 ) -> Iterator[str]:
     """Keeps a new service with `network_mode: host` on this manager, to which its DNS names point. A running one stays
-    as it is placed. `active`: the nodes that take tasks. Changes the specs, and yields notes."""
+    as it is placed, while its node is a member. `nodes`: their availability, by ID. Changes the specs, and yields
+    notes."""
+    active = [node_id for node_id, availability in nodes.items() if availability == "active"]
     for service in stack.services:
         spec, before = service.spec, current.get(service.spec.name)
         is_free = not constraints_of(spec) and spec.labels.get(VOLUMES, "stay") == "stay"
         if not uses_host_network(spec) or not is_free or spec.mode.on_each_node or replicas_of(spec, before) > 1:
             continue
         if before is not None:
-            _constrain(service, [text for text in constraints_of(before.spec) if text.removeprefix(_NODE_IS) in active])
+            _constrain(service, [text for text in constraints_of(before.spec) if text.removeprefix(_NODE_IS) in nodes])
         elif (
             len(active) > 1 and this_node in active and not _may_have_data_elsewhere(client, stack, service, this_node)
         ):

@@ -23,11 +23,17 @@ class Deployed(msgspec.Struct, frozen=True):
     version: int
     spec: ServiceSpec
     update_state: str = ""
+    previous_spec: ServiceSpec | None = None
 
 
 def deployed(view: ServiceView) -> Deployed:
-    spec = lenient.decode(json.dumps(view.spec).encode(), ServiceSpec)
-    return Deployed(view.id, view.version.index, spec, view.update_status.state if view.update_status else "")
+    previous = None if view.previous_spec is msgspec.UNSET else _decoded(view.previous_spec)
+    state = view.update_status.state if view.update_status else ""
+    return Deployed(view.id, view.version.index, _decoded(view.spec), state, previous)
+
+
+def _decoded(spec: object) -> ServiceSpec:
+    return lenient.decode(json.dumps(spec).encode(), ServiceSpec)
 
 
 def services_of(client: Client, stack: str) -> dict[str, Deployed]:

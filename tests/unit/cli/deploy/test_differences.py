@@ -122,3 +122,13 @@ def test_what_no_node_can_run() -> None:
     )
     too_much = ResourceRequirements(reservations=Resources(memory_bytes=2**40))
     assert "memory" in why_no_node(nodes, with_task(resources=too_much))
+
+
+@pytest.mark.parametrize(("nodes", "kept"), [({"m1": "drain"}, True), ({"m1": "pause"}, True), ({}, False)])
+def test_a_service_on_the_host_network_stays_on_its_node_while_that_is_a_member(nodes: dict, kept: bool) -> None:
+    first, _ = stack_of({"a": {"network_mode": "host"}})
+    assert list(hostnetworks.pin(None, first, {}, "m1", {"m1": "active", "w1": "active"}))
+    second, _ = stack_of({"a": {"network_mode": "host"}})
+    current = {"s_a": Deployed("id", 1, first.services[0].spec)}
+    list(hostnetworks.pin(None, second, current, "w1", nodes | {"w1": "active"}))
+    assert differences.constraints_of(second.services[0].spec) == (["node.id==m1"] if kept else [])

@@ -1,0 +1,67 @@
+"""When `--prune` removes each service. Pure.
+
+Most go first, to free their ports and routes. But the proxy asks a login service for as long as a task that was
+deployed behind it still serves, and returns 503 without it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Final, NamedTuple
+
+from api.types.swarm import ServiceSpec
+from api.wire import httplabels
+from cli.swarm.deploy.model import Stack
+from cli.swarm.deploy.rollout import CANARY
+from cli.swarm.deploy.swarm import Deployed
+
+_UNFINISHED: Final = ("updating", "paused", "rollback_started", "rollback_paused")
+"""States of an update in which tasks of the previous spec may serve. A canary waits in the first."""
+
+
+class Removals(NamedTuple):
+    first: list[str]
+    last: list[str]
+    """After the rollout."""
+    notes: list[str]
+    """About the services that stay."""
+
+
+def order(stack: Stack, current: Mapping[str, Deployed], pruned: Sequence[str], *, detach: bool) -> Removals:
+    planned = {service.spec.name: service.spec for service in stack.services}
+    during_rollout: set[str] = set()
+    afterwards: dict[str, str] = {}
+    for name, service in current.items():
+        if name in pruned:
+            continue
+        spec = planned.get(name, service.spec)
+        needed = _dropped_logins(service.spec, spec)
+        if service.previous_spec is not None and service.update_state in _UNFINISHED:
+            needed |= _dropped_logins(service.previous_spec, spec)
+        if detach or name not in planned or CANARY in spec.labels:
+            afterwards |= dict.fromkeys(needed, name)
+        else:
+            during_rollout |= needed
+    removals = Removals([], [], [])
+    for name in pruned:
+        if name.lower() in afterwards:
+            removals.notes.append(
+                f"{name}: is not removed yet, because it protects the old tasks of {afterwards[name.lower()]}. "
+                "When that update is complete, deploy with --prune again"
+            )
+        elif name.lower() in during_rollout:
+            removals.last.append(name)
+        else:
+            removals.first.append(name)
+    return removals
+
+
+def _dropped_logins(before: ServiceSpec, after: ServiceSpec) -> set[str]:
+    """The login services that old tasks keep. Another one on the same route takes over at once."""
+    routes = httplabels.routes(after.labels)
+    replaced = {route.name for route in routes if route.policy.forward_auth is not None}
+    found = set()
+    for route in httplabels.routes(before.labels) if routes else ():
+        if route.policy.forward_auth is not None and route.name not in replaced:
+            found.add(route.policy.forward_auth.service)
+    return found
