@@ -149,6 +149,9 @@ class UiBackend:
 
     async def _read(self, call: wire.Call, line: Channel) -> None:
         async with self._api.request(call.method, call.path, query=call.query) as response:
+            if self._read_only and call.path == "swarm/alerts" and response.status == 200:
+                await _reply(line, _without_comments(b"".join([piece async for piece in pieces(response)])))
+                return
             await line.send(Head(status=response.status, kind=response.content_type))
             await _copy(response, line)
 
@@ -166,6 +169,14 @@ class UiBackend:
         except ShoalError as error:
             await line.send(error.message)
         await line.send(b"")
+
+
+def _without_comments(alerts_report: bytes) -> bytes:
+    """Only administrators may read the comments of silences."""
+    report = msgspec.json.decode(alerts_report)
+    for silence in report["Silences"]:
+        silence["Comment"] = ""
+    return msgspec.json.encode(report)
 
 
 async def _reply(line: Channel, body: bytes, status: int = 200) -> None:

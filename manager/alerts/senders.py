@@ -23,6 +23,7 @@ from manager.alerts import formats
 TIMEOUT_S: Final = 15.0
 SMTP_PORTS: Final = {"smtp": 587, "smtps": 465, "smtp+plain": 25}
 """By scheme: STARTTLS, TLS, and no encryption."""
+SMTP_TOO_LARGE: Final = 552
 _THREADS: Final = Pool("alerts", 24)
 """Of their own, because silent mail servers would hold up the daemon's other blocking work."""
 
@@ -54,8 +55,16 @@ async def send(destination: Destination, message: Message) -> str:
         async with asyncio.timeout(4 * TIMEOUT_S):
             return await _THREADS.run(_mail, destination, message)
     except (OSError, UnicodeError) as error:
-        permanent = isinstance(error, smtplib.SMTPDataError) and error.smtp_code >= 500
-        raise (Refused if permanent else DeliveryError)(_described(error)) from None
+        raise (Refused if _is_about_message(error) else DeliveryError)(_described(error)) from None
+
+
+def _is_about_message(error: Exception) -> bool:
+    """A server may refuse the size that `MAIL FROM` declares at once, or for each recipient (RFC 1870)."""
+    if isinstance(error, smtplib.SMTPSenderRefused):
+        return error.smtp_code == SMTP_TOO_LARGE
+    if isinstance(error, smtplib.SMTPRecipientsRefused):
+        return any(code == SMTP_TOO_LARGE for code, _ in error.recipients.values())
+    return isinstance(error, smtplib.SMTPDataError) and error.smtp_code >= 500
 
 
 async def beat(destination: Destination) -> None:

@@ -51,6 +51,10 @@ def _no_leader(view: View, contacts: Contacts, here: str, at_risk: Collection[st
     if contacts.led:
         why = f"{_names(view, contacts.led)} has one, so the swarm goes on without {here}"
         hint = f"check the network and firewall of {here}"
+    elif not contacts.own:
+        # The others have not been asked yet, and may have a quorum.
+        why = f"if the other managers have none either, changes fail, {stopped}"
+        hint = "run docker node ls on the other managers, and shoal doctor on each"
     elif len(contacts.unreachable) > managers // 2:
         why = f"if those managers are down, {stopped}; if only {here} is cut off, the swarm goes on without it"
         hint = f"run docker node ls on {lost}: if it works there, check the network of {here}; otherwise start them"

@@ -90,7 +90,10 @@ def update_problems(service: Service, tasks: Sequence[Task], now: int) -> Iterat
     if status is None or not updatestatus.under_way(service) or canary.promoted_spec(service) is not None:
         return
     rules = updatestatus.rules(service)
-    waits_ns = rules.delay + rules.monitor + (service.spec.task_template.container_spec.stop_grace_period or 0)
+    container = service.spec.task_template.container_spec
+    waits_ns = rules.delay + rules.monitor + (container.stop_grace_period or 0)
+    if container.healthcheck is not None:
+        waits_ns += container.healthcheck.start_period
     # A task that replaces a failed one is no step.
     steps = [max(task.meta.created_at, task.status.ran_at) for task in tasks if not task.failures]
     still_ns = now - max([status.started_at, *steps])

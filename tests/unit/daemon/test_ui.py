@@ -107,8 +107,12 @@ class Daemon:
         async def events(request: web.Request) -> web.StreamResponse:
             return await _stream(request, [b'{"Type":"x"}\n{"Ty', b'pe":"y"}\n'])
 
+        async def alerts(request: web.Request) -> web.StreamResponse:
+            return web.json_response({"Silences": [{"Target": "all", "Comment": "private"}]})
+
         return [
             Route("GET", "/info", info),
+            Route("GET", "/swarm/alerts", alerts),
             Route("POST", "/services/{id}/update", change),
             Route("GET", "/swarm/picture", pieces),
             Route("GET", "/events", events),
@@ -240,6 +244,12 @@ async def test_read_only_changes_nothing(world: World) -> None:
     assert (await world.ask("GET", "/api/audit"))[0] == 403
     assert (await world.ask("GET", "/terminal/containers/x", headers={"Origin": world.url}))[0] == 403
     assert not world.daemon.changes
+
+
+@pytest.mark.parametrize(("world", "comment"), [(True, ""), (False, "private")], indirect=["world"])
+async def test_read_only_shows_no_comments_of_silences(world: World, comment: str) -> None:
+    await world.enter()
+    assert await world.ask("GET", "/api/swarm/alerts") == (200, {"Silences": [{"Target": "all", "Comment": comment}]})
 
 
 async def test_the_cookie_is_the_browser_s_alone(world: World) -> None:

@@ -247,6 +247,21 @@ async def test_a_strict_mail_relay_gets_a_valid_greeting_and_the_title_of_a_refu
     assert b"Subject: [prod] Fault: No proxy" in mail
 
 
+@pytest.mark.parametrize("command", [b"MAIL", b"RCPT"])
+async def test_a_mail_that_is_too_large_counts_as_refused(command: bytes) -> None:
+    async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        with closing(writer), suppress(OSError):
+            writer.write(b"220 ready\r\n")
+            while line := (await reader.readline()).upper():
+                writer.write(b"552 5.3.4 too large\r\n" if line.startswith(command) else b"250 ok\r\n")
+
+    async with await asyncio.start_server(serve, "127.0.0.1", 0) as server:
+        url = f"smtp+plain://127.0.0.1:{server.sockets[0].getsockname()[1]}"
+        to = Destination(type="smtp", url=url, sender="a@example.com", recipients=["b@example.com"])
+        with pytest.raises(senders.Refused, match="552"):
+            await senders.send(to, MESSAGE)
+
+
 async def test_silent_mail_servers_do_not_hold_up_other_blocking_work() -> None:
     writers = []
     async with await asyncio.start_server(lambda _, writer: writers.append(writer), "127.0.0.1", 0) as server:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
+from api.types.container import HealthConfig
 from api.types.objects import (
     BackupStatus,
     JobStatus,
@@ -182,6 +183,14 @@ def test_an_update_without_progress_is_a_fault(delay_s, age_s, stalled):
     assert faults(web, task, now=NOW + age_s * NS) == said
 
 
+def test_an_update_may_wait_for_the_start_period():
+    template = make.template()
+    container = replace(template.container_spec, healthcheck=HealthConfig(start_period=1800 * NS))
+    status = UpdateStatus(state="updating", started_at=NOW)
+    web = make.service(task=replace(template, container_spec=container), update_status=status)
+    assert [len(list(stalls.update_problems(web, [], NOW + age_s * NS))) for age_s in (2000, 2500)] == [0, 1]
+
+
 def test_a_rollback_after_a_full_disk_does_not_point_to_missing_output():
     error = "failed to create the container: no space left on device"
     web = make.service(update_status=UpdateStatus(state="rollback_completed", started_at=NOW, failure=error))
@@ -244,6 +253,11 @@ def test_a_site_whose_daemons_are_silent_may_still_serve():
 )
 def test_a_new_cluster_is_advised_only_if_no_others_can_have_a_quorum(unreachable, more, advised):
     assert ("--force-new-cluster" in leaderless(unreachable, **more)[0].hint) == advised
+
+
+def test_a_new_cluster_is_not_advised_before_the_others_were_asked():
+    (problem,) = after(20, *MANAGERS, observations=Observations(""))
+    assert (problem.key, "--force-new-cluster" in problem.hint) == ("no-leader", False)
 
 
 def test_a_lost_manager_must_be_demoted_before_its_removal():
