@@ -240,3 +240,23 @@ def test_the_subnet_of_the_users_bridge_or_of_fixed_cidr(tmp_path: Path) -> None
         assert len(shown.splitlines()) == 1, "the bridge keeps its address, and gets no second"
 
     alone(body)
+
+
+@pytest.mark.parametrize(
+    "later", [NetworkConfig(), NetworkConfig(bridge="none"), NetworkConfig(bridge="br0", mtu=1400)]
+)
+def test_the_bridge_of_an_administrator_is_never_removed(tmp_path: Path, later: NetworkConfig) -> None:
+    def ip(*words: str) -> str:
+        return subprocess.run(["ip", *words], check=True, capture_output=True, text=True).stdout
+
+    async def body() -> None:
+        ip("link", "add", "br0", "type", "bridge")
+        ip("address", "add", "192.168.50.2/24", "dev", "br0")
+        ip("link", "set", "br0", "up")
+        ip("route", "add", "default", "via", "192.168.50.1")
+        for config in (NetworkConfig(bridge="br0"), later, NetworkConfig(bridge="br0", remove_bridge=True)):
+            async with controller(tmp_path, config=config):
+                pass
+            assert "default via 192.168.50.1 dev br0" in ip("route")
+
+    alone(body)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 import re
 from ipaddress import (
     IPv4Address,
@@ -25,6 +26,8 @@ from worker.engine.database.records import Delete, Put
 from worker.engine.networks import model, subnets
 from worker.engine.networks.deps import Deps
 from worker.engine.networks.model import NetworkRecord, PoolRecord
+
+log = logging.getLogger(__name__)
 
 Interface = TypeVar("Interface", IPv4Interface, IPv6Interface)
 NO_BRIDGE = "none"
@@ -80,11 +83,22 @@ class Predefined:
         return any(made.network_id == known.id for sandbox in self._deps.sandboxes.all() for made in sandbox.endpoints)
 
     async def _give_up(self, known: NetworkRecord) -> None:
-        """Remove the network, and its link unless another engine uses the link."""
+        """Remove the network, and its link if this engine has made it and no other engine uses it."""
         self._deps.catalog.drop(known.id)
         alone = all(str(network) == known.subnet for network in await self._on(known.bridge))
-        if alone and not await self._deps.kernel.is_anothers(known.bridge):
+        if alone and await self._is_own(known.bridge):
             await self._deps.kernel.remove_link(known.bridge)
+        elif await self._deps.kernel.link_exists(known.bridge):
+            log.info("the link of the former default bridge is left as it is link=%s", known.bridge)
+
+    async def _is_own(self, link: str) -> bool:
+        """A bridge that `--bridge` has only named is the administrator's, and may hold the host's uplink."""
+        kernel, config = self._deps.kernel, self._deps.config
+        if await kernel.has_made(link):
+            return True
+        # The first release recorded no owner on its bridges, and dockerd's bridge is handed over by a setting.
+        inherited = bool(OWN_NAME.fullmatch(link)) or (config.owns_bridge and link == config.bridge)
+        return inherited and not await kernel.is_anothers(link)
 
     async def _on(self, link: str) -> list[IPv4Network]:
         """Where a link leads."""

@@ -107,6 +107,10 @@ class SandboxKernel:
     async def link_exists(self, name: str) -> bool:
         return await self._pool.run(links.index_of, name) is not None
 
+    async def has_made(self, link: str) -> bool:
+        """Whether this engine made the link."""
+        return await self._run(Links.owner, link) == self.table
+
     async def is_anothers(self, link: str) -> bool:
         """Whether another engine made the link."""
         return await self._run(Links.owner, link) not in ("", self.table)
