@@ -12,6 +12,7 @@ from pathlib import Path
 
 from api.server.access.control import AccessControl
 from api.server.app import App
+from api.server.reservedports import ReservedPorts
 from api.server.routers import (
     alerts,
     audit,
@@ -66,7 +67,15 @@ from daemon.history.logs import SwarmLogSearch
 from daemon.history.service import SwarmHistory
 from daemon.history.store import HistoryStore
 from daemon.hostchecks.loop import HostChecks
-from daemon.listeners import forget_sockets, listen, listen_for_readers, listen_swarm_wide, open_sockets, unix_path
+from daemon.listeners import (
+    forget_sockets,
+    listen,
+    listen_for_readers,
+    listen_swarm_wide,
+    open_sockets,
+    own_sockets,
+    unix_path,
+)
 from daemon.networks import Networks
 from daemon.recovery import Recovery
 from daemon.reloading import LiveSettings
@@ -104,7 +113,7 @@ class Daemon:
         self._sockets = sockets
         clock = SystemClock()
         self._config = config
-        self._engine = Engine(config, clock, unix_path(config, sockets))
+        self._engine = Engine(config, clock, unix_path(config, sockets), own_sockets(config))
         self._settings = LiveSettings(config, read_config)
         self._audit = AuditLog(config.data_root, self._engine.containers)
         self._system = System(self._settings, self._engine, clock, lambda: self._swarm.info(), self._audit.problems)
@@ -202,6 +211,9 @@ class Daemon:
     async def start_up(self) -> None:
         """Restore everything, then serve. After a failure, all started parts are closed again."""
         async with contextlib.AsyncExitStack() as stack:
+            servers = [f"tcp://{address}" for address in (self._config.metrics_addr, self._config.ui) if address]
+            reserved = await asyncio.to_thread(ReservedPorts, [*self._config.hosts, *servers])
+            stack.callback(reserved.close)
             await self._engine.start_up()
             stack.push_async_callback(self._engine.close)
             # after the swarm, which would put other containers in their place
@@ -220,13 +232,15 @@ class Daemon:
             stack.push_async_callback(self._app.close)
             stack.push_async_callback(self._swarm_wide_app.close)
             stack.push_async_callback(self._tunnel_api.close)
+            for server in servers:
+                reserved.release(server)
             if self._config.metrics_addr:
                 await self._report_metrics(stack)
             await self._ui.start(self._app, stack)
             await self._engine.containers.returned()
             main = self._swarm_wide_app if self._config.swarm_wide_api else self._app
             await listen_for_readers(main, self._swarm_wide_app, self._config, stack)
-            await listen(main, self._config, self._sockets)
+            await listen(main, self._config, self._sockets, reserved)
             await listen_swarm_wide(self._swarm_wide_app, self._config, self._sockets, stack)
             for problem in self._system.setting_problems():
                 log.warning("%s", problem)

@@ -47,8 +47,10 @@ BUSYBOX = Path("/bin/busybox")
 class Engine:
     """One per daemon."""
 
-    def __init__(self, config: Config, clock: Clock, api_socket: Path | None = None) -> None:
-        """`api_socket`: see `containers.deps.Deps`."""
+    def __init__(
+        self, config: Config, clock: Clock, api_socket: Path | None = None, own_sockets: tuple[Path, ...] = ()
+    ) -> None:
+        """`api_socket`, `own_sockets`: see `containers.deps.Deps`."""
         data, run = config.data_root, config.exec_root
         rotate_logs = rotates_by_default(data)
         unlimited = config.log_driver == "json-file" and not config.log_opts.get("max-size") and not rotate_logs
@@ -95,6 +97,7 @@ class Engine:
             defaults=replace(config.containers, rotate_logs=rotate_logs),
             remap=self.remap,
             api_socket=api_socket,
+            own_sockets=own_sockets,
             plugins=self.finder,
             keep_log=self.task_logs.keep,
         )

@@ -17,6 +17,7 @@ from api.errors import Conflict, InvalidArgument
 from api.server import tls
 from api.server.access.identity import Role
 from api.server.app import App
+from api.server.reservedports import ReservedPorts
 from api.wire.hosts import DEFAULT_HOST, split_host
 from base import pem
 from daemon.config.settings import Config
@@ -49,7 +50,15 @@ def unix_path(config: Config, given: Sequence[socket.socket]) -> Path | None:
     return next((Path(path) for path in [*activated, *sorted(_unix_paths(config.hosts))]), None)
 
 
-async def listen(app: App, config: Config, given: Sequence[socket.socket] = ()) -> None:
+def own_sockets(config: Config) -> tuple[Path, ...]:
+    """All unix sockets with the API."""
+    readers = (config.exec_root / READER_DIRECTORY / name for name in ("shoal.sock", SWARM_WIDE_SOCKET))
+    return (*map(Path, sorted(_unix_paths(config.hosts))), config.exec_root / SWARM_WIDE_SOCKET, *readers)
+
+
+async def listen(
+    app: App, config: Config, given: Sequence[socket.socket] = (), reserved: ReservedPorts | None = None
+) -> None:
     """Open every configured socket, and serve the service manager's open sockets, which replace the default socket.
     Raises Conflict for a socket in use; then none stays open."""
     loop = asyncio.get_running_loop()
@@ -88,6 +97,8 @@ async def listen(app: App, config: Config, given: Sequence[socket.socket] = ()) 
                     await asyncio.sleep(SECOND_THOUGHTS_S)
             if security is not None:
                 factory = tls.secured(factory, security)
+            if reserved is not None:
+                reserved.release(host)
             await listen_on(app, factory, address, port)
         log.info("listening host=%s", host)
 
@@ -118,6 +129,7 @@ async def listen_for_readers(main: App, swarm_wide: App, config: Config, stack: 
             directory.chmod(0o755)
             sock = _unix_socket(new, config.reader_group)
             app.add_listener(await loop.create_server(app.protocol_factory(Role.READER), sock=sock, backlog=BACKLOG))
+            _set_directory_aside(path)
             new.replace(path)
         except (OSError, Conflict) as error:
             log.warning("failed to open the readers' socket path=%s error=%s", path, error)
@@ -174,6 +186,7 @@ def _unix_socket(path: Path, group: str) -> socket.socket:
     path.parent.mkdir(parents=True, exist_ok=True, mode=0o711)
     sock = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
     try:
+        _set_directory_aside(path)
         if path.exists():
             with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as probe:
                 if probe.connect_ex(str(path)) == 0:
@@ -194,3 +207,14 @@ def _unix_socket(path: Path, group: str) -> socket.socket:
         sock.close()
         raise
     return sock
+
+
+def _set_directory_aside(path: Path) -> None:
+    """A bind mount of a missing path makes a directory, which must not keep the daemon from starting."""
+    if path.is_symlink() or not path.is_dir():
+        return
+    try:
+        path.rmdir()
+    except OSError:
+        aside = path.rename(path.with_name(f"{path.name}.directory-{time.time_ns()}"))
+        log.warning("a directory had the place of a socket, and was renamed path=%s", aside)

@@ -10,6 +10,7 @@ import pytest
 
 from lab import swarm
 from lab.lab import Lab, running
+from lab.wait import until
 from tests.e2e.client import Docker
 from tests.e2e.conftest import RUN
 from tests.e2e.services import Swarm
@@ -63,3 +64,17 @@ def test_a_service_with_the_engines_socket(host: Lab) -> None:
     docker.ok("service", "create", "--name", "agent", "--mode", "global", "--mount", mount, "busybox", "sleep", "9999")
     (task,) = Swarm(host).running("agent")
     assert answer(host, task["Status"]["ContainerStatus"]["PID"]) == "200"
+
+
+def test_containers_with_the_daemons_own_sockets_do_not_keep_it_from_starting(host: Lab) -> None:
+    docker = Docker(host.socket("m1"))
+    paths = ["/run/shoal/shoal.sock", "/var/run/shoal/swarm.sock", "/run/shoal/reader/shoal.sock"]
+    for number, path in enumerate(paths):
+        docker.ok(
+            "run", "-d", "--restart=always", f"--name=own{number}", "-v", f"{path}:{SOCKET}", "busybox", "sleep", "1d"
+        )
+    host.power_off("m1")
+    host.start("m1")
+    for number in range(len(paths)):
+        pid = until(lambda name=f"own{number}": docker.state(name)["Pid"] or None, timeout_s=60, what="the restart")
+        assert answer(host, pid) == "200"

@@ -12,8 +12,10 @@ import pytest
 
 from api.errors import Conflict
 from api.server.app import App
+from api.server.reservedports import ReservedPorts
 from daemon import listeners
 from daemon.config import settings as daemon_config
+from tests.ports import free_port
 
 
 @pytest.mark.parametrize(
@@ -64,3 +66,28 @@ async def test_a_port_of_somebody_else_is_refused(monkeypatch: pytest.MonkeyPatc
         port = other.getsockname()[1]
         with pytest.raises(Conflict, match=f"failed to listen on tcp://127.0.0.1:{port}: Address already in use"):
             await listeners.open_sockets("127.0.0.1", port)
+
+
+@pytest.mark.parametrize("content", ["", "file"])
+async def test_a_directory_in_the_place_of_the_socket_is_set_aside(tmp_path: Path, content: str) -> None:
+    path, app = tmp_path / "s.sock", App([], server_name="x")
+    path.mkdir()
+    if content:
+        (path / content).touch()
+    await listeners.listen(app, daemon_config.Config(hosts=(f"unix://{path}",)))
+    await app.close()
+    assert path.is_socket()
+    assert [found.name for found in tmp_path.glob("*/*")] == ([content] if content else [])
+
+
+async def test_a_reserved_port_refuses_clients_and_other_servers_until_the_api_listens() -> None:
+    port, app = free_port(), App([], server_name="x")
+    config = daemon_config.Config(hosts=(f"tcp://127.0.0.1:{port}",))
+    reserved = ReservedPorts(config.hosts)
+    with pytest.raises(OSError, match="in use"):
+        socket.create_server(("127.0.0.1", port))
+    with pytest.raises(ConnectionRefusedError):
+        socket.create_connection(("127.0.0.1", port))
+    await listeners.listen(app, config, reserved=reserved)
+    socket.create_connection(("127.0.0.1", port)).close()
+    await app.close()

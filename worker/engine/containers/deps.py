@@ -128,6 +128,8 @@ class Deps(msgspec.Struct):
     """The user namespace of containers without `--userns=host`."""
     api_socket: Path | None = None
     """A unix socket with the daemon's API, opened after the engine's start."""
+    own_sockets: tuple[Path, ...] = ()
+    """All unix sockets that the daemon opens then."""
     plugins: Finder = msgspec.field(default_factory=Finder)
     """Log drivers outside the daemon."""
     keep_log: KeepLog | None = None
@@ -140,7 +142,7 @@ class Deps(msgspec.Struct):
     @property
     def docker_paths(self) -> DockerPaths:
         """For binds of dockerd's own paths."""
-        return DockerPaths(self.api_socket, self.layout.data_root)
+        return DockerPaths(self.api_socket, self.layout.data_root, self.own_sockets)
 
     @property
     def subpaths(self) -> Subpaths:

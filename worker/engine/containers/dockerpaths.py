@@ -1,6 +1,9 @@
 """Binds of dockerd's own paths. Tools that steer an engine (Traefik, Portainer) mount its socket, some its volumes, log
 shippers its containers, and cAdvisor all its data. Where no other engine has these paths, they mean ours.
-Nothing is made on the host."""
+Nothing is made on the host.
+
+A bind of one of the daemon's own sockets is treated in the same way: it waits for the socket, instead of making a
+directory in its place."""
 
 from __future__ import annotations
 
@@ -9,6 +12,7 @@ import errno
 import os
 import socket
 import stat
+from collections.abc import Collection
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
@@ -24,11 +28,17 @@ OPENS_S: Final = 30.0
 
 
 class DockerPaths:
-    """For one engine. `socket`: of its API; None if it listens on no unix socket. `data`: its data root."""
+    """For one engine. `socket`: of its API; None if it listens on no unix socket. `data`: its data root.
+    `own_sockets`: all unix sockets that the daemon opens."""
 
-    def __init__(self, socket: Path | None, data: Path) -> None:
+    def __init__(self, socket: Path | None, data: Path, own_sockets: Collection[Path] = ()) -> None:
         self._socket = socket
         self._data = data
+        self._own_sockets = {_below_run(str(path)): path for path in own_sockets}
+
+    def is_socket(self, source: str) -> bool:
+        """Whether the source of a bind may stand for a socket of this daemon."""
+        return source in SOCKETS or _below_run(source) in self._own_sockets
 
     def known(self, source: str) -> bool:
         """Whether the source of a bind means something of this engine. Blocking."""
@@ -44,23 +54,31 @@ class DockerPaths:
     async def of(self, source: str) -> Path | None:
         """What to mount for the source of a bind; None for a source that means itself. Raises InvalidArgument."""
         source = os.path.normpath(source)
+        if source not in SOCKETS and (own := self._own_sockets.get(_below_run(source))) is not None:
+            return await _opened(own)
         if not of_dockerd(source) or not await pathcalls.run(source, lambda: self.known(source)):
             return None
         if source not in SOCKETS:
             return self._own(source)
         if self._socket is None:
             raise InvalidArgument(f"bind of {source}: no engine listens there, and this one has no unix socket")
-        await self.opened()
-        return self._socket
+        return await _opened(self._socket)
 
-    async def opened(self) -> None:
-        """Wait until the API answers. Raises InvalidArgument."""
-        with suppress(TimeoutError):
-            async with asyncio.timeout(OPENS_S):
-                while self._socket is not None and not _answers(self._socket):
-                    await asyncio.sleep(0.1)
-                return
-        raise InvalidArgument(f"the API does not respond on {self._socket}, which the container has to get")
+
+def _below_run(path: str) -> str:
+    """/var/run is a link to /run."""
+    path = os.path.normpath(path)
+    return path.removeprefix("/var") if path.startswith("/var/run/") else path
+
+
+async def _opened(path: Path) -> Path:
+    """Wait until the API answers there. Raises InvalidArgument."""
+    with suppress(TimeoutError):
+        async with asyncio.timeout(OPENS_S):
+            while not _answers(path):
+                await asyncio.sleep(0.1)
+            return path
+    raise InvalidArgument(f"the API does not respond on {path}, which the container has to get")
 
 
 def of_dockerd(source: str) -> bool:

@@ -80,6 +80,7 @@ class Containers:
         defaults: Defaults | None = None,
         remap: Remap = NOT_REMAPPED,
         api_socket: Path | None = None,
+        own_sockets: tuple[Path, ...] = (),
         plugins: Finder | None = None,
         keep_log: KeepLog | None = None,
     ) -> None:
@@ -101,6 +102,7 @@ class Containers:
             defaults=defaults or Defaults(),
             remap=remap,
             api_socket=api_socket,
+            own_sockets=own_sockets,
             plugins=plugins or Finder(),
             keep_log=keep_log,
         )

@@ -17,7 +17,6 @@ from pathlib import Path
 
 from api.errors import NotFound, ShoalError
 from worker.engine.containers.deps import Deps, Layout
-from worker.engine.containers.dockerpaths import SOCKETS
 from worker.engine.containers.lifecycle.attachments import Attachments
 from worker.engine.containers.lifecycle.execs import Execs
 from worker.engine.containers.lifecycle.oci import process_io
@@ -104,7 +103,7 @@ class Restorer:
             async with asyncio.timeout(RETURN_S):
                 for container in due:
                     # A container that gets the API's socket can start only after this wait.
-                    if not any(mount.source in SOCKETS for mount in container.record.mounts):
+                    if not any(self._deps.docker_paths.is_socket(mount.source) for mount in container.record.mounts):
                         await self._tried(container)
         self._starts.clear()
 
@@ -168,7 +167,7 @@ class Restorer:
         deps = self._deps
         for container in running:
             for mount in container.record.mounts:
-                if mount.type != "bind" or mount.source not in SOCKETS or container.process is None:
+                if mount.type != "bind" or not deps.docker_paths.is_socket(mount.source) or container.process is None:
                     continue
                 try:
                     if socket := await deps.docker_paths.of(mount.source):
