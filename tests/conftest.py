@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import signal
 from collections.abc import AsyncIterator
 from typing import Any
 
@@ -32,6 +33,9 @@ hypothesis.settings.load_profile("shoal")
 def pytest_configure(config: pytest.Config) -> None:
     config.pluginmanager.register(Recorder(), "promises")
     config.pluginmanager.register(order, "order")
+    # A shell starts a background job with SIGINT ignored, and the commands that tests interrupt would inherit that.
+    if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
+        signal.signal(signal.SIGINT, signal.default_int_handler)
 
 
 def _is_of_grpc(task: asyncio.Task[Any]) -> bool:
