@@ -332,6 +332,8 @@ class ScheduleStatus(Record, frozen=True, kw_only=True):
     """The replica count to which `docker stack deploy` resets the service."""
     run: ScheduledRun | None = None
     """The current or last run."""
+    missed: tuple[int, int] | None = None
+    """The last interval whose scheduled times have had no run of their own, as after a step of the clock."""
 
 
 class Relabeling(Record, frozen=True, kw_only=True):

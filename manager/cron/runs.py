@@ -24,8 +24,6 @@ LATE_NS: Final = 60 * NS
 """A time that no leader has handled for this long counts as missed."""
 CLOCK_CORRECTION_NS: Final = 3 * 3600 * NS
 """A clock that goes back by more than this was wrong before: the schedule starts over. Otherwise no time repeats."""
-FREQUENT_CORRECTION_NS: Final = 120 * NS
-"""The same for a schedule that runs at least hourly, which would miss its runs for as long as the error was large."""
 RUNS_LEVEL: Final = 3
 """The first level whose leaders keep the tasks of a run beyond the replica count of the spec."""
 _STACK: Final = "com.docker.stack.namespace"
@@ -75,7 +73,7 @@ def initial(view: View, service: Service, now: int) -> ScheduleStatus | None:
         return None
     at_once = cron.runs_end(spec) and (spec.mode.global_ is not None or _replicas(spec) > 0)
     run = _new_run(view, _replicas(spec), now) if at_once else None
-    return ScheduleStatus(handled_until=now, declared_replicas=_replicas(spec), run=run)
+    return ScheduleStatus(handled_until=now, missed=(0, now), declared_replicas=_replicas(spec), run=run)
 
 
 def migrated(service: Service, tasks: Sequence[Task]) -> Service:
@@ -111,7 +109,7 @@ def after_update(view: View, before: Service, after: Service, now: int) -> Sched
     replicas = _replicas(after.spec)
     status = before.schedule or ScheduleStatus(declared_replicas=replicas)
     if old is None or (old.times, old.zone) != (table.times, table.zone):
-        status = replace(status, handled_until=now, queued=0)
+        status = replace(status, handled_until=now, missed=(0, now), queued=0)
     forced = after.spec.task_template.force_update != before.spec.task_template.force_update
     if forced and table.delay:  # swarm-cronjob has started the run that is due
         status = replace(status, handled_until=max(now, status.handled_until))
@@ -149,8 +147,8 @@ def advanced(view: View, service: Service, table: cron.CronSchedule, now: int, *
     """
     status = service.schedule
     assert status is not None, "the service is migrated"
-    if status.handled_until > now + FREQUENT_CORRECTION_NS and _starts_over(table, status, now):
-        status = replace(status, handled_until=now)
+    if _was_ahead(status, now):
+        status = replace(status, handled_until=now, missed=None)
     run = status.run
     running = run is not None and not run.finished_at
     if not has_runs(service):
@@ -159,26 +157,26 @@ def advanced(view: View, service: Service, table: cron.CronSchedule, now: int, *
     if due > status.handled_until:
         missed = table.missed == "skip" and now - due > LATE_NS
         overlapped = table.overlap == "skip" and run is not None and due < run.finished_at <= now
-        repeated = run is not None and due == run.scheduled_at and _is_frequent(table, now)
-        if delegated or repeated:
+        before = status.handled_until
+        if delegated:
             status = replace(status, handled_until=due)
         elif missed or overlapped:
             status = replace(status, handled_until=due, skipped_at=due)
         elif not (running and table.overlap == "skip"):  # else the run's end, which may be reported late, decides
             status = replace(status, handled_until=due, queued=due)
+        if status.handled_until == due and table.next(before) < due:
+            status = replace(status, missed=(before, due))
     if status.queued and (not running or table.overlap == "replace"):
         return _started(view, replace(service, schedule=status), table, now)
     return service if status == service.schedule else replace(service, schedule=status)
 
 
-def _starts_over(table: cron.CronSchedule, status: ScheduleStatus, now: int) -> bool:
-    return _is_frequent(table, now) or status.handled_until > now + CLOCK_CORRECTION_NS
-
-
-def _is_frequent(table: cron.CronSchedule, now: int) -> bool:
-    """Over two intervals, so that `0 3,4 * * *` does not count as hourly."""
-    first = table.next(now)
-    return table.next(table.next(first)) - first <= 2 * 3600 * NS
+def _was_ahead(status: ScheduleStatus, now: int) -> bool:
+    """Whether the schedule continues at a time before the last one that it has handled. It does if the clock has
+    returned to times that it had jumped over. Otherwise those times have had their runs, which must not repeat."""
+    if status.missed is not None and status.missed[0] <= now < status.missed[1]:
+        return True
+    return status.handled_until > now + CLOCK_CORRECTION_NS
 
 
 def _started(view: View, service: Service, table: cron.CronSchedule, now: int) -> Service:
