@@ -39,6 +39,7 @@ nav:
       - troubleshooting.md
       - recovery.md
   - Reference:
+      - guarantees.md
       - commands.md
       - settings.md
       - labels.md

@@ -48,6 +48,7 @@ RULES = {
     "*/wireguard/*": (
         "kernel/test_wireguard.py hosts/test_nodes.py site/test_site.py e2e/networking/test_wireguard_relay.py"
     ),
+    "tests/simulation/system/*": "*/test_simulation_replay.py",
     "lab/* script/lab": "e2e/test_lab_command.py",
     "compose-test/*": "e2e/test_compose.py hosts/test_vagrant.py",
 }
