@@ -16,7 +16,7 @@ from pathlib import Path
 
 from lab import swarm
 from lab.lab import running
-from lab.paths import ROOT
+from lab.paths import ROOT, LabError
 from tests.simulation.system.containers import SERVICE_LABEL
 from tests.support.deploy import docker_with_compose
 
@@ -107,14 +107,12 @@ class _Player:
             return ""
         environment = self._lab.environment()
         environment["PATH"] = f"{self._programs}:{environment['PATH']}"
+        try:
+            command = self._lab.command(host, ["env", f"--chdir={self._project}", *words])
+        except LabError as error:  # the host is off, so the command fails
+            return "" if entry.status else f"{entry.line}: succeeded in the simulation, but {error}"
         done = subprocess.run(
-            self._lab.command(host, ["env", f"--chdir={self._project}", *words]),
-            env=environment,
-            input=stdin,
-            capture_output=True,
-            text=True,
-            timeout=COMMAND_S,
-            check=False,
+            command, env=environment, input=stdin, capture_output=True, text=True, timeout=COMMAND_S, check=False
         )
         if bool(done.returncode) == bool(entry.status):
             return ""
