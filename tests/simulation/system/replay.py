@@ -98,9 +98,13 @@ class _Player:
         """Node IDs are random, so the lab may have put a database on another host. A fault must hit that one."""
         for service, simulated in list(entry.databases.items())[:1]:
             real = next((host for host, found in self._containers() if _service_of(found) == service), None)
-            if real is not None and not self._faults and real[0] == simulated[0]:
+            if real is None or self._faults:
+                continue
+            if real[0] == simulated[0]:
                 other = next(name for name, host in self._names.items() if host == real)
                 self._names[other], self._names[simulated] = self._names[simulated], real
+            else:  # a manager cannot stand for a worker
+                print(f"# {service} runs on {real}, but on {simulated} in the simulation: results may differ")
 
     def _execute(self, entry, host, words, stdin):
         if words[:2] == ["shoal", "alerts"]:  # the lab has no receivers
