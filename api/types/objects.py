@@ -307,6 +307,8 @@ class SlotStatus(Record, frozen=True, kw_only=True):
     backup: BackupStatus | None = None
     hostname: str = ""
     """As `Task.hostname`, of the slot's first task."""
+    upgraded: bool = False
+    """Whether every node had level 5 when the slot was created. A leader of release 0.3.1 clears it."""
 
 
 class ScheduledRun(Record, frozen=True, kw_only=True):

@@ -11,6 +11,8 @@ LOCATIONS_LEVEL: Final = 5
 """The first level whose managers store locations, and schedule tasks by them."""
 LOCATION_LABEL: Final = "com.docker.stack.data"
 """On a service: the name of the location to which it refers, within its stack."""
+SHARE_LABEL: Final = "shoal.share-volumes"
+"""On a service: with `true`, a new replica may start on a node where another one writes to the same volume."""
 NODE_IS: Final = "node.id=="
 """Begins the constraint by which releases up to 0.3.1 tied a service to its data."""
 
@@ -25,7 +27,8 @@ class DataLocation(Record, frozen=True, kw_only=True):
     """The volume's name, or the path of a directory, which also keeps the services' volumes on the node."""
     node_id: str
     shared: bool = False
-    """All replicas of the services that refer to it use this copy. Otherwise it is the data of the first replica."""
+    """All replicas of the services that refer to it must run on this node. Otherwise it is the data of the first
+    replica. Whether two replicas may write to one volume is a separate question (`SHARE_LABEL`)."""
 
 
 class Location(Api, kw_only=True):

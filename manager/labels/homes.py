@@ -14,7 +14,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from api.types.mountsharing import is_local_volume
-from api.types.objects import Service, SlotStatus, Task, TaskState
+from api.types.objects import Node, Service, SlotStatus, Task, TaskState
 from manager.labels.definitions import volume_policy
 from manager.labels.volumelabels import moves, volume_names
 
@@ -22,6 +22,24 @@ SLOTS_MAX: Final = 1000
 """Slots with higher numbers are not recorded, which bounds the size of a service. Their tasks pass the home on."""
 HOSTNAME_MAX: Final = 50
 """Leaves room for the slot's number."""
+SLOT_RECORDS_LEVEL: Final = 5
+"""The first level whose managers keep a slot's host name, and whose nodes give it to the container."""
+
+
+def is_upgraded(nodes: Iterable[Node]) -> bool:
+    """Whether no node runs an earlier release. A worker that has not described itself yet gets no tasks."""
+    for node in nodes:
+        if node.description is None:
+            if node.manager_status is not None:
+                return False
+        elif node.description.level < SLOT_RECORDS_LEVEL:
+            return False
+    return True
+
+
+def predates_upgrade(service: Service) -> bool:
+    """Whether the service has run while a node had release 0.3.1 or an earlier one."""
+    return not service.slots or not all(slot.upgraded for slot in service.slots.values())
 
 
 def is_tracked(service: Service) -> bool:
@@ -40,17 +58,18 @@ def home_of(service: Service, number: int, default: str = "") -> str:
     return slot.home if slot is not None and slot.home else default
 
 
-def hostname_of(service: Service, number: int) -> str:
+def hostname_of(service: Service, number: int, nodes: Iterable[Node]) -> str:
     """The host name of the slot's tasks if their spec has none; empty for the container's ID.
 
     A program such as RabbitMQ files its data under its host name. The name is that of a volume, so it also outlasts a
     rename and a restore. A slot that has had the containers' IDs keeps them, because its program may rely on that.
+    So does a slot that is created during an upgrade: an earlier release would take the name away again.
     """
     slot = service.slots.get(number)
     if slot is not None:
         return slot.hostname
     volumes = volume_names(service, number) if moves(service.spec.labels) else []
-    if not volumes:
+    if not volumes or not is_upgraded(nodes):
         return ""
     name = re.sub(r"[^a-z0-9]+", "-", volumes[0].lower())[:HOSTNAME_MAX].strip("-")
     return f"{name}-{number}"
@@ -66,7 +85,7 @@ def may_have_written(task: Task) -> bool:
     return status.state is TaskState.FAILED and status.err.startswith(("task: non-zero exit", "task: dockerexec"))
 
 
-def recorded(service: Service, tasks: Sequence[Task], now: int) -> Service:
+def recorded(service: Service, tasks: Sequence[Task], now: int, nodes: Collection[Node] = ()) -> Service:
     """The service with the slots and homes that its tasks show. This also migrates services of 0.1.0."""
     if not is_tracked(service):
         return service
@@ -80,7 +99,9 @@ def recorded(service: Service, tasks: Sequence[Task], now: int) -> Service:
     present = {task.slot for task in tasks if task.desired_state < TaskState.REMOVE}
     slots = dict(service.slots)
     for number, task in newest.items():
-        slot = slots.get(number) or SlotStatus(created_at=now, home=task.home, hostname=task.hostname)
+        slot = slots.get(number)
+        if slot is None:
+            slot = SlotStatus(created_at=now, home=task.home, hostname=task.hostname, upgraded=is_upgraded(nodes))
         last = started.get(number)
         if last is not None and last.node_id != slot.home and last.meta.created_at >= slot.home_since:
             slot = replace(slot, home=last.node_id, home_since=last.meta.created_at)

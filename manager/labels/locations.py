@@ -6,12 +6,17 @@ from collections.abc import Mapping
 
 import msgspec
 
+from api.types.lease import is_exclusive
 from api.types.mountsharing import is_adopted, volumes_of_all_replicas
 from api.types.objects import Node, NodeState, Service, Task
 from api.types.stacks import STACK_LABEL
-from api.types.volumelocations import LOCATION_LABEL, DataLocation, location_id
-from manager.labels.definitions import PREFER, is_pinned, volume_policy
-from manager.labels.volumelabels import is_protected
+from api.types.volumelocations import LOCATION_LABEL, SHARE_LABEL, DataLocation, location_id
+from api.types.volumesets import Member, VolumeSet
+from api.wire import httplabels
+from manager.cron.schedule import SCHEDULE
+from manager.labels.definitions import BACKUP, PREFER, is_pinned, volume_policy
+from manager.labels.homes import predates_upgrade
+from manager.labels.volumelabels import moves
 from manager.store.view import View
 
 
@@ -42,12 +47,15 @@ def limit_of(view: View, task: Task) -> NodeLimit | None:
     """For a pending task with its home node (`volumesets.placement`). None if any node will do."""
     if task.node_id or (LOCATION_LABEL not in task.labels and not volume_policy(task.labels)):
         return None
+    service = view.get(Service, task.service_id)
+    apart = _apart_from_replicas(view, service, task) if service is not None else None
     if is_pinned(task.labels) and view.get(Node, task.home) is not None:
-        return None  # the slot has data of its own, and the scheduler keeps it there
+        # The scheduler keeps the slot at home. A new slot may have got it from another service that uses the volume.
+        if apart is not None and task.home in apart.excluded:
+            return NodeLimit(only=task.home, excluded=apart.excluded, reason=apart.reason)
+        return None
     location = location_of_slot(view, task.labels, task.slot)
     only = _at_location(view, task, location) if location is not None else None
-    service = view.get(Service, task.service_id)
-    apart = _apart_from_replicas(view, service, task, location) if service is not None and not task.home else None
     if only is not None and apart is not None:
         return NodeLimit(only=only.only, excluded=apart.excluded, reason=apart.reason)
     return only or apart
@@ -67,25 +75,56 @@ def _at_location(view: View, task: Task, location: DataLocation) -> NodeLimit | 
     return NodeLimit(only=location.node_id, reason=reason)
 
 
-def _apart_from_replicas(view: View, service: Service, task: Task, location: DataLocation | None) -> NodeLimit | None:
-    """A replica that is added later must not start on the volume of another one, which may be a database."""
-    mounts = volumes_of_all_replicas(task.spec.container_spec.mounts)
-    adopted = [mount for mount in mounts if is_adopted(mount)]
-    own = service.slots.get(task.slot)
-    if own is None or not mounts or service.spec.mode.is_job or not (adopted or is_protected(task.labels)):
-        return None
-    homes = [slot.home for slot in service.slots.values() if slot.home]
-    shared_on_purpose = (location is not None and location.shared) or len(set(homes)) < len(homes)
-    if shared_on_purpose and not adopted:
-        return None
+def forbidden_nodes(view: View, service: Service, number: int) -> frozenset[str]:
+    """Those on which a slot would get the volume of a replica that was created at another time, which may be a
+    database. Empty if the replicas may share."""
+    mounts = volumes_of_all_replicas(service.spec.task_template.container_spec.mounts)
+    own = service.slots.get(number)
+    if own is None or not mounts or service.spec.mode.is_job or SCHEDULE in service.spec.labels:
+        return frozenset()
+    if not any(map(is_adopted, mounts)) and _replicas_may_share(service):
+        return frozenset()
     # Replicas that were created together may share a node, as in Docker.
-    others = [slot for slot in service.slots.values() if slot.created_at != own.created_at]
-    taken = frozenset(slot.home for slot in others if view.get(Node, slot.home) is not None)
+    others = {other: slot for other, slot in service.slots.items() if slot.created_at != own.created_at and slot.home}
+    # Right after a move or a failover, only the set shows where a replica is about to start.
+    members = {Member(service=service.spec.name, slot=other) for other in others}
+    nodes = {volume_set.node_id for volume_set in view.all(VolumeSet) if not members.isdisjoint(volume_set.members)}
+    nodes.update(slot.home for slot in others.values())
+    return frozenset(node_id for node_id in nodes if view.get(Node, node_id) is not None)
+
+
+def _apart_from_replicas(view: View, service: Service, task: Task) -> NodeLimit | None:
+    own = service.slots.get(task.slot)
+    if own is not None and own.home and task.home:
+        return None  # the slot has data of its own
+    taken = forbidden_nodes(view, service, task.slot)
     if not taken:
         return None
+    mounts = volumes_of_all_replicas(service.spec.task_template.container_spec.mounts)
+    adopted = [mount for mount in mounts if is_adopted(mount)]
     names = ", ".join(sorted(node.shown_name for node in view.all(Node) if node.id in taken))
+    if adopted:
+        hint = "To share it, mount it as an external volume"
+    else:
+        hint = (
+            "For a volume per replica, put {{.Task.Slot}} into its name. To share it, run docker service update "
+            f"--label-add {SHARE_LABEL}=true {service.spec.name}"
+        )
     return NodeLimit(
         excluded=taken,
         reason=f"another replica has its data in volume {(adopted or mounts)[0].source} on {names}, and two writers "
-        "can corrupt it. For a volume per replica, put {{.Task.Slot}} into its name",
+        f"can corrupt it. {hint}",
     )
+
+
+def _replicas_may_share(service: Service) -> bool:
+    labels = service.spec.labels
+    homes = [slot.home for slot in service.slots.values() if slot.home]
+    if labels.get(SHARE_LABEL) == "true" or len(set(homes)) < len(homes):
+        return True
+    if moves(labels) or is_exclusive(labels):
+        return False
+    if BACKUP not in labels:
+        return True  # as in Docker
+    # Uploads are backed up as well as databases, and earlier releases let all replicas share them.
+    return httplabels.HOST in labels or predates_upgrade(service)

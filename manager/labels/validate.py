@@ -11,6 +11,7 @@ from typing import Final, NamedTuple
 from api.types.lease import EXCLUSIVE
 from api.types.levels import HTTP_OPTIONS_LEVEL, IDENTITY_LEVEL, SECRET_ENV_LEVEL, Need
 from api.types.swarm import ServiceSpec
+from api.types.volumelocations import SHARE_LABEL
 from api.wire import httplabels, publishing, runoptions, secretenv
 from manager.autoscaler import decide as autoscaling
 from manager.cron import schedule as cron
@@ -47,6 +48,8 @@ SERVICE_LABELS: Final = (
     ServiceLabel(volumelabels.BACKUP, lambda spec: None, level=3),  # checked with the labels above
     ServiceLabel(volumelabels.BINDS, lambda spec: None, level=IDENTITY_LEVEL),
     ServiceLabel(volumelabels.CHECK, lambda spec: None, level=IDENTITY_LEVEL),
+    # It needs no level, because earlier releases let all replicas share.
+    ServiceLabel(SHARE_LABEL, volumelabels.check_sharing),
     ServiceLabel(EXCLUSIVE, exclusive.check, level=3),
     ServiceLabel(dependson.AFTER, lambda spec: dependson.check_order(spec.name, spec.labels), level=2),
     ServiceLabel(canary.CANARY, lambda spec: canary.check_canary(spec.labels), level=2),

@@ -10,7 +10,7 @@ from api.errors import InvalidArgument
 from api.types.mountsharing import is_local_volume, is_system_path, volumes_of_all_replicas
 from api.types.objects import Service
 from api.types.swarm import ServiceSpec, TaskSpec
-from api.types.volumelocations import LOCATION_LABEL
+from api.types.volumelocations import LOCATION_LABEL, SHARE_LABEL
 from api.wire import backups, templates
 from api.wire.volumenames import bind_name
 from base.clock import NS
@@ -154,13 +154,20 @@ def warnings(spec: ServiceSpec) -> list[str]:
 def _replica_warnings(spec: ServiceSpec) -> list[str]:
     replicas = spec.mode.replicated.replicas if spec.mode.replicated is not None else None
     volumes = volumes_of_all_replicas(spec.task_template.container_spec.mounts)
-    # With a location, `shoal deploy` has placed the replicas, and the scheduler keeps new ones off a protected volume.
-    if not volumes or (replicas or 0) < 2 or not is_pinned(spec.labels) or LOCATION_LABEL in spec.labels:
+    if not volumes or (replicas or 0) < 2 or not is_pinned(spec.labels) or spec.labels.get(SHARE_LABEL) == "true":
         return []
+    if LOCATION_LABEL in spec.labels and not is_protected(spec.labels):
+        return []  # `shoal deploy` has placed the replicas, which share their volumes as under Compose
     return [
         f"each node has its own volume {volumes[0].source}: replicas on one node write to the same files, which "
         "corrupts a database, and a replica on another node starts empty"
     ]
+
+
+def check_sharing(spec: ServiceSpec) -> None:
+    """Raises InvalidArgument for a wrong value."""
+    if spec.labels.get(SHARE_LABEL, "false") not in ("true", "false"):
+        raise InvalidArgument(f"label {SHARE_LABEL}: {spec.labels[SHARE_LABEL]!r} is neither true nor false")
 
 
 def check(spec: ServiceSpec) -> None:

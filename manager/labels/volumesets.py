@@ -11,7 +11,7 @@ from api.types.objects import Node, NodeState, Service, Task, TaskState
 from api.types.volumesets import Member, Phase, VolumeSet
 from api.wire import constraints
 from manager.labels.definitions import BACKUP, is_pinned, volume_policy
-from manager.labels.locations import location_of_slot
+from manager.labels.locations import forbidden_nodes, location_of_slot
 from manager.labels.volumelabels import SECRET, moves, volume_names
 from manager.store.view import View
 
@@ -26,6 +26,10 @@ def find_set(
     own = [volume_set for volume_set in sharing if member in volume_set.members]
     if own:
         return own[0]
+    if not home:
+        # A member has the set's node as its home, so a replica that must not share the volume cannot become one.
+        forbidden = forbidden_nodes(view, service, slot)
+        sharing = [volume_set for volume_set in sharing if volume_set.node_id not in forbidden]
     location = location_of_slot(view, service.spec.labels, slot)
     if not home and location is not None and not _has_adopted_volume(service, slot):
         home = location.node_id

@@ -77,14 +77,14 @@ def plan_service(context: Context, tasks: Sequence[Task], steady: Collection[int
 
 
 def _plan_service(context: Context, tasks: Sequence[Task], steady: Collection[int]) -> ServicePlan:
-    stored = context.service
-    context = replace(context, service=homes.recorded(revisions.migrated(stored, tasks), tasks, context.now))
+    stored, nodes = context.service, context.nodes.values()
+    context = replace(context, service=homes.recorded(revisions.migrated(stored, tasks), tasks, context.now, nodes))
     plan = _plan_tasks(context, tasks, steady)
     service = plan.service or context.service
     puts = {task.id: task for group in plan.groups for task in group}
     after = [*({task.id: task for task in tasks} | puts).values()] if puts else tasks
     if puts:
-        service = homes.recorded(service, after, context.now)
+        service = homes.recorded(service, after, context.now, nodes)
     plan.service = None if service is stored or service == stored else service
     plan.follows_progress = homes.is_tracked(service) or _awaits_successor(after)
     return plan

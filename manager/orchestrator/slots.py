@@ -144,7 +144,10 @@ def is_outdated(context: Context, slot: Slot) -> bool:
         return False
     status = service.update_status
     tried = status is not None and newest.meta.created_at >= status.started_at and not is_dirty(newest, service)
-    return not (tried and (starts_first(service) or _fetches_first(service)))
+    if _fetches_first(service):
+        # A successor that was given up, as when its node was away, says nothing about the new image.
+        return not (tried and (newest.desired_state <= TaskState.RUNNING or newest.status.state in FAILURES))
+    return not (tried and starts_first(service))
 
 
 def _runs_well(context: Context, task: Task) -> bool:
@@ -232,7 +235,7 @@ def make_task(context: Context, slot: Slot) -> Task:
         status=TaskStatus(timestamp=context.now, state=TaskState.NEW, message="created"),
         registry_auth=service.registry_auth,
         home=_home(service, slot),
-        hostname=homes.hostname_of(service, slot.number),
+        hostname=homes.hostname_of(service, slot.number, context.nodes.values()),
         stop_first=service.job is None and not starts_first(service),
     )
     if slot.newest is not None and not _ended_with_host(context, slot.newest):

@@ -17,6 +17,7 @@ from api.types.volumesets import VolumeSet
 from base.clock import NS
 from manager.labels import revisions
 from manager.labels.definitions import is_pinned
+from manager.labels.homes import predates_upgrade
 from manager.labels.locations import location_of
 from manager.labels.volumelabels import volume_names
 from manager.orchestrator.restart import runs_once
@@ -90,6 +91,8 @@ def has_earlier_constraint(view: View, service: Service, node_id: str) -> bool:
     template = service.spec.task_template
     if template.placement is None or template.placement.constraints[-1:] != [NODE_IS + node_id]:
         return False
+    if LOCATION_LABEL in service.spec.labels or not predates_upgrade(service):
+        return False  # later deployments add no constraint, so it is the user's
     binds = (mount.source for mount in template.container_spec.mounts if mount.type == "bind")
     if view.get(Node, node_id) is not None and not all(map(is_system_path, binds)):
         return False  # the constraint may be for a directory, which no other node has

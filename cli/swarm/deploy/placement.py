@@ -12,9 +12,10 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from api.types.lease import is_exclusive
 from api.types.mountsharing import is_adopted, volumes_of_all_replicas
 from api.types.swarm import ServiceSpec
-from api.types.volumelocations import Location
+from api.types.volumelocations import SHARE_LABEL, Location
 from api.types.volumeviews import SwarmVolume
 from api.wire import constraints
 from cli.swarm.deploy.locations import Tie, constraints_of, present_node, refer, stored_location
@@ -48,6 +49,8 @@ class Placer:
             for path in service.read_directories:
                 self._place_reader(service, path)
             self._check_replicas(service)
+            if self._file_shares_volumes(service):
+                service.spec = replace(service.spec, labels={SHARE_LABEL: "true"} | service.spec.labels)
         return refer(self._stack, self._ties, self._current, self._cluster)
 
     def _tie(self, service: StackService, node: str) -> None:
@@ -65,7 +68,7 @@ class Placer:
         self._ties[service.spec.name] = Tie(node, name, is_path(name) or self._shares_data(service))
 
     def _shares_data(self, service: StackService) -> bool:
-        """Whether all its tasks are meant to use one copy. A later `docker service scale` does not show that."""
+        """Whether all its tasks belong on one node. A later `docker service scale` does not show that."""
         spec = service.spec
         if service.shared_volume or service.needs_project or service.directories or not written(spec):
             return True
@@ -77,6 +80,21 @@ class Placer:
             if sum(slot.rpartition(".")[0] == spec.name for slot in row.slots) > 1:
                 return True
         return replicas_of(spec, None) > 1 and not self._stack.is_rollback and len(self._homes(service)) < 2
+
+    def _file_shares_volumes(self, service: StackService) -> bool:
+        """Whether the file asks for several replicas on one node, which the scheduler would otherwise keep apart. That
+        another service or a directory keeps a service on its node says nothing about its replicas."""
+        spec = service.spec
+        if self._stack.is_rollback or self._cluster.locations is None or spec.mode.replicated is None:
+            return False
+        if replicas_of(spec, None) < 2 or not volumes_of_all_replicas(mounts_of(spec)):
+            return False
+        if not _is_protected(spec) or is_exclusive(spec.labels):
+            return False
+        if len(self._allowed([service])) == 1:
+            return True
+        tie = self._ties.get(spec.name)
+        return tie is not None and tie.shared and not _moves(service)
 
     def _place_reader(self, service: StackService, path: str) -> None:
         """A node without the path would mount an empty directory."""

@@ -2,15 +2,19 @@
 
 from __future__ import annotations
 
+import re
+
 import pytest
 from msgspec.structs import replace
 
 from api.errors import Conflict, InvalidArgument, NotSupported
 from api.types.mountsharing import ANONYMOUS_LABEL
+from api.types.objects import Node
 from api.types.secret import DependencySpec
 from api.types.stacks import StackRevision
 from api.types.swarm import Mount, VolumeOptions
 from api.types.volumelocations import LOCATION_LABEL, DataLocation, Location, Locations
+from api.wire import httplabels
 from base.clock import NS
 from daemon.volumes import listing
 from manager import operations as ops
@@ -89,6 +93,62 @@ def test_replicas_that_share_a_volume_may_become_more(swarm):
     assert "replicas on one node write to the same files" in swarm.control.warnings(swarm.service("web").spec)[0]
 
 
+def as_of_an_earlier_release(swarm, name="web"):
+    service = swarm.service(name)
+    slots = {number: replace(slot, upgraded=False) for number, slot in service.slots.items()}
+    swarm.write(lambda batch: batch.put(replace(service, slots=slots)))
+
+
+def set_level(swarm, node_id, level):
+    node = swarm.store.view().get(Node, node_id)
+    swarm.write(lambda batch: batch.put(replace(node, description=replace(node.description, level=level))))
+
+
+def with_label(spec, text):
+    name, _, value = text.partition("=")
+    return replace(spec, labels=spec.labels | {name: value})
+
+
+@pytest.mark.parametrize("labels", [BACKUP, MOVE, STAY | {"shoal.exclusive": "true"}], ids=["backup", "move", "lease"])
+def test_replicas_that_must_stay_on_one_node_share_a_volume_only_as_the_hint_says(swarm, labels):
+    locate(swarm, "n2", shared=True)
+    swarm.create(spec_of(labels | AT_DATA, mount=LOCAL))
+    swarm.update(with_replicas, 2)
+    assert swarm.nodes() == ["n2"]
+    label = re.search(r"docker service update --label-add (\S+) web", reasons(swarm)).group(1)
+    swarm.update(with_label, label, wait_s=30)
+    assert swarm.nodes() == ["n2", "n2"]
+
+
+@pytest.mark.parametrize(("labels", "running"), [(BACKUP, 3), (MOVE, 1)], ids=["backup", "move"])
+def test_a_service_of_an_earlier_release_shares_a_volume_that_is_only_backed_up(swarm, labels, running):
+    locate(swarm, "n1", shared=True)
+    swarm.create(spec_of(labels | AT_DATA, mount=LOCAL))
+    as_of_an_earlier_release(swarm)
+    swarm.update(with_replicas, 3)
+    assert swarm.nodes() == ["n1"] * running
+    assert "replicas on one node write to the same files" in swarm.control.warnings(swarm.service("web").spec)[0]
+
+
+def test_a_web_application_shares_a_volume_that_is_only_backed_up(swarm):
+    swarm.create(spec_of(BACKUP, mount=LOCAL, constraint="node.id==n1"))
+    service = swarm.service("web")
+    # This world has no ingress network, so the route does not go through the control API.
+    routed = replace(service, spec=with_replicas(with_label(service.spec, f"{httplabels.HOST}=example.com"), 3))
+    swarm.write(lambda batch: batch.put(routed))
+    swarm.wait(30)
+    assert swarm.nodes() == ["n1"] * 3
+
+
+def test_a_waiting_replica_does_not_get_the_volume_after_a_move(swarm):
+    locate(swarm, "n2", shared=True)
+    swarm.create(spec_of(MOVE | AT_DATA, mount=LOCAL))
+    swarm.update(with_replicas, 2)
+    swarm.request("move", node="n3", slot=1)
+    swarm.wait(60)
+    assert swarm.nodes() == ["n3"]
+
+
 def test_all_tasks_that_share_a_location_run_there_or_wait(swarm):
     locate(swarm, "n2", "/srv/app", shared=True)
     swarm.create(spec_of(STACK | {LOCATION_LABEL: "/srv/app"}, mount=DIRECTORY, replicas=2))
@@ -138,7 +198,20 @@ def test_a_location_takes_the_place_of_a_constraint_without_a_restart(swarm):
 def deployed_by_an_earlier_release(swarm, labels, name="web"):
     if not swarm.store.view().all(StackRevision):
         swarm.write(lambda batch: batch.put(StackRevision(id="app.1", stack="app", number=1)))
-    swarm.create(spec_of(labels | STACK, name=name, mount=LOCAL, constraint="node.id==n3"), wait_s=30)
+    swarm.create(spec_of(labels | STACK, name=name, mount=LOCAL, constraint="node.id==n3"), wait_s=0)
+    swarm.wait(1)
+    as_of_an_earlier_release(swarm, name)
+    swarm.wait(30)
+
+
+def test_a_failover_does_not_rewrite_a_constraint_from_the_compose_file(swarm):
+    swarm.write(lambda batch: batch.put(StackRevision(id="app.1", stack="app", number=1)))
+    swarm.create(spec_of(STANDBY | STACK, mount=LOCAL), wait_s=30)
+    (home,) = swarm.nodes()
+    swarm.update(with_constraint, f"node.id=={home}")
+    swarm.lose_node(home, power=True)
+    with pytest.raises(Conflict, match=f"--constraint-rm node.id=={home} web"):
+        swarm.request("failover")
 
 
 def test_the_constraint_of_an_earlier_release_prevents_neither_a_standby_copy_nor_a_failover(swarm):
@@ -241,4 +314,10 @@ def test_a_service_that_has_run_keeps_the_host_names_of_its_containers(swarm):
     swarm.deploy(spec_of(MOVE, mount=LOCAL))
     assert swarm.ids() == before
     swarm.drain(*swarm.nodes(), wait_s=30)
+    assert hostnames(swarm) == [""]
+
+
+def test_a_slot_gets_no_host_name_that_an_earlier_release_would_take_away(swarm):
+    set_level(swarm, "n2", 4)
+    swarm.create(spec_of(MOVE, mount=LOCAL, constraint="node.id==n1"))
     assert hostnames(swarm) == [""]

@@ -81,3 +81,17 @@ def test_a_task_on_a_paused_node_waits_until_its_successor_can_start(swarm):
     swarm.update_node(home, availability="active")
     swarm.wait(15)
     assert swarm.images() == ["v2"]
+
+
+@pytest.mark.parametrize("labels", [MOVE, {"shoal.volumes": "stay"}], ids=["move", "stay"])
+def test_an_update_goes_on_after_the_node_was_cut_off_during_the_download(swarm, labels):
+    _, unavailable = start(swarm, labels=labels)
+    (home,) = swarm.nodes()
+    unavailable["v2"] = ""
+    swarm.update(with_image, "v2", wait_s=30)
+    swarm.lose_node(home)
+    swarm.wait(60)
+    unavailable.clear()
+    swarm.return_node(home)
+    swarm.wait(120)
+    assert (swarm.images(), swarm.service("web").update_status.state) == (["v2"], "completed")
