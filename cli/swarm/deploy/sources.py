@@ -35,8 +35,7 @@ class Cluster(msgspec.Struct, frozen=True, kw_only=True):
     locations: dict[str, Location] | None = {}
     """The stack's, by name. None while a manager runs a release that stores none."""
     removed: dict[str, ServiceSpec] = {}
-    """By name, the last specs of the services that other commands have removed since the last deployment, and of
-    those that return now."""
+    """By name, the last specs of the services that are in a kept revision, and no longer exist."""
     last_deployed: dict[str, ServiceSpec] = {}
     """By name, the specs of the last deployment that succeeded."""
 
@@ -92,6 +91,11 @@ def project_paths(service: StackService) -> list[str]:
             paths.add(driver.options.get("device", ""))
     others = {*service.directories, *service.read_directories}
     return sorted(path for path in paths - others if is_path(path) and holds_data(path))
+
+
+def repository_of(spec: ServiceSpec) -> str:
+    """The last part of the image's name, without a tag or a digest."""
+    return spec.task_template.container_spec.image.partition("@")[0].rpartition("/")[2].partition(":")[0]
 
 
 def is_path(source: str) -> bool:

@@ -81,14 +81,12 @@ def _run(client: Client, given: argparse.Namespace) -> int:
     container = service.spec.task_template.container_spec
     build = view.pinned_image.id if view.pinned_image else container.labels.get(IMAGE_ID, "")
     named = local_image(client, container.image) if build else None
-    read_only = [] if given.write else livedata.protected_paths(client, service, given.command, given.entrypoint)
-    if read_only:
-        output.warn(
-            f"{', '.join(read_only)} is read-only, because {service.spec.name} is using it, and a second writer can "
-            "corrupt a database. To write there anyway, pass --write"
-        )
+    protection = livedata.Protection()
+    if not given.write:
+        protection = livedata.protection(client, service, given.command, given.entrypoint)
+    output.warn(protection.warning)
     overrides = Overrides(
-        read_only=read_only,
+        read_only=list(protection.read_only),
         image="" if named is not None and named.id == build else build,  # the name may mean a newer build by now
         args=given.command,
         entrypoint=given.entrypoint,

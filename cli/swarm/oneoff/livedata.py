@@ -8,9 +8,11 @@ from __future__ import annotations
 
 import contextlib
 import posixpath
+import re
+import shlex
 from collections.abc import Sequence
-from itertools import takewhile
-from typing import Final
+from itertools import pairwise
+from typing import Final, NamedTuple
 
 from api.client.client import Client
 from api.errors import ShoalError
@@ -19,12 +21,24 @@ from api.types.lease import is_exclusive
 from api.types.swarm import ServiceSpec
 from api.wire import httplabels
 from cli.swarm.deploy.model import SCHEDULE, VOLUMES
-from cli.swarm.deploy.sources import written
+from cli.swarm.deploy.sources import repository_of, written
 from cli.swarm.deploy.swarm import Deployed, replicas_of
 from cli.swarm.services import tasks_of
 
-_INTERPRETERS: Final = ("sh", "ash", "bash", "dash", "python", "python3", "node", "ruby", "perl", "php", "java")
-"""Their name does not say which program they run."""
+_SERVERS: Final = frozenset(
+    {
+        *("postgres", "postmaster", "mysqld", "mysqld_safe", "mariadbd", "mariadbd-safe", "mongod"),
+        *("redis-server", "valkey-server", "rabbitmq-server", "clickhouse-server", "influxd", "etcd"),
+    }
+)
+_CONTROLLERS: Final = ("pg_ctl", "pg_ctlcluster")
+"""They start a server with `start` or `restart`."""
+_IMAGES: Final = ("postgres", "postgis", "mysql", "mariadb", "mongo", "redis", "valkey")
+"""Their entrypoints take options to mean the server."""
+_LAUNCHERS: Final = ("env", "exec", "nohup", "tini", "dumb-init")
+_USER_LAUNCHERS: Final = ("gosu", "su-exec", "su", "runuser")
+"""Their first operand is a user, who is often named like the server."""
+_SHELLS: Final = ("sh", "ash", "bash", "dash")
 
 
 class _Config(Api, kw_only=True):
@@ -35,41 +49,97 @@ class _Container(Api, kw_only=True):
     config: _Config
 
 
-def protected_paths(client: Client, service: Deployed, command: Sequence[str], entrypoint: str | None) -> list[str]:
+class Protection(NamedTuple):
+    read_only: Sequence[str] = ()
     """The paths in the container that the one-off task may only read."""
+    warning: str = ""
+
+
+def protection(client: Client, service: Deployed, command: Sequence[str], entrypoint: str | None) -> Protection:
     spec = service.spec
-    paths = sorted(written(spec))
-    if not paths or spec.mode.is_job or SCHEDULE in spec.labels:
-        return []
+    if not written(spec) or spec.mode.is_job or SCHEDULE in spec.labels:
+        return Protection()
     active = [task for task in tasks_of(client, service.id) if task.status.state in ("starting", "running")]
     if not active:
-        return []
-    if is_single_writer(spec):
-        return paths
+        return Protection()
     own: Sequence[str] = spec.task_template.container_spec.args
     with contextlib.suppress(ShoalError):  # only the container shows the image's command
         own = client.get(f"/containers/task/{active[-1].id}/json", _Container).config.cmd or []
-    return paths if starts_again(own, command, entrypoint) else []
+    return protection_beside(spec, own, command, entrypoint)
 
 
-def is_single_writer(spec: ServiceSpec) -> bool:
-    """Whether its labels are those of a database: Shoal looks after its data, and it is no web application."""
+def protection_beside(
+    spec: ServiceSpec, own: Sequence[str], command: Sequence[str], entrypoint: str | None
+) -> Protection:
+    """For a service that runs with the arguments `own`. Scripts rely on commands that write, so only one that is sure
+    to start a second database server loses that right."""
+    paths = sorted(written(spec))
+    given = [entrypoint, *command] if entrypoint else list(command)
+    repeats = (entrypoint is None and not command) or (bool(own) and _program(given) == _program(own))
+    runs_server = starts_server([*spec.task_template.container_spec.command, *own]) or starts_server(own)
+    runs_server = runs_server or repository_of(spec) in _IMAGES
+    is_database = runs_server or _has_labels_of_database(spec)
+    only_options = entrypoint is None and bool(command) and command[0].startswith("-")
+    if starts_server(given) or (repeats and is_database) or (only_options and runs_server):
+        return Protection(
+            paths,
+            f"{', '.join(paths)} is read-only, because {spec.name} is using it, and a second writer can corrupt a "
+            "database. To write there anyway, pass --write",
+        )
+    if repeats or is_database:
+        return Protection(
+            warning=f"the command can write to {', '.join(paths)} while {spec.name} is using it. A second server would "
+            "corrupt a database there. --write hides this warning"
+        )
+    return Protection()
+
+
+def _has_labels_of_database(spec: ServiceSpec) -> bool:
+    """Whether Shoal looks after its data, and it is no web application."""
     if is_exclusive(spec.labels):
         return True
     is_protected = spec.labels.get(VOLUMES) == "move" or "shoal.backup" in spec.labels
     return is_protected and httplabels.HOST not in spec.labels and replicas_of(spec, None) == 1
 
 
-def starts_again(own: Sequence[str], command: Sequence[str], entrypoint: str | None) -> bool:
-    """Whether the command starts the program that the service runs with the arguments `own`."""
-    if entrypoint is None and (not command or command[0].startswith("-")):
-        return True  # the entrypoints of databases take options to mean their server
-    program, given = _words(own), _words([entrypoint, *command] if entrypoint else command)
-    name = list(takewhile(lambda word: not word.startswith("-"), program))
-    if len(name) == 1 and name[0] in _INTERPRETERS:
-        name = program
-    return bool(name) and given[: len(name)] == name
+def starts_server(command: Sequence[str]) -> bool:
+    """Whether the command starts a known database server, itself or through other programs."""
+    if not command:
+        return False
+    name, *arguments = _program(command)
+    if name in _SERVERS:
+        return True
+    if name in _CONTROLLERS:
+        return "start" in arguments or "restart" in arguments
+    if name in (*_SHELLS, "su", "runuser"):
+        for option, script in pairwise(arguments):
+            if re.fullmatch(r"-[a-z]*c", option):
+                return any(map(starts_server, _commands_of(script)))
+    while arguments and arguments[0].startswith("-"):
+        del arguments[0]
+    if name in _USER_LAUNCHERS:
+        return starts_server(["exec", *arguments[1:]])
+    is_launcher = name in _LAUNCHERS or name in _SHELLS or name.endswith("entrypoint.sh")
+    is_assignment = re.match(r"\w+=", command[0]) is not None
+    return (is_launcher or is_assignment) and starts_server(arguments)
 
 
-def _words(command: Sequence[str]) -> list[str]:
+def _commands_of(script: str) -> list[list[str]]:
+    """The simple commands of a shell script. A script with unbalanced quotes has none."""
+    words = shlex.shlex(script, posix=True, punctuation_chars="();&|\n")
+    words.whitespace, words.whitespace_split = " \t", True
+    commands: list[list[str]] = [[]]
+    try:
+        for word in words:
+            if word.strip("();&|\n"):
+                commands[-1].append(word)
+            else:
+                commands.append([])
+    except ValueError:
+        return []
+    return commands
+
+
+def _program(command: Sequence[str]) -> list[str]:
+    """The command without the directory of its program."""
     return [posixpath.basename(command[0]), *command[1:]] if command else []

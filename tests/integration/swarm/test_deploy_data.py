@@ -70,7 +70,12 @@ def test_a_renamed_volume_is_refused_also_after_its_service_was_removed(project)
 def test_a_second_server_cannot_write_to_the_data(project):
     write_file(
         project,
-        db={"volumes": ["data:/data"], "entrypoint": ["sh", "-c"], "command": ["touch /data/pid && sleep $${T:-1d}"]},
+        db={
+            "volumes": ["data:/data"],
+            "entrypoint": ["sh", "-c"],
+            "command": ["touch /data/pid && sleep $${T:-1d}"],
+            "deploy": {"labels": {"shoal.volumes": "move"}},
+        },
     )
     project.deploy("live")
     assert "Read-only file system" in project.command("run", "-eT=0", "live_db", status=1)
