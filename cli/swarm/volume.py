@@ -27,7 +27,7 @@ from cli.progress import Progress, waiting
 from cli.swarm import volumetext as text
 from cli.swarm.connection import connect
 from cli.swarm.services import service_named
-from cli.swarm.volumestart import start_failure
+from cli.swarm.volumestart import lacks_build, start_failure
 
 T = TypeVar("T")
 
@@ -180,11 +180,20 @@ def _adopt(client: Client, given: argparse.Namespace) -> str:
     started = _post(client, "/adopt", TransferView, body)
     if not given.dry_run:
         _follow(client, started)
-        output.warn(start_failure(client, given.service, started))
+        _require_start(client, given.service, started, f"adopted {', '.join(started.volumes)} on {started.target}")
     return (
         f"{given.service} {'would use' if given.dry_run else 'uses'} {', '.join(given.copy or started.volumes)} on "
         f"{started.target}. Any replaced data is kept; {output.program} volume ls lists it"
     )
+
+
+def _require_start(client: Client, service: str, transfer: TransferView, done: str) -> None:
+    """`done`: what has happened to the data in any case."""
+    failure = start_failure(client, service, transfer)
+    # After the loss of all hosts, the data comes back first, and the deployment that builds the image follows.
+    if failure and not lacks_build(failure):
+        raise Unavailable(f"{done}, but {failure}. Any replaced data is kept; {output.program} volume ls lists it")
+    output.warn(failure)
 
 
 def _follow(client: Client, transfer: TransferView) -> None:
@@ -288,11 +297,10 @@ def _backups(client: Client, given: argparse.Namespace) -> str:
 def _restore(client: Client, given: argparse.Namespace) -> str:
     with waiting(f"restoring {given.name}"):
         restored = _post(client, "/restore", Restored, _backup_body(given))
+    line = f"restored {text.snapshot(restored.snapshot)} on {restored.node} as {', '.join(restored.volumes)}"
     if restored.transfer is not None:
         _follow(client, restored.transfer)
-        # The data is back in any case. After the loss of all hosts, the image may be built only later.
-        output.warn(start_failure(client, given.name, restored.transfer))
-    line = f"restored {text.snapshot(restored.snapshot)} on {restored.node} as {', '.join(restored.volumes)}"
+        _require_start(client, given.name, restored.transfer, line)
     if restored.set_aside:
         return f"{line}. The replaced data is kept as {', '.join(restored.set_aside)}"
     return f"{line}. Any replaced data is kept; {output.program} volume ls lists it" if given.replace else line

@@ -53,6 +53,11 @@ def start_failure(client: Client, service: str, transfer: TransferView) -> str:
             time.sleep(POLL_S)
 
 
+def lacks_build(failure: str) -> bool:
+    """Whether the cause in a result of `start_failure` is a built image that no node has."""
+    return "failed to fetch build" in failure and "no node has a copy" in failure
+
+
 def _has_started(task: TaskView) -> bool:
     return task.status.state == "complete" or task.status.state == task.desired_state == "running"
 

@@ -24,7 +24,7 @@ from cli.swarm.services import tasks_of
 def survey(client: Client, stack: Stack, current: Mapping[str, Deployed], this_node: str) -> Cluster:
     volumes = SwarmVolumes(volumes=[])
     revisions = _revisions(client, stack.name)
-    removed = _removed(revisions, stack, current)
+    removed = _removed(revisions, current)
     deployments = [revision for revision in revisions if revision.result in (Result.SUCCEEDED, Result.SUBMITTED)]
     last_deployed = {spec.name: spec for spec in deployments[-1].services} if deployments else {}
     earlier = removed | {name: service.spec for name, service in current.items()}
@@ -64,14 +64,9 @@ def _revisions(client: Client, stack: str) -> list[RevisionView]:
         return []
 
 
-def _removed(
-    revisions: Sequence[RevisionView], stack: Stack, current: Mapping[str, Deployed]
-) -> dict[str, ServiceSpec]:
+def _removed(revisions: Sequence[RevisionView], current: Mapping[str, Deployed]) -> dict[str, ServiceSpec]:
     """See `Cluster.removed`. Only the history knows the volumes of such a service."""
-    new = {service.spec.name for service in stack.services} - current.keys()
-    found = {spec.name: spec for revision in revisions for spec in revision.services if spec.name in new}
-    last = revisions[-1].services if revisions else []
-    return found | {spec.name: spec for spec in last if spec.name not in current}
+    return {spec.name: spec for revision in revisions for spec in revision.services if spec.name not in current}
 
 
 def _locations(client: Client, stack: str) -> dict[str, Location] | None:

@@ -9,7 +9,16 @@ from api.types.mountsharing import is_anonymous
 from api.types.swarm import ServiceSpec
 from api.types.volumeviews import SwarmVolume
 from cli.swarm.deploy.model import Stack, StackService
-from cli.swarm.deploy.sources import Cluster, changed_sources, is_path, mounts_of, source_of, volume_names, written
+from cli.swarm.deploy.sources import (
+    Cluster,
+    changed_sources,
+    is_path,
+    mounts_of,
+    repository_of,
+    source_of,
+    volume_names,
+    written,
+)
 from cli.swarm.deploy.swarm import Deployed, replicas_of
 
 
@@ -19,13 +28,14 @@ def risks(stack: Stack, current: Mapping[str, Deployed], cluster: Cluster, leavi
     names = {service.spec.name for service in stack.services}
     others = [current[name].spec for name in leaving]
     others += [spec for name, spec in cluster.removed.items() if name not in names]
+    mounted = {name for service in stack.services for name in volume_names(service.spec, 1)}
     found = []
     for service in stack.services:
         before = current.get(service.spec.name)
         earlier = before.spec if before is not None else cluster.removed.get(service.spec.name)
         texts = [*service.risks, *_new_volumes(stack, service, before, cluster), *_changed(service, earlier, cluster)]
-        if earlier is None:
-            texts += _renamed(service, others, cluster)
+        if earlier is None or (before is None and not stack.is_rollback):
+            texts += _renamed(service, others, mounted, cluster)
         elif before is not None and not stack.is_rollback:
             texts += _dropped(service, before, cluster)
         found += [f"{service.spec.name}: {text}" for text in texts]
@@ -74,8 +84,11 @@ def _dropped(service: StackService, before: Deployed, cluster: Cluster) -> Itera
             )
 
 
-def _renamed(service: StackService, leaving: list[ServiceSpec], cluster: Cluster) -> Iterator[str]:
-    """An anonymous volume is named after its service, so it does not follow a rename."""
+def _renamed(
+    service: StackService, leaving: list[ServiceSpec], mounted: Collection[str], cluster: Cluster
+) -> Iterator[str]:
+    """An anonymous volume is named after its service, so it does not follow a rename. `mounted`: the volumes that the
+    stack goes on using."""
     spec = service.spec
     empty = {
         mount.target
@@ -83,20 +96,15 @@ def _renamed(service: StackService, leaving: list[ServiceSpec], cluster: Cluster
         if is_anonymous(mount) and not _has_data(cluster, source_of(spec, mount))
     }
     for other in leaving:
-        if not service.build and _repository(other) != _repository(spec):
+        if not service.build and repository_of(other) != repository_of(spec):
             continue  # another program
         for mount in filter(is_anonymous, mounts_of(other)):
             name = source_of(other, mount)
-            if mount.target in empty and _has_data(cluster, name):
+            if mount.target in empty and name not in mounted and _has_data(cluster, name):
                 yield (
                     f"{other.name} has {mount.target} in the volume {name}, and this service would get an empty one. "
                     "To keep the data, mount that volume there as an external one"
                 )
-
-
-def _repository(spec: ServiceSpec) -> str:
-    """The last part of the image's name, without a tag or a digest."""
-    return spec.task_template.container_spec.image.partition("@")[0].rpartition("/")[2].partition(":")[0]
 
 
 def _has_data(cluster: Cluster, source: str) -> bool:
@@ -162,6 +170,17 @@ def order_handovers(stack: Stack, current: Mapping[str, Deployed]) -> list[str]:
     except CycleError:
         return [f"{text}, which cannot be updated first. Scale that service to 0" for text in handovers]
     return []
+
+
+def taken_over(stack: Stack, current: Mapping[str, Deployed]) -> set[str]:
+    """The volumes and paths to which services begin to write, also as the templates that their specs have."""
+    found = set()
+    for service in stack.services:
+        gained = _gained(service, current)
+        found |= gained | {
+            mount.source for mount in mounts_of(service.spec) if source_of(service.spec, mount) in gained
+        }
+    return found
 
 
 def _gained(service: StackService, current: Mapping[str, Deployed]) -> set[str]:

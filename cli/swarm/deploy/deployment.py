@@ -22,6 +22,7 @@ from cli.progress import Progress
 from cli.swarm.deploy import datachecks
 from cli.swarm.deploy.changes import Changes, remove_old_versions
 from cli.swarm.deploy.cluster import survey
+from cli.swarm.deploy.handover import wait_for_removed_writers
 from cli.swarm.deploy.lock import Lock, history_of
 from cli.swarm.deploy.model import Stack
 from cli.swarm.deploy.notes import grouped
@@ -190,6 +191,8 @@ class Deployment:
             body = Locations(stack=self._name, locations=self._locations)
             retried(lambda: self._client.request("POST", "/swarm/volumes/locations", body))
         changes.prepare()
+        taken_over = datachecks.taken_over(changes.stack, changes.current)
+        wait_for_removed_writers(self._client, taken_over, self._given.timeout)
         with Progress(sys.stdout) as display:
             rollout = Rollout(
                 self._client, changes, display, self._lock.confirm, send_logins=self._given.with_registry_auth

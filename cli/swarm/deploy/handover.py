@@ -1,0 +1,51 @@
+"""Waits until removed services have stopped writing to the data that other services take over.
+
+A node of release 0.3.1 holds a task back only for earlier tasks of the same service, and a leader of that release does
+not hold it back either.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Collection
+from typing import Final
+
+from api.client.client import Client
+from api.errors import Conflict
+from api.types.swarm_views import NodeView, ServiceView, TaskView
+from cli import output
+from cli.swarm.deploy.retry import retried
+
+POLL_S: Final = 0.2
+_ACTIVE: Final = ("assigned", "accepted", "preparing", "ready", "starting", "running")
+
+
+def wait_for_removed_writers(client: Client, sources: Collection[str], timeout_s: float) -> None:
+    """`sources`: volumes and paths. Raises Conflict after the time limit."""
+    deadline, told = time.monotonic() + timeout_s, False
+    while sources and (writers := retried(lambda: _removed_writers(client, sources))):
+        what = f"task {writers[0].id} of a removed service"
+        if time.monotonic() > deadline:
+            raise Conflict(
+                f"{what} still writes to data that another service takes over. Deploy again once it has ended"
+            )
+        if not told:
+            output.note(f"waiting for {what} to end")
+        told = True
+        time.sleep(POLL_S)
+
+
+def _removed_writers(client: Client, sources: Collection[str]) -> list[TaskView]:
+    tasks = client.get("/tasks", list[TaskView])
+    writers = [task for task in tasks if task.status.state in _ACTIVE and _writes(task, sources)]
+    if not writers:
+        return []
+    services = {service.id for service in client.get("/services", list[ServiceView])}
+    # A node that is down reports no end. Its data may have been restored elsewhere.
+    nodes = {node.id for node in client.get("/nodes", list[NodeView]) if node.status.state != "down"}
+    return [task for task in writers if task.service_id not in services and task.node_id in nodes]
+
+
+def _writes(task: TaskView, sources: Collection[str]) -> bool:
+    mounts = task.spec.get("ContainerSpec", {}).get("Mounts") or ()
+    return any(mount.get("Source") in sources and not mount.get("ReadOnly") for mount in mounts)
