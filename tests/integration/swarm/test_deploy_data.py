@@ -80,7 +80,7 @@ def test_a_second_server_cannot_write_to_the_data(project):
     project.deploy("live")
     assert "Read-only file system" in project.command("run", "-eT=0", "live_db", status=1)
     project.command("run", "-eT=0", "--write", "live_db")
-    project.run("live_db", "--", "touch /data/import")
+    assert "can write to /data" in project.command("run", "live_db", "--", "touch /data/import")
 
 
 def test_a_rollback_to_a_build_that_no_node_has_is_refused(project):
