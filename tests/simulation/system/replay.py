@@ -46,9 +46,9 @@ def replay(name, transcript):
     first, *entries = transcript
     managers, workers = map(int, re.findall(r"\d+", first.line))
     with (
+        tempfile.TemporaryDirectory() as directory,  # outlasts the lab, whose backups write to it
         running(name, managers=managers, workers=workers) as lab,
         docker_with_compose() as programs,
-        tempfile.TemporaryDirectory() as directory,
     ):
         swarm.form(lab)
         player = _Player(lab, programs, Path(directory))
