@@ -24,6 +24,7 @@ from api import errors
 from api.rpc.methods import Method
 from api.rpc.server import Handler, Peer, new_server, service, subject_of
 from api.rpc.swarm_methods import (
+    ALERTS_DELIVER,
     CONTROL_CALL,
     DISPATCHER_ATTACH,
     DISPATCHER_DETACH,
@@ -45,6 +46,7 @@ from ca.tls import ServerTls, channel
 from ca.tokens import new_token
 from manager import operations as ops
 from manager.alerts import mutations as alert_mutations
+from manager.alerts import relay
 from manager.alerts.api import AlertsApi
 from manager.alerts.loop import QUORUM_ALERTS, LeaderMailboxes, Notifier, QuorumMailboxes, heartbeats
 from manager.allocator.loop import Allocator
@@ -436,6 +438,7 @@ class Manager:
             RAFT_JOIN: (MANAGERS, partial(joining.serve_join, parts.link)),
             RAFT_LEAVE: (MANAGERS, partial(joining.serve_leave, parts.link)),
             CONTROL_CALL: (MANAGERS, parts.link.serve),
+            ALERTS_DELIVER: (MANAGERS, partial(relay.serve, self.current_view)),
             DISPATCHER_ATTACH: (NODES, parts.attachments.attach),
             DISPATCHER_DETACH: (NODES, parts.attachments.detach),
         }
@@ -461,7 +464,11 @@ class Manager:
                 parts.dispatcher.nodes_have,
             ).run(),
             "alerts": lambda: Notifier(
-                self.store, self._identity.node_id, parts.problem_list, LeaderMailboxes(self.store)
+                self.store,
+                self._identity.node_id,
+                parts.problem_list,
+                LeaderMailboxes(self.store),
+                relay.Relay(self.store, self._identity.node_id, self._channel),
             ).run(),
             "alert-heartbeats": lambda: heartbeats(self.store, parts.link.read_barrier),
             "wireguard": lambda: WireGuardLoop(self.store).run(),

@@ -8,6 +8,7 @@ from __future__ import annotations
 from typing import Final
 
 from api.rpc.methods import Method, Shape
+from api.types.alerts import DeliverRequest, DeliverResponse
 from api.types.dispatch import (
     AssignmentsMessage,
     AssignmentsRequest,
@@ -80,6 +81,8 @@ IMAGES_LOCATE: Final = Method("/shoal.Images/Locate", WantedImage, ImageSources)
 IMAGES_ACCESS: Final = Method("/shoal.Images/CheckAccess", ImageAccessRequest, ImageAck)
 IMAGES_NEEDED: Final = Method("/shoal.Images/Needed", NeededImagesRequest, NeededImages)
 VOLUMES_REPORT: Final = Method("/shoal.Volumes/Report", VolumeReport, VolumeReported)
+
+ALERTS_DELIVER: Final = Method("/shoal.Alerts/Deliver", DeliverRequest, DeliverResponse)
 
 CA_GET_ROOT: Final = Method("/shoal.CA/GetRootCA", GetRootCARequest, GetRootCAResponse)
 CA_ISSUE: Final = Method("/shoal.CA/IssueCertificate", IssueCertificateRequest, IssueCertificateResponse)

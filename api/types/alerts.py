@@ -96,6 +96,21 @@ class AlertSettings(Record, frozen=True, kw_only=True):
     silences: list[Silence] = []
 
 
+class DeliverRequest(Record, frozen=True, kw_only=True):
+    """From the leader to another manager. It has only the receiver's name, so it carries no secret."""
+
+    receiver: str
+    message: Message
+
+
+class DeliverResponse(Record, frozen=True, kw_only=True):
+    delivered: bool = False
+    error: str = ""
+    """After a delivery: about recipients that did not get the message."""
+    unreachable: bool = False
+    """The receiver did not respond to this manager either."""
+
+
 # --- the API ----------------------------------------------------------------------------------------------------------
 
 

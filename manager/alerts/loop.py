@@ -23,6 +23,7 @@ from api.types.objects import Node
 from base.atomicfile import write_durably
 from base.clock import NS, parse_time
 from manager.alerts import decide, senders
+from manager.alerts.relay import Relay
 from manager.alerts.senders import DeliveryError
 from manager.problems.alertproblems import settings_of
 from manager.problems.problemlist import ProblemList
@@ -89,7 +90,11 @@ def origin_of(view: View, node_id: str) -> decide.Origin:
 class Notifier:
     """Each receiver gets its messages in order, and none waits for another receiver."""
 
-    def __init__(self, store: Store, node_id: str, problem_list: ProblemList, mailboxes: Mailboxes) -> None:
+    def __init__(
+        self, store: Store, node_id: str, problem_list: ProblemList, mailboxes: Mailboxes, relay: Relay | None = None
+    ) -> None:
+        """`relay`: only for the leader. Without a leader, each manager sends its own message anyway."""
+        self._relay = relay
         self._store, self._node_id, self._problem_list, self._mailboxes = store, node_id, problem_list, mailboxes
 
     async def run(self) -> None:
@@ -132,7 +137,7 @@ class Notifier:
         ):
             message = queue[0]
             try:
-                complaint = await senders.deliver(receiver.destination, message)
+                complaint = await self._send(receiver, message)
             except DeliveryError as error:
                 await self._failed(receiver, message, str(error))
                 await self._pause(receiver, pause_s)
@@ -141,6 +146,11 @@ class Notifier:
                 log.info("alert sent receiver=%s status=%s id=%s", name, message.status, message.id)
                 now, pause_s = self._store.clock.now_ns(), RETRY_S
                 await self._record(name, partial(decide.delivered, message=message, error=complaint, now=now))
+
+    async def _send(self, receiver: AlertReceiver, message: Message) -> str:
+        if self._relay is not None:
+            return await self._relay.deliver(receiver, message)
+        return await senders.deliver(receiver.destination, message)
 
     async def _failed(self, receiver: AlertReceiver, message: Message, error: str) -> None:
         if error != self._mailboxes.get(receiver).error:
@@ -167,7 +177,12 @@ class Notifier:
 
 
 async def heartbeats(store: Store, confirm_quorum: Callable[[], Awaitable[object]]) -> None:
-    """On the leader. An outside monitor notices when these stop."""
+    """On the leader. An outside monitor notices when these stop.
+
+    No other manager sends them for the leader. They are the one signal that does not depend on the relay, and a leader
+    that is cut off from the outside needs attention: it cannot renew certificates either. The receivers get the reason,
+    as the fault `heartbeat`.
+    """
     last, last_s = None, 0.0
     while True:
         await asyncio.sleep(LOOK_S)

@@ -21,6 +21,7 @@ from base.tlsclient import client_context
 from manager.alerts import formats
 
 TIMEOUT_S: Final = 15.0
+MAIL_TIMEOUT_S: Final = 4 * TIMEOUT_S
 SMTP_PORTS: Final = {"smtp": 587, "smtps": 465, "smtp+plain": 25}
 """By scheme: STARTTLS, TLS, and no encryption."""
 SMTP_TOO_LARGE: Final = 552
@@ -34,6 +35,10 @@ class DeliveryError(Exception):
 
 class Refused(DeliveryError):
     """Sending the same message again would not help."""
+
+
+class Unreachable(DeliveryError):
+    """No status or reply code came back. Another host may have a path to the receiver."""
 
 
 async def deliver(destination: Destination, message: Message) -> str:
@@ -52,10 +57,15 @@ async def send(destination: Destination, message: Message) -> str:
         _check(await request(destination, "POST", formats.request(destination.type, message)))
         return ""
     try:
-        async with asyncio.timeout(4 * TIMEOUT_S):
+        async with asyncio.timeout(MAIL_TIMEOUT_S):
             return await _THREADS.run(_mail, destination, message)
     except (OSError, UnicodeError) as error:
-        raise (Refused if _is_about_message(error) else DeliveryError)(_described(error)) from None
+        if _is_about_message(error):
+            raise Refused(_described(error)) from None
+        # smtplib reports a timeout on an open connection as a disconnection.
+        if isinstance(error, smtplib.SMTPServerDisconnected) or not isinstance(error, smtplib.SMTPException):
+            raise Unreachable(_described(error)) from None
+        raise DeliveryError(_described(error)) from None
 
 
 def _is_about_message(error: Exception) -> bool:
@@ -95,7 +105,7 @@ async def request(destination: Destination, method: str, content: formats.Reques
         ):
             return response.status
     except (aiohttp.ClientError, OSError, ValueError) as error:
-        raise DeliveryError(_described(error)) from None
+        raise Unreachable(_described(error)) from None
 
 
 def _tls(destination: Destination) -> ssl.SSLContext:

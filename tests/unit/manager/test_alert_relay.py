@@ -1,0 +1,100 @@
+"""Another manager delivers what the leader cannot."""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import closing
+from contextvars import ContextVar
+
+import pytest
+from msgspec.structs import replace
+
+from api.errors import Forbidden
+from api.rpc.client import call
+from api.rpc.swarm_methods import ALERTS_DELIVER
+from api.types.alerts import DeliverRequest, Destination, ReceiverBody, SettingsBody
+from manager.alerts import senders
+from manager.manager import Manager
+from tests.unit.manager.swarm import Swarm, free_addr
+from tests.unit.manager.test_alert_delivery import MESSAGE, alerts, break_service, hook
+
+__all__ = ["hook"]
+
+SENDER = ContextVar("sender", default="m1")
+
+
+@pytest.fixture
+def cut_off(monkeypatch):
+    """The managers whose requests find a closed port. m1 leads, and m2 lacks the method, like release 0.3.1."""
+    names, request, handlers = set(), senders.request, Manager._handlers
+
+    async def routed_request(destination, method, content):
+        if SENDER.get() in names:
+            destination = replace(destination, url=f"http://{free_addr()}/")
+        return await request(destination, method, content)
+
+    def named_handlers(manager, parts):
+        table, name = handlers(manager, parts), manager._config.state_dir.name
+        roles, serve = table.pop(ALERTS_DELIVER)
+
+        async def serve_as_named(message, peer):
+            SENDER.set(name)
+            return await serve(message, peer)
+
+        return table if name == "m2" else table | {ALERTS_DELIVER: (roles, serve_as_named)}
+
+    monkeypatch.setattr(senders, "request", routed_request)
+    monkeypatch.setattr(Manager, "_handlers", named_handlers)
+    return names
+
+
+async def test_another_manager_delivers_only_while_the_leader_gets_no_response(tmp_path, hook, cut_off):
+    async with Swarm(tmp_path) as swarm:
+        await swarm.add_manager("m2")
+        await swarm.add_manager("m3")
+        api = alerts(swarm.first)
+
+        async def wait_for_error(error):
+            async def is_recorded():
+                return (await api.report()).receivers[0].error == error
+
+            await swarm.until(is_recorded)
+
+        hook.statuses["ops"] = 503
+        await api.add("ops", ReceiverBody(url=hook.url("ops")))
+        await api.update(SettingsBody(delay_seconds=1))
+        await break_service(swarm.first)
+        await wait_for_error("the server responded with status 503")
+        cut_off.update(["m1", "m3"])
+        await wait_for_error("cannot reach the server: connection refused (tried from m1, m3)")
+        cut_off.remove("m3")
+        await wait_for_error("the server responded with status 503 (tried from m1, m3)")
+        del hook.statuses["ops"]
+        await wait_for_error("")
+        assert hook.got("ops", "missing-tasks") == ["firing"]
+
+
+async def test_a_worker_cannot_have_a_message_delivered(tmp_path, hook):
+    async with Swarm(tmp_path) as swarm:
+        await alerts(swarm.first).add("ops", ReceiverBody(url=hook.url("ops")))
+        worker = await swarm.add_worker("w1")
+        async with worker._connect(swarm.first.addr) as channel:
+            with pytest.raises(Forbidden):
+                await call(channel, ALERTS_DELIVER, DeliverRequest(receiver="ops", message=MESSAGE), timeout=10)
+        assert hook.requests == []
+
+
+@pytest.mark.parametrize(("greeting", "unreachable"), [(b"", True), (b"554 no service\r\n", False)])
+async def test_a_silent_mail_server_is_unreachable_and_one_that_refuses_is_not(monkeypatch, greeting, unreachable):
+    async def serve(reader, writer):
+        with closing(writer):
+            writer.write(greeting)
+            await reader.read()
+
+    if unreachable:
+        monkeypatch.setattr(senders, "TIMEOUT_S", 0.1)
+    async with await asyncio.start_server(serve, "127.0.0.1", 0) as server:
+        to = Destination(type="smtp", url=f"smtp+plain://127.0.0.1:{server.sockets[0].getsockname()[1]}")
+        with pytest.raises(senders.DeliveryError) as failure:
+            await senders.send(to, MESSAGE)
+    assert isinstance(failure.value, senders.Unreachable) == unreachable
