@@ -12,11 +12,14 @@ from api.types.overview import FAULT, WARNING, Problem
 from api.types.volumesets import VolumeSet
 from base.clock import NS, parse_time
 from manager.orchestrator.slots import meets
+from manager.problems.planned import ends_by_itself
 from manager.spec.checks import as_warning, check_of, key
 from manager.store.view import View
 
 PLANNED_NS: Final = 10 * 60 * NS
-"""For this long, a drain excuses a site that is down."""
+"""For this long, planned work excuses a site that is down, if the work will also bring the site back."""
+ORDINARY_NS: Final = 60 * NS
+"""Otherwise it excuses the site for as long as any site may be without a task."""
 _NEVER_PLANNED: Final = ("no-success", "no-backup", "update-stalled", "volume-left")
 """These have waited already, or do not end with the absence."""
 _SEEN_WITHOUT_LEADER: Final = ("node-down", "site-down", "route", "http-errors")
@@ -49,7 +52,7 @@ def grouped(view: View, problems: Sequence[Problem], now: int = 0) -> list[Probl
             root = causes[root]
         if root != name:
             groups[root].append(problem)
-    found = [_group(by_key[name], consequences, now) for name, consequences in groups.items()]
+    found = [_group(view, by_key[name], consequences, now) for name, consequences in groups.items()]
     return sorted(found, key=lambda each: each.severity != FAULT)
 
 
@@ -63,18 +66,20 @@ def _by_key(problems: Sequence[Problem]) -> Mapping[str, Problem]:
     return found
 
 
-def _group(cause: Problem, consequences: list[Problem], now: int) -> Problem:
+def _group(view: View, cause: Problem, consequences: list[Problem], now: int) -> Problem:
     """What follows from a planned absence is planned too, for a time. The worst member decides for the group."""
     if check_of(cause) in ("node-down", "missing-tasks") and cause.severity == WARNING:
-        consequences = [as_warning(problem) if _is_excused(problem, now) else problem for problem in consequences]
+        consequences = [as_warning(problem) if _is_excused(view, problem, now) else problem for problem in consequences]
     if any(problem.severity == FAULT for problem in consequences):
         cause = replace(cause, severity=FAULT)
     return replace(cause, consequences=consequences)
 
 
-def _is_excused(problem: Problem, now: int) -> bool:
+def _is_excused(view: View, problem: Problem, now: int) -> bool:
     if check_of(problem) == "site-down" and problem.since:
-        return now - parse_time(problem.since) < PLANNED_NS
+        service = view.get(Service, problem.id)
+        will_return = service is not None and ends_by_itself(view, service, now)
+        return now - parse_time(problem.since) < (PLANNED_NS if will_return else ORDINARY_NS)
     return check_of(problem) not in _NEVER_PLANNED
 
 

@@ -39,6 +39,7 @@ from manager.problems.hostfindings import host_problems
 from manager.problems.ignoredlabels import HINT, label_problems
 from manager.problems.leaderless import Contacts, leaderless_problems
 from manager.problems.localvolumes import Move, moves, services_with_data
+from manager.problems.planned import awaits_reboot
 from manager.problems.publishedports import port_problems
 from manager.spec import updatestatus
 from manager.spec.checks import as_warning, check_of, key, node_problem, service_problem, swarm_problem
@@ -431,7 +432,11 @@ def _site_down(view: View, service: Service, tasks: Sequence[Task], now: int, *,
     ]
     if any(node is None or node.status.state is not NodeState.DOWN for node in nodes):
         return
-    if explained or any(task.wanted and task.crashes for task in tasks) or _stays_without_task(service, tasks, now):
+    if (
+        explained
+        or any(task.wanted and task.crashes for task in tasks)
+        or _stays_without_task(view, service, tasks, now)
+    ):
         name = service.spec.name
         yield service_problem(
             "site-down",
@@ -442,7 +447,7 @@ def _site_down(view: View, service: Service, tasks: Sequence[Task], now: int, *,
         )
 
 
-def _stays_without_task(service: Service, tasks: Sequence[Task], now: int) -> bool:
+def _stays_without_task(view: View, service: Service, tasks: Sequence[Task], now: int) -> bool:
     """Whether a service that has served has had no running task for too long, whatever the reason."""
     ends = [task.status.timestamp for task in tasks if task.status.ran_at and task.desired_state < TaskState.REMOVE]
     replicated = service.spec.mode.replicated
@@ -450,8 +455,9 @@ def _stays_without_task(service: Service, tasks: Sequence[Task], now: int) -> bo
         return False
     if created := [task.meta.created_at for task in tasks if task.wanted]:
         return now - max(*ends, min(created)) > NO_TASK_NS
-    # A global service has no task while its nodes are drained or reboot.
-    return now - max(ends) > (NO_TASK_NS if replicated is not None else LONG_NS)
+    # A global service has no task while its nodes reboot.
+    will_return = replicated is None and awaits_reboot(view, service, now)
+    return now - max(ends) > (LONG_NS if will_return else NO_TASK_NS)
 
 
 def _is_leaving(task: Task) -> bool:

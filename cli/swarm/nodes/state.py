@@ -8,6 +8,7 @@ from typing import Any, Final
 import msgspec
 
 from api.errors import Conflict, InvalidArgument, NotFound
+from api.types.nodelabels import RESTORE_AVAILABILITY_LABEL
 from api.types.servicestatus import ServiceReport
 from api.types.swarm_views import ManagerStatusView, NodeView, TaskView
 from cli.parser import suggestion
@@ -15,8 +16,7 @@ from cli.parser import suggestion
 SSH: Final = "shoal.ssh"
 FIREWALL: Final = "shoal.ssh.firewall"
 SHORT_ID: Final = 12
-RESTORE: Final = "shoal.ssh.availability"
-"""During a reboot: the availability that the node gets back."""
+RESTORE: Final = RESTORE_AVAILABILITY_LABEL
 
 
 def name_of(node: NodeView) -> str:

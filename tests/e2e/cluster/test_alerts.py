@@ -245,6 +245,8 @@ def test_ordinary_operation_sends_nothing(drill: Drill) -> None:
             swarm.wait_ready(lab, 4)
             drill.wait_running("pinned", "agent")
 
+    # A drain that leaves a site without a node is a fault, and one that leaves another service so is not.
+    drill.update("pinned", *(f"--label-rm=shoal.http.{name}" for name in ("host", "port", "tls")))
     docker.ok("node", "update", "--availability=drain", "w1")
     lab.power_off("w1")
     assert drill.wait_down("w1")["Severity"] == "warning"

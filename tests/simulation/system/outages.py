@@ -13,7 +13,7 @@ GUARANTEE = "outages are sent"
 LOOK_S = 2.0
 SENT_WITHIN_S = 120.0
 DRAIN_S = 600.0
-"""A site that waits for a drained node is planned maintenance for this long."""
+"""A schedule or backup that waits for a drained node is planned maintenance for this long."""
 RUN_S = 15.0
 """For a run of the job, or a backup, after its scheduled time."""
 
@@ -77,7 +77,8 @@ class Monitor:
         return down
 
     def _check(self, receiver, name, outage):
-        allowed_s = SENT_WITHIN_S + (DRAIN_S if self._user.drained and not name.startswith("node") else 0)
+        planned = self._user.drained and name.startswith(("the schedule", "the backup"))
+        allowed_s = SENT_WITHIN_S + (DRAIN_S if planned else 0)
         waited_s = self._world.now_s - max(outage.began_s, self._works_since[receiver.name])
         if waited_s > allowed_s:
             last = receiver.messages[-1].text.partition("\n")[0] if receiver.messages else "nothing"

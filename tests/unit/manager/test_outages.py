@@ -19,8 +19,9 @@ from api.types.objects import (
     UpdateStatus,
 )
 from api.types.overview import FAULT, flattened
-from api.types.swarm import GlobalJob, ServiceMode, UpdateConfig
+from api.types.swarm import GlobalJob, GlobalService, ServiceMode, UpdateConfig
 from api.types.usage import ForwardedCounts, NodeUsage, ProxyUsage, RequestCounts
+from api.types.volumesets import Member, Phase, Transfer, TransferKind, VolumeSet
 from base.clock import NS
 from manager.problems import stalls
 from manager.problems.causes import grouped
@@ -85,12 +86,36 @@ def test_a_site_that_has_served_and_stays_without_a_task_is_down(successor):
     assert [problem.what for problem in after(70, N1, SITE, *tasks)] == [DOWN]
 
 
-@pytest.mark.parametrize("state", [NodeState.READY, NodeState.DOWN])
-def test_a_drain_excuses_a_site_for_ten_minutes(state):
-    gone = GONE if state is NodeState.DOWN else changed(GONE, state=TaskState.SHUTDOWN)
-    items = N1, changed(DRAINED, state=state), with_labels(PINNED, ROUTE), gone, WAITS
+STOPPED = changed(GONE, state=TaskState.SHUTDOWN, ran_at=NS, timestamp=NOW)
+PINNED_SITE = with_labels(PINNED, ROUTE)
+GLOBAL_SITE = replace(PINNED_SITE, spec=replace(PINNED_SITE.spec, mode=ServiceMode(global_=GlobalService())))
+WITHOUT_A_NODE = [(PINNED_SITE, STOPPED, WAITS), (GLOBAL_SITE, replace(STOPPED, slot=0))]
+AWAY = {"state": NodeState.DOWN, "away_until": NOW + 3600 * NS}
+
+
+@pytest.mark.parametrize("site", WITHOUT_A_NODE)
+@pytest.mark.parametrize("more", [{}, {"state": NodeState.DOWN}, AWAY])
+def test_a_site_that_a_drain_leaves_without_a_node_is_down_after_a_minute(site, more):
+    items = make.node("n1", away_until=NOW + 3600 * NS), make.node("n2", availability="drain", **more), *site
+    assert after(55, *items) == []
+    assert DOWN in [problem.what for problem in after(65, *items)]
+
+
+@pytest.mark.parametrize("site", WITHOUT_A_NODE)
+@pytest.mark.parametrize("more", [AWAY, {"availability": "drain", "labels": {"shoal.ssh.availability": "active"}}])
+def test_a_planned_reboot_excuses_a_site_for_ten_minutes(site, more):
+    items = N1, make.node("n2", **more), *site
     assert after(590, *items) == []
-    assert DOWN in [problem.what for problem in after(605, *items)]
+    assert DOWN in [problem.what for problem in after(620, *items)]
+
+
+def test_a_drain_excuses_a_site_while_its_volume_moves_or_a_task_starts():
+    transfer = Transfer(id="t", kind=TransferKind.MOVE, target="n1", phase=Phase.COPYING, started_at=NOW, generation=1)
+    moving = VolumeSet(id="set", members=[Member(service="web", slot=1)], volumes=["data"], node_id="n2")
+    items = N1, DRAINED, SITE, STOPPED, replace(WAITS, home="n2")
+    assert DOWN in [problem.what for problem in after(65, *items, moving)]
+    assert after(590, *items, replace(moving, transfer=transfer)) == []
+    assert after(590, *items, make.task(SITE, 2, state=TaskState.STARTING, created=NOW_S, at=NOW_S)) == []
 
 
 def test_a_drain_that_leaves_a_replica_without_room_is_no_fault():

@@ -12,6 +12,7 @@ from api.types.objects import Certificate, Node, NodeState, Service, Task, TaskS
 from api.types.overview import Problem
 from api.types.swarm import UpdateConfig
 from api.types.usage import NodeUsage
+from api.types.volumesets import VolumeSet
 from base.clock import NS
 from ca.certificates import create_root
 from manager.dispatcher import absences
@@ -23,12 +24,13 @@ from tests.unit.manager import make
 
 NOW_S = 10_000
 NOW = NOW_S * NS
+TABLES = {Node: "nodes", Service: "services", Task: "tasks", VolumeSet: "volumesets"}
 
 
 def view(*items: Node | Service | Task) -> View:
     memory = Memory()
     for item in items:
-        memory.rows[{Node: "nodes", Service: "services", Task: "tasks"}[type(item)]].put(item)  # type: ignore[index]
+        memory.rows[TABLES[type(item)]].put(item)
     return View(memory)
 
 

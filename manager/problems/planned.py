@@ -1,0 +1,46 @@
+"""Whether something is under way that will end a service's outage without the user's help. Pure."""
+
+from __future__ import annotations
+
+from api.types.nodelabels import RESTORE_AVAILABILITY_LABEL
+from api.types.objects import Node, NodeState, Service, TaskState
+from api.types.volumesets import VolumeSet
+from manager.orchestrator.slots import meets
+from manager.store.view import View
+
+
+def ends_by_itself(view: View, service: Service, now: int) -> bool:
+    return _volume_moves(view, service) or _task_starts(view, service) or awaits_reboot(view, service, now)
+
+
+def _volume_moves(view: View, service: Service) -> bool:
+    moving = [volume_set for volume_set in view.all(VolumeSet) if volume_set.transfer is not None]
+    return any(member.service == service.spec.name for volume_set in moving for member in volume_set.members)
+
+
+def _task_starts(view: View, service: Service) -> bool:
+    for task in view.tasks_of_service(service.id):
+        if task.wanted and TaskState.ASSIGNED <= task.status.state < TaskState.RUNNING:
+            node = view.get(Node, task.node_id)
+            if node is not None and node.status.state is NodeState.READY:
+                return True
+    return False
+
+
+def awaits_reboot(view: View, service: Service, now: int) -> bool:
+    """Whether a node that can run one of the service's tasks is in a planned reboot."""
+    # An empty name stands for a task that may run on any node. A global service has no task while its node is away.
+    bound_to = {task.node_id or task.home for task in view.tasks_of_service(service.id) if task.wanted} or {""}
+    for node in view.all(Node):
+        if not _takes_tasks_after_reboot(node, now):
+            continue
+        if node.id in bound_to or ("" in bound_to and meets(node, service.spec.task_template)):
+            return True
+    return False
+
+
+def _takes_tasks_after_reboot(node: Node, now: int) -> bool:
+    """`shoal node reboot` ends its own drain. A node that the user has drained stays drained."""
+    if node.spec.labels.get(RESTORE_AVAILABILITY_LABEL) == "active":
+        return True
+    return now < node.away_until and node.spec.availability == "active"
