@@ -234,7 +234,11 @@ def _spare_managers(view: View, observations: Observations) -> int:
 
 def _hint_for_lost(view: View, node: Node) -> str:
     if services := services_with_data(view, node.id):
-        return f"start its shoald: it has the local volumes of {', '.join(services)}, which are empty on other nodes"
+        hint = f"start its shoald: it has the local volumes of {', '.join(services)}"
+        if commands := volume_problems.failovers(view, node.id):
+            advice = "If it does not come back, use the standby copy, which lacks the latest writes"
+            return f"{hint}. {advice}: {'; '.join(commands)}"
+        return f"{hint}, which are empty on other nodes"
     demote = f"docker node demote {_name(node)}, then " if node.manager_status is not None else ""
     return f"start its shoald; if the node won't come back: {demote}docker node rm --force {_name(node)}"
 

@@ -8,7 +8,7 @@ from typing import Final
 from api.errors import InvalidArgument
 from api.types.objects import Node, Service
 from api.types.overview import Problem
-from api.types.volumesets import OldCopyKind, VolumeSet
+from api.types.volumesets import OldCopyKind, Standby, VolumeSet
 from api.wire.volumenames import old_copy_name
 from base.clock import NS
 from manager.controlapi.pendingreasons import span
@@ -184,26 +184,55 @@ def _standby(view: View, volume_set: VolumeSet, now: int) -> Iterator[Finding]:
     if state is None or volume_set.transfer is not None or volume_set.missing:
         return
     age = f"the standby copy is {span(max(now - state.taken_at, 0))} old" if state.taken_at else "there is no copy yet"
-    late = now > max(state.taken_at, state.since) + 2 * standby.interval_ns(view, volume_set) + STANDBY_SLACK_NS
+    allowed_ns = 2 * standby.interval_ns(view, volume_set) + STANDBY_SLACK_NS
+    late = now > max(state.taken_at, state.since) + allowed_ns
     if not is_ready(view.get(Node, volume_set.node_id)):
-        if state.taken_at and is_ready(view.get(Node, state.node_id)):
+        if _has_usable_standby(view, volume_set):
             what = f"Volume {volumes} is on node {node_name(view, volume_set.node_id)}, which is down"
             yield "volume-home", "", what, age, f"if the node does not come back: {_failover(view, volume_set)}"
     elif state.unwanted_since:
         return
     elif state.error:
+        # Only the copy's age counts here, because `since` begins again with each node that is tried.
+        is_recent = bool(state.taken_at) and now <= state.taken_at + allowed_ns
         yield (
-            "standby",
-            "",
+            "volume-notice" if is_recent else "standby",
+            "standby" if is_recent else "",
             f"The standby copy of {volumes} is not refreshed",
             f"{state.error}; {age}",
-            "remove the cause",
+            _refresh_hint(view, volume_set, state),
         )
     elif state.target and not is_ready(view.get(Node, state.target)):
         what = f"The standby node of {volumes}, {node_name(view, state.target)}, is down"
         yield "standby", "", what, age, "bring it back; otherwise another node takes over"
     elif late:
         yield "standby", "", f"The standby copy of {volumes} is late", age, "shoal volume ls shows its progress"
+
+
+def _refresh_hint(view: View, volume_set: VolumeSet, state: Standby) -> str:
+    if not state.target:
+        return (
+            "provide another node that can run the service: docker node update --availability active NODE ends a "
+            "drain, and shoal node add adds a node"
+        )
+    nodes = f"{node_name(view, state.target)} and {node_name(view, volume_set.node_id)}"
+    return f"run shoal doctor on {nodes}, and correct what it finds; the copy is retried automatically"
+
+
+def _has_usable_standby(view: View, volume_set: VolumeSet) -> bool:
+    state = volume_set.standby
+    return state is not None and bool(state.taken_at) and is_ready(view.get(Node, state.node_id))
+
+
+def failovers(view: View, node_id: str) -> list[str]:
+    """The commands that start the services of a lost node on their standby copies."""
+    commands = []
+    for volume_set in view.all(VolumeSet):
+        if volume_set.node_id != node_id or volume_set.transfer is not None:
+            continue
+        if _has_usable_standby(view, volume_set) and any(services_of(view, volume_set)):
+            commands.append(_failover(view, volume_set))
+    return sorted(commands)
 
 
 def _failover(view: View, volume_set: VolumeSet) -> str:
