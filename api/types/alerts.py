@@ -44,6 +44,8 @@ class Message(Api, kw_only=True):
     problems: list[Problem] = []
     ended: dict[str, str] = {}
     """Of a resolution, by key. A manager does not know the end of a problem from before its start."""
+    still_open: list[str] = []
+    """Of a resolution: the sentences of the receiver's other open faults, the damage first."""
 
 
 class Incident(Record, frozen=True, kw_only=True):

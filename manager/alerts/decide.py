@@ -17,7 +17,7 @@ import msgspec
 from msgspec.structs import asdict, replace
 
 from api.types.alerts import ALL, FIRING, RESOLVED, Incident, Mailbox, Message, Silence
-from api.types.objects import Service
+from api.types.objects import Node, Service
 from api.types.overview import FAULT, Problem, ProblemEntry, flattened
 from api.types.stacks import STACK_LABEL
 from api.wire.logins import without_logins
@@ -30,6 +30,8 @@ from manager.store.view import View
 REPEAT_NS: Final = 24 * 3600 * NS
 PROBLEMS_MAX: Final = 60
 """In one message, with their consequences."""
+STILL_OPEN_MAX: Final = 10
+"""Named in a resolution."""
 TEXT_MAX: Final = 500
 OPEN_MAX: Final = 1000
 """Limits the size of a Raft entry. Further causes wait for the resolution of others."""
@@ -66,6 +68,7 @@ def update_starts(view: View, faults: Sequence[Problem]) -> dict[str, int]:
 
 
 def planned(
+    view: View,
     mailbox: Mailbox,
     faults: Sequence[Problem],
     times: StartTimes,
@@ -77,13 +80,12 @@ def planned(
     """The mailbox with the messages that are due. `faults`: from `unsilenced`. `starts`: from `update_starts`."""
     incidents = {incident.problem.key: incident for incident in mailbox.open}
     messages = []
+    resolved = []
 
     # Faults that ended at about the same time share a resolution.
     if any(times.gone_ns(name) >= 2 * delay_ns for name in incidents):
         resolved = [incidents.pop(name).problem for name in list(incidents) if times.gone_ns(name) >= delay_ns]
-        for message in _messages(RESOLVED, resolved, origin, now):
-            ends = {problem.key: times.last_seen(problem.key) for problem in message.problems}
-            messages.append(replace(message, ended={name: end for name, end in ends.items() if end}))
+        resolved = [replace(problem, why=_why_ended(view, problem)) for problem in resolved]
 
     # What is not yet due is sent along, so that one event gives one message.
     known = {name for name, incident in incidents.items() if abs(now - incident.sent_at) < REPEAT_NS}
@@ -97,9 +99,36 @@ def planned(
             incidents[fault.key] = Incident(problem=summary, sent_at=now)
         messages += _messages(FIRING, firing, origin, now)
 
-    if not messages:
+    resolutions = []
+    for message in _messages(RESOLVED, resolved, origin, now):
+        ends = {problem.key: times.last_seen(problem.key) for problem in message.problems}
+        ended = {name: end for name, end in ends.items() if end}
+        resolutions.append(replace(message, ended=ended, still_open=_still_open(incidents.values())))
+
+    if not resolutions and not messages:
         return mailbox
-    return replace(mailbox, open=list(incidents.values()), queue=_bounded(mailbox.queue + messages))
+    return replace(mailbox, open=list(incidents.values()), queue=_bounded(mailbox.queue + resolutions + messages))
+
+
+def _why_ended(view: View, problem: Problem) -> str:
+    """Empty unless the fault ended without a repair, which a bare resolution would suggest."""
+    if problem.kind == "node" and view.get(Node, problem.id) is None:
+        return f"{problem.name} was removed from the swarm"
+    if problem.kind != "service":
+        return ""
+    service = view.get(Service, problem.id)
+    if service is None:
+        return f"{problem.name} was removed"
+    replicated = service.spec.mode.replicated
+    # Other faults, such as those of backups, do not end with the tasks.
+    if replicated is not None and replicated.replicas == 0 and problem.about in ("http", "tasks"):
+        return f"{problem.name} was scaled to 0"
+    return ""
+
+
+def _still_open(incidents: Iterable[Incident]) -> list[str]:
+    problems = damage_first(incident.problem for incident in incidents)
+    return [problem.what for problem in problems[:STILL_OPEN_MAX]]
 
 
 def _shortened(problem: Entry) -> Entry:

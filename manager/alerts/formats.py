@@ -19,6 +19,7 @@ from api.types.overview import ProblemEntry, complete, flattened
 from manager.spec.checks import DAMAGE, check_of, damage_first
 
 TITLE_MAX: Final = 180
+STILL_OPEN_TITLE_MAX: Final = 80
 CHAT_BYTES: Final = 2000
 """Discord, which accepts Slack's format, refuses more characters. ntfy turns 4,096 bytes into an attachment."""
 _CUT: Final = "\n… shoal alerts lists all problems"
@@ -38,22 +39,37 @@ def title(message: Message) -> str:
     if message.status == TEST:
         return _line(f"[{message.swarm}] Test message")
     damage = [problem for problem in damage_first(flattened(message.problems)) if check_of(problem) in DAMAGE]
-    first, *others = dict.fromkeys(problem.what for problem in [*damage, *message.problems])
+    first, *others = dict.fromkeys(_summary(message, problem) for problem in [*damage, *message.problems])
     heading = f"[{message.swarm}] {'Resolved' if message.status == RESOLVED else 'Fault'}: {first}"[:TITLE_MAX]
     while others and len(f"{heading}; {others[0]}") <= TITLE_MAX:
         heading += f"; {others.pop(0)}"
-    return _line(f"{heading} (and {len(others)} more)" if others else heading)
+    if others:
+        heading += f" (and {len(others)} more)"
+    # Many people read only the title, and would take a resolution for the end of the outage.
+    if message.still_open:
+        heading += f". Still open: {message.still_open[0][:STILL_OPEN_TITLE_MAX]}"
+    if len(message.still_open) > 1:
+        heading += " (and others)"
+    return _line(heading)
+
+
+def _summary(message: Message, problem: ProblemEntry) -> str:
+    if message.status == RESOLVED and problem.why:
+        return f"{problem.what} (ended because {problem.why})"
+    return problem.what
 
 
 def text(message: Message, *, brief: bool = False) -> str:
     """`brief`: without the reasons of consequences."""
     lines = ["This receiver gets the faults of the swarm.", ""] if message.status == TEST else []
     for problem in message.problems:
-        lines.append(f"Resolved: {problem.what}" if message.status == RESOLVED else _sentence(problem))
+        lines.append(f"Resolved: {_summary(message, problem)}" if message.status == RESOLVED else _sentence(problem))
         lines += [f"  - {entry.what if brief else _sentence(entry)}" for entry in problem.consequences]
         lines += [f"  Hint: {problem.hint}"] if problem.hint else []
         lines.append(f"  Began: {_moment(problem.since)}")
         lines += [f"  Ended: {_moment(message.ended[problem.key])}", ""] if problem.key in message.ended else [""]
+    if message.still_open:
+        lines += [*(f"Still open: {what}" for what in message.still_open), ""]
     return "\n".join(map(_line, [*lines, f"Reported by {message.manager} at {_moment(message.time)}"]))
 
 

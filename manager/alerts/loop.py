@@ -119,6 +119,7 @@ class Notifier:
         for receiver in view.all(AlertReceiver):
             plan = partial(
                 decide.planned,
+                view,
                 faults=[fault for fault in faults if fault.key != key("alerts", receiver.id)],
                 times=self._problem_list.start_times,
                 origin=origin_of(view, self._node_id),

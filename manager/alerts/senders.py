@@ -44,7 +44,7 @@ class Unreachable(DeliveryError):
 async def deliver(destination: Destination, message: Message) -> str:
     """As `send`, but nothing in one message can block the later ones: if it is refused, its title is sent alone, and
     then a fixed text. A receiver that refuses even that is broken, so the message can wait for its repair."""
-    bare = replace(message, problems=[], ended={})
+    bare = replace(message, problems=[], ended={}, still_open=[])
     for attempt in (message, replace(bare, title=formats.title(message))):
         with suppress(Refused):
             return await send(destination, attempt)

@@ -87,7 +87,7 @@ class Monitor:
 
     def _knows(self, receiver, outage):
         """A chat may get only the titles, so there any message counts that came with or after the webhook's."""
-        about = [message for message in self._world.receivers.hook.messages if re.search(outage.words, message.text)]
+        about = [message for message in self._world.receivers.hook.messages if re.search(outage.words, message.news)]
         during = [message for message in about if message.time_s >= outage.began_s and not message.is_resolution]
         still_open = [message for message in about[-1:] if not message.is_resolution]
         told = during or still_open

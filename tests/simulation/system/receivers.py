@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import re
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
 from types import SimpleNamespace
@@ -20,6 +21,11 @@ class Received(NamedTuple):
     @property
     def is_resolution(self):
         return "Resolved" in self.text.partition("\n")[0]
+
+    @property
+    def news(self):
+        """Without the faults that a resolution names as still open."""
+        return re.sub("Still open: .*", "", self.text)
 
 
 @dataclass

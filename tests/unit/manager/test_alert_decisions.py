@@ -33,7 +33,7 @@ SITE = service_problem("site-down", make.service(), "The site is down")
 class Leader:
     def __init__(self) -> None:
         self.now, self.times, self.mailbox = NOW, StartTimes(), Mailbox()
-        self.sent, self.silences, self.view = [], [], view()
+        self.sent, self.silences, self.view = [], [], view(make.service(), make.node("n2"))
 
     def sees(self, seconds: int, *problems: Problem) -> list[tuple[str, ...]]:
         """The messages of this time."""
@@ -42,7 +42,7 @@ class Leader:
             self.times.count(problems, self.now)
             faults = decide.unsilenced(self.view, self.silences, problems, self.now)
             starts = decide.update_starts(self.view, faults)
-            self.mailbox = decide.planned(self.mailbox, faults, self.times, ORIGIN, DELAY, self.now, starts)
+            self.mailbox = decide.planned(self.view, self.mailbox, faults, self.times, ORIGIN, DELAY, self.now, starts)
         queue, self.mailbox = self.mailbox.queue, replace(self.mailbox, queue=[])
         self.sent += queue
         return [(message.status, *(problem.what for problem in flattened(message.problems))) for message in queue]
@@ -90,6 +90,35 @@ def test_a_consequence_stays_open_when_its_cause_is_resolved() -> None:
     assert [(entry["Key"], entry.get("Cause")) for entry in listed] == [(DOWN.key, None), (SITE.key, DOWN.key)]
     assert leader.sees(600, SITE) == [("resolved", DOWN.what)]
     assert leader.sees(61) == [("resolved", SITE.what)]
+
+
+def test_a_resolution_names_the_faults_that_are_still_open() -> None:
+    leader = Leader()
+    leader.sees(31, DOWN, CRASH, SITE)
+    assert leader.sees(61, DOWN, SITE) == [("resolved", CRASH.what)]
+    assert formats.title(leader.sent[-1]) == "[prod] Resolved: web crashes. Still open: The site is down (and others)"
+    assert "Still open: The site is down\nStill open: Node w1 is down\n" in formats.text(leader.sent[-1])
+    leader.sees(61)
+    assert "Still open" not in formats.title(leader.sent[-1]) + formats.text(leader.sent[-1])
+
+
+@pytest.mark.parametrize(
+    ("fault", "left", "said"),
+    [
+        (SITE, [make.service()], "The site is down"),
+        (SITE, [make.service(0)], "The site is down (ended because web was scaled to 0)"),
+        (SITE, [], "The site is down (ended because web was removed)"),
+        (DOWN, [make.node("n2")], "Node w1 is down"),
+        (DOWN, [], "Node w1 is down (ended because host-n2 was removed from the swarm)"),
+    ],
+)
+def test_a_resolution_says_so_if_nothing_was_repaired(fault: Problem, left: list, said: str) -> None:
+    leader = Leader()
+    leader.sees(31, fault)
+    leader.view = view(*left)
+    leader.sees(61)
+    assert formats.title(leader.sent[-1]) == f"[prod] Resolved: {said}"
+    assert formats.text(leader.sent[-1]).startswith(f"Resolved: {said}\n")
 
 
 def test_each_failed_update_is_sent_once() -> None:
@@ -201,5 +230,5 @@ def test_a_bad_receiver_is_refused_without_quoting_its_address(body: ReceiverBod
 
 def test_credentials_in_an_error_are_not_sent() -> None:
     fault = replace(CRASH, why="failed to mount: user=a,password=hunter2 at smb://a:hunter2@nas")
-    (message,) = decide.planned(Mailbox(), [fault], StartTimes(), ORIGIN, 0, NOW, {}).queue
+    (message,) = decide.planned(view(), Mailbox(), [fault], StartTimes(), ORIGIN, 0, NOW, {}).queue
     assert message.problems[0].why == "failed to mount: user=a,password=<hidden> at smb://<hidden>@nas"
