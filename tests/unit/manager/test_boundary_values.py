@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import math
 import random
 from collections.abc import AsyncIterator, Callable
 from contextlib import aclosing
@@ -60,7 +61,9 @@ KNOWN = {
 def batches(cases: list[Case], sample: int, size: int) -> list[Any]:
     shuffled = random.Random(SEED).sample(cases, len(cases))
     known = [case for case in cases if (".".join(map(str, case.path)), case.value) in list(KNOWN.items())]
-    rest = [shuffled[at : at + size] for at in range(sample, len(shuffled), size)]
+    # Of equal size, because a last batch with a few cases may have none that is accepted.
+    count = math.ceil((len(shuffled) - sample) / size)
+    rest = [shuffled[sample + number :: count] for number in range(count)]
     return [
         pytest.param(known + shuffled[:sample], id="sample"),
         *(pytest.param(each, id=str(number), marks=pytest.mark.thorough) for number, each in enumerate(rest)),
