@@ -104,7 +104,12 @@ def is_news(change: Change) -> bool:
     if old.endpoint is None and new.endpoint is not None and not (new.endpoint.ports or new.endpoint.virtual_ips):
         return new != msgspec.structs.replace(quiet, endpoint=new.endpoint)
     recorded = msgspec.structs.replace(
-        quiet, slots=new.slots, canary=new.canary, schedule=new.schedule, spec_unchanged_since=new.spec_unchanged_since
+        quiet,
+        slots=new.slots,
+        canary=new.canary,
+        schedule=new.schedule,
+        spec_unchanged_since=new.spec_unchanged_since,
+        started_digest=new.started_digest,
     )
     return new == quiet or new != recorded
 

@@ -371,6 +371,8 @@ class Service(Record, frozen=True, kw_only=True):
     newest_build: PinnedImage | None = None
     """The newest build that it has been pinned to. If its spec has another one, it was rolled back from this build."""
     relabelings: list[Relabeling] = []
+    started_digest: str = ""
+    """With the label `shoal.after`: identifies the template of the last task that was let start."""
 
 
 class TaskStatus(Record, frozen=True, kw_only=True):

@@ -141,6 +141,8 @@ def _commit(batch: Batch, *, left: deque[Decision], nodes: Mapping[str, Node]) -
                 stale = True
             elif (decided := _decided(decision, nodes.get(decision.node_id), batch.now)) is not None:
                 batch.put(decided)
+                if decision.node_id and (service := dependson.with_start_recorded(batch.view, decided)) is not None:
+                    batch.put_state(service)
     return stale
 
 
