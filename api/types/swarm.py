@@ -291,6 +291,8 @@ class NetworkAttachmentConfig(Spec, frozen=True, kw_only=True):
 
 IMAGE_ID_LABEL = "com.docker.compose.image"
 """On containers: the ID of a local image. With `localImage`, the service is pinned to it."""
+BUILD_REPOSITORY = "shoal-build"
+"""`shoal deploy` gives each of its builds a temporary name in this repository."""
 
 
 class PinnedImage(Spec, frozen=True, kw_only=True):

@@ -70,11 +70,24 @@ class ImagePins:
         if is_edit and before is not None and build is not None and pins.was_rolled_back_from(before, build):
             warning = f"the service keeps the build that it was rolled back to. To use {image} again, deploy it, "
             return pins.with_pin(spec, current), [f"{warning}or pass --image {build.id}"]
+        if is_edit and before is not None and current is not None and pins.is_deployed(before.spec):
+            # Stacks, failed deployments and registries share the name. Only a build by hand replaces a deployed one.
+            if build is not None and build.images != current.images and self._is_from_deployment(build.id):
+                warning = f"the service keeps its build, because {image} is now the build of another deployment. "
+                return pins.with_pin(spec, current), [
+                    f"{warning}To use that one, deploy it, or pass --image {build.id}"
+                ]
+            if build is None and not self._was_pushed_by_hand(name, current):
+                return pins.with_pin(spec, current), []
+            # As in the deployment, a local build counts whether or not a registry has its name.
+            ask_registry = build is None
+        else:
+            ask_registry = not local
         pin = pins.choose(current, replace(build, exact=True) if build is not None and local else build)
         if pin is None:
             return pins.with_pin(spec, None), []
         login = auth or (before.registry_auth if before is not None else "")
-        if pin.name and name is not None and not local and await self._in_registry(name, login):
+        if pin.name and name is not None and ask_registry and await self._in_registry(name, login):
             warning = f"image {image} is in a registry, so tasks run the registry's image and not the local build. "
             differs = pin != current and await self._differs(name, login, pin)
             return pins.with_pin(spec, None), [warning + "Push the build, or give it another name"] if differs else []
@@ -96,6 +109,23 @@ class ImagePins:
         if not is_newest and manager is not None and (known := placement.known_pin(manager.store.view(), chosen)):
             return replace(known, name=str(name or ""))
         return local_images.build_with_id(index, image, chosen, self._member.identity.node_id)
+
+    def _is_from_deployment(self, image_id: str) -> bool:
+        if self._store.index.images[image_id].for_deployment:
+            return True
+        # Releases before 0.4.0 did not mark their builds.
+        manager = self._member.manager
+        return manager is not None and image_id in pins.deployed_builds(manager.store.view().all(Service))
+
+    def _was_pushed_by_hand(self, name: Reference | None, current: PinnedImage) -> bool:
+        """For a name that stands for no local build: whether that is because a user has built another image since
+        `current`, and pushed it. A pull does not count."""
+        index = self._store.index
+        image_id = index.references.get(str(name))
+        if image_id is None or image_id in current.images or self._is_from_deployment(image_id):
+            return False
+        record = index.images[image_id]
+        return not record.for_tasks and record.tagged_ns > current.named_at
 
     async def _in_registry(self, name: Reference, auth: str) -> bool:
         if os.environ.get(PREFER_LOCAL) == "1":

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+
 from msgspec.structs import replace
 
 from api.errors import ShoalError
 from api.types.objects import Service
-from api.types.swarm import EndpointSpec, PinnedImage, ServiceSpec
+from api.types.swarm import IMAGE_ID_LABEL, EndpointSpec, PinnedImage, ServiceSpec
 from api.wire import secretenv
 from manager.controlapi import validate
 from manager.labels.revisions import newest_build
@@ -52,6 +54,22 @@ def choose(current: PinnedImage | None, local: PinnedImage | None) -> PinnedImag
     # An old build that lies on this manager does not replace a newer one from another manager.
     newer = local.exact or local.node_id == current.node_id or local.named_at > current.named_at
     return replace(local, exact=local.exact or current.exact) if newer else current
+
+
+def is_deployed(spec: ServiceSpec) -> bool:
+    """Whether `shoal deploy` has chosen a build for the service."""
+    return IMAGE_ID_LABEL in spec.task_template.container_spec.labels
+
+
+def deployed_builds(services: Iterable[Service]) -> set[str]:
+    """The images that `shoal deploy` has pinned for a `build` key, in present and previous specs."""
+    found = set()
+    for service in services:
+        for spec in filter(None, [service.spec, service.previous_spec]):
+            pin, labels = spec.task_template.pinned_image, spec.task_template.container_spec.labels
+            if pin is not None and pin.exact and labels.get(IMAGE_ID_LABEL) == pin.id:
+                found.add(pin.id)
+    return found
 
 
 def was_rolled_back_from(service: Service, build: PinnedImage) -> bool:

@@ -97,6 +97,23 @@ def test_a_rollback_holds_until_the_next_build(api: Api, project: Project, by_sh
     assert build_of(api) not in (good, bad)
 
 
+def test_an_update_does_not_take_the_build_of_a_failed_deployment(api: Api, project: Project) -> None:
+    project.write({"compose.yaml": BUILT})
+    release(project, "deployed")
+    project.deploy("s")
+    deployed = build_of(api)
+    release(project, "refused")
+    nowhere = "  late: {image: busybox, deploy: {placement: {constraints: [node.labels.gpu==yes]}}}\n"
+    project.write({"compose.yaml": BUILT + nowhere})
+    project.deploy("s", status=1)
+    refused = api.ok("GET", "/images/s-app/json")["Id"]
+    status, warning = project.docker.told("service", "update", "-d", "--limit-memory=100M", "s_app")
+    assert (status, build_of(api)) == (0, deployed)
+    assert f"--image {refused}" in warning
+    project.docker("service", "update", "-d", "--image", refused, "s_app")
+    assert build_of(api) == refused
+
+
 def test_a_change_of_privileged_replaces_the_tasks(api: Api, project: Project) -> None:
     def is_privileged() -> bool:
         until(lambda: len(running(api)) == 1, timeout_s=30, what="one task")

@@ -55,6 +55,8 @@ class ImageRecord(Record, kw_only=True, frozen=True, omit_defaults=True):
     """The names under which this node has pinned services to the image."""
     classic: bool = False
     """A step of the classic builder. dockerd has an image for such a step too, unlike for a step of BuildKit."""
+    for_deployment: bool = False
+    """`shoal deploy` has built the image. An ordinary update of a deployed service does not take such a build."""
 
 
 class LayerRecord(Record, kw_only=True, frozen=True, omit_defaults=True):

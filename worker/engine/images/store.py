@@ -21,6 +21,7 @@ import msgspec
 from api.errors import InvalidArgument, NotFound
 from api.types.build import Attestation
 from api.types.image import ImageRemoved
+from api.types.swarm import BUILD_REPOSITORY
 from base import faultpoint
 from base.clock import Clock
 from base.offload import Pool
@@ -227,7 +228,8 @@ class ImageStore:
         async with self._change:
             old = self.index.images.get(image) or ImageRecord(id=image, cache_only=True, for_tasks=True)
             now = self._clock.now_ns()
-            named = [str(reference) for reference in references]
+            names = list(references)
+            named = [str(name) for name in names]
             record = msgspec.structs.replace(
                 old,
                 chains=tuple(layer.chain for layer in ingestion.layers),
@@ -240,6 +242,7 @@ class ImageStore:
                 brought_ns=now if brought and not for_tasks else old.brought_ns,
                 for_tasks=for_tasks and old.for_tasks,
                 unused_since_ns=0,
+                for_deployment=old.for_deployment or any(_is_deployment_name(name) for name in names),
             )
             behind = self._joined(named, image, platform, documents)
             others = [
@@ -377,6 +380,8 @@ class ImageStore:
             msgspec.structs.replace(record, tagged_ns=now, cache_only=False, for_tasks=record.for_tasks and for_tasks)
             for record in map(self.index.images.__getitem__, sorted(images))
         ]
+        if _is_deployment_name(target):
+            records = [msgspec.structs.replace(record, for_deployment=True) for record in records]
         changes = [Put(IMAGES, record.id, record) for record in records]
         await self._writeback.write(Put(REFERENCES, str(target), behind), *changes)
         old = self.index.blobs_of(str(target))
@@ -529,6 +534,10 @@ class ImageStore:
         if image not in self.index.images:
             raise NotFound(f"No such image: {image}")
         return await self.disk.run(self.blobs.read, image)
+
+
+def _is_deployment_name(name: Reference) -> bool:
+    return name.familiar().startswith(f"{BUILD_REPOSITORY}:")
 
 
 def _check_name(target: Reference) -> None:
