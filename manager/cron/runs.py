@@ -24,6 +24,8 @@ LATE_NS: Final = 60 * NS
 """A time that no leader has handled for this long counts as missed."""
 CLOCK_CORRECTION_NS: Final = 3 * 3600 * NS
 """A clock that goes back by more than this was wrong before: the schedule starts over. Otherwise no time repeats."""
+SMALL_STEP_NS: Final = 120 * NS
+"""After a step back by at most this, a schedule waits until the clock has caught up."""
 RUNS_LEVEL: Final = 3
 """The first level whose leaders keep the tasks of a run beyond the replica count of the spec."""
 _STACK: Final = "com.docker.stack.namespace"
@@ -174,6 +176,8 @@ def advanced(view: View, service: Service, table: cron.CronSchedule, now: int, *
 def _was_ahead(status: ScheduleStatus, now: int) -> bool:
     """Whether the schedule continues at a time before the last one that it has handled. It does if the clock has
     returned to times that it had jumped over. Otherwise those times have had their runs, which must not repeat."""
+    if status.handled_until <= now + SMALL_STEP_NS:
+        return False
     if status.missed is not None and status.missed[0] <= now < status.missed[1]:
         return True
     return status.handled_until > now + CLOCK_CORRECTION_NS

@@ -109,11 +109,12 @@ async def test_a_status_from_a_node_whose_clock_is_ahead_gets_the_time_of_the_le
     ("times", "minutes", "started"),
     [
         ("* * * * *", [0, 30, 1, 2, 3], [0, 30, 2, 3]),
+        ("* * * * *", [0, 2, 1, 2, 3], [0, 2, 3]),
         ("0 * * * *", [0, 2, -5, 0, 60], [0, 60]),
         ("*/5 * * * *", [0, 5, 10, -1, 0, 5, 10, 15], [0, 5, 10, 15]),
         ("0 0 * * *", [0, 1440, 1, 1440], [0, 1440, 1440]),
     ],
-    ids=["was ahead", "set back over a run", "set back over several runs", "was a day ahead"],
+    ids=["was ahead", "was a little ahead", "set back over a run", "set back over several runs", "was a day ahead"],
 )
 def test_schedules_after_a_step_of_the_clock(store, times, minutes, started):
     spec = ServiceSpec(name="job", labels={"shoal.schedule": times}, mode=ServiceMode(replicated_job=ReplicatedJob()))
