@@ -48,6 +48,8 @@ class Changes:
         """After `check`: the plan."""
         self.changed: set[str] = set()
         """After `check`: the services to create or update."""
+        self.submitted: dict[str, ServiceSpec] = {}
+        """The specs that the rollout has sent, as the managers store them. A request may have been lost."""
 
     def _missing_networks(self) -> list[NetworkCreate]:
         found = {each.name: each for each in self._client.get("/networks", list[Network])}

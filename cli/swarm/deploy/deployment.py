@@ -27,9 +27,11 @@ from cli.swarm.deploy.lock import Lock, history_of
 from cli.swarm.deploy.model import Stack
 from cli.swarm.deploy.notes import grouped
 from cli.swarm.deploy.placement import Placer
+from cli.swarm.deploy.readback import changes_by_others
 from cli.swarm.deploy.retry import retried
 from cli.swarm.deploy.revert import Present, Revert, is_migration
 from cli.swarm.deploy.rollout import Rollout
+from cli.swarm.deploy.selection import with_dependencies
 from cli.swarm.deploy.swarm import Deployed, services_of
 from cli.swarm.services import tasks_of
 
@@ -131,7 +133,16 @@ class Deployment:
 
     def plan_return(self, specs: Sequence[ServiceSpec], scaled: Collection[str] = ()) -> Changes:
         """To earlier specs of the whole stack. `scaled`: see `revert.Present`."""
-        current = services_of(self._client, self._name)
+        return self._plan_return(specs, services_of(self._client, self._name), scaled)
+
+    def _plan_return(
+        self,
+        specs: Sequence[ServiceSpec],
+        current: Mapping[str, Deployed],
+        scaled: Collection[str],
+        kept: Collection[str] = (),
+    ) -> Changes:
+        """`kept`: the services that keep their present specs."""
         states = {
             name: [task.status.state for task in tasks_of(self._client, each.id)] for name, each in current.items()
         }
@@ -141,6 +152,8 @@ class Deployment:
             completed={name for name, each in states.items() if each[-1:] == ["complete"]},
             scaled=scaled,
         )
+        specs = [spec for spec in specs if spec.name not in kept]
+        specs += [spec for name, spec in present.specs.items() if name in kept]
         revert = Revert(self._name, specs, present)
         self.notes += revert.notes
         self._require_builds(revert.new_builds)
@@ -176,7 +189,7 @@ class Deployment:
         except Cancelled:
             raise
         except ShoalError as error:
-            raise self._failed(error, before) from None
+            raise self._failed(error, changes, before) from None
         self._lock.finish(Result.SUBMITTED if self._given.detach else Result.SUCCEEDED)
         self._clean_up()
         if self._given.detach:
@@ -202,22 +215,49 @@ class Deployment:
             self._lock.confirm()
             changes.remove(changes.removed_last)
 
-    def _failed(self, error: ShoalError, before: Sequence[ServiceSpec] | None) -> ShoalError:
+    def _failed(self, error: ShoalError, failed: Changes, before: Sequence[ServiceSpec] | None) -> ShoalError:
         """Restores `before`, and records the result. Returns the error for the user."""
         result, message = Result.FAILED, error.message
         if before is not None:
             output.note(f"the deployment failed: restoring {self._name}")
             try:
-                self._lock.confirm()
-                changes = self.plan_return(before)
-                self._wait_for_jobs(changes)
-                self._roll_out(changes)
-                result, message = Result.REVERTED, f"{message}\n{self._name} was restored, apart from jobs and data"
+                if left := self._restore(failed, before):
+                    lines = [*left, f"the rest of {self._name} was restored, apart from jobs and data"]
+                    message = "\n".join([message, *map(output.printable, lines)])
+                else:
+                    result, message = Result.REVERTED, f"{message}\n{self._name} was restored, apart from jobs and data"
             except ShoalError as again:
                 message += f"\nfailed to restore {self._name}: {again.message}"
         self._lock.finish(result)
         self._clean_up()
         return InvalidArgument(message)
+
+    def _restore(self, failed: Changes, before: Sequence[ServiceSpec]) -> list[str]:
+        """Undoes only the deployment's own changes. A service that another command has changed too stays as it is,
+        because its earlier spec could remove a protection. Returns a report on those that keep the new version."""
+        self._lock.confirm()
+        current = services_of(self._client, self._name)
+        kept, scaled, report = set(), set(), []
+        for name, service in current.items():
+            planned_from, submitted = failed.current.get(name), failed.submitted.get(name)
+            changes = changes_by_others(service, planned_from, submitted)
+            created_by_others = planned_from is None and name not in failed.changed
+            if changes or created_by_others:
+                kept.add(name)
+            if changes and submitted is not None:
+                report += [f"{name}: was not restored, because another command has changed it", *changes]
+            known = [planned_from.spec if planned_from is not None else None, submitted]
+            if service.spec.mode not in [spec.mode for spec in known if spec is not None]:
+                scaled.add(name)
+        # A service that keeps its new version needs the services that were created for it.
+        needed = with_dependencies(failed.stack, kept & failed.submitted.keys())
+        for name in sorted((needed & current.keys()) - failed.current.keys() - kept):
+            kept.add(name)
+            report.append(f"{name}: was not removed, because a service that was not restored depends on it")
+        restore = self._plan_return(before, current, scaled, kept)
+        self._wait_for_jobs(restore)
+        self._roll_out(restore)
+        return report
 
     def _wait_for_jobs(self, changes: Changes) -> None:
         """The lock does not cover a migration whose client has detached or gone."""

@@ -2,11 +2,16 @@
 
 from __future__ import annotations
 
+from typing import Final
+
 from msgspec.structs import replace
 
 from api.types.swarm import ServiceSpec
 from api.wire.specdiff import differences
 from cli.swarm.deploy.model import SCHEDULE
+from cli.swarm.deploy.swarm import Deployed
+
+_CRONJOB: Final = "swarm.cronjob.schedule"
 
 
 def deviations(stored: ServiceSpec, planned: ServiceSpec, before: ServiceSpec | None) -> list[str]:
@@ -17,7 +22,7 @@ def deviations(stored: ServiceSpec, planned: ServiceSpec, before: ServiceSpec | 
     labels = {name: value for name, value in stored.labels.items() if name in known}
     # The API does not show the pin in a spec. A label of the containers names the build.
     template = replace(stored.task_template, pinned_image=None)
-    if SCHEDULE in planned.labels:  # each run changes this counter
+    if _has_schedule(planned):  # each run changes this counter
         template = replace(template, force_update=planned.task_template.force_update)
     # Users, the autoscaler and schedules may change the count at any time.
     stored = replace(stored, labels=labels, task_template=template, mode=planned.mode)
@@ -25,9 +30,39 @@ def deviations(stored: ServiceSpec, planned: ServiceSpec, before: ServiceSpec | 
     return list(differences(planned, stored))
 
 
+def changes_by_others(stored: Deployed, planned_from: Deployed | None, submitted: ServiceSpec | None) -> list[str]:
+    """A line for each change that another command has made since the plan, and that an update would overwrite.
+
+    `planned_from`: None for a service that the deployment creates. `submitted`: the deployment's own spec, as the
+    managers store it. A request without a response may have stored it.
+    """
+    known = [planned_from.spec] if planned_from is not None else []
+    if submitted is not None:
+        known.append(submitted)
+    # The managers may have rolled an earlier update back. Unlike a user's rollback, that leaves no previous spec.
+    rolled_back_automatically = stored.update_state.startswith("rollback") and stored.previous_spec is None
+    if rolled_back_automatically and planned_from is not None and planned_from.previous_spec is not None:
+        known.append(planned_from.previous_spec)
+    # The other command has started from the spec that is closest to the stored one.
+    return min((_changes(spec, stored.spec) for spec in known), key=len, default=[])
+
+
+def _changes(known: ServiceSpec, stored: ServiceSpec) -> list[str]:
+    """Without those that `with_changes_since` keeps."""
+    template = replace(stored.task_template, pinned_image=known.task_template.pinned_image)
+    if _has_schedule(stored):
+        template = replace(template, force_update=known.task_template.force_update)
+    mode = known.mode if stored.mode.replicated is not None else stored.mode
+    return list(differences(known, replace(stored, task_template=template, mode=mode)))
+
+
+def _has_schedule(spec: ServiceSpec) -> bool:
+    return SCHEDULE in spec.labels or _CRONJOB in spec.labels
+
+
 def with_changes_since(spec: ServiceSpec, planned_from: ServiceSpec, stored: ServiceSpec) -> ServiceSpec:
     """`spec` with the scaling and the scheduled runs that have happened since the plan, which may be minutes old."""
-    if SCHEDULE in stored.labels:
+    if _has_schedule(stored):
         # With an older number, the update would start a run.
         runs = stored.task_template.force_update - planned_from.task_template.force_update
         task = spec.task_template

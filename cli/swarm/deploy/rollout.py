@@ -25,7 +25,7 @@ from cli.progress import Progress as Display
 from cli.swarm.deploy.changes import Changes
 from cli.swarm.deploy.model import IMAGE_ID, SCHEDULE, StackService
 from cli.swarm.deploy.progress import Phase, Progress, judge, reason, same_template
-from cli.swarm.deploy.readback import deviations, with_changes_since
+from cli.swarm.deploy.readback import changes_by_others, deviations, with_changes_since
 from cli.swarm.deploy.retry import once, retried
 from cli.swarm.deploy.swarm import Json, deployed, services_of
 from cli.swarm.logins import auth_header
@@ -65,6 +65,10 @@ class _Update(msgspec.Struct):
     built: bool
     may_be_stored: bool = False
     """A request has had no clear result."""
+
+
+class _ChangedSincePlan(InvalidArgument):
+    """Its message is the whole report."""
 
 
 class Rollout:
@@ -147,6 +151,7 @@ class Rollout:
         if current is None:
             identifier = once(partial(self._create, spec, headers, built=service.build), partial(self._find, spec.name))
             planned = retried(partial(self._as_stored, identifier, spec, built=service.build))
+            self._changes.submitted[spec.name] = planned
         else:
             identifier, planned = current.id, current.spec
             old = frozenset(task.id for task in retried(partial(tasks_of, self._client, identifier)))
@@ -215,7 +220,7 @@ class Rollout:
             try:
                 retried(partial(self._send, update))
                 return
-            except (NotFound, Unavailable):
+            except (NotFound, Unavailable, _ChangedSincePlan):
                 raise
             except ShoalError as error:
                 if tries == TRIES or not isinstance(error, OutOfSequence | Internal):  # 0.2.0 names no kinds
@@ -226,14 +231,37 @@ class Rollout:
         view = self._view(update.before.id)
         if update.may_be_stored and self._is_stored(update, view):
             return
-        spec = with_changes_since(update.spec, self._changes.current[update.spec.name].spec, deployed(view).spec)
+        name, stored = update.spec.name, deployed(view)
+        planned_from = self._changes.current[name]
+        # The update replaces the whole spec, so it would undo changes that the plan has not shown.
+        if changes := changes_by_others(stored, planned_from, self._changes.submitted.get(name)):
+            raise self._changed_since_plan(name, changes)
+        spec = with_changes_since(update.spec, planned_from.spec, stored.spec)
         self._confirm()
+        self._changes.submitted[name] = update.planned
         path, version = f"/services/{view.id}/update", view.version.index
         try:
             self._client.request("POST", path, spec, update.headers, version=version, localImage=update.built)
         except (Unavailable, Internal):
             update.may_be_stored = True
             raise
+        except ShoalError:
+            if not update.may_be_stored:
+                del self._changes.submitted[name]
+            raise
+
+    def _changed_since_plan(self, name: str, changes: list[str]) -> _ChangedSincePlan:
+        stack = self._changes.stack
+        advice = "Deploy again to replace this change. To keep it, first add it to the Compose file"
+        if stack.is_rollback:
+            advice = "Roll back again to replace this change. To keep it, add it to the Compose file and deploy again"
+        lines = [
+            f"the deployment of {stack.name} failed",
+            f"{name}: failed, another command has changed it since the plan",
+            *changes,
+            advice,
+        ]
+        return _ChangedSincePlan("\n".join(map(printable, [*lines, *self._skipped()])))
 
     def _is_stored(self, update: _Update, view: ServiceView) -> bool:
         """A second update would run a job again, and replace the spec that a rollback returns to."""

@@ -148,3 +148,34 @@ async def test_a_change_that_is_undone_during_the_deployment_fails_it(tmp_path: 
 
     async with served(tmp_path) as (_, target):
         await asyncio.to_thread(run)
+
+
+ALLOW = {"shoal.http.host": "a.test", "shoal.http.port": "80", "shoal.http.allow": "10.1.0.0/16"}
+
+
+@pytest.mark.parametrize("when", ["after the plan", "before the request", "while the request is lost"])
+async def test_a_change_after_the_plan_is_not_overwritten(tmp_path: Path, when: str) -> None:
+    def protect(now: str) -> None:
+        if now == when:
+            change(target, "s_web", labels={STACK: "s"} | ALLOW)
+
+    class Overtaken(Direct):
+        def request(self, method: str, path: str, *arguments: Any, **query: object) -> bytes:
+            if path.endswith("/update") and "shoal.http.allow" not in services_of(self, "s")["s_web"].spec.labels:
+                protect("before the request")
+                protect("while the request is lost")
+                if when == "while the request is lost":
+                    raise Unavailable("there is no leader")
+            return super().request(method, path, *arguments, **query)
+
+    def run() -> None:
+        with Overtaken(target) as client:
+            deploy(client, spec_of("s_web", "one"))
+            with pytest.raises(InvalidArgument, match=r"(?s)since the plan.*shoal.http.allow: none -> 10.1.0.0/16"):
+                deploy(client, spec_of("s_web", "two"), after_plan=lambda: protect("after the plan"))
+            stored = services_of(client, "s")["s_web"].spec
+            assert (stored.labels, stored.task_template.container_spec.args) == ({STACK: "s"} | ALLOW, ["one"])
+            assert "shoal.http.allow: 10.1.0.0/16 -> none" in deploy(client, spec_of("s_web", "two"))
+
+    async with served(tmp_path) as (_, target):
+        await asyncio.to_thread(run)
