@@ -110,6 +110,7 @@ class _Player:
         if words[:2] == ["shoal", "alerts"]:  # the lab has no receivers
             return ""
         environment = self._lab.environment()
+        environment.pop("DOCKER_API_VERSION", None)  # e2e tests set 1.24, which has no secrets
         environment["PATH"] = f"{self._programs}:{environment['PATH']}"
         try:
             command = self._lab.command(host, ["env", f"--chdir={self._project}", *words])
