@@ -119,7 +119,8 @@ def warnings(spec: ServiceSpec) -> Iterator[str]:
         yield f"the proxy does not apply Traefik's middlewares, such as {middleware[:100]}: use {httplabels.PREFIX}*"
     protected = {route.backend.port for route in routes if route.policy.controls_access}
     addresses = publishing.wanted(spec.labels)
-    for port in spec.endpoint_spec.ports if spec.endpoint_spec is not None else ():
+    ports = spec.endpoint_spec.ports if spec.endpoint_spec is not None else []
+    for port in ports:
         is_private = port.published_port in addresses and publishing.is_loopback(addresses[port.published_port])
         if port.target_port in protected and port.protocol == "tcp" and not is_private:
             yield f"port {port.target_port} is also published, and its clients bypass the route's access control"

@@ -37,7 +37,9 @@ def wanted(view: View) -> dict[str, str]:
     after the other."""
     values: dict[str, set[str]] = {}
     for _, labels in routed_services(view):
-        for host in labels.hosts if labels.tls != OFF else ():
+        if labels.tls == OFF:
+            continue
+        for host in labels.hosts:
             values.setdefault(host, set()).add(labels.tls)
     return {
         host: next(iter(found)) if len(found) == 1 else max(found, key=partial(_preference, view))

@@ -22,7 +22,9 @@ _NOBODY = ("0.0.0.0/32",)
 def routes_in_force(service: Service, tasks: Iterable[Task]) -> list[HttpLabels]:
     """Among routes with the same host and path, the first one counts."""
     routes = list(httplabels.routes(service.spec.labels))
-    for labels in protection.earlier_labels(service, tasks) if routes else ():
+    if not routes:
+        return []
+    for labels in protection.earlier_labels(service, tasks):
         earlier = httplabels.routes(labels)
         if earlier and list(earlier) != routes:
             routes = _with_earlier(routes, earlier)

@@ -59,7 +59,9 @@ def addresses(service: Service, tasks: Sequence[Task]) -> dict[int, str]:
                 found[number] = value
     # An update can also publish a private port of the tasks under another number.
     private = _private_targets(service, tasks)
-    for port in service.endpoint.ports if private and service.endpoint is not None else ():
+    if not private or service.endpoint is None:
+        return found
+    for port in service.endpoint.ports:
         if (port.protocol, port.target_port) in private:
             found.setdefault(port.published_port, private[port.protocol, port.target_port])
     return found

@@ -147,8 +147,10 @@ def _check_references(
     """A copy of a stack must not use the original's passwords. Returns warnings for the services that already do."""
     refused, notes = [], []
     for key, found in references.in_file(config).items():
+        if key not in services:
+            continue
         name = service_name(stack, key)
-        for reference in found if key in services else ():
+        for reference in found:
             other, own = references.of_other_stack(stack, reference, config)
             if not other or not services_of(client, other):
                 continue

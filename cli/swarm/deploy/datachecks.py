@@ -54,7 +54,9 @@ def _new_volumes(stack: Stack, service: StackService, before: Deployed | None, c
             yield f"no node has the external volume {name}. Create it with docker volume create"
         elif not rows and returns and name in writable:
             yield f"no node has its volume {name} any more"
-        for row in rows if name in writable else ():
+        if name not in writable:
+            continue
+        for row in rows:
             for container in row.writers:
                 yield f"container {container} on {row.node} still writes to volume {name}. Stop it first"
 
@@ -137,9 +139,11 @@ def second_writers(stack: Stack, current: Mapping[str, Deployed], left_running: 
 def other_users(stack: Stack, current: Mapping[str, Deployed], cluster: Cluster, leaving: Collection[str]) -> list[str]:
     """A warning for each volume that a service gets while one outside this deployment uses it, as after a stack was
     renamed. Stacks may share a volume on purpose, so this is no refusal."""
+    if stack.is_rollback:
+        return []
     known = {*leaving, *(service.spec.name for service in stack.services)}
     found = []
-    for service in stack.services if not stack.is_rollback else ():
+    for service in stack.services:
         for name in sorted(_gained(service, current) - {service.shared_volume}):
             users = {slot.partition(".")[0] for row in _copies(cluster, name) for slot in row.slots} - known
             if users:
@@ -156,7 +160,9 @@ def order_handovers(stack: Stack, current: Mapping[str, Deployed]) -> list[str]:
     for old in stack.services:
         before = current.get(old.spec.name)
         given_up = _in_use(before) - set(written(old.spec).values()) if before is not None else set()
-        for new in stack.services if given_up else ():
+        if not given_up:
+            continue
+        for new in stack.services:
             taken = given_up & _gained(new, current)
             if taken:
                 new.after = [*new.after, old.spec.name]

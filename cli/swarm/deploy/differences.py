@@ -84,7 +84,8 @@ def _of_spec(spec: ServiceSpec, nodes: int) -> Iterator[str]:
     if _reads_socket(spec) and not spec.mode.on_each_node:
         yield SOCKET
     addresses = publishing.wanted(spec.labels)
-    for port in spec.endpoint_spec.ports if spec.endpoint_spec is not None else ():
+    ports = spec.endpoint_spec.ports if spec.endpoint_spec is not None else []
+    for port in ports:
         if port.on_host:
             continue
         if publishing.is_loopback(addresses.get(port.published_port, "0.0.0.0")):

@@ -170,8 +170,9 @@ class Placer:
                     self._note(each, f"each node has its own copy of {_need(each)}; check that its placement fits")
                 # A location follows a volume that moves, which the constraint of an earlier release does not.
                 follows = _moves(each) and stored_location(self._cluster, self._current[each.spec.name].spec)
-                for node in self._pinned(each) if together or follows or _stays(each.spec) else ():
-                    self._tie(each, node)
+                if together or follows or _stays(each.spec):
+                    for node in self._pinned(each):
+                        self._tie(each, node)
             return
         reasons = {f"volume {name}": {row.node_id for row in rows} for name, rows in copies.items() if rows}
         searched = [path for each in group for path in self._new_directories(each)]

@@ -59,9 +59,11 @@ def order(stack: Stack, current: Mapping[str, Deployed], pruned: Sequence[str], 
 def _dropped_logins(before: ServiceSpec, after: ServiceSpec) -> set[str]:
     """The login services that old tasks keep. Another one on the same route takes over at once."""
     routes = httplabels.routes(after.labels)
+    if not routes:
+        return set()
     replaced = {route.name for route in routes if route.policy.forward_auth is not None}
     found = set()
-    for route in httplabels.routes(before.labels) if routes else ():
+    for route in httplabels.routes(before.labels):
         if route.policy.forward_auth is not None and route.name not in replaced:
             found.add(route.policy.forward_auth.service)
     return found
