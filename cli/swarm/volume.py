@@ -27,7 +27,7 @@ from cli.progress import Progress, waiting
 from cli.swarm import volumetext as text
 from cli.swarm.connection import connect
 from cli.swarm.services import service_named
-from cli.swarm.volumestart import lacks_build, start_failure
+from cli.swarm.volumestart import lacks_build, onward_move, start_failure
 
 T = TypeVar("T")
 
@@ -154,7 +154,8 @@ def _move(client: Client, given: argparse.Namespace) -> str:
     _follow(client, started)
     if failure := start_failure(client, given.service, started):
         raise Unavailable(f"moved {what}, but {failure}")
-    return f"moved {what}. The old copy is kept on {started.source} as {', '.join(started.old_copies)}"
+    result = f"moved {what}. The old copy is kept on {started.source} as {', '.join(started.old_copies)}"
+    return _with_onward_move(client, given.service, started, result)
 
 
 def _failover(client: Client, given: argparse.Namespace) -> str:
@@ -167,10 +168,11 @@ def _failover(client: Client, given: argparse.Namespace) -> str:
     _follow(client, started)
     if failure := start_failure(client, given.service, started):
         raise Unavailable(f"the standby copy on {started.target} is now the current copy, but {failure}")
-    return (
-        f"{given.service} starts on {started.target}. {started.source} keeps its data as "
-        f"{', '.join(started.old_copies)} until you remove it"
-    )
+    kept = f"{started.source} keeps its data as {', '.join(started.old_copies)} until you remove it"
+    onward = onward_move(client, given.service, started)
+    if onward:
+        return f"the standby copy on {started.target} became the current copy. {kept}\n{onward}"
+    return f"{given.service} starts on {started.target}. {kept}"
 
 
 def _adopt(client: Client, given: argparse.Namespace) -> str:
@@ -178,13 +180,20 @@ def _adopt(client: Client, given: argparse.Namespace) -> str:
         service=given.service, slot=given.slot, node=given.node, copies=given.copy or [], dry_run=given.dry_run
     )
     started = _post(client, "/adopt", TransferView, body)
-    if not given.dry_run:
-        _follow(client, started)
-        _require_start(client, given.service, started, f"adopted {', '.join(started.volumes)} on {started.target}")
-    return (
+    result = (
         f"{given.service} {'would use' if given.dry_run else 'uses'} {', '.join(given.copy or started.volumes)} on "
         f"{started.target}. Any replaced data is kept; {output.program} volume ls lists it"
     )
+    if given.dry_run:
+        return result
+    _follow(client, started)
+    _require_start(client, given.service, started, f"adopted {', '.join(started.volumes)} on {started.target}")
+    return _with_onward_move(client, given.service, started, result)
+
+
+def _with_onward_move(client: Client, service: str, transfer: TransferView, result: str) -> str:
+    onward = onward_move(client, service, transfer)
+    return f"{result}\n{onward}" if onward else result
 
 
 def _require_start(client: Client, service: str, transfer: TransferView, done: str) -> None:
@@ -302,5 +311,9 @@ def _restore(client: Client, given: argparse.Namespace) -> str:
         _follow(client, restored.transfer)
         _require_start(client, given.name, restored.transfer, line)
     if restored.set_aside:
-        return f"{line}. The replaced data is kept as {', '.join(restored.set_aside)}"
-    return f"{line}. Any replaced data is kept; {output.program} volume ls lists it" if given.replace else line
+        line += f". The replaced data is kept as {', '.join(restored.set_aside)}"
+    elif given.replace:
+        line += f". Any replaced data is kept; {output.program} volume ls lists it"
+    if restored.transfer is None:
+        return line
+    return _with_onward_move(client, given.name, restored.transfer, line)

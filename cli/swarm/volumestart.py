@@ -7,13 +7,14 @@ from typing import Final
 
 from api.client.client import Client
 from api.errors import NotFound
-from api.types.swarm_views import ServiceView, TaskView
+from api.types.swarm_views import NodeView, ServiceView, TaskView
 from api.types.volumeviews import TransferView
 from cli.output import printable, program
 from cli.progress import waiting
 from cli.swarm.connection import service_path
 from cli.swarm.deploy.progress import reason
 from cli.swarm.deploy.retry import retried
+from cli.swarm.nodes.state import name_of
 from cli.swarm.services import tasks_of
 
 POLL_S: Final = 0.2
@@ -36,9 +37,7 @@ def start_failure(client: Client, service: str, transfer: TransferView) -> str:
     earlier = {task.id for task in retried(lambda: tasks_of(client, view.id)) if task.status.state in _FAILED}
     with waiting(f"starting {name}"):
         while True:
-            tasks = [task for task in retried(lambda: tasks_of(client, view.id)) if task.desired_state != "remove"]
-            # A manager of an earlier release does not name the slots.
-            tasks = [task for task in tasks if not transfer.slots or f"{name}.{task.slot}" in transfer.slots]
+            tasks = _tasks_on_volumes(client, view, transfer)
             newest = {task.slot: task for task in tasks}
             late = [task for task in newest.values() if not _has_started(task)]
             if not late:
@@ -53,13 +52,41 @@ def start_failure(client: Client, service: str, transfer: TransferView) -> str:
             time.sleep(POLL_S)
 
 
+def onward_move(client: Client, service: str, transfer: TransferView) -> str:
+    """After `start_failure`: a sentence if the service does not run on the transfer's target. If that node does not
+    suit the service, as when it is drained, the managers move the volumes again before they start a task."""
+    try:
+        view = retried(lambda: client.get(service_path(service), ServiceView))
+    except NotFound:
+        return ""
+    node_ids = {task.node_id for task in _tasks_on_volumes(client, view, transfer) if _runs(task)}
+    nodes = retried(lambda: client.get("/nodes", list[NodeView]))
+    names = sorted(name_of(node) for node in nodes if node.id in node_ids)
+    if not names or transfer.target in names:
+        return ""
+    return printable(
+        f"{transfer.target} cannot run {view.spec['Name']}, so the volumes were moved again. It runs on {names[0]}."
+    )
+
+
+def _tasks_on_volumes(client: Client, service: ServiceView, transfer: TransferView) -> list[TaskView]:
+    tasks = [task for task in retried(lambda: tasks_of(client, service.id)) if task.desired_state != "remove"]
+    if not transfer.slots:  # a manager of an earlier release does not name them
+        return tasks
+    return [task for task in tasks if f"{service.spec['Name']}.{task.slot}" in transfer.slots]
+
+
 def lacks_build(failure: str) -> bool:
     """Whether the cause in a result of `start_failure` is a built image that no node has."""
     return "failed to fetch build" in failure and "no node has a copy" in failure
 
 
 def _has_started(task: TaskView) -> bool:
-    return task.status.state == "complete" or task.status.state == task.desired_state == "running"
+    return task.status.state == "complete" or _runs(task)
+
+
+def _runs(task: TaskView) -> bool:
+    return task.status.state == task.desired_state == "running"
 
 
 def _is_stuck(task: TaskView) -> bool:

@@ -26,6 +26,8 @@ FOUND_IN_0_3_1 = {
 }
 """For each checker, a short sequence that violates its guarantee in that release."""
 
+FOUND_BY_SEARCH = {"failover to a drained node": "--seed 2076"}
+
 
 def simulate(*words, tree=ROOT):
     """In a process of its own, because the simulation replaces parts of the standard library."""
@@ -43,6 +45,12 @@ def test_random_sequences_keep_every_guarantee(seed):
 @pytest.mark.parametrize("guarantee", FOUND_IN_0_3_1)
 def test_a_sequence_that_violated_a_guarantee_keeps_it(guarantee):
     done = simulate(*FOUND_IN_0_3_1[guarantee].split(), "--output")
+    assert done.returncode == 0, done.stdout + done.stderr
+
+
+@pytest.mark.parametrize("words", FOUND_BY_SEARCH.values(), ids=FOUND_BY_SEARCH)
+def test_a_sequence_that_a_search_found_keeps_every_guarantee(words):
+    done = simulate(*words.split(), "--output")
     assert done.returncode == 0, done.stdout + done.stderr
 
 

@@ -199,7 +199,7 @@ class User:
         """After a move, a failover or a restore. `node`: a pattern that finds the node in the command's output."""
         self.had_trouble |= command.status != 0
         if command.status == 0 and not service.broken:
-            name = re.search(node, command.output)[1]
+            name = (re.search(r"It runs on (\w+)\.", command.output) or re.search(node, command.output))[1]
             runs = any(found.host.name == name for found in self.world.containers(service.full_name))
             host = self.world.hosts[name]
             text = f"the command succeeded, but no task of {service.full_name} runs on {name}"
