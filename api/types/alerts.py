@@ -109,8 +109,6 @@ class DeliverResponse(Record, frozen=True, kw_only=True):
     delivered: bool = False
     error: str = ""
     """After a delivery: about recipients that did not get the message."""
-    unreachable: bool = False
-    """The receiver did not respond to this manager either."""
 
 
 # --- the API ----------------------------------------------------------------------------------------------------------

@@ -1,4 +1,4 @@
-"""Has another manager deliver a message when the leader cannot reach the receiver."""
+"""Has another manager deliver a message when the leader cannot."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from api.types.alerts import AlertReceiver, DeliverRequest, DeliverResponse, Mes
 from api.types.objects import Node, NodeState
 from manager.alerts import senders
 from manager.alerts.mutations import find_receiver
-from manager.alerts.senders import DeliveryError, Unreachable
+from manager.alerts.senders import DeliveryError
 from manager.store.store import Store
 from manager.store.view import View
 
@@ -28,34 +28,38 @@ class Relay:
 
     def __init__(self, store: Store, node_id: str, channels: Callable[[str], grpc.aio.Channel]) -> None:
         self._store, self._node_id, self._channels = store, node_id, channels
+        self._last_senders: dict[str, str] = {}
+        """By receiver: the manager that delivered its last message."""
 
     async def deliver(self, receiver: AlertReceiver, message: Message) -> str:
-        """As `senders.deliver`. Managers try one after the other, so that the receiver gets the message once."""
-        try:
-            return await senders.deliver(receiver.destination, message)
-        except Unreachable as failure:
-            error = str(failure)
-        view = self._store.view()
-        own = view.get(Node, self._node_id)
-        tried = [own.shown_name if own is not None else self._node_id]
-        for node in view.all(Node):
-            if node.manager_status is None or node.id == self._node_id or node.status.state is not NodeState.READY:
-                continue
-            response = await self._ask(node.manager_status.addr, DeliverRequest(receiver=receiver.id, message=message))
+        """As `senders.deliver`. Managers try one after the other, so that the receiver gets the message once. Each
+        failure counts, because a receiver may also refuse one manager's address."""
+        names_by_error: dict[str, list[str]] = {}
+        for node in self._senders(receiver):
+            response = await self._attempt(node, receiver, message)
             if response is None:
                 continue
             if response.delivered:
+                self._last_senders[receiver.id] = node.id
                 return response.error
-            tried.append(node.shown_name)
-            if not response.unreachable:  # the receiver would give every manager this response
-                error = response.error
-                break
-        raise DeliveryError(f"{error} (tried from {', '.join(tried)})")
+            names_by_error.setdefault(response.error, []).append(node.shown_name)
+        errors = [f"{error} (tried from {', '.join(names)})" for error, names in names_by_error.items()]
+        raise DeliveryError("; ".join(errors))
 
-    async def _ask(self, addr: str, request: DeliverRequest) -> DeliverResponse | None:
+    def _senders(self, receiver: AlertReceiver) -> list[Node]:
+        """The last sender first, so that not every message waits for a manager without a path. Then the leader."""
+        managers = [node for node in self._store.view().all(Node) if node.manager_status is not None]
+        ready = [node for node in managers if node.id == self._node_id or node.status.state is NodeState.READY]
+        last = self._last_senders.get(receiver.id)
+        return sorted(ready, key=lambda node: (node.id != last, node.id != self._node_id, node.shown_name))
+
+    async def _attempt(self, node: Node, receiver: AlertReceiver, message: Message) -> DeliverResponse | None:
         """None if that manager cannot be reached, or its release lacks the method."""
-        channel = self._channels(addr)
+        if node.id == self._node_id or node.manager_status is None:
+            return await _deliver_here(receiver, message)
+        channel = self._channels(node.manager_status.addr)
         try:
+            request = DeliverRequest(receiver=receiver.id, message=message)
             return await call(channel, ALERTS_DELIVER, request, timeout=RESPONSE_S)
         except ShoalError:
             return None
@@ -66,9 +70,11 @@ class Relay:
 async def serve(current_view: Callable[[], Awaitable[View]], request: DeliverRequest, peer: Peer) -> DeliverResponse:
     """The other manager's side. It reads the destination from its own store, which must be current: the user may just
     have replaced it."""
-    receiver = find_receiver(await current_view(), request.receiver)
+    return await _deliver_here(find_receiver(await current_view(), request.receiver), request.message)
+
+
+async def _deliver_here(receiver: AlertReceiver, message: Message) -> DeliverResponse:
     try:
-        complaint = await senders.deliver(receiver.destination, request.message)
+        return DeliverResponse(delivered=True, error=await senders.deliver(receiver.destination, message))
     except DeliveryError as failure:
-        return DeliverResponse(error=str(failure), unreachable=isinstance(failure, Unreachable))
-    return DeliverResponse(delivered=True, error=complaint)
+        return DeliverResponse(error=str(failure))

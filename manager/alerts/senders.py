@@ -37,10 +37,6 @@ class Refused(DeliveryError):
     """Sending the same message again would not help."""
 
 
-class Unreachable(DeliveryError):
-    """No status or reply code came back. Another host may have a path to the receiver."""
-
-
 async def deliver(destination: Destination, message: Message) -> str:
     """As `send`, but nothing in one message can block the later ones: if it is refused, its title is sent alone, and
     then a fixed text. A receiver that refuses even that is broken, so the message can wait for its repair."""
@@ -62,9 +58,6 @@ async def send(destination: Destination, message: Message) -> str:
     except (OSError, UnicodeError) as error:
         if _is_about_message(error):
             raise Refused(_described(error)) from None
-        # smtplib reports a timeout on an open connection as a disconnection.
-        if isinstance(error, smtplib.SMTPServerDisconnected) or not isinstance(error, smtplib.SMTPException):
-            raise Unreachable(_described(error)) from None
         raise DeliveryError(_described(error)) from None
 
 
@@ -105,7 +98,7 @@ async def request(destination: Destination, method: str, content: formats.Reques
         ):
             return response.status
     except (aiohttp.ClientError, OSError, ValueError) as error:
-        raise Unreachable(_described(error)) from None
+        raise DeliveryError(_described(error)) from None
 
 
 def _tls(destination: Destination) -> ssl.SSLContext:

@@ -99,7 +99,7 @@ async def test_a_failed_delivery_is_reported_and_retried_by_the_next_leader(tmp_
 
         await swarm.until(is_recorded)
         before = await second.control().problems()
-        assert ("Alerts do not reach broken", "the server responded with status 302") in [
+        assert ("Alerts do not reach broken", "the server responded with status 302 (tried from m1, m2)") in [
             (x.what, x.why) for x in before
         ]
         assert b"hidden" not in msgspec.json.encode([before, await alerts(second).report()])
@@ -182,7 +182,9 @@ async def test_the_test_fails_while_the_queue_is_stuck_and_the_message_is_kept(t
 
         await swarm.until(is_stuck)
         (result,) = await api.test("ops")
-        assert result.error.endswith("the queue is stuck with 1 waiting: the server responded with status 400")
+        assert result.error.endswith(
+            "the queue is stuck with 1 waiting: the server responded with status 400 (tried from m1)"
+        )
         await api.add("ops", ReceiverBody(url=hook.url("new"), replace=True))
         hook.refused = b"nothing"
         await swarm.until(lambda: hook.got("new", "missing-tasks"))

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
-from contextlib import closing
 from contextvars import ContextVar
 
 import pytest
@@ -12,8 +10,8 @@ from msgspec.structs import replace
 from api.errors import Forbidden
 from api.rpc.client import call
 from api.rpc.swarm_methods import ALERTS_DELIVER
-from api.types.alerts import DeliverRequest, Destination, ReceiverBody, SettingsBody
-from manager.alerts import senders
+from api.types.alerts import AlertReceiver, DeliverRequest, ReceiverBody, SettingsBody
+from manager.alerts import relay, senders
 from manager.manager import Manager
 from tests.unit.manager.swarm import Swarm, free_addr
 from tests.unit.manager.test_alert_delivery import MESSAGE, alerts, break_service, hook
@@ -48,7 +46,7 @@ def cut_off(monkeypatch):
     return names
 
 
-async def test_another_manager_delivers_only_while_the_leader_gets_no_response(tmp_path, hook, cut_off):
+async def test_another_manager_delivers_when_the_leader_fails(tmp_path, hook, cut_off):
     async with Swarm(tmp_path) as swarm:
         await swarm.add_manager("m2")
         await swarm.add_manager("m3")
@@ -64,14 +62,37 @@ async def test_another_manager_delivers_only_while_the_leader_gets_no_response(t
         await api.add("ops", ReceiverBody(url=hook.url("ops")))
         await api.update(SettingsBody(delay_seconds=1))
         await break_service(swarm.first)
-        await wait_for_error("the server responded with status 503")
+        await wait_for_error("the server responded with status 503 (tried from m1, m3)")
         cut_off.update(["m1", "m3"])
         await wait_for_error("cannot reach the server: connection refused (tried from m1, m3)")
         cut_off.remove("m3")
-        await wait_for_error("the server responded with status 503 (tried from m1, m3)")
+        await wait_for_error(
+            "cannot reach the server: connection refused (tried from m1); "
+            "the server responded with status 503 (tried from m3)"
+        )
         del hook.statuses["ops"]
         await wait_for_error("")
         assert hook.got("ops", "missing-tasks") == ["firing"]
+
+
+async def test_the_manager_whose_address_is_accepted_sends_the_next_message_at_once(tmp_path, cut_off, monkeypatch):
+    attempts = []
+
+    async def forbid_the_leader(destination, method, content):
+        attempts.append(SENDER.get())
+        return 403 if SENDER.get() == "m1" else 204
+
+    monkeypatch.setattr(senders, "request", forbid_the_leader)
+    async with Swarm(tmp_path) as swarm:
+        await swarm.add_manager("m3")
+        await alerts(swarm.first).add("ops", ReceiverBody(url="http://127.0.0.1:1/"))
+        leader = swarm.first.manager
+        receiver = leader.store.view().get(AlertReceiver, "ops")
+        sender = relay.Relay(leader.store, leader._identity.node_id, leader._channel)
+        await sender.deliver(receiver, MESSAGE)
+        assert attempts == ["m1", "m1", "m1", "m3"]
+        await sender.deliver(receiver, MESSAGE)
+        assert attempts[4:] == ["m3"]
 
 
 async def test_a_worker_cannot_have_a_message_delivered(tmp_path, hook):
@@ -82,19 +103,3 @@ async def test_a_worker_cannot_have_a_message_delivered(tmp_path, hook):
             with pytest.raises(Forbidden):
                 await call(channel, ALERTS_DELIVER, DeliverRequest(receiver="ops", message=MESSAGE), timeout=10)
         assert hook.requests == []
-
-
-@pytest.mark.parametrize(("greeting", "unreachable"), [(b"", True), (b"554 no service\r\n", False)])
-async def test_a_silent_mail_server_is_unreachable_and_one_that_refuses_is_not(monkeypatch, greeting, unreachable):
-    async def serve(reader, writer):
-        with closing(writer):
-            writer.write(greeting)
-            await reader.read()
-
-    if unreachable:
-        monkeypatch.setattr(senders, "TIMEOUT_S", 0.1)
-    async with await asyncio.start_server(serve, "127.0.0.1", 0) as server:
-        to = Destination(type="smtp", url=f"smtp+plain://127.0.0.1:{server.sockets[0].getsockname()[1]}")
-        with pytest.raises(senders.DeliveryError) as failure:
-            await senders.send(to, MESSAGE)
-    assert isinstance(failure.value, senders.Unreachable) == unreachable
