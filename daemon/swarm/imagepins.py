@@ -67,12 +67,12 @@ class ImagePins:
         else:
             build = local_images.local_build(self._store.index, image, own_id)
         is_edit = read_back and not local and current is not None
-        if is_edit and before is not None and build is not None and pins.was_rolled_back_from(before, build):
+        if is_edit and before is not None and build is not None and self._was_rolled_back_from(before, build):
             warning = f"the service keeps the build that it was rolled back to. To use {image} again, deploy it, "
             return pins.with_pin(spec, current), [f"{warning}or pass --image {build.id}"]
         if is_edit and before is not None and current is not None and pins.is_deployed(before.spec):
             # Stacks, failed deployments and registries share the name. Only a build by hand replaces a deployed one.
-            if build is not None and build.images != current.images and self._is_from_deployment(build.id):
+            if build is not None and build.images != current.images and self._is_from_deployment(build.id, name, current):
                 warning = f"the service keeps its build, because {image} is now the build of another deployment. "
                 return pins.with_pin(spec, current), [
                     f"{warning}To use that one, deploy it, or pass --image {build.id}"
@@ -110,8 +110,20 @@ class ImagePins:
             return replace(known, name=str(name or ""))
         return local_images.build_with_id(index, image, chosen, self._member.identity.node_id)
 
-    def _is_from_deployment(self, image_id: str) -> bool:
-        if self._store.index.images[image_id].for_deployment:
+    def _was_rolled_back_from(self, service: Service, build: PinnedImage) -> bool:
+        """A user who builds that image again after the rollback asks for it. The service's last change stands in for
+        the time of the rollback, which is not stored."""
+        record = self._store.index.images.get(build.id)
+        if record is not None and record.named_by_hand.get(build.name, 0) > service.meta.updated_at:
+            return False
+        return pins.was_rolled_back_from(service, build)
+
+    def _is_from_deployment(self, image_id: str, name: Reference | None, current: PinnedImage) -> bool:
+        """Not if a user has also built the image under this name since `current`."""
+        record = self._store.index.images[image_id]
+        if record.named_by_hand.get(str(name), 0) > current.named_at:
+            return False
+        if record.for_deployment:
             return True
         # Releases before 0.4.0 did not mark their builds.
         manager = self._member.manager
@@ -122,7 +134,7 @@ class ImagePins:
         `current`, and pushed it. A pull does not count."""
         index = self._store.index
         image_id = index.references.get(str(name))
-        if image_id is None or image_id in current.images or self._is_from_deployment(image_id):
+        if image_id is None or image_id in current.images or self._is_from_deployment(image_id, name, current):
             return False
         record = index.images[image_id]
         return not record.for_tasks and record.tagged_ns > current.named_at

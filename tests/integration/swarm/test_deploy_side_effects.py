@@ -114,6 +114,43 @@ def test_an_update_does_not_take_the_build_of_a_failed_deployment(api: Api, proj
     assert build_of(api) == refused
 
 
+@pytest.mark.parametrize("order", ["dry run, build", "build, dry run", "rollback, build"])
+def test_an_update_takes_a_build_by_hand_with_the_id_of_a_deployment(api: Api, project: Project, order: str) -> None:
+    project.write({"compose.yaml": BUILT})
+    release(project, f"first {order}".replace(" ", "-"))
+    project.deploy("s")
+    first = build_of(api)
+    release(project, f"second {order}".replace(" ", "-"))
+    for step in order.split(", "):
+        if step == "dry run":
+            project.deploy("s", "--dry-run")
+        elif step == "rollback":
+            project.deploy("s")
+            project.command("rollback", "s")
+        else:
+            project.docker("compose", "--project-name=s", f"--project-directory={project.directory}", "build")
+    project.docker("service", "update", "-d", "--force", "s_app")
+    assert build_of(api) == api.ok("GET", "/images/s-app/json")["Id"] != first
+
+
+@pytest.mark.parametrize("way_out", ["history --clear", "stack rm"])
+def test_the_secret_of_a_kept_revision_can_be_removed(api: Api, project: Project, way_out: str) -> None:
+    project.write({"compose.yaml": SLEEPER + "    secrets: [key]\nsecrets: {key: {file: key}}\n", "key": way_out})
+    project.deploy("s")
+    old = api.ok("GET", "/services/s_app")["Spec"]["TaskTemplate"]["ContainerSpec"]["Secrets"][0]["SecretName"]
+    project.write({"key": "new"})
+    project.deploy("s")
+    status, error = project.docker.told("secret", "rm", old)
+    assert (status, "run shoal history --clear s" in error) == (1, True)
+    if way_out == "stack rm":
+        project.docker("stack", "rm", "s")
+    else:
+        project.command("history", "--clear", "s")
+    names = [secret["Spec"]["Name"] for secret in api.ok("GET", "/secrets")]
+    assert old not in names
+    assert len(names) == (0 if way_out == "stack rm" else 1)
+
+
 def test_a_change_of_privileged_replaces_the_tasks(api: Api, project: Project) -> None:
     def is_privileged() -> bool:
         until(lambda: len(running(api)) == 1, timeout_s=30, what="one task")

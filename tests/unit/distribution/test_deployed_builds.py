@@ -38,8 +38,8 @@ class Manager:
         return None, None
 
     async def build_for_deployment(self, image):
-        await self.member.build("app", image)
-        await self.member.store.tag(image.id, *PRIVATE.split(":"))
+        await self.member.build(PRIVATE, image)
+        await self.member.store.tag(image.id, "app", "latest", by_hand=False)
         await self.member.store.remove(PRIVATE, prune=False)
 
     async def deploy(self, image, before=None, *, has_build_key=True):
@@ -90,6 +90,7 @@ async def test_the_build_of_another_or_a_failed_deployment_is_not_taken(manager,
 
 async def test_a_build_that_an_earlier_release_deployed_is_not_taken(manager, deployed):
     await manager.member.build("app", V2)
+    await manager.member.store.amend(V2.id, named_by_hand={})
     manager.cluster._put("services", await manager.deploy(V2))
     assert await manager.build_after_force(deployed) == V1.id
 

@@ -33,6 +33,7 @@ from worker.engine.images.ingestion import Ingestion
 from worker.engine.images.platforms import HOST, wanted_platform
 from worker.engine.images.progress import Message, Report
 from worker.engine.images.reference import Reference
+from worker.engine.images.store import is_deployment
 
 log = logging.getLogger(__name__)
 _QUIET_KEPT = 1000
@@ -83,7 +84,7 @@ async def classic_build(tools: Tools, request: BuildRequest, body: AsyncIterator
         ) as context, tools.store.ingest() as pins:  # fmt: skip
             image = await (_solve if request.buildkit else _build)(tools, request, context, pins, progress)
             for tag in tags:
-                await tools.store.tag(image, tag.repository, tag.tag)
+                await tools.store.tag(image, tag.repository, tag.tag, by_hand=not is_deployment(tags))
                 progress({"stream": f"Successfully tagged {tag.familiar()}\n"})
     except CommandFailed as error:
         for message in shown:

@@ -57,6 +57,8 @@ class ImageRecord(Record, kw_only=True, frozen=True, omit_defaults=True):
     """A step of the classic builder. dockerd has an image for such a step too, unlike for a step of BuildKit."""
     for_deployment: bool = False
     """`shoal deploy` has built the image. An ordinary update of a deployed service does not take such a build."""
+    named_by_hand: dict[str, int] = {}
+    """When a user's own build, load or tag last gave the image each name. A cached build has an earlier one's ID."""
 
 
 class LayerRecord(Record, kw_only=True, frozen=True, omit_defaults=True):

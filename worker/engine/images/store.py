@@ -242,8 +242,11 @@ class ImageStore:
                 brought_ns=now if brought and not for_tasks else old.brought_ns,
                 for_tasks=for_tasks and old.for_tasks,
                 unused_since_ns=0,
-                for_deployment=old.for_deployment or any(_is_deployment_name(name) for name in names),
+                for_deployment=old.for_deployment or is_deployment(names),
             )
+            is_pull = any(name.digest for name in names)
+            if not (for_tasks or is_pull or is_deployment(names)):
+                record = _named_by_hand(record, names, now)
             behind = self._joined(named, image, platform, documents)
             others = [
                 *(Put(LAYERS, layer.chain, layer) for layer in ingestion.layers),
@@ -325,15 +328,15 @@ class ImageStore:
 
     # --- names ---
 
-    async def tag(self, source: str, repository: str, tag: str) -> None:
-        """Give an image another name. Raises NotFound, InvalidArgument."""
+    async def tag(self, source: str, repository: str, tag: str, *, by_hand: bool = True) -> None:
+        """Give an image another name. `by_hand`: not in a build of `shoal deploy`. Raises NotFound, InvalidArgument."""
         target = references.combine(repository, tag)
         if target.digest:
             raise InvalidArgument("refusing to create a tag with a digest reference")
         _check_name(target)
         async with self._change:
             image = self.index.get(source)
-            await self._point(target, self._behind(source, image))
+            await self._point(target, self._behind(source, image), by_hand=by_hand)
         self._events.publish("image", "tag", image, self.attributes(image, target.familiar()))
 
     async def name(
@@ -342,6 +345,8 @@ class ImageStore:
         image: str,
         platforms: Mapping[str, str],
         attestations: Mapping[str, Sequence[Attestation]] | None = None,
+        *,
+        by_hand: bool = True,
     ) -> None:
         """Give a new image its name. `platforms`, `attestations`: see `ReferenceRecord`. Raises NotFound,
         InvalidArgument."""
@@ -350,9 +355,8 @@ class ImageStore:
             statements = await self.statements.write(pins, attestations or {})
             if statements:
                 await self.disk.run(self._sync)
-            await self.add_reference(
-                target, ReferenceRecord(image=image, platforms=dict(platforms), statements=statements)
-            )
+            behind = ReferenceRecord(image=image, platforms=dict(platforms), statements=statements)
+            await self.add_reference(target, behind, by_hand=by_hand)
         self._events.publish("image", "tag", image, self.attributes(image, target.familiar()))
 
     def _behind(self, source: str, image: str) -> ReferenceRecord:
@@ -365,23 +369,27 @@ class ImageStore:
                 return self.index.reference(name)
         return ReferenceRecord(image=image)
 
-    async def add_reference(self, reference: Reference, behind: ReferenceRecord) -> None:
+    async def add_reference(self, reference: Reference, behind: ReferenceRecord, *, by_hand: bool = False) -> None:
         """Point a name at existing images. Raises NotFound."""
         async with self._change:
             for image in (behind.image, *behind.platforms.values()):
                 if image not in self.index.images:
                     raise no_such_image(image)
-            await self._point(reference, behind)
+            await self._point(reference, behind, by_hand=by_hand)
 
-    async def _point(self, target: Reference, behind: ReferenceRecord, *, for_tasks: bool = False) -> None:
+    async def _point(
+        self, target: Reference, behind: ReferenceRecord, *, for_tasks: bool = False, by_hand: bool = False
+    ) -> None:
         images = {behind.image, *behind.platforms.values()}
         now = self._clock.now_ns()
         records = [
             msgspec.structs.replace(record, tagged_ns=now, cache_only=False, for_tasks=record.for_tasks and for_tasks)
             for record in map(self.index.images.__getitem__, sorted(images))
         ]
-        if _is_deployment_name(target):
+        if is_deployment([target]):
             records = [msgspec.structs.replace(record, for_deployment=True) for record in records]
+        elif by_hand:
+            records = [_named_by_hand(record, [target], now) for record in records]
         changes = [Put(IMAGES, record.id, record) for record in records]
         await self._writeback.write(Put(REFERENCES, str(target), behind), *changes)
         old = self.index.blobs_of(str(target))
@@ -536,8 +544,14 @@ class ImageStore:
         return await self.disk.run(self.blobs.read, image)
 
 
-def _is_deployment_name(name: Reference) -> bool:
-    return name.familiar().startswith(f"{BUILD_REPOSITORY}:")
+def is_deployment(names: Iterable[Reference]) -> bool:
+    """Whether a build with these names is one of `shoal deploy`."""
+    return any(name.familiar().startswith(f"{BUILD_REPOSITORY}:") for name in names)
+
+
+def _named_by_hand(record: ImageRecord, names: Iterable[Reference], now: int) -> ImageRecord:
+    times = {str(name): now for name in names if not name.digest}
+    return msgspec.structs.replace(record, named_by_hand=record.named_by_hand | times)
 
 
 def _check_name(target: Reference) -> None:
