@@ -71,5 +71,8 @@ def need(spec: Any, path: str = "") -> Need:
             continue
         name = f"{path}.{field.encode_name}" if path else field.encode_name
         level = max(levels.get(field.name, 0) if value != field.default else 0, levels.get(f"{field.name}={value}", 0))
+        if levels and isinstance(value, list):  # options, each a list that begins with its name
+            names = [option[0] for option in value if isinstance(option, list) and option]
+            level = max([level, *(levels.get(f"{field.name}={option}", 0) for option in names)])
         found = max(found, Need(level, name) if level else Need(), need(value, name))
     return found

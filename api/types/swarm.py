@@ -63,14 +63,14 @@ class BindOptions(Spec, frozen=True, kw_only=True):
 
 
 class TmpfsOptions(Spec, frozen=True, kw_only=True):
-    level: ClassVar[Levels] = {"options": 2}
+    level: ClassVar[Levels] = {"options": 2, "options=uid": 5, "options=gid": 5}
 
     size_bytes: int = 0
     """0 is no limit."""
     mode: int = 0
     """Permissions; 0 is 1777."""
     options: list[list[str]] = []
-    """`exec` or `noexec`, each as a list of its own."""
+    """`exec`, `noexec`, or `uid` or `gid` with a number, each as a list of its own."""
 
 
 class Mount(Spec, frozen=True, kw_only=True):

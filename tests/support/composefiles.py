@@ -30,6 +30,7 @@ grep -E 'open files|core file' /proc/self/limits
 grep '\.invalid' /etc/hosts | tr '\t' ' ' | sort; grep -E '^search.*invalid' /etc/resolv.conf
 awk '$2 == "/" { print substr($4, 1, 2) }' /proc/mounts
 awk '$2 ~ /^\/m\/t/ { print $2, $3, $4 ~ /noexec/ } $2 ~ /^\/m\/v/ { print $2, substr($4, 1, 2) }' /proc/mounts | sort
+stat -c '%n %a %u:%g' /m/towned 2>/dev/null
 df -k /dev/shm | awk 'NR == 2 { print $2 }'; ls /dev/other 2>&1
 find /m /run/secrets -type f 2>/dev/null | sort | while read -r f; do stat -c '%n %a %u:%g' "$f"; md5sum "$f" 2>&1; done
 true
@@ -88,7 +89,7 @@ def draw_service(draw: random.Random, *, share: float) -> dict[str, Any]:
         "pids_limit": draw.randint(50, 99),
         "shm_size": one(["1m", "3145728"]),
         "devices": ["/dev/null:/dev/other"],
-        "tmpfs": [one(["/m/tmp", "/m/tmp:exec", "/m/t-1:size=1m,mode=1777"])],
+        "tmpfs": [one(["/m/tmp", "/m/tmp:exec", "/m/t-1:size=1m,mode=1777"]), "/m/towned:uid=1234,gid=7,mode=750"],
         "volumes": draw.sample(mounts, draw.randint(2, len(mounts))),
         "secrets": [one(["Key.1", {"source": "Key.1", "target": "other.name"}])],
         "configs": [{"source": "page_1", "target": "/m/page"}],

@@ -185,6 +185,8 @@ def _short_tmpfs(service: Section, text: str) -> Mount:
             size_bytes = found
         elif name == "mode" and value and set(value) <= set("01234567"):
             mode = int(value, 8)
+        elif name in ("uid", "gid") and value.isascii() and value.isdecimal():
+            flags.append([name, value])
         elif word in ("exec", "noexec"):
             flags.append([word])
         elif word not in ("", "rw", "ro", "nosuid", "nodev"):  # the last two are defaults
