@@ -16,10 +16,11 @@ from msgspec.structs import replace
 from api.errors import InvalidArgument, NotFound
 from api.types.mountsharing import is_anonymous, is_persistent
 from api.types.secret import DependencySpec
-from api.types.stacks import RevisionView, StackHistory
+from api.types.stacks import Result, RevisionView, StackHistory
 from api.types.swarm import NODE_NETWORKS, PinnedImage, Placement, ServiceSpec
 from api.types.volumelocations import LOCATION_LABEL, NODE_IS
 from api.wire import httplabels
+from cli.swarm.deploy import passwords
 from cli.swarm.deploy.locations import constraints_of
 from cli.swarm.deploy.model import AFTER, IMAGE_ID, SCHEDULE, VOLUMES, File, Stack, StackService, holds_data
 from cli.swarm.deploy.selection import only
@@ -47,11 +48,34 @@ def target_of(stack: str, revisions: Sequence[RevisionView], number: int | None)
     return earlier[-1]
 
 
-def scaled_since(history: StackHistory) -> set[str]:
-    """The services whose replica count is neither that of the last deployment, nor that of the last good one."""
+def scaled_since(history: StackHistory, target: RevisionView) -> set[str]:
+    """The services whose replica count a user has set: since the last deployment, or since `target` if no deployment
+    has changed it afterwards."""
     recent = [*history.revisions[-1:], *[each for each in history.revisions if each.result.is_good][-1:]]
     known = [(spec.name, spec.mode) for each in recent for spec in each.services]
-    return {spec.name for spec in history.present if (spec.name, spec.mode) not in known}
+    scaled: set[str] = set()
+    modes = {spec.name: spec.mode for spec in target.services}
+    for revision in history.revisions:
+        if revision.number <= target.number or not revision.result.is_good:
+            continue
+        changed = {spec.name for spec in revision.services if modes.get(spec.name) != spec.mode}
+        scaled = scaled | changed if revision.result == Result.FOUND else scaled - changed
+        modes = {spec.name: spec.mode for spec in revision.services}
+    return scaled | {spec.name for spec in history.present if (spec.name, spec.mode) not in known}
+
+
+def updated_by_hand(stack: str, history: StackHistory, target: RevisionView) -> list[str]:
+    """Notes for a rollback that goes back further than a manual update, which has no revision of its own yet."""
+    last = history.revisions[-1]
+    if not last.result.is_good or last.number == target.number:
+        return []
+    recorded = {spec.name: _template(spec) for spec in last.services}
+    return [
+        f"{spec.name}: was updated by another command after revision {last.number}, and the rollback undoes both. "
+        f"To undo only that update, run shoal rollback {stack} {last.number}"
+        for spec in history.present
+        if spec.name in recorded and recorded[spec.name] != _template(spec)
+    ]
 
 
 class Present(msgspec.Struct, frozen=True, kw_only=True):
@@ -64,7 +88,7 @@ class Present(msgspec.Struct, frozen=True, kw_only=True):
     completed: Collection[str] = ()
     """Those whose newest task has exited with 0."""
     scaled: Collection[str] = ()
-    """Those whose replica count a user has changed since the last deployment."""
+    """Those whose replica count a user has set."""
 
 
 class Revert:
@@ -77,6 +101,8 @@ class Revert:
             if job not in present.specs or _template(present.specs[job]) != _template(earlier[job]):
                 self.notes.append(f"{job}: is not rolled back, because that would run it again")
         wanted = [self._adapted(spec) for spec in specs if spec.name not in self._jobs]
+        for spec in wanted:
+            self.notes += passwords.restored(spec, present.specs.get(spec.name, spec))
         whole = self._stack([*wanted, *(earlier[job] for job in sorted(self._jobs))], earlier)
         self.stack = only(whole, [spec.name for spec in wanted if spec != present.specs.get(spec.name)])
         """Only the services that differ."""

@@ -4,13 +4,17 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from api.types.stacks import RevisionBody
+from api.client.client import Client
+from api.types.stacks import STACK_LABEL, RevisionBody
+from api.types.swarm_views import SpecView
+from api.wire.references import VERSION_OF
 from cli import output
 from cli.parser import STACK, Parser
 from cli.swarm.connection import connect
+from cli.swarm.deploy import passwords
 from cli.swarm.deploy.deployment import Deployment, add_arguments, manager_info
 from cli.swarm.deploy.lock import history_of, locked
-from cli.swarm.deploy.revert import scaled_since, target_of
+from cli.swarm.deploy.revert import scaled_since, target_of, updated_by_hand
 
 
 def main(words: Sequence[str]) -> str:
@@ -38,5 +42,15 @@ def main(words: Sequence[str]) -> str:
                 f"revision {target.number}: {target.result}, {output.moment(target.time)} {target.user}".rstrip()
             )
             deployment = Deployment(client, given.name, lock, node_id, given)
-            changes = deployment.plan_return(target.services, scaled_since(history))
+            specs, notes = passwords.kept(target.services, history.present, _sources(client, given.name))
+            deployment.notes += notes
+            if given.revision is None:
+                deployment.notes += updated_by_hand(given.name, history, target)
+            changes = deployment.plan_return(specs, scaled_since(history, target))
             return deployment.carry_out(changes, RevisionBody(commit=target.commit, rollback_to=target.number))
+
+
+def _sources(client: Client, stack: str) -> dict[str, str]:
+    """For each version of the stack's secrets, its name without the version."""
+    secrets = client.get("/secrets", list[SpecView], filters={"label": [f"{STACK_LABEL}={stack}", VERSION_OF]})
+    return {secret.spec["Name"]: secret.spec["Labels"][VERSION_OF] for secret in secrets}

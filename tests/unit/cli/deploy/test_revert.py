@@ -8,11 +8,12 @@ import msgspec
 import pytest
 
 from api.errors import NotFound
-from api.types.stacks import Result, RevisionView
+from api.types.stacks import Result, RevisionView, StackHistory
 from api.types.swarm import ServiceSpec
 from api.types.volumelocations import LOCATION_LABEL
+from cli.swarm.deploy import passwords
 from cli.swarm.deploy.model import ANONYMOUS, IMAGE_ID
-from cli.swarm.deploy.revert import Present, Revert, target_of
+from cli.swarm.deploy.revert import Present, Revert, scaled_since, target_of, updated_by_hand
 
 JOB = {"Mode": {"ReplicatedJob": {}}}
 DATA = {"Type": "volume", "Source": "data", "Target": "/data"}
@@ -104,3 +105,54 @@ def test_an_earlier_constraint_does_not_return_once_the_data_has_a_location(name
     now = spec(name, "new", mounts=[DATA], Labels=labels | {LOCATION_LABEL: "data"})
     (service,) = revert([earlier], [now]).stack.services
     assert (service.spec.task_template.placement.constraints, service.spec.labels) == ([], now.labels)
+
+
+def protected(name: str, image: str, secret: str, route: str = "") -> ServiceSpec:
+    return spec(name, image, Labels={f"shoal.http.{route}basic-auth": f"secret:{secret}"})
+
+
+@pytest.mark.parametrize("now", [protected("web", "new", "u-2"), protected("renamed", "new", "u-2", "route.a.")])
+def test_a_revoked_password_does_not_return(now: ServiceSpec) -> None:
+    specs, (note,) = passwords.kept([protected("web", "old", "u-1")], [now], {"u-1": "u", "u-2": "u"})
+    assert specs == [protected("web", "old", "u-2")]
+    assert "keeps the present passwords of u" in note
+
+
+@pytest.mark.parametrize("sources", [{}, {"u-1": "staff", "u-2": "guests"}])
+def test_another_password_file_returns_with_a_warning(sources: dict[str, str]) -> None:
+    earlier, now = [protected("web", "old", "u-1")], [protected("web", "new", "u-2")]
+    assert passwords.kept(earlier, now, sources) == (earlier, [])
+    (note,) = revert(earlier, now).notes
+    assert "revoked since are valid again" in note
+
+
+def history_with(*revisions: tuple[str, ServiceSpec]) -> StackHistory:
+    views = [
+        RevisionView(number=number, time="", result=Result(result), services=[service])
+        for number, (result, service) in enumerate(revisions, 1)
+    ]
+    return StackHistory(revisions=views, present=views[-1].services)
+
+
+@pytest.mark.parametrize(
+    ("counts", "expected"),
+    [
+        ("succeeded:1 found:5 succeeded:5", {"s_web"}),
+        ("succeeded:1 found:5 failed:3 succeeded:5", {"s_web"}),
+        ("succeeded:1 found:5 succeeded:3", set()),
+        ("succeeded:1 succeeded:5 found:5", set()),
+    ],
+)
+def test_a_replica_count_belongs_to_the_command_that_changed_it_last(counts: str, expected: set[str]) -> None:
+    pairs = [word.split(":") for word in counts.split()]
+    history = history_with(*((result, spec("web", Mode={"Replicated": {"Replicas": int(n)}})) for result, n in pairs))
+    assert scaled_since(history, history.revisions[0]) == expected
+
+
+def test_a_rollback_past_a_manual_update_says_so() -> None:
+    history = history_with(("succeeded", spec("web", "1")), ("succeeded", spec("web", "2")))
+    history.present = [spec("web", "2", {"ForceUpdate": 1})]
+    assert updated_by_hand("s", history, history.revisions[0]) == []
+    history.present = [spec("web", "by-hand")]
+    (note,) = updated_by_hand("s", history, history.revisions[0])
+    assert note.endswith("run shoal rollback s 2")
