@@ -85,6 +85,8 @@ class ImageBrief(Api, kw_only=True):
     repo_tags: list[str]
     repo_digests: list[str]
     config: dict[str, Any]
+    metadata: ImageMetadata | None = None
+    """Not in the oldest versions."""
 
 
 class AttestationStatement(Api, kw_only=True):

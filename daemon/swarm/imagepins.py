@@ -72,7 +72,11 @@ class ImagePins:
             return pins.with_pin(spec, current), [f"{warning}or pass --image {build.id}"]
         if is_edit and before is not None and current is not None and pins.is_deployed(before.spec):
             # Stacks, failed deployments and registries share the name. Only a build by hand replaces a deployed one.
-            if build is not None and build.images != current.images and self._is_from_deployment(build.id, name, current):
+            if (
+                build is not None
+                and build.images != current.images
+                and self._is_from_deployment(build.id, name, current)
+            ):
                 warning = f"the service keeps its build, because {image} is now the build of another deployment. "
                 return pins.with_pin(spec, current), [
                     f"{warning}To use that one, deploy it, or pass --image {build.id}"

@@ -89,6 +89,11 @@ def _check_misspelled(spec: ServiceSpec, before: Service | None) -> None:
             raise InvalidArgument(
                 f"unknown label {name[:300]!r} would leave the route open: its name must begin with {httplabels.PREFIX}"
             )
+        if before is not None and name in before.spec.labels:
+            raise InvalidArgument(
+                f"label {name[:300]!r} is removed from the service, but stays on its containers, where it would leave "
+                "the route open. To remove the protection, also pass --container-label-rm"
+            )
         raise InvalidArgument(
             f"container label {name[:300]!r} would leave the route open: {httplabels.WHERE_LABELS_BELONG}"
         )

@@ -35,7 +35,7 @@ PROJECT_PATHS = (
     "Configuration below 500 KiB is copied if it has :ro, or with --copy-project-mounts"
 )
 NOT_BUILT = (
-    "keeps its image, because --no-build uses no build of a dry run. To deploy what a dry run has shown, "
+    "keeps its image, because --no-build builds nothing. To deploy changed sources, or what a dry run has shown, "
     "leave out --no-build"
 )
 
@@ -110,7 +110,8 @@ def _deploy(client: Client, given: argparse.Namespace) -> str:
                 before = current.get(service.spec.name)
                 deployment.notes.append(images.pin(client, service, before, builds, pull=given.pull))
                 deployment.notes += kept.file_modes(service, before)
-                deployment.notes += kept.volumes(client, service, before, last.get(service.spec.name))
+                with kept.container_labels(service, before):
+                    deployment.notes += kept.volumes(client, service, before, last.get(service.spec.name))
                 if service.may_be_one_shot and before is None:
                     deployment.notes.append(f"{service.spec.name}: {RESTARTED}")
                 if given.no_build and service.build and before and _build_of(before.spec) == _build_of(service.spec):

@@ -12,6 +12,7 @@ from api.errors import InvalidArgument, NotFound, ShoalError
 from api.types.distribution import Distribution, ImageVolumes
 from api.types.image import ImageBrief
 from api.types.swarm import ServiceSpec
+from base.clock import rfc3339nano
 from cli.swarm.deploy.model import IMAGE, IMAGE_ID, StackService, tagged
 from cli.swarm.deploy.swarm import Deployed
 from cli.swarm.logins import auth_header
@@ -38,6 +39,9 @@ def pin(
         _set(service, name, {IMAGE_ID: local.id})
         return ""
     pull = pull or service.pull
+    if local is not None and current is not None and not pull and _was_pulled_for(current, name, local):
+        _set(service, name, {IMAGE_ID: current.spec.task_template.container_spec.labels[IMAGE_ID]})
+        return ""
     known = _pinned(current.spec, name) if current is not None else ""
     known = known or (digest and f"{name}@{digest}")
     if known and not pull:
@@ -75,6 +79,15 @@ def _digest_of(image: ImageBrief, name: str) -> str:
     repository = repository.removeprefix("docker.io/").removeprefix("library/")
     pairs = (each.partition("@") for each in image.repo_digests)
     return next((digest for found, _, digest in pairs if found == repository), "")
+
+
+def _was_pulled_for(current: Deployed, name: str, local: ImageBrief) -> bool:
+    """Whether the name has changed its meaning only because the service's tasks pulled it. They do if the last
+    deployment found a local image whose name is also in a registry. A build or push would have set a tag time."""
+    container = current.spec.task_template.container_spec
+    if current.is_pinned or IMAGE_ID not in container.labels or tagged(container.image) != tagged(name):
+        return False
+    return local.metadata is not None and local.metadata.last_tag_time == rfc3339nano(0)
 
 
 def _pinned(spec: ServiceSpec, name: str) -> str:

@@ -6,6 +6,7 @@ volume. Later releases do, for new services. Applied to a running one, that woul
 
 from __future__ import annotations
 
+import contextlib
 import copy
 from collections.abc import Iterator
 from typing import Final, TypeVar
@@ -64,6 +65,34 @@ def _with_mode(reference: Reference, before: dict[str, FileTarget]) -> Reference
     # A file that has become executable, or no longer is, asks for another mode.
     fixed = FileTarget(name=file.name, uid="0", gid="0", mode=0o555 if file.mode & 0o100 else 0o444)
     return replace(reference, file=fixed) if before[file.name] == fixed else reference
+
+
+@contextlib.contextmanager
+def container_labels(service: StackService, current: Deployed | None) -> Iterator[None]:
+    """Around the last changes of the service's spec. A `shoal.*` label under `labels` acts as a label of the service,
+    so its copy on the containers changes only when something else replaces them."""
+    if current is None:
+        yield
+        return
+    wanted, before = _container_labels(service.spec), _container_labels(current.spec)
+    copies = {name: value for name, value in before.items() if name.startswith("shoal.")}
+    # The managers report a copy whose label the service no longer has, so that one has to go.
+    if copies.keys() <= service.spec.labels.keys():
+        others = {name: value for name, value in wanted.items() if not name.startswith("shoal.")}
+        _set_container_labels(service, others | copies)
+    yield
+    if _replaces_tasks(service, current.spec):
+        _set_container_labels(service, wanted)
+
+
+def _container_labels(spec: ServiceSpec) -> dict[str, str]:
+    return spec.task_template.container_spec.labels
+
+
+def _set_container_labels(service: StackService, labels: dict[str, str]) -> None:
+    task = service.spec.task_template
+    container = replace(task.container_spec, labels=labels)
+    service.spec = replace(service.spec, task_template=replace(task, container_spec=container))
 
 
 def volumes(client: Client, service: StackService, current: Deployed | None, last: ServiceSpec | None) -> list[str]:

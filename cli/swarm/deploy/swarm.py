@@ -24,12 +24,15 @@ class Deployed(msgspec.Struct, frozen=True):
     spec: ServiceSpec
     update_state: str = ""
     previous_spec: ServiceSpec | None = None
+    is_pinned: bool = False
+    """Its tasks run a manager's build, and not a registry's image."""
 
 
 def deployed(view: ServiceView) -> Deployed:
     previous = None if view.previous_spec is msgspec.UNSET else _decoded(view.previous_spec)
     state = view.update_status.state if view.update_status else ""
-    return Deployed(view.id, view.version.index, _decoded(view.spec), state, previous)
+    is_pinned = view.pinned_image is not msgspec.UNSET
+    return Deployed(view.id, view.version.index, _decoded(view.spec), state, previous, is_pinned)
 
 
 def _decoded(spec: object) -> ServiceSpec:

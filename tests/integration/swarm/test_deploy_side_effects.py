@@ -9,12 +9,13 @@ import pytest
 from lab.paths import TOOLS
 from lab.wait import until
 from tests.integration.cli import Cli
+from tests.integration.plugins.test_plugins_api import registry
 from tests.integration.shoald import Api
 from tests.integration.swarm.test_deploy import SLEEPER, api, project
 from tests.support.deploy import Project
 from tests.support.users import BCRYPT, SHA512
 
-__all__ = ["api", "project"]
+__all__ = ["api", "project", "registry"]
 pytestmark = pytest.mark.root
 
 RICH = """
@@ -201,8 +202,9 @@ def test_labels_follow_the_secrets_of_their_own_stack(api: Api, project: Project
     assert (option("shop", "basic-auth") != first, wanted(api)) == (True, tasks)
     status, error = project.docker.told("secret", "rm", first.removeprefix("secret:"))
     assert (status, "is needed to roll back the stack shop" in error) == (1, True)
-    project.command("rollback", "shop", "1")
-    assert option("shop", "basic-auth") == first
+    newest = option("shop", "basic-auth")
+    assert "keeps the present passwords of shop_admins" in project.command("rollback", "shop", "1")
+    assert option("shop", "basic-auth") == newest
 
     project.replace("compose.yaml", "secret:admins", "secret:shop_admins")
     assert "For this stack's own, write secret:admins" in project.deploy("staging", status=1)
@@ -225,7 +227,7 @@ def test_no_build_says_that_it_does_not_use_a_dry_run(project: Project) -> None:
     project.deploy("s")
     release(project, "2")
     project.deploy("s", "--dry-run")
-    assert "To deploy what a dry run has shown, leave out --no-build" in project.deploy("s", "--no-build")
+    assert "changed sources, or what a dry run has shown, leave out --no-build" in project.deploy("s", "--no-build")
 
 
 def test_a_warning_does_not_replace_the_last_line_of_a_plan(project: Project) -> None:
@@ -245,3 +247,50 @@ def test_a_subnet_that_overlaps_the_gateway_bridge_is_refused(api: Api, project:
     project.docker("network", "create", "-d", "overlay", "--attachable", f"--subnet={subnet}", "same")
     status, error = project.docker.told("run", "--rm", "--network=same", "busybox", "true")
     assert (status != 0, f"of network same overlaps {subnet}" in error) == (True, True)
+
+
+def test_a_shoal_label_under_labels_replaces_no_task(api: Api, project: Project) -> None:
+    def labels() -> tuple[str | None, str | None]:
+        spec = api.ok("GET", "/services/s_app")["Spec"]
+        return spec["Labels"].get(name), spec["TaskTemplate"]["ContainerSpec"]["Labels"].get(name)
+
+    name = "shoal.http.allow"
+    site = SLEEPER + "    volumes: [/anonymous]\n    ports: ['8099:80']\n"
+    site += "    labels:\n      shoal.http.host: s.test\n      shoal.http.port: '81'\n      shoal.http.tls: 'off'\n"
+    project.write({"compose.yaml": site})
+    project.deploy("s")
+    tasks = wanted(api)
+    for network in ("10.0.0.0/8", "10.1.0.0/16"):
+        project.write({"compose.yaml": f"{site}      {name}: {network}\n"})
+        assert "its tasks stay" in project.deploy("s")
+        assert (labels(), wanted(api)) == ((network, None), tasks)
+    project.replace("compose.yaml", "sleep 1d", "sleep 2d")
+    project.deploy("s")
+    assert labels() == ("10.1.0.0/16", "10.1.0.0/16")
+    status, error = project.docker.told("service", "update", "-d", "--label-rm", name, "s_app")
+    assert (status, "also pass --container-label-rm" in error) == (1, True)
+    project.write({"compose.yaml": site.replace("sleep 1d", "sleep 2d")})
+    project.deploy("s")
+    assert labels() == (None, None)
+
+
+@pytest.mark.usefixtures("registry")
+def test_a_local_image_whose_name_is_in_a_registry_is_deployed_once(api: Api, project: Project) -> None:
+    def build(version: str) -> None:
+        release(project, version)
+        project.docker("build", "-t", name, str(project.directory))
+
+    name = "127.0.0.1:5000/app"
+    build("pushed")
+    project.docker("push", name)
+    project.docker("rmi", name)
+    project.docker("builder", "prune", "-af")
+    build("local")
+    project.write({"compose.yaml": SLEEPER.replace("busybox", name)})
+    assert "tasks run the registry's image" in project.deploy("s")
+    tasks = wanted(api)
+    assert "update service" not in project.deploy("s")
+    assert wanted(api) == tasks
+    build("pushed-later")
+    project.docker("push", name)
+    assert "its tasks will be replaced" in project.deploy("s")

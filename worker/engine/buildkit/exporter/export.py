@@ -33,8 +33,8 @@ from worker.engine.images.model import platform_of
 from worker.engine.images.platforms import Platform
 from worker.engine.images.progress import Message, Report
 from worker.engine.images.reference import Reference
-from worker.engine.images.store import is_deployment
 from worker.engine.images.service import ImageService
+from worker.engine.images.store import is_deployment
 from worker.engine.registry.registries import Registries
 from worker.engine.remotecache.exporter import CacheExporter
 from worker.engine.remotecache.gha import service_of
@@ -180,7 +180,9 @@ class BuildExporter:
             for image in dict.fromkeys(built.platforms.values()) or [built.image]:
                 step.amount(f"writing image {image}", 0, done=True)
             for reference in references if not _by_digest(attributes) else ():
-                await self._images.store.name(reference, built.image, built.platforms, built.attestations, by_hand=not is_deployment(references))
+                await self._images.store.name(
+                    reference, built.image, built.platforms, built.attestations, by_hand=not is_deployment(references)
+                )
                 step.amount(f"naming to {reference}", 0, done=True)
         response = (
             {"image.name": ",".join(str(image_reference.parse(name.strip())) for name in attributes["name"].split(","))}
