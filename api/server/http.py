@@ -11,6 +11,7 @@ import msgspec
 from aiohttp import web
 
 from api.errors import Internal, InvalidArgument, NotSupported, ShoalError
+from api.server.access import masks
 from api.server.access.identity import Role
 from api.server.access.notes import notes_of
 from api.server.connection import Connection
@@ -186,7 +187,8 @@ def text(request: web.Request, name: str, default: str = "") -> str:
 
 def filters(request: web.Request, allowed: Collection[str] | None = None) -> wire_filters.Filters:
     """The `filters` parameter."""
-    return wire_filters.parse(request.query.get("filters", ""), allowed)
+    wanted = wire_filters.parse(request.query.get("filters", ""), allowed)
+    return wanted if is_admin(request) else masks.filters(wanted)
 
 
 def version_of(request: web.Request) -> Version:

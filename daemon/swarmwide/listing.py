@@ -13,6 +13,7 @@ from api.types.objects import Node, Task, TaskState
 from api.types.remotecontainers import API_SERVICE
 from base.clock import NS
 from daemon.swarmwide.client import Exchange
+from daemon.swarmwide.forward import role_headers, target_for
 from daemon.swarmwide.nodes import WAIT_S, Nodes, name_of
 
 NODE_LABEL: Final = "shoal.node"
@@ -42,7 +43,7 @@ async def list_all(request: web.Request, local: Handler, nodes: Nodes) -> web.St
     async def ask(node: Node) -> list[Row]:
         async with nodes.connect(node, API_SERVICE) as stream:
             exchange = Exchange(stream)
-            await exchange.request("GET", request.rel_url.raw_path_qs, {})
+            await exchange.request("GET", target_for(request, node), role_headers(request))
             await exchange.read_head()
             body = await exchange.body()
         if exchange.status != 200:

@@ -9,6 +9,7 @@ from contextlib import closing, suppress
 from typing import TYPE_CHECKING, Final
 
 from api.errors import Forbidden, InvalidArgument, NotFound, ShoalError
+from api.server.access.control import ForwardedAccess
 from api.server.app import App
 from api.server.authorization import AuthzMiddleware
 from api.server.routers import container
@@ -48,7 +49,7 @@ class ContainerServer:
         self._is_manager = is_manager
         routes = [*container.routes(containers), *exec_router.routes(containers.execs)]
         self._app = App(
-            [each for each in routes if (each.method, each.path) in {LIST, *FORWARDED}], server_name="Shoal"
+            [each for each in routes if (each.method, each.path) in {LIST, *FORWARDED}], server_name="Shoal", access=ForwardedAccess()
         )
         self._app.authz = authz
 

@@ -3,14 +3,16 @@
 from __future__ import annotations
 
 import asyncio
+from urllib.parse import unquote
 
 from aiohttp import web
 
 from api.server.access import audit, readers
-from api.server.access.identity import Identity, Role, identify
+from api.server.access.identity import Identity, Role, identify, lowered
 from api.server.access.limits import REQUEST_S, ReaderLimits
 from api.server.http import Route
 from api.server.requestkeys import IDENTITY
+from api.types.access import CLIENT_HEADER, ROLE_HEADER
 
 _TOO_MANY = (
     b"HTTP/1.1 503 Service Unavailable\r\nContent-Type: application/json\r\nConnection: close\r\n\r\n"
@@ -21,16 +23,17 @@ _TOO_MANY = (
 class AccessControl:
     """One per daemon, for all of its sockets."""
 
-    def __init__(self, audit_log: audit.AuditBackend) -> None:
+    def __init__(self, audit_log: audit.AuditBackend | None) -> None:
         self._audit_log = audit_log
         self._limits = ReaderLimits()
 
     def audited(self, route: Route) -> Route:
-        return audit.recorded(self._audit_log, route)
+        return route if self._audit_log is None else audit.recorded(self._audit_log, route)
 
     def denied(self, request: web.Request, route: Route | None, error: Exception) -> None:
         """`route`: None if the request was refused before it had one."""
-        audit.record_denial(self._audit_log, request, route, error)
+        if self._audit_log is not None:
+            audit.record_denial(self._audit_log, request, route, error)
 
     def connect(self, role: Role, transport: asyncio.Transport) -> Identity:
         """For each new connection to a socket that gives `role`."""
@@ -42,7 +45,8 @@ class AccessControl:
 
     async def admit(self, request: web.Request) -> None:
         """For each request, also one without a route."""
-        if (who := request[IDENTITY]).role is not Role.ADMIN:
+        who = request[IDENTITY] = lowered(request[IDENTITY], request.headers.get(ROLE_HEADER))
+        if who.role is not Role.ADMIN:
             account = self._limits.account(who)
             await account.wait()
             account.charge(REQUEST_S)
@@ -52,3 +56,18 @@ class AccessControl:
         if (who := request[IDENTITY]).role is Role.ADMIN:
             return await work()
         return await readers.serve(request, route, who, self._limits.account(who), work)
+
+
+class ForwardedAccess(AccessControl):
+    """For the requests that managers forward. They have identified the client, and write the audit log's entry."""
+
+    def __init__(self) -> None:
+        super().__init__(audit_log=None)
+
+    def connect(self, role: Role, transport: asyncio.Transport) -> Identity:
+        return Identity("", "node", role)
+
+    async def admit(self, request: web.Request) -> None:
+        # With its name, each reader has its own share of this node's time.
+        request[IDENTITY] = request[IDENTITY]._replace(user=unquote(request.headers.get(CLIENT_HEADER, "")))
+        await super().admit(request)

@@ -32,7 +32,7 @@ class Identity(NamedTuple):
     user: str
     """Empty if the client is not authenticated."""
     via: str
-    """`unix`, `sudo`, `container`, `tls`, `tcp` or `ui`."""
+    """`unix`, `sudo`, `container`, `tls`, `tcp`, `ui`, or `node` for a forwarded request."""
     role: Role = Role.ADMIN
     address: str = ""
     uid: int | None = None
@@ -64,6 +64,13 @@ def identify(transport: asyncio.BaseTransport, role: Role) -> Identity:
 def acting_for(who: Identity, ui_user: str | None) -> Identity:
     """`ui_user`: the header with which the web UI names its user."""
     return who._replace(user=unquote(ui_user), via="ui") if ui_user is not None and who.names_users else who
+
+
+def lowered(who: Identity, role: str | None) -> Identity:
+    """`role`: the header with which a manager or the web UI names the role of its own client."""
+    if role is None or role == Role.ADMIN or who.role is Role.NONE:
+        return who
+    return who._replace(role=Role.READER if role == Role.READER else Role.NONE)
 
 
 def _local_user(pid: int, uid: int) -> tuple[str, str]:

@@ -84,3 +84,15 @@ def labels(value: dict[str, str]) -> dict[str, str]:
 def attributes(value: dict[str, str]) -> dict[str, str]:
     """Of an event: labels, and after a reload the URLs of mirrors."""
     return {name: message(each) if name == "registry-mirrors" else each for name, each in labels(value).items()}
+
+
+def filters(wanted: dict[str, list[str]]) -> dict[str, list[str]]:
+    """A reader's filters are masked like the values that they test, so a right guess matches no more than a wrong
+    one."""
+    masks = {"label": _label_filter, "event": action}
+    return {name: [masks.get(name, str)(value) for value in values] for name, values in wanted.items()}
+
+
+def _label_filter(wanted: str) -> str:
+    name, has_value, value = wanted.partition("=")
+    return f"{name}={attributes({name: value})[name]}" if has_value else wanted

@@ -5,12 +5,18 @@ from __future__ import annotations
 import asyncio
 from types import SimpleNamespace
 from typing import Any
+from urllib.parse import quote, unquote
 
 import pytest
+from aiohttp.test_utils import make_mocked_request
 
 from api.errors import Forbidden, Unavailable
 from api.rpc.server import Subject
 from api.rpc.swarm_methods import MANAGER, WORKER
+from api.server.access.identity import Identity, Role, lowered
+from api.server.requestkeys import IDENTITY
+from api.types.access import ROLE_HEADER
+from daemon.swarmwide.forward import role_headers, target_for
 from base.supervise import alongside
 from daemon.swarmwide.api import SwarmWideApi
 from daemon.swarmwide.client import Exchange
@@ -64,3 +70,32 @@ async def test_a_body_is_the_same_however_it_arrives(size: int) -> None:
 async def test_a_broken_response_is_an_error(response: bytes) -> None:
     with pytest.raises(Unavailable, match=r"cut off|malformed"):
         await body_of(response, 1000)
+
+
+@pytest.mark.parametrize(
+    ("role", "level", "has_secrets"), [(Role.ADMIN, 4, True), (Role.READER, 5, True), (Role.READER, 4, False)]
+)
+def test_an_older_node_gets_no_details_and_no_guess_of_a_reader(role: Role, level: int, has_secrets: bool) -> None:
+    guess = quote('{"label":["shoal.backup.command=dump -pGUESS","tier=web"]}')
+    request = make_mocked_request("GET", f"/containers/a%2Fb/logs?details=1&stdout=1&details=true&filters={guess}")
+    request[IDENTITY] = Identity("ann", "unix", role)
+    node: Any = SimpleNamespace(description=SimpleNamespace(level=level))
+    target = target_for(request, node)
+    assert ("details" in target, "GUESS" in target) == (has_secrets, has_secrets)
+    assert target.startswith("/containers/a%2Fb/logs?")
+    assert ("stdout=1" in target, "tier=web" in unquote(target)) == (True, True)
+    assert role_headers(request).get(ROLE_HEADER) == (None if role is Role.ADMIN else "reader")
+
+
+@pytest.mark.parametrize(
+    ("own", "named", "result"),
+    [
+        (Role.ADMIN, None, Role.ADMIN),
+        (Role.ADMIN, "reader", Role.READER),
+        (Role.ADMIN, "of-a-later-release", Role.NONE),
+        (Role.READER, "admin", Role.READER),
+        (Role.NONE, "reader", Role.NONE),
+    ],
+)
+def test_the_header_only_lowers_a_role(own: Role, named: str | None, result: Role) -> None:
+    assert lowered(Identity("ann", "unix", own), named).role is result
