@@ -25,9 +25,10 @@ from api.server.authorization import AuthzMiddleware, authorize_response, author
 from api.server.connection import Connection, ConnectionServer
 from api.server.errormap import status_of, words_of
 from api.server.hijack import Hijacked
-from api.server.http import Route, version_of
+from api.server.http import Route, is_admin, version_of
 from api.server.requestkeys import HEADERS, HIJACKED, IDENTITY, STREAMING, VERSION
 from api.wire import versions
+from api.wire.descriptions import description
 from base import diskerrors
 from base.supervise import TaskOwner
 
@@ -273,8 +274,11 @@ class App:
             raise ConnectionResetError(f"the request failed after the response had started: {message}")
         if status == 304:
             return web.Response(status=304)
-        body = msgspec.json.encode({"message": message}) + b"\n"
         kind = next((each for each in errors.KINDS if isinstance(error, each)), errors.Internal)
+        # The other kinds describe the client's own request, and clients match their texts.
+        if kind in (errors.Internal, errors.Upstream) and not is_admin(request):
+            message = description(message)
+        body = msgspec.json.encode({"message": message}) + b"\n"
         headers = {errors.KIND_HEADER: kind.__name__}
         return web.Response(body=body, status=status, content_type="application/json", headers=headers)
 

@@ -1,4 +1,4 @@
-"""Removes credentials from URLs and error messages. Pure."""
+"""Removes credentials in known forms from URLs and log lines. For error texts, `descriptions.py` decides. Pure."""
 
 from __future__ import annotations
 

@@ -49,7 +49,9 @@ class ContainerServer:
         self._is_manager = is_manager
         routes = [*container.routes(containers), *exec_router.routes(containers.execs)]
         self._app = App(
-            [each for each in routes if (each.method, each.path) in {LIST, *FORWARDED}], server_name="Shoal", access=ForwardedAccess()
+            [each for each in routes if (each.method, each.path) in {LIST, *FORWARDED}],
+            server_name="Shoal",
+            access=ForwardedAccess(),
         )
         self._app.authz = authz
 

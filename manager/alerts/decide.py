@@ -20,6 +20,7 @@ from api.types.alerts import ALL, FIRING, RESOLVED, Incident, Mailbox, Message, 
 from api.types.objects import Node, Service
 from api.types.overview import FAULT, Problem, ProblemEntry, flattened
 from api.types.stacks import STACK_LABEL
+from api.wire.descriptions import problem_reason
 from api.wire.logins import without_logins
 from base.clock import NS, rfc3339nano
 from manager.alerts.formats import title
@@ -132,8 +133,9 @@ def _still_open(incidents: Iterable[Incident]) -> list[str]:
 
 
 def _shortened(problem: Entry) -> Entry:
-    """Also without the credentials that an error may quote."""
-    what, why, hint = (without_logins(text)[:TEXT_MAX] for text in (problem.what, problem.why, problem.hint))
+    """Also without what an error quotes: a receiver gets no more than a reader."""
+    what, hint = (without_logins(text)[:TEXT_MAX] for text in (problem.what, problem.hint))
+    why = problem_reason(problem.key, problem.why)[:TEXT_MAX]
     return replace(problem, what=what, why=why, hint=hint)
 
 

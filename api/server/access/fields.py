@@ -2,25 +2,35 @@
 
 from __future__ import annotations
 
-from typing import Any, Final
+from collections.abc import Callable
+from typing import Any, Final, NamedTuple
 
 from api.server.access.masks import (
     action,
     arguments,
     attributes,
     command,
+    error,
     hidden,
     labels,
-    message,
     options,
+    own_text,
+    problem_reason,
     proxy,
     public,
     text,
+    timeline_reason,
     variables,
 )
 from api.types.container import ContainerConfig
 from api.types.secret import DependencySpec
 from api.types.swarm import EndpointSpec, NodeSpec, PortConfig, ServiceSpec, SwarmSpec, TaskSpec
+
+
+class OfObject(NamedTuple):
+    """A mask that gets the whole object, because other keys say what the value may hold."""
+
+    mask: Callable[[dict[str, Any]], Any]
 
 
 class Fields:
@@ -30,8 +40,8 @@ class Fields:
         """
         Args:
             shown: the keys that readers see, separated by spaces. A struct among them has its own entry.
-            special: a function of `masks.py`, or the type that an untyped value has. Keys that a converter adds to
-                the struct's own belong here too.
+            special: a function of `masks.py`, an `OfObject`, or the type that an untyped value has. Keys that a
+                converter adds to the struct's own belong here too.
         """
         self.shown = frozenset(shown.split())
         self.special = special
@@ -57,7 +67,7 @@ FIELDS: Final[dict[str, Fields]] = {
         Args=arguments,
     ),
     "container.ContainerState": Fields(
-        "Status Running Paused Restarting OOMKilled Dead Pid ExitCode StartedAt FinishedAt Health", Error=message
+        "Status Running Paused Restarting OOMKilled Dead Pid ExitCode StartedAt FinishedAt Health", Error=error
     ),
     "container.ContainerSummary": Fields(
         "Id Names Image ImageID Created Ports SizeRw SizeRootFs State Status HostConfig NetworkSettings Mounts Health",
@@ -112,22 +122,24 @@ FIELDS: Final[dict[str, Fields]] = {
     "genericresource.DiscreteResource": Fields("Kind Value"),
     "genericresource.GenericResource": Fields("NamedResourceSpec DiscreteResourceSpec"),
     "genericresource.NamedResource": Fields("Kind Value"),
-    "history.MissingNode": Fields("Node", Reason=message),
+    "history.MissingNode": Fields("Node", Reason=error),
     "history.Rates": Fields("Start StepSeconds CPUs MemoryBytes RequestsPerSecond ErrorsPerSecond Missing"),
     "history.ServiceHistory": Fields("ID Name Removed LastEntry Failures Exits FirstFailure LastFailure"),
     "history.Timeline": Fields("Entries More Services Missing"),
     "history.TimelineEntryView": Fields(
-        "Time Kind Type ID Name Action Severity TaskID NodeID ExitCode Ongoing Ended", Text=message, Reason=message
+        "Time Kind Type ID Name Action Severity TaskID NodeID ExitCode Ongoing Ended",
+        Text=own_text,
+        Reason=OfObject(timeline_reason),
     ),
-    "httpproxy.CertificateReport": Fields("Host State NotAfter RenewsAt RetryAt TLS", Error=message),
+    "httpproxy.CertificateReport": Fields("Host State NotAfter RenewsAt RetryAt TLS", Error=error),
     "wireguard.WireGuardStatus": Fields("State Subnet Port Relay Nodes"),
-    "wireguard.WireGuardNode": Fields("NodeID Node Address Endpoint BehindNat State Error"),
+    "wireguard.WireGuardNode": Fields("NodeID Node Address Endpoint BehindNat State", Error=error),
     "httpproxy.HttpReport": Fields(
         "HttpPort HttpsPort Constraints TrustedProxies AcmeTermsAccepted AcmeEmail Routes Proxies AccessLog",
-        AcmeDirectory=message,
+        AcmeDirectory=own_text,
     ),
     "httpproxy.NamedRouteReport": Fields("Name Urls Port Options"),
-    "httpproxy.ProxyReport": Fields("Node State", Error=message),
+    "httpproxy.ProxyReport": Fields("Node State", Error=error),
     "httpproxy.RouteReport": Fields(
         "Service Urls Port TLS Certificates Requests Errors Unavailable Options NamedRoutes"
     ),
@@ -139,7 +151,7 @@ FIELDS: Final[dict[str, Fields]] = {
         ContainerConfig=ContainerConfig,
         Manifests=public,
         Identity=public,
-        Comment=message,
+        Comment=own_text,
     ),
     "image.ImageMetadata": Fields("LastTagTime"),
     "image.ImageSummary": Fields(
@@ -165,13 +177,18 @@ FIELDS: Final[dict[str, Fields]] = {
     "network.NetworkTask": Fields("Name EndpointID EndpointIP Info"),
     "network.SubnetStatus": Fields("IPsInUse DynamicIPsAvailable"),
     "overview.Problem": Fields(
-        "About Kind ID Name Key Severity Since Consequences Cause", What=message, Why=message, Cure=message
+        "About Kind ID Name Key Severity Since Consequences Cause",
+        What=own_text,
+        Why=OfObject(problem_reason),
+        Cure=own_text,
     ),
-    "overview.ProblemEntry": Fields("About Kind ID Name Key Severity Since", What=message, Why=message, Cure=message),
+    "overview.ProblemEntry": Fields(
+        "About Kind ID Name Key Severity Since", What=own_text, Why=OfObject(problem_reason), Cure=own_text
+    ),
     "secret.DependencySpec": Fields("Name Labels Templating", Data=hidden),
     "servicestatus.CanaryReport": Fields("Waiting Count RunningTasks Image PromotedImage"),
     "servicestatus.HomeReport": Fields("Slot NodeID Node NodeState ScaledAway"),
-    "servicestatus.RolloutReport": Fields("State StartedAt UpdatedTasks", Message=message, LastFailure=message),
+    "servicestatus.RolloutReport": Fields("State StartedAt UpdatedTasks", Message=own_text, LastFailure=error),
     "servicestatus.RunReport": Fields("ScheduledAt StartedAt FinishedAt CompletedTasks FailedTasks"),
     "servicestatus.ScalingReport": Fields("Min Max Targets Paused LastChange LastReason"),
     "servicestatus.ScheduleReport": Fields("Times Zone Overlap NextRun LastRun Queued LastSkipped Note"),
@@ -180,7 +197,7 @@ FIELDS: Final[dict[str, Fields]] = {
         "CompletedTasks Problems Http"
     ),
     "servicestatus.VolumesReport": Fields("Policy Homes"),
-    "servicestatus.WaitReport": Fields("TaskID Slot Node Since Deadline", Reason=message, Hint=message, Cause=message),
+    "servicestatus.WaitReport": Fields("TaskID Slot Node Since Deadline", Reason=error, Hint=own_text, Cause=error),
     "stacks.LockView": Fields("Holder Since ExpiresAt"),
     "stacks.RevisionView": Fields("Number Time User Commit RollbackTo Result Changed Services"),
     "stacks.StackHistory": Fields("Lock Revisions Present"),
@@ -207,7 +224,7 @@ FIELDS: Final[dict[str, Fields]] = {
     "swarm.Driver": Fields("Name", Options=options),
     "swarm.EncryptionConfig": Fields("AutoLockManagers"),
     "swarm.EndpointSpec": Fields("Mode Ports"),
-    "swarm.ExternalCA": Fields("Protocol CACert", Options=options, URL=message),
+    "swarm.ExternalCA": Fields("Protocol CACert", Options=options, URL=own_text),
     "swarm.FileTarget": Fields("Name UID GID Mode"),
     "swarm.GlobalJob": Fields(""),
     "swarm.GlobalService": Fields(""),
@@ -262,14 +279,14 @@ FIELDS: Final[dict[str, Fields]] = {
     "swarm_views.NetworkView": Fields(
         "ID Version CreatedAt UpdatedAt", Spec=public, DriverState=public, IPAMOptions=public
     ),
-    "swarm_views.NodeStatusView": Fields("State Addr", Message=message),
+    "swarm_views.NodeStatusView": Fields("State Addr", Message=own_text),
     "swarm_views.NodeView": Fields("ID Version CreatedAt UpdatedAt Description Status ManagerStatus", Spec=NodeSpec),
     "swarm_views.PinnedImageView": Fields("ID NodeID"),
     "swarm_views.PlatformView": Fields("Architecture OS"),
     "swarm_views.PluginView": Fields("Type Name"),
     "swarm_views.PortStatusView": Fields("", Ports=list[PortConfig]),
     "swarm_views.ResourcesView": Fields("NanoCPUs MemoryBytes GenericResources"),
-    "swarm_views.ScalingView": Fields("At Before After", Reason=message),
+    "swarm_views.ScalingView": Fields("At Before After", Reason=own_text),
     "swarm_views.ServiceStatusView": Fields("RunningTasks DesiredTasks CompletedTasks"),
     "swarm_views.ServiceView": Fields(
         "ID Version CreatedAt UpdatedAt Endpoint UpdateStatus ServiceStatus JobStatus Waiting NextRun LastScaling "
@@ -284,35 +301,35 @@ FIELDS: Final[dict[str, Fields]] = {
         Spec=SwarmSpec,
     ),
     "swarm_views.TLSInfoView": Fields("TrustRoot CertIssuerSubject CertIssuerPublicKey"),
-    "swarm_views.TaskStatusView": Fields("Timestamp State ContainerStatus PortStatus", Message=message, Err=message),
+    "swarm_views.TaskStatusView": Fields("Timestamp State ContainerStatus PortStatus", Message=error, Err=error),
     "swarm_views.TaskView": Fields(
         "ID Version CreatedAt UpdatedAt Name ServiceID Slot NodeID Status DesiredState NetworksAttachments "
         "JobIteration GenericResources Volumes",
         Spec=TaskSpec,
         Labels=labels,
-        Cure=message,
+        Cure=own_text,
     ),
-    "swarm_views.UpdateStatusView": Fields("State StartedAt CompletedAt", Message=message),
+    "swarm_views.UpdateStatusView": Fields("State StartedAt CompletedAt", Message=own_text),
     "swarm_views.Version": Fields("Index"),
     "swarm_views.VirtualIPView": Fields("NetworkID Addr"),
-    "swarm_views.WaitingView": Fields("TaskID Slot NodeID State Since", Reason=message, Cure=message),
+    "swarm_views.WaitingView": Fields("TaskID Slot NodeID State Since", Reason=error, Cure=own_text),
     "system.AddressPool": Fields("Base Size"),
     "system.Commit": Fields("ID Expected"),
     "system.Component": Fields("Name Version Details"),
     "system.Firewall": Fields("Driver"),
-    "system.IndexConfig": Fields("Name Secure Official", Mirrors=message),
+    "system.IndexConfig": Fields("Name Secure Official", Mirrors=own_text),
     "system.PlatformName": Fields("Name"),
     "system.PluginNames": Fields("Volume Network Authorization Log"),
     "system.RegistryConfig": Fields(
         "InsecureRegistryCIDRs IndexConfigs AllowNondistributableArtifactsCIDRs "
         "AllowNondistributableArtifactsHostnames",
-        Mirrors=message,
+        Mirrors=own_text,
     ),
     "system.RemoteManager": Fields("NodeID Addr"),
     "system.SwarmInfo": Fields(
         "NodeID NodeAddr LocalNodeState ControlAvailable RemoteManagers Nodes Managers Cluster",
-        Error=message,
-        Warnings=message,
+        Error=error,
+        Warnings=error,
     ),
     "system.SystemInfo": Fields(
         "ID Containers ContainersRunning ContainersPaused ContainersStopped Images Driver DriverStatus DockerRootDir "
@@ -325,28 +342,28 @@ FIELDS: Final[dict[str, Fields]] = {
         "RuncCommit InitCommit ProductLicense DefaultAddressPools FirewallBackend CDISpecDirs GenericResources",
         HttpProxy=proxy,
         HttpsProxy=proxy,
-        Warnings=message,
+        Warnings=error,
     ),
     "system.VersionInfo": Fields(
         "Version ApiVersion GitCommit GoVersion Os Arch KernelVersion BuildTime Experimental Platform Components "
         "MinAPIVersion"
     ),
     "volume.Volume": Fields("Name Driver Mountpoint Labels Scope CreatedAt UsageData", Options=options, Status=hidden),
-    "volume.VolumeList": Fields("Volumes", Warnings=message),
+    "volume.VolumeList": Fields("Volumes", Warnings=error),
     "volume.VolumeUsage": Fields("RefCount Size"),
     "volumeviews.BackupView": Fields(
         "Snapshot Time FreezeSeconds Running Progress Waiting Checking Checked Started",
-        Error=message,
-        Warning=message,
-        CheckError=message,
+        Error=error,
+        Warning=error,
+        CheckError=error,
     ),
     "volumeviews.CopyProgress": Fields("CopiedBytes TotalBytes"),
-    "volumeviews.StandbyView": Fields("Node Time FreezeSeconds Progress", Error=message),
+    "volumeviews.StandbyView": Fields("Node Time FreezeSeconds Progress", Error=error),
     "volumeviews.SwarmVolume": Fields(
-        "Name NodeID Node Driver Size Empty Slots Writers Backup Backups Current Standby Transfer", Status=message
+        "Name NodeID Node Driver Size Empty Slots Writers Backup Backups Current Standby Transfer", Status=error
     ),
-    "volumeviews.SwarmVolumes": Fields("Volumes", Warnings=message),
+    "volumeviews.SwarmVolumes": Fields("Volumes", Warnings=error),
     "volumeviews.TransferView": Fields(
-        "ID Kind State Target Volumes Progress Source LostSince OldCopies Slots", Message=message, Warning=message
+        "ID Kind State Target Volumes Progress Source LostSince OldCopies Slots", Message=error, Warning=error
     ),
 }

@@ -6,7 +6,8 @@ import re
 from collections.abc import Callable
 from typing import Any, Final
 
-from api.wire import logins
+from api.types.history import EVENT, PROBLEM
+from api.wire import descriptions, logins
 
 HIDDEN: Final = logins.HIDDEN
 
@@ -53,11 +54,29 @@ def action(value: str) -> str:
     return f"{name}: {command(rest)}" if name.startswith("exec_") and rest else value
 
 
-def message(value: Any) -> Any:
-    """URLs and error messages, without the credentials that they may quote."""
+def error(value: Any) -> Any:
+    """For any text that may quote a program, the kernel or a spec: only Shoal's own description."""
     if isinstance(value, list):
-        return [message(each) for each in value]
+        return [error(each) for each in value]
+    return descriptions.description(value)
+
+
+def own_text(value: Any) -> Any:
+    """For URLs, and for texts that never quote an error: all but the logins in URLs."""
+    if isinstance(value, list):
+        return [own_text(each) for each in value]
     return logins.without_logins(value)
+
+
+def problem_reason(problem: dict[str, Any]) -> str:
+    return descriptions.problem_reason(problem.get("Key", ""), problem["Why"])
+
+
+def timeline_reason(entry: dict[str, Any]) -> Any:
+    if entry.get("Kind") == PROBLEM:
+        return descriptions.problem_reason(entry.get("Action", ""), entry["Reason"])
+    is_change = entry.get("Kind") == EVENT and not entry.get("TaskID")
+    return own_text(entry["Reason"]) if is_change else error(entry["Reason"])
 
 
 def proxy(value: str) -> str:
@@ -83,7 +102,7 @@ def labels(value: dict[str, str]) -> dict[str, str]:
 
 def attributes(value: dict[str, str]) -> dict[str, str]:
     """Of an event: labels, and after a reload the URLs of mirrors."""
-    return {name: message(each) if name == "registry-mirrors" else each for name, each in labels(value).items()}
+    return {name: own_text(each) if name == "registry-mirrors" else each for name, each in labels(value).items()}
 
 
 def filters(wanted: dict[str, list[str]]) -> dict[str, list[str]]:

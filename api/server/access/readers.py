@@ -9,10 +9,11 @@ from contextlib import nullcontext
 from functools import partial
 from typing import Any, Final
 
+import msgspec
 from aiohttp import web
 
 from api.errors import Forbidden, Internal, InvalidArgument
-from api.server.access import masks
+from api.server.access import masks, summary
 from api.server.access.identity import Identity, Role
 from api.server.access.limits import Account
 from api.server.access.redact import redacted
@@ -59,8 +60,9 @@ async def _document(rule: Json, work: Callable[[], Awaitable[web.StreamResponse]
         raise Internal("the response cannot be filtered for a reader")
     if response.body and response.status < 300:
         response.body = redacted(rule.kind, response.body) + b"\n"
-    elif response.body:
-        response.body = masks.message(response.body.decode(errors="replace")).encode()
+    elif response.body and response.status == 500:  # of another node, which may be too old to know the role
+        message = str(summary.document(response.body).get("message", ""))
+        response.body = msgspec.json.encode({"message": masks.error(message)}) + b"\n"
     return response
 
 

@@ -15,7 +15,7 @@ import msgspec
 from msgspec import inspect
 
 from api.server.access import masks
-from api.server.access.fields import FIELDS, Fields
+from api.server.access.fields import FIELDS, Fields, OfObject
 
 Mask = Callable[[Any], Any]
 _UNTYPED = (inspect.AnyType, inspect.RawType, inspect.CustomType)
@@ -58,12 +58,21 @@ def _mask(kind: inspect.Type) -> Mask:
 def _struct_mask(kind: inspect.StructType) -> Mask:
     fields = FIELDS.get(name_of(kind.cls), Fields(""))
     known = {each.encode_name: _mask(each.type) for each in kind.fields if each.encode_name in fields.shown}
-    known |= {name: rule if isfunction(rule) else _mask_of(rule) for name, rule in fields.special.items()}
+    of_object = {}
+    for name, rule in fields.special.items():
+        if isinstance(rule, OfObject):
+            of_object[name] = rule.mask
+        else:
+            known[name] = rule if isfunction(rule) else _mask_of(rule)
 
     def mask(value: Any) -> Any:
         if not isinstance(value, dict):
             return None
-        return {key: None if each is None else known[key](each) for key, each in value.items() if key in known}
+        shown = {key: None if each is None else known[key](each) for key, each in value.items() if key in known}
+        for key, object_mask in of_object.items():
+            if key in value:
+                shown[key] = object_mask(value)
+        return shown
 
     return mask
 
@@ -98,7 +107,7 @@ def _unclassified(kind: inspect.Type, where: str) -> Iterator[str]:
             elif field.encode_name not in fields.special:
                 yield f"{name}.{field.encode_name}"
         for rule in fields.special.values():
-            if not isfunction(rule):
+            if not isfunction(rule) and not isinstance(rule, OfObject):
                 yield from unclassified(rule)
     for each in _parts(kind):
         yield from _unclassified(each, where)

@@ -37,7 +37,7 @@ def document(body: bytes | None) -> dict[str, Any]:
 def requested_name(query: Mapping[str, str], body: Mapping[str, Any]) -> str:
     """Of an object that the path does not name."""
     names = [query.get(name) for name in _NAMING] + [body.get("Name"), body.get("Service")]
-    return next((masks.message(each.partition("?")[0]) for each in names if each and isinstance(each, str)), "")
+    return next((masks.own_text(each.partition("?")[0]) for each in names if each and isinstance(each, str)), "")
 
 
 def of_request(query: Mapping[str, str], body: Mapping[str, Any], name: str) -> Iterator[str]:
@@ -65,7 +65,7 @@ def _of_body(body: Mapping[str, Any], depth: int) -> Iterator[str]:
 def bounded(lines: Iterable[str]) -> list[str]:
     found = list(lines)
     more = [f"and {len(found) - LINES_MAX} more"] if len(found) > LINES_MAX else []
-    return [*(shortened(masks.message(each)) for each in found[:LINES_MAX]), *more]
+    return [*(shortened(masks.own_text(each)) for each in found[:LINES_MAX]), *more]
 
 
 def shortened(text: str) -> str:

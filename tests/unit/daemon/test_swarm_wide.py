@@ -16,10 +16,10 @@ from api.rpc.swarm_methods import MANAGER, WORKER
 from api.server.access.identity import Identity, Role, lowered
 from api.server.requestkeys import IDENTITY
 from api.types.access import ROLE_HEADER
-from daemon.swarmwide.forward import role_headers, target_for
 from base.supervise import alongside
 from daemon.swarmwide.api import SwarmWideApi
 from daemon.swarmwide.client import Exchange
+from daemon.swarmwide.forward import role_headers, target_for
 
 CHUNKED = b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n"
 

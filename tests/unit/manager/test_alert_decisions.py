@@ -229,6 +229,6 @@ def test_a_bad_receiver_is_refused_without_quoting_its_address(body: ReceiverBod
 
 
 def test_credentials_in_an_error_are_not_sent() -> None:
-    fault = replace(CRASH, why="failed to mount: user=a,password=hunter2 at smb://a:hunter2@nas")
+    fault = replace(CRASH, why="starting container failed: mount //nas, user=a%hunter2: permission denied")
     (message,) = decide.planned(view(), Mailbox(), [fault], StartTimes(), ORIGIN, 0, NOW, {}).queue
-    assert message.problems[0].why == "failed to mount: user=a,password=<hidden> at smb://<hidden>@nas"
+    assert message.problems[0].why == "starting container failed: <hidden> (permission denied)"

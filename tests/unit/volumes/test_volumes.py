@@ -209,6 +209,7 @@ def test_the_kernel_gets_addresses_of_servers(options: dict[str, str], source: s
 
 def test_passwords_stay_out_of_errors() -> None:
     assert without_password("username=u,password=p,pass=q,ro") == "username=u,password=********,pass=********,ro"
+    assert without_password("password=a,,b,user=u%c,,d,ro") == "password=********,user=u%********,ro"
 
 
 @pytest.mark.parametrize(

@@ -108,5 +108,5 @@ def with_address(plan: MountPlan, lookup: Callable[[str], str]) -> MountPlan:
 
 
 def without_password(data: str) -> str:
-    """A mount's data for error messages."""
-    return re.sub(r"(^|,)(pass(?:word)?)=[^,]*", r"\1\2=********", data)
+    """A mount's data for error messages. CIFS escapes a comma in a password as `,,`, and takes `user=NAME%PASSWORD`."""
+    return re.sub(r"((?:^|,)(?:pass(?:word)?2?=|user(?:name)?=[^,%]*%))(?:,,|[^,])*", r"\1********", data)

@@ -1,0 +1,61 @@
+"""What readers and alert receivers get of an error text."""
+
+from __future__ import annotations
+
+import random
+
+import pytest
+
+from api.wire import descriptions
+from api.wire.descriptions import description, problem_reason
+from manager.spec.checks import CHECKS
+
+OWN = [
+    "",
+    "task: non-zero exit (3)",
+    "task: non-zero exit (137): out of memory",
+    "task: dockerexec: unhealthy container",
+    "No such image: registry.example:5000/shop/web:1.2",
+    "no suitable node (insufficient resources on 2 nodes; 1 node not available for new tasks)",
+    "the previous task ended: task: non-zero exit (1); restarted 4 times in 2 min",
+    "exits with code 1 after 5 s, 4 times in 2 min",
+    "its node is drained, but its replacement is not running and healthy yet; it stops within 4 min",
+    'invalid mount config for type "bind": bind source path does not exist: /srv/data (on w1)',
+    "the last backup is 90 min old; node w1 is down",
+    "waiting for service shop_db, which does not exist",
+]
+QUOTING = {
+    "starting container failed: error while mounting volume '/v/_data': failed to mount local volume: mount //h/s:/v, "
+    "data: username=u%hunter2: permission denied": "starting container failed: error while mounting volume '/v/_data': "
+    "failed to mount local volume: <hidden> (permission denied)",
+    'lego: Post "http://host/hunter2/present": connection refused': "lego: <hidden> (connection refused)",
+    "No such image: shop:1 (pull access denied for shop)": "No such image: shop:1 (<hidden> (pull access denied))",
+    "restic backup failed: hunter2; there is no copy yet": "restic backup failed: <hidden>; there is no copy yet",
+    "hunter2: node w1 is down": "<hidden>",
+}
+
+
+@pytest.mark.parametrize("text", OWN)
+def test_own_descriptions_stay(text):
+    assert description(text) == text
+
+
+@pytest.mark.parametrize(("text", "shown"), QUOTING.items())
+def test_a_quotation_is_reduced_to_its_known_causes(text, shown):
+    assert description(text) == shown
+    assert description(shown) == shown  # the serving node and the manager both apply it
+
+
+def test_no_form_of_a_quotation_gets_through():
+    rng = random.Random(1)
+    separators = [": ", "; ", ", ", " ", "=", ",,", "%", " (", '"', "\n", " / "]
+    for _ in range(2000):
+        pieces = [rng.choice(["hunter2", "hunter2", *OWN]) + rng.choice(separators) for _ in range(4)]
+        opening = rng.choice(["", "starting container failed: ", "task: non-zero exit (1): ", "lego: "])
+        assert "hunter2" not in description(f"{opening}hunter2{rng.choice(separators)}{''.join(pieces)}")
+
+
+def test_the_reason_of_an_unknown_check_counts_as_a_quotation():
+    assert problem_reason("of-a-later-release/x", "hunter2") == "<hidden>"
+    assert problem_reason("node-down/x", "it was stopped") == "it was stopped"
+    assert descriptions._OWN_REASONS.issubset(CHECKS)
