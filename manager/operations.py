@@ -211,6 +211,10 @@ class ClearHistory(Operation, frozen=True, kw_only=True):
     stack: str
 
 
+class CreateVersionKey(Operation, frozen=True, kw_only=True):
+    """For leaders of level 5. Returns the key, also if it exists already."""
+
+
 class AddAlertReceiver(Operation, frozen=True, kw_only=True):
     """For leaders of level 4, like the next four."""
 
@@ -293,6 +297,7 @@ _TABLE: Final[dict[str, tuple[type[Operation], Any]]] = {
     "BeginRevision": (BeginRevision, int),
     "FinishRevision": (FinishRevision, int),
     "ClearHistory": (ClearHistory, None),
+    "CreateVersionKey": (CreateVersionKey, bytes),
     "AddAlertReceiver": (AddAlertReceiver, None),
     "RemoveAlertReceiver": (RemoveAlertReceiver, None),
     "UpdateAlertSettings": (UpdateAlertSettings, None),

@@ -591,6 +591,9 @@ class Cluster(Record, frozen=True, kw_only=True):
     ingress_removed: int = 0
     """The VXLAN id of the ingress network last removed by a user; 0: none. From then on users make the next ingress
     network themselves. The next network gets a higher id, because tasks may still be on the removed network."""
+    version_key: bytes = b""
+    """For the versions in the names of secrets and configs (`manager/spec/versionkey.py`). Empty before its first
+    use in a swarm that an earlier release has created."""
 
 
 class SwarmNetwork(Record, frozen=True, kw_only=True):

@@ -3,15 +3,18 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from typing import Final, NamedTuple
 
 from api.types.swarm import ServiceSpec
+from api.types.swarm_views import SpecView
 from api.wire import secretenv
 
 BACKUP_SECRET: Final = "shoal.backup.secret"
 VERSION_OF: Final = "com.docker.stack.source"
 """On a secret or config that `shoal deploy` has created: its name without the version."""
+KEYED: Final = "com.docker.stack.keyed"
+"""On those of them whose version was made with the swarm's secret key."""
 _HTTP_OPTION: Final = re.compile(r"shoal\.http\.(?:route\.[^.]+\.)?([^.]+)")
 _HTTP_VALUES: Final = {
     "basic-auth": ("secret", re.compile(r"(secret:)(.+)()")),
@@ -50,3 +53,9 @@ def files_of(spec: ServiceSpec) -> set[tuple[str, str]]:
     found = {("secret", secret.secret_name) for secret in container.secrets}
     found |= {("config", config.config_name) for config in container.configs}
     return found | {(named.kind, named.name) for named in in_labels(spec.labels) if named.kind != "service"}
+
+
+def unkeyed_names(stored: Iterable[SpecView]) -> list[str]:
+    """Of the secrets or configs whose names let a reader test a guess of their data."""
+    labels = {view.spec["Name"]: view.spec.get("Labels") or {} for view in stored}
+    return sorted(name for name in labels if VERSION_OF in labels[name] and KEYED not in labels[name])

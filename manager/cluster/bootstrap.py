@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import msgspec
+from msgspec.structs import replace
 
 from api.errors import InvalidArgument
 from api.types.objects import Certificate, Cluster, JoinTokens, ManagerStatus, Node, RootCA, Wire
@@ -17,6 +18,7 @@ from ca.tokens import new_tokens
 from manager.controlapi import validate
 from manager.controlapi.defaults import filled
 from manager.controlapi.rootca import check_external
+from manager.spec.versionkey import initial_key
 
 
 class Bootstrap(msgspec.Struct, frozen=True):
@@ -56,6 +58,7 @@ def init_cluster(
         wire=wire or Wire(),
         unlock_key=new_unlock_key() if spec.encryption_config.auto_lock_managers else "",
     )
+    cluster = replace(cluster, version_key=initial_key(cluster))
     identity = own_identity(cluster, swarm_id(), now)
     node = Node(
         id=identity.node_id,

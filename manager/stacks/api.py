@@ -6,6 +6,7 @@ import re
 from typing import Any, Final
 
 from api.errors import InvalidArgument
+from api.types.access import VERSION_KEY_LEVEL
 from api.types.levels import HISTORY_LEVEL, Need
 from api.types.stacks import LockBody, LockView, Result, ResultBody, RevisionBody, RevisionView, StackHistory
 from api.types.swarm import ServiceSpec
@@ -60,6 +61,17 @@ class StackApi:
 
     async def clear(self, stack: str) -> None:
         await self._execute(stack, ops.ClearHistory(stack=stack))
+
+    async def version_key(self) -> bytes:
+        """Raises NotSupported before its first use while an older manager, which would name versions without it, may
+        serve the next deployment."""
+        await self._leader.read_barrier()
+        view = self._store.view()
+        cluster = view.cluster()
+        if cluster is not None and cluster.version_key:
+            return cluster.version_key
+        check_level(view, Need(VERSION_KEY_LEVEL, "keyed versions of secrets and configs"), self._node_id)
+        return bytes(await self._leader.execute(ops.CreateVersionKey()))
 
     async def history(self, stack: str, *, specs: bool) -> StackHistory:
         await self._leader.read_barrier()

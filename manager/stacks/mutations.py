@@ -13,6 +13,7 @@ from api.types.stacks import Result, StackLock, StackRevision
 from manager import operations as ops
 from manager.labels import canary
 from manager.spec import updatestatus
+from manager.spec.versionkey import initial_key
 from manager.stacks import history, locks
 from manager.store.store import Batch, Store
 from manager.store.transitions import Component
@@ -31,7 +32,17 @@ def handlers(store: Store) -> ops.Handlers:
         ops.BeginRevision: partial(run, _begin),
         ops.FinishRevision: partial(run, _finish),
         ops.ClearHistory: partial(run, _clear),
+        ops.CreateVersionKey: partial(run, _create_version_key),
     }
+
+
+def _create_version_key(operation: ops.CreateVersionKey, batch: Batch) -> bytes:
+    cluster = batch.view.cluster()
+    assert cluster is not None
+    if not cluster.version_key:
+        cluster = replace(cluster, version_key=initial_key(cluster))
+        batch.put(cluster)
+    return cluster.version_key
 
 
 def _lock(operation: ops.LockStack, batch: Batch) -> None:

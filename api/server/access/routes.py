@@ -125,6 +125,7 @@ ADMINS: Final = frozenset(
         "GET /swarm/volumes/locations",
         "POST /swarm/missing-images",
         "POST /swarm/plan",
+        "POST /swarm/version-key",
         "POST /swarm/volumes/directories",
         "POST /swarm/volumes/snapshots",
         "POST /tasks/{id}/container/{what:exec}",  # these two only redirect

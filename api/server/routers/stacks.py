@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from api.errors import InvalidArgument
 from api.server.backends import ImagePinner
 from api.server.http import Route, empty, flag, read_json, reply, text
+from api.types.access import VersionKey
 from api.types.stacks import LockBody, ResultBody, RevisionBody, RevisionNumber, StackHistory
 from api.types.swarm import IMAGE_ID_LABEL, ServiceSpec
 
@@ -26,6 +27,8 @@ class StackBackend(Protocol):
     async def finish(self, stack: str, body: ResultBody) -> int: ...
 
     async def clear(self, stack: str) -> None: ...
+
+    async def version_key(self) -> bytes: ...
 
     async def history(self, stack: str, *, specs: bool) -> StackHistory: ...
 
@@ -60,7 +63,11 @@ def routes(backend: Callable[[], StackBackend], images: ImagePinner) -> list[Rou
         await backend().clear(request.match_info["name"])
         return empty()
 
+    async def version_key(request: web.Request) -> web.StreamResponse:
+        return reply(request, VersionKey(key=await backend().version_key()))
+
     return [
+        Route("POST", "/swarm/version-key", version_key),
         Route("POST", "/swarm/stacks/{name}/lock", lock),
         Route("DELETE", "/swarm/stacks/{name}/lock", unlock),
         Route("GET", "/swarm/stacks/{name}/revisions", history),

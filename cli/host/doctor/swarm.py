@@ -47,6 +47,8 @@ class SwarmFacts(msgspec.Struct, frozen=True):
     """The managers' reason for reporting neither of these two."""
     logs_set_aside: Sequence[str] = ()
     """Paths of Raft logs that this host no longer uses."""
+    unkeyed: Sequence[str] = ()
+    """Secrets and configs whose names an earlier release has made from their data alone."""
 
 
 def judge(facts: SwarmFacts) -> Iterator[Finding]:
@@ -87,6 +89,12 @@ def judge(facts: SwarmFacts) -> Iterator[Finding]:
         for each in facts.check.findings:
             if each.check in FROM_DAEMON:
                 yield warning(HOST_CHECKS[each.check].about, each.what, each.hint)
+    if facts.unkeyed:
+        yield warning(
+            "secrets",
+            f"readers can test guesses of the data against these names: {', '.join(facts.unkeyed)}",
+            "if one holds a password that can be guessed, change the password and run shoal deploy",
+        )
     if facts.nodes:
         yield from _judged(facts)
 

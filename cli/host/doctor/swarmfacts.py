@@ -17,8 +17,9 @@ from api.errors import ShoalError, Unavailable
 from api.server.routers.recovery import Losses
 from api.types.debug import NodeCheck
 from api.types.overview import Problem
-from api.types.swarm_views import NodeView
+from api.types.swarm_views import NodeView, SpecView
 from api.types.system import RemoteManager, SystemInfo
+from api.wire.references import unkeyed_names
 from cli.host.doctor.swarm import Reached, SwarmFacts
 from manager.cluster.logfiles import logs_set_aside
 
@@ -71,6 +72,7 @@ async def read(client: DaemonClient, about: SystemInfo) -> SwarmFacts:
         reached = [group.create_task(_reach(peer)) for peer in swarm.remote_managers or ()]
         check = group.create_task(_check(client))
         asking = group.create_task(_ask_managers(client)) if swarm.control_available else None
+        unkeyed = group.create_task(_unkeyed(client)) if swarm.control_available else None
     nodes, problems, refused = asking.result() if asking is not None else ([], None, "")
     return SwarmFacts(
         swarm=swarm,
@@ -80,7 +82,16 @@ async def read(client: DaemonClient, about: SystemInfo) -> SwarmFacts:
         problems=problems,
         refused=refused,
         logs_set_aside=[str(path) for directory in (root, root / "swarm") for path in logs_set_aside(directory)],
+        unkeyed=unkeyed.result() if unkeyed is not None else [],
     )
+
+
+async def _unkeyed(client: DaemonClient) -> list[str]:
+    found: list[str] = []
+    with suppress(Unavailable):
+        for kind in ("secret", "config"):
+            found += [f"{kind} {name}" for name in unkeyed_names(await client.get(f"/v1.44/{kind}s", list[SpecView]))]
+    return found
 
 
 async def encrypted(client: DaemonClient) -> bool:

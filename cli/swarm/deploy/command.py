@@ -28,6 +28,7 @@ from cli.swarm.deploy.model import IMAGE_ID, Stack, Workstation, service_name
 from cli.swarm.deploy.mounts import NOT_ON_NODES
 from cli.swarm.deploy.stack import translate
 from cli.swarm.deploy.swarm import Deployed, Json, services_of
+from cli.swarm.deploy.versions import versioning_of
 
 RESTARTED = 'is restarted whenever it exits, unlike under Compose. If it should run once, set restart: "no"'
 PROJECT_PATHS = (
@@ -202,6 +203,7 @@ def _workstation(
         copies_writable=given.copy_project_mounts,
         bound=frozenset(each.source for each in mounts if each.type == "bind" and is_manager),
         salt=info.swarm.cluster.id.encode(),
+        versioning=versioning_of(client),
     )
 
 

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import hashlib
+import hmac
 import re
 from typing import Final
 
 from api.types.secret import DependencySpec, Kind
 from api.types.swarm import ConfigReference, Driver, FileTarget, SecretReference
 from api.wire import secretenv
+from api.wire.references import KEYED
 from cli.swarm.deploy.document import Section
 from cli.swarm.deploy.model import SOURCE, STACK, Copy, File, Workstation
 
@@ -89,15 +91,34 @@ class Files:
         self, kind: Kind, name: str, data: bytes, labels: dict[str, str], templating: str, version: bytes = b""
     ) -> File:
         digest = hashlib.sha256(repr((name, sorted(labels.items()), templating)).encode() + (version or data)).digest()
-        if kind == "secret":  # names appear in logs and events: a fast hash would let readers guess a password
-            digest = hashlib.scrypt(digest, salt=self._workstation.salt, n=1 << 14, r=8, p=1)
+        labels = labels | {STACK: self._stack, SOURCE: name}
+        full_name = self._unkeyed_name(kind, name, digest)
+        if not full_name:
+            # Readers see the name. Without the key they cannot test a guess of the data against it.
+            full_name = _with_version(name, hmac.digest(self._workstation.versioning.key, digest, "sha256"))
+            labels[KEYED] = "true"
         spec = DependencySpec(
-            name=f"{name[: NAME_MAX - VERSION_DIGITS - 1]}-{digest.hex()[:VERSION_DIGITS]}",
-            labels=labels | {STACK: self._stack, SOURCE: name},
+            name=full_name,
+            labels=labels,
             data=data,
             templating=Driver(name=templating) if templating else None,
         )
         return File(kind, spec)
+
+    def _unkeyed_name(self, kind: Kind, name: str, digest: bytes) -> str:
+        """The name that 0.3.1 gives this data, if there is no key or such an object exists: a new name for the same
+        data would replace the tasks. Empty otherwise."""
+        versioning = self._workstation.versioning
+        if versioning.key and not versioning.unkeyed:
+            return ""
+        if kind == "secret":
+            digest = hashlib.scrypt(digest, salt=self._workstation.salt, n=1 << 14, r=8, p=1)
+        full_name = _with_version(name, digest)
+        return full_name if not versioning.key or (kind, full_name) in versioning.unkeyed else ""
+
+
+def _with_version(name: str, digest: bytes) -> str:
+    return f"{name[: NAME_MAX - VERSION_DIGITS - 1]}-{digest.hex()[:VERSION_DIGITS]}"
 
 
 def _target(reference: Section, directory: str) -> FileTarget:

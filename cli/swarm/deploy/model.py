@@ -41,6 +41,15 @@ class Copy(msgspec.Struct, frozen=True, kw_only=True):
     """Stands for the data, if different data can have the same meaning."""
 
 
+class Versioning(msgspec.Struct, frozen=True, kw_only=True):
+    """For the versions in the names of secrets and configs."""
+
+    key: bytes = b""
+    """Only administrators can read it. Empty while a manager runs 0.3.1 or earlier."""
+    unkeyed: frozenset[tuple[str, str]] = frozenset()
+    """The kind and name of each existing object that was named without a key."""
+
+
 class Workstation(msgspec.Struct, frozen=True, kw_only=True):
     """What the translation needs from the machine that has the Compose file."""
 
@@ -57,7 +66,8 @@ class Workstation(msgspec.Struct, frozen=True, kw_only=True):
     copies_writable: bool = False
     """Whether a project's path is copied, and so read-only, also without `:ro`."""
     salt: bytes = b""
-    """For the versions of secrets."""
+    """For the versions of secrets without a key."""
+    versioning: Versioning = Versioning()
 
 
 class File(msgspec.Struct, frozen=True):

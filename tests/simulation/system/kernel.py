@@ -19,6 +19,7 @@ from types import SimpleNamespace
 
 import aiohttp
 import grpc
+from cryptography.hazmat.primitives.asymmetric import ec
 
 import api.client.client
 import ca.client
@@ -80,6 +81,9 @@ def _time(loop):
 def _randomness(seed):
     random.seed(seed)
     os.urandom = random._urandom = random.Random(f"kernel {seed}").randbytes
+    # OpenSSL has its own source, and the names of secrets depend on the swarm's root key.
+    keys = random.Random(f"keys {seed}")
+    ec.generate_private_key = lambda curve: ec.derive_private_key(keys.getrandbits(250) + 1, curve)
 
 
 def _order_of_sets():

@@ -163,3 +163,16 @@ async def test_bad_requests_and_old_managers_are_refused(swarm: Swarm) -> None:
     await swarm.until(lambda: all(node.description for node in swarm.control_store().view().all(Node)))
     with pytest.raises(NotSupported, match="manager m2 runs a release without it"):
         await api.lock("shop", LockBody(token="t", holder="ann"))
+
+
+async def test_the_version_key_comes_back_if_dropped_and_outlives_the_root(swarm: Swarm) -> None:
+    api, store = stacks(swarm.first), swarm.first.manager.store
+
+    async def change(**fields) -> None:
+        await store.update(Component.CONTROL_API, lambda batch: batch.put(replace(batch.view.cluster(), **fields)))
+
+    key = await api.version_key()
+    await change(version_key=b"")
+    assert (len(key), await api.version_key()) == (32, key)
+    await change(root_ca=replace(store.view().cluster().root_ca, key_pem=b""))
+    assert await api.version_key() == key

@@ -1,0 +1,25 @@
+"""Asks the manager for what the names of secrets and configs are made from."""
+
+from __future__ import annotations
+
+from functools import partial
+
+from api.client.client import Client
+from api.errors import NotFound, NotSupported
+from api.types.access import VersionKey
+from api.types.swarm_views import SpecView
+from api.wire.references import unkeyed_names
+from cli.swarm.deploy.model import SOURCE, Versioning
+from cli.swarm.deploy.retry import retried
+
+
+def versioning_of(client: Client) -> Versioning:
+    try:
+        key = retried(partial(client.post, "/swarm/version-key", VersionKey)).key
+    except (NotFound, NotSupported):  # a manager runs an earlier release
+        return Versioning()
+    unkeyed = set()
+    for kind in ("secret", "config"):
+        stored = retried(partial(client.get, f"/{kind}s", list[SpecView], filters={"label": [SOURCE]}))
+        unkeyed |= {(kind, name) for name in unkeyed_names(stored)}
+    return Versioning(key=key, unkeyed=frozenset(unkeyed))
