@@ -13,7 +13,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import AsyncIterator, Callable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from typing import TYPE_CHECKING, NamedTuple
 
 import msgspec
@@ -40,6 +40,7 @@ log = logging.getLogger(__name__)
 GATHER_S, GATHER_MAX_S = 0.0005, 0.005
 """Delay of a new proposal for each proposal under way, and the total limit. So many concurrent proposals share messages
 and fsyncs, which cost more than the entries; a lone proposal goes at once."""
+SLOW_WRITE_MEMORY_S = 60.0
 
 
 class _Proposal(NamedTuple):
@@ -99,7 +100,9 @@ class RaftNode:
         self._crowd = 0
         """Proposals under way at the time of the last sending."""
         self._writing_since: float | None = None
-        self._logged_stall: float | None = None
+        self._slow_write = 0.0, 0.0
+        """When a write was last seen to stall, and for how long it had."""
+        self._logged_stall: tuple[float | None, str] | None = None
         self._broken = asyncio.Event()
         self._failure: Exception | None = None
 
@@ -176,19 +179,24 @@ class RaftNode:
             due = max(due + self._config.tick_s, loop.time())
             await asyncio.sleep(due - loop.time())
             self._core.tick()
+            if stall_s := self.disk_stall_s():
+                self._slow_write = loop.time(), stall_s
             self._maybe_yield_leadership()
             self._pump()
 
     def _maybe_yield_leadership(self) -> None:
-        """A leader with a hanging disk sends heartbeats but can't answer its callers: let another member lead."""
-        if self._core.leading is None or not self.disk_stall_s():
+        """A leader with a hanging disk sends heartbeats but can't answer its callers: let another member lead. If
+        all disks are slow, an election would only add to the wait."""
+        leading = self._core.leading
+        if leading is None or not self.disk_stall_s():
             return
-        outcome = "no other member can lead"
-        with suppress(ShoalError):
-            self._core.transfer(None)
+        outcome = "no other member has a faster disk"
+        successor = leading.prompt_voter()
+        if successor != NOBODY:
+            self._core.transfer(successor)
             outcome = "handing leadership over"
-        if self._logged_stall != self._writing_since:
-            self._logged_stall = self._writing_since
+        if self._logged_stall != (self._writing_since, outcome):
+            self._logged_stall = self._writing_since, outcome
             log.warning("raft leader's disk hangs, %s", outcome)
 
     def disk_stall_s(self) -> float:
@@ -196,6 +204,12 @@ class RaftNode:
         since = self._writing_since
         waited_s = 0.0 if since is None else asyncio.get_running_loop().time() - since
         return waited_s if waited_s >= 2 * self._config.limits.election_tick * self._config.tick_s else 0.0
+
+    def slow_write_s(self) -> float:
+        """The wait of the present write, or else of the latest slow one within `SLOW_WRITE_MEMORY_S`. Otherwise 0."""
+        ended, waited_s = self._slow_write
+        is_recent = asyncio.get_running_loop().time() - ended < SLOW_WRITE_MEMORY_S
+        return self.disk_stall_s() or (waited_s if is_recent else 0.0)
 
     def _pump(self) -> None:
         """After every input: send early messages, and wake the worker for the rest."""

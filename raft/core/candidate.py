@@ -26,7 +26,7 @@ class Campaign:
         self._votes = {raft.id}
         self._refused: set[int] = set()
         self._age = 0
-        self._timeout = raft.rng.randrange(raft.limits.election_tick, 2 * raft.limits.election_tick)
+        self._timeout = raft.draw_election_timeout()
 
     def begin(self, *, transfer: bool) -> None:
         """Ask every other voter. Our own vote counts only if we are a voter."""
@@ -58,6 +58,8 @@ class Campaign:
         self._raft.become_follower(self._raft.term, NOBODY)
 
     def tick(self) -> None:
+        if not self._raft.vote_is_durable():
+            return  # the requests for votes have not left yet
         self._age += 1
         if self._age >= self._timeout:
             if self._raft.may_campaign():

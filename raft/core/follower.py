@@ -25,7 +25,7 @@ class Follower:
         """False without a leader, and after its connection broke: then nobody waits for the election timeout before a
         campaign."""
         self._silent = 0
-        self._timeout = raft.rng.randrange(raft.limits.election_tick, 2 * raft.limits.election_tick)
+        self._timeout = raft.draw_election_timeout()
 
     def hears_leader(self) -> bool:
         """Was the leader heard within the shortest election timeout?"""
@@ -36,6 +36,8 @@ class Follower:
         self._silent = 0
 
     def tick(self) -> None:
+        if self.leader == NOBODY and not self._raft.vote_is_durable():
+            return  # the candidate cannot have this member's vote yet
         self._silent += 1
         alone = set(self._raft.membership.voters) == {self._raft.id}
         if (self._silent >= self._timeout or alone) and self._raft.may_campaign():
@@ -59,6 +61,7 @@ class Follower:
     def step(self, message: Message) -> None:
         if isinstance(message, Append | Heartbeat | InstallSnapshot):
             self.leader, self._lease, self._silent = message.sender, True, 0
+            self._end_backoff()
         if isinstance(message, Append):
             self._append(message)
         elif isinstance(message, Heartbeat):
@@ -70,6 +73,13 @@ class Follower:
                 self._raft.campaign(pre=False, transfer=True)
         elif isinstance(message, ReadIndexReply):
             self._raft.read_ready(message.context, message.index)
+
+    def _end_backoff(self) -> None:
+        """The next failover must not be slow because the last election was."""
+        stretched = self._raft.leaderless_terms > 1
+        self._raft.leaderless_terms = 0
+        if stretched:
+            self._timeout = self._raft.draw_election_timeout()
 
     def _heartbeat(self, message: Heartbeat) -> None:
         """The leader sends min(match, commit): this member has acknowledged that entry in this term."""

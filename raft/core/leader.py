@@ -70,7 +70,7 @@ class Leadership:
     def tick(self) -> None:
         limits = self._raft.limits
         for peer, progress in self.progress.items():
-            progress.tick()
+            progress.tick(self._raft.log.last, limits.election_tick)
             if progress.flow is Flow.SNAPSHOT and progress.snapshot_age > limits.snapshot_tick:
                 self.report_snapshot(peer, delivered=False)
         self._quorum_age += 1
@@ -314,6 +314,13 @@ class Leadership:
         self._transferee, self._transfer_age = target, 0
         self._send_append(target, even_empty=False)
         self._maybe_hand_over(target)
+
+    def prompt_voter(self) -> int:
+        """A voter whose disk has kept up for two election timeouts, or NOBODY."""
+        ticks = 2 * self._raft.limits.election_tick
+        voters = [peer for peer in self._raft.membership.voters if peer in self.progress and peer in self.active()]
+        prompt = [peer for peer in voters if self.progress[peer].prompt >= ticks]
+        return max(prompt, key=lambda peer: self.progress[peer].match, default=NOBODY)
 
     def _furthest(self) -> int:
         voters = [peer for peer in self._raft.membership.voters if peer in self.progress]

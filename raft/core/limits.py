@@ -36,6 +36,12 @@ class Limits(msgspec.Struct, frozen=True, kw_only=True):
         """How long a member looks for a quorum before a removal that the quorum may never have committed counts."""
         return 30 * self.election_tick
 
+    @property
+    def hung_disk_ticks(self) -> int:
+        """How long a member responds to heartbeats while its disk completes no write. After that it is silent, so that
+        the leader does not count on a member that can store nothing."""
+        return 15 * self.election_tick
+
     def validate(self) -> Limits:
         """Raises InvalidArgument for contradicting values."""
         for name in self.__struct_fields__:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from typing import TYPE_CHECKING, Protocol
+from typing import TYPE_CHECKING, Final, Protocol
 
 from raft.core.limits import Limits
 from raft.core.log import RaftLog
@@ -12,6 +12,9 @@ from raft.core.messages import Message, Stored
 
 if TYPE_CHECKING:
     from random import Random
+
+BACKOFF_MAX: Final = 8
+"""The factor by which failed elections can stretch the election timeout."""
 
 
 class Role(Protocol):
@@ -44,6 +47,8 @@ class Member(ABC):
         self.rolled_back = False
         """The log lacks an entry that this member has acknowledged. It may have forgotten a vote too, so it takes no
         further part under this id."""
+        self.leaderless_terms = 0
+        """Terms that this member has entered since it last knew a leader."""
 
     @property
     def membership(self) -> Membership:
@@ -57,9 +62,21 @@ class Member(ABC):
             return False
         return self.id in self.membership.voters or self.id in self.log.history.at(self.log.commit).voters
 
+    def draw_election_timeout(self) -> int:
+        """In ticks. It doubles with each election that has failed: a vote needs two writes in a row, and on slow disks
+        a fixed timeout would end every election before its votes arrive."""
+        failed = max(self.leaderless_terms - 1, 0)
+        shortest = self.limits.election_tick * min(1 << failed, BACKOFF_MAX)
+        return self.rng.randrange(shortest, 2 * shortest)
+
+    @abstractmethod
+    def vote_is_durable(self) -> bool:
+        """Whether the present term and vote are on disk."""
+
     @abstractmethod
     def send(self, message: Message) -> None:
-        """Queue a message: a leader's at once, if its term is on disk; otherwise after the next persisted batch."""
+        """Queue a message: at once if it promises nothing that is not on disk, otherwise after the next persisted
+        batch."""
 
     @abstractmethod
     def read_ready(self, context: int, index: int) -> None:

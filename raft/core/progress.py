@@ -27,13 +27,19 @@ class Progress:
         self.denying: int | None = None
         """Ticks since the peer rejected an entry that it had acknowledged; None once it accepts one again. A delayed
         response does that for a moment, a peer whose disk was rolled back for ever."""
+        self.prompt = 0
+        """Ticks since the peer last took longer than an election timeout to acknowledge an entry."""
+        self._unacknowledged = 0
+        """Ticks since the peer last acknowledged an entry, while it lacks some."""
         self.pending_snapshot = 0
         self.snapshot_age = 0
         self._probe_sent = False
         self._inflight: deque[int] = deque()
 
-    def tick(self) -> None:
+    def tick(self, last_index: int, election_tick: int) -> None:
         self.silent += 1
+        self._unacknowledged = self._unacknowledged + 1 if self.match < last_index else 0
+        self.prompt = 0 if self._unacknowledged > election_tick else self.prompt + 1
         self.snapshot_age += 1
         if self.denying is not None:
             self.denying += 1
@@ -78,6 +84,8 @@ class Progress:
         if index >= self.match:
             self.denying = None
         news = index > self.match
+        if news:
+            self._unacknowledged = 0
         self.match = max(self.match, index)
         self.next = max(self.next, self.match + 1)
         if self.flow is Flow.PROBE or (self.flow is Flow.SNAPSHOT and self.match + 1 >= log_first):

@@ -6,7 +6,8 @@ role.
 
 Invariants (thesis §3): the term never goes back; a member has a single vote a term; both are returned for persistence
 before any message that follows from them. A leader whose term is on disk already sends without waiting for its own disk
-(thesis §10.2.1): these messages come out of `take_early`, all others in a `Ready`.
+(thesis §10.2.1), and so does a follower that responds to a heartbeat: these messages come out of `take_early`, all
+others in a `Ready`.
 """
 
 from __future__ import annotations
@@ -26,6 +27,7 @@ from raft.core.messages import (
     Entry,
     HardState,
     Heartbeat,
+    HeartbeatReply,
     InstallSnapshot,
     Message,
     PreVote,
@@ -60,6 +62,8 @@ class Raft(Member):
         self._reads: list[ReadState] = []
         self._notified: SoftState | None = None
         self._outstanding = False
+        self._disk_wait_ticks = 0
+        """For how long work has been waiting, without the end of a batch."""
         self.role: Follower | Campaign | Leadership = Follower(self, NOBODY)
         self.claims = RemovalClaims(self)
         self.former = FormerMembers(self)
@@ -81,6 +85,8 @@ class Raft(Member):
         """A unit of time has passed."""
         if self.rolled_back:
             return
+        if self._outstanding or self.has_ready():
+            self._disk_wait_ticks += 1
         self.role.tick()
         self.former.tick()
         self.claims.tick()
@@ -223,6 +229,7 @@ class Raft(Member):
         self.role.begin(transfer=transfer)
 
     def become_leader(self) -> None:
+        self.leaderless_terms = 0
         self.role = Leadership(self)
         self.role.begin()
 
@@ -230,14 +237,25 @@ class Raft(Member):
         assert term >= self.term
         if term > self.term:
             self.term, self.vote = term, NOBODY
+            self.leaderless_terms += 1
 
     # Outputs
 
     def send(self, message: Message) -> None:
         if message.to in self.claims and not isinstance(message, PreVote | Removed):
             return
-        early = self.leading is not None and self._durable.term == self.term
-        (self._early if early else self._after).append(message)
+        (self._after if self._waits_for_disk(message) else self._early).append(message)
+
+    def _waits_for_disk(self, message: Message) -> bool:
+        if self._durable.term != self.term:
+            return True
+        # It acknowledges no entry. Behind a slow write, it would make the leader give up a majority that works.
+        if isinstance(message, HeartbeatReply):
+            return self._disk_wait_ticks > self.limits.hung_disk_ticks
+        return self.leading is None
+
+    def vote_is_durable(self) -> bool:
+        return (self.term, self.vote) == (self._durable.term, self._durable.vote)
 
     def read_ready(self, context: int, index: int) -> None:
         self._reads.append(ReadState(context=context, index=index))
@@ -264,8 +282,7 @@ class Raft(Member):
         )
 
     def _state_to_save(self) -> HardState | None:
-        changed = (self.term, self.vote) != (self._durable.term, self._durable.vote)
-        if not changed and not self.log.has_unstable():
+        if self.vote_is_durable() and not self.log.has_unstable():
             return None
         return HardState(term=self.term, vote=self.vote, commit=self.log.commit)
 
@@ -302,6 +319,7 @@ class Raft(Member):
         """The work of the last `ready` is done: persisted, sent, applied."""
         assert self._outstanding
         self._outstanding = False
+        self._disk_wait_ticks = 0
 
     def persisted(self, ready: Ready) -> None:
         """The state of `ready` is on disk (called once, before its messages are sent)."""

@@ -325,3 +325,30 @@ async def test_large_entries_are_compacted_by_their_bytes(group: Group) -> None:
         assert sum(len(entry.data) for entry in storage.load().entries) < 130_000
     await host.start()
     await group.agree("key", f"{39:010000d}")
+
+
+async def test_a_leader_keeps_its_term_if_all_disks_are_slow(group: Group) -> None:
+    await group.grow(3)
+    leader = await group.leader()
+    term, released = leader.node.status().term, threading.Event()
+
+    def slowed(save: Any) -> Any:
+        def slow_save(*arguments: Any) -> None:
+            released.wait(60)
+            save(*arguments)
+
+        return slow_save
+
+    for host in group.hosts:
+        host.node._storage.save = slowed(host.node._storage.save)  # type: ignore[method-assign]
+    proposal = asyncio.get_running_loop().create_task(leader.node.propose(b"a=1"))
+    try:
+        async with asyncio.timeout(30):
+            while leader.node._logged_stall is None:
+                await asyncio.sleep(0.01)
+        assert leader.node._logged_stall[1] == "no other member has a faster disk"
+    finally:
+        released.set()
+    await proposal
+    assert leader.node.status().term == term
+    assert leader.node.slow_write_s() > leader.node.disk_stall_s() == 0
