@@ -88,6 +88,11 @@ class Unprivileged:
             on_failure=OnFailure.RESTART,
         )
 
+    @property
+    def pid(self) -> int:
+        """Of the current process; 0 before the first."""
+        return self._process.pid if self._process is not None else 0
+
     def kill(self) -> None:
         """Kill the current process, if there is one. Another is started."""
         if self._process is not None:

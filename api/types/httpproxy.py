@@ -119,6 +119,8 @@ class HttpRoute(Record, frozen=True, kw_only=True):
     """Of the ACME account's public key. With it a node can answer every HTTP-01 challenge for `hosts`."""
     priority: int = 0
     log: bool = True
+    round_robin: bool = False
+    """Tasks get equal shares of the requests. Otherwise the task with the fewest open requests gets the next one."""
     routes: list[HttpRoute] = []
     """All routes of a service that has several, or a policy. This record then has their hosts and certificates, and no
     paths: a node of release 0.2.0, which would ignore a policy, finds nothing to serve. The next fields are set only in

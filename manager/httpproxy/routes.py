@@ -61,7 +61,9 @@ def route_of(view: View, service: Service, tasks: Sequence[Task]) -> HttpRoute |
     hosts = dict.fromkeys(host for labels in found if labels.tls != httplabels.OFF for host in labels.hosts)
     stored = (view.get(HttpCertificate, host) for host in hosts)
     certificates = [_for_nodes(each) for each in stored if each is not None and each.pem]
-    routes = [_route(view, labels, main, own) for labels in found]
+    # Beside tasks with long connections, such as WebSockets, a canary would get every new request.
+    round_robin = service.canary is not None
+    routes = [replace(_route(view, labels, main, own), round_robin=round_robin) for labels in found]
     if not httplabels.needs_options(found):
         return replace(routes[0], certificates=certificates)
     return HttpRoute(

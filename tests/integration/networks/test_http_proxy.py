@@ -20,7 +20,7 @@ from base.unprivileged import User
 from lab.paths import HTTP_TOOLS, NEWER_HTTP_TOOLS
 from manager.httpproxy import x509
 from tests.support.proxynode import CA, Node, Run, certificate, runner, service, until
-from worker.engine.networks.httpproxy import config
+from worker.engine.networks.httpproxy import config, runtimeapi
 from worker.engine.networks.httpproxy.supervisor import HttpProxy
 
 pytestmark = pytest.mark.root
@@ -401,5 +401,40 @@ def test_an_old_haproxy_is_reported_by_its_version(run: Run, tmp_path: Path, mon
 
     async def test(node: Node) -> None:
         assert "is HAProxy 2.4, and Shoal needs 2.6 or later" in await node.apply(service("shop", "shop.test", 2))
+
+    run(test)
+
+
+@pytest.mark.parametrize(("round_robin", "expected"), [(False, {3}), (True, {2, 3})])
+def test_a_task_with_open_requests_gets_no_more_unless_shares_are_equal(run: Run, round_robin, expected) -> None:
+    async def test(node: Node) -> None:
+        await node.apply(service("shop", "shop.test", 2, round_robin=round_robin))
+        async with node.request("http://shop.test/stream"), node.request("http://shop.test/stream"):
+            await node.apply(service("shop", "shop.test", 2, 3, round_robin=round_robin))
+            assert {await node.task_of("http://shop.test/") for _ in range(6)} == expected
+            node.release.set()
+
+    run(test)
+
+
+def test_a_proxy_that_gets_no_cpu_is_not_replaced(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
+    verdicts = []
+
+    def is_starvation(silence):
+        """The process is stopped, which takes the place of a busy host. It continues after three timeouts."""
+        verdicts.append(silence)
+        if len(verdicts) == 3:
+            os.kill(silence._pid, signal.SIGCONT)
+        return True
+
+    async def test(node: Node) -> None:
+        await node.apply(service("shop", "shop.test", 2))
+        pid = node.pid
+        monkeypatch.setattr(runtimeapi, "RESPONSE_S", 0.2)
+        monkeypatch.setattr(runtimeapi.Silence, "is_starvation", is_starvation)
+        os.kill(pid, signal.SIGSTOP)
+        await node.apply(service("shop", "shop.test", 3))
+        assert (node.pid, await node.task_of("http://shop.test/")) == (pid, 3)
+        assert len(verdicts) >= 3
 
     run(test)

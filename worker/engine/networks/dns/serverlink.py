@@ -21,6 +21,7 @@ from pathlib import Path
 from api.errors import Unavailable
 from base import taskhealth
 from base.offload import Pool
+from base.starvation import Silence
 from base.supervise import OnFailure, TaskOwner
 from base.unprivileged import Unprivileged, User
 from worker.engine.networks.dns.etcfiles import EMBEDDED_DNS
@@ -190,9 +191,14 @@ class DnsServers:
     # --- the process ------------------------------------------------------------------------------------------
 
     async def _replace_hung_process(self) -> None:
+        silence = Silence(self._process.pid)
         while True:
             await asyncio.sleep(CHECK_S)
-            if self._checks_left == 0:
+            if self._checks_left > 1:
+                silence = Silence(self._process.pid)
+            elif self._checks_left == 0 and silence.is_starvation():
+                continue
+            elif self._checks_left == 0:
                 self._process.kill()
                 taskhealth.report_failure("dns/process", Unavailable("the DNS process hung, and was killed"))
                 self._checks_left = FIRST_CHECKS_MAX

@@ -75,7 +75,7 @@ global
 {ring}
 defaults
   mode http
-  balance roundrobin
+  balance leastconn
   http-reuse always
   timeout connect 1s
   timeout http-request 30s

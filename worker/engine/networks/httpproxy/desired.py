@@ -153,6 +153,9 @@ def _rules(
 
 def _add_route(desired: Desired, claim: _Claim, rules: policy.Rules | None) -> None:
     service, route, hosts, paths = claim
+    if route.round_robin:
+        rules = rules or policy.Rules("")
+        rules = rules._replace(text=f"{rules.text}  balance roundrobin\n")
     digest = hashlib.sha256(rules.text.encode()).hexdigest()[:16] if rules is not None else ""
     pool = f"{service.id}.{route.name}.{digest}".rstrip(".")
     cookie = _cookie(service.id, route.name, paths) if route.sticky else None

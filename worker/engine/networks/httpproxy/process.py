@@ -143,7 +143,7 @@ class HaproxyProcess:
 
     async def connect(self, on_exit: Callable[[], None]) -> None:
         """Read the process's state."""
-        self._api = await RuntimeApi.connect(self._directory)
+        self._api = await RuntimeApi.connect(self._directory, self.pid)
         self.signature, *fds = (await self.api.description()).split() or [""]
         self._fds = [int(fd) for fd in fds]
         self._routes = await self.api.routes()

@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from api.errors import Internal
+from base.starvation import Silence
 from worker.engine.networks.httpproxy import config
 
 RESPONSE_S = 10.0
@@ -37,18 +38,19 @@ class Counters(NamedTuple):
 class RuntimeApi:
     """One command at a time. Methods raise OSError when the process is gone or does not respond."""
 
-    def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, pid: int) -> None:
+        self._pid = pid
         self._reader = reader
         self._writer = writer
 
     @classmethod
-    async def connect(cls, directory: Path) -> RuntimeApi:
+    async def connect(cls, directory: Path, pid: int) -> RuntimeApi:
         # Through a descriptor, because the path of a unix socket is limited to 107 bytes.
         descriptor = os.open(directory, os.O_PATH | os.O_CLOEXEC)
         try:
             path = f"/proc/self/fd/{descriptor}/{config.ADMIN_SOCKET}"
             async with asyncio.timeout(RESPONSE_S):
-                api = cls(*await asyncio.open_unix_connection(path, limit=RESPONSE_BYTES))
+                api = cls(*await asyncio.open_unix_connection(path, limit=RESPONSE_BYTES), pid)
         finally:
             os.close(descriptor)
         try:
@@ -67,14 +69,25 @@ class RuntimeApi:
             raise ConnectionResetError("the connection to HAProxy is closed")
         self._writer.write((f"{command} <<\n{payload.strip()}\n\n" if payload else f"{command}\n").encode())
         try:
-            async with asyncio.timeout(RESPONSE_S):
-                response = await self._reader.readuntil(_PROMPT)
+            response = await self._response()
         except BaseException as error:
             self.close()  # a late response would be taken for that of the next command
             if isinstance(error, asyncio.IncompleteReadError):
                 raise ConnectionResetError("HAProxy has closed the connection") from None
             raise
         return response.removesuffix(_PROMPT).decode(errors="replace").lstrip("+ \n").strip()
+
+    async def _response(self) -> bytes:
+        silence: Silence | None = None
+        while True:
+            try:
+                async with asyncio.timeout(RESPONSE_S / 2):
+                    return await self._reader.readuntil(_PROMPT)
+            except TimeoutError:
+                if silence is None:
+                    silence = Silence(self._pid)
+                elif not silence.is_starvation():
+                    raise
 
     async def change(self, command: str, success: str = "", payload: str = "") -> None:
         """Raises Internal unless the output contains `success`; without `success`, unless it is empty."""
