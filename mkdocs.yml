@@ -32,6 +32,7 @@ nav:
       - swarm-wide.md
       - access.md
       - audit.md
+      - small-hosts.md
       - disk-space.md
       - managers.md
       - plugins.md

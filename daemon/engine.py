@@ -19,10 +19,11 @@ from api.types.system import LogRotation
 from base.clock import Clock
 from daemon import VERSION
 from daemon.buildkit import ClientFiles, LazyBuildKit
+from daemon.config import replacedocker
 from daemon.config.networking import networking
 from daemon.config.settings import Config
 from daemon.enginedb import engine_records
-from daemon.logrotation import rotates_by_default
+from daemon.newdefaults import RESERVE_HOST, ROTATE_LOGS, new_defaults
 from worker.engine.builder.builder import Builder
 from worker.engine.containers.engine import Containers
 from worker.engine.events.bus import EventBus
@@ -35,7 +36,10 @@ from worker.engine.plugins.engine import Plugins
 from worker.engine.registry.config import RegistryConfig
 from worker.engine.registry.registries import Registries
 from worker.engine.remap import NOT_REMAPPED, Remap
+from worker.engine.reserve.reserve import HostReserve
+from worker.engine.runtime import scopes
 from worker.engine.runtime.runtimes import Runtimes
+from worker.engine.runtime.spec import DEFAULT_CGROUP_PARENT
 from worker.engine.usage import Usage
 from worker.engine.volumes.store import VolumeStore
 from worker.tasklogs.archive import LogArchive
@@ -52,7 +56,11 @@ class Engine:
     ) -> None:
         """`api_socket`, `own_sockets`: see `containers.deps.Deps`."""
         data, run = config.data_root, config.exec_root
-        rotate_logs = rotates_by_default(data)
+        self.new_defaults = new_defaults(data)
+        rotate_logs = ROTATE_LOGS in self.new_defaults
+        self.lacks_reserve = config.host_reserve is None and RESERVE_HOST not in self.new_defaults
+        """The installation is older than the reserve, and its administrator has not decided yet."""
+        self.reserve = HostReserve(0 if self.lacks_reserve else config.host_reserve, _parent_of_containers(config), run)
         unlimited = config.log_driver == "json-file" and not config.log_opts.get("max-size") and not rotate_logs
         self.log_rotation = LogRotation(unlimited_by_default=unlimited)
         self.remap = Remap(config.ids, data, run / "remap") if config.ids.uids else NOT_REMAPPED
@@ -94,7 +102,7 @@ class Engine:
             clock=clock,
             log_default=LogConfig(type=config.log_driver, config=config.log_opts),
             cgroup_parent=config.cgroup_parent,
-            defaults=replace(config.containers, rotate_logs=rotate_logs),
+            defaults=replace(config.containers, rotate_logs=rotate_logs, task_pids_limit=self.reserve.task_pids_limit),
             remap=self.remap,
             api_socket=api_socket,
             own_sockets=own_sockets,
@@ -141,6 +149,7 @@ class Engine:
             await self.plugins.start_up()
             await self.runtime.open()
             stack.push_async_callback(self.runtime.close)
+            await self.reserve.apply()
             await self.containers.start_up()
             stack.push_async_callback(self.containers.close)
             self.task_logs.start()
@@ -161,6 +170,17 @@ class Engine:
     async def close(self) -> None:
         """Let go of everything; containers run on."""
         await self._open.aclose()
+
+
+def _parent_of_containers(config: Config) -> str:
+    """The cgroup that only this daemon's containers are in. Empty if the administrator has chosen another, and if each
+    container is a unit of `system.slice`."""
+    parent = config.cgroup_parent.strip("/") or DEFAULT_CGROUP_PARENT
+    if config.containers.replace_docker and parent == replacedocker.CGROUP_PARENT:
+        return f"/{parent}"
+    if parent != DEFAULT_CGROUP_PARENT or (scopes.systemd_runs() and config.cgroup_driver == "systemd"):
+        return ""
+    return f"/{scopes.SHARED.slice}" if scopes.systemd_runs() and scopes.unified() else f"/{parent}"
 
 
 def _installed(default: str) -> dict[str, tuple[str, ...]]:

@@ -206,12 +206,21 @@ class System:
         """A sentence for each setting of the start that fails or is not in force."""
         return [
             *validation.warnings(self._config, self._engine.finder),
+            *self._reserve_problems(),
             *(
                 f"the default bridge does not match the setting {name}, which waits for a start of shoald with no "
                 "container on that bridge"
                 for name in self._engine.networks.pending_settings()
             ),
         ]
+
+    def _reserve_problems(self) -> list[str]:
+        if self._engine.lacks_reserve:
+            return [
+                'containers can use up the memory and process IDs of this host: set "host-reserve": "256MB" in '
+                '/etc/shoal/daemon.json and restart shoald, or set it to "0" to accept that'
+            ]
+        return [self._engine.reserve.problem] if self._engine.reserve.problem else []
 
     def reload(self) -> None:
         """Describe the daemon by the reloaded settings from now on, and publish the reload."""
@@ -234,12 +243,14 @@ class System:
         plugins = [*volumes, *(("Network", name) for name in NETWORK_DRIVERS), *logs]
         encryption, wireguard = self._engine.networks.encryption(), self._engine.networks.wireguard
         offered = genericresource.parse(self._config.node_generic_resources)
+        containers = self._engine.reserve.containers
         return replace(
             describe(with_commit(), labels, plugins),
             encryption=encryption,
             data_path_mtu=min(self._engine.networks.prober.path_mtu or SIZES[0], wireguard.mtu or SIZES[0]),
             wireguard=wireguard.report,
             generic_resources=offered,
+            container_memory_bytes=containers.memory_bytes if containers is not None else 0,
             service_options=self._config.allow_service_options,
         )
 

@@ -107,6 +107,13 @@ class NodeDescription(Record, frozen=True, kw_only=True):
     data_path_mtu: int = 0
     """The smallest MTU on the paths from this node to other nodes; 0 from earlier releases."""
     wireguard: WireGuardReport | None = None
+    container_memory_bytes: int = 0
+    """What the host's reserve leaves to containers; 0 without a reserve."""
+
+    @property
+    def offered_memory_bytes(self) -> int:
+        """What tasks can reserve."""
+        return self.container_memory_bytes or self.memory_bytes
 
 
 class NodeState(enum.StrEnum):

@@ -14,6 +14,7 @@ from api.types.mountsharing import is_local_volume
 from api.types.objects import Task
 from api.types.stacks import STACK_LABEL
 from api.types.swarm import Resources
+from api.types.victims import HOST_OUT_OF_MEMORY
 from api.wire import publishing
 
 GIB = 1 << 30
@@ -93,6 +94,12 @@ def _image(task: Task) -> str:
     return f"check the name; if its registry needs a login, {login}; if it is in no registry, {again}"
 
 
+def _memory(task: Task) -> str:
+    if HOST_OUT_OF_MEMORY in task.status.err:
+        return "its node has too little memory for all its containers: shoal status names the largest"
+    return f"raise the limit: docker service update --limit-memory SIZE {task.service_name}"
+
+
 def _always(text: str) -> Callable[[Task], str]:
     return lambda task: text.format(service=task.service_name, or_add_node=_or_add_node(task))
 
@@ -132,7 +139,7 @@ _HINTS: Final[tuple[tuple[str, Callable[[Task], str]], ...]] = (
     ),
     ("failed to initialize logging driver", _always("start the receiver of its logs, or correct --log-opt")),
     ("no space left on", _always("free space on its node: docker system df, docker system prune -a")),
-    ("out of memory", _always("raise the limit: docker service update --limit-memory SIZE {service}")),
+    ("out of memory", _memory),
     ("non-zero exit", _always("see its output: docker service logs {service}")),
     (
         "unhealthy container",

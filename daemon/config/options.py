@@ -139,6 +139,11 @@ OPTIONS: tuple[Option, ...] = (
         "let tasks get a registry's images from other nodes of the swarm (default true)",
         "switch",
     ),
+    Option(
+        "host-reserve",
+        ("--host-reserve",),
+        "memory that containers leave to the host; 0 turns the reserve off (on new installations 256MB or more)",
+    ),
     Option("image-gc", ("--image-gc",), "remove unused images that tasks have pulled (default true)", "switch"),
     Option("image-gc-max-age", ("--image-gc-max-age",), "how long such an image stays unused (default 168h)"),
     Option(

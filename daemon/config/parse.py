@@ -16,6 +16,7 @@ import msgspec
 from api.errors import InvalidArgument
 from api.types import genericresource
 from api.wire.hosts import split_host
+from base.text import size
 from daemon.config.options import LOG_LEVELS
 from worker.engine.runtime.runtimes import OWN_RUNTIMES
 
@@ -160,7 +161,15 @@ def _log_options(given: dict[str, str] | list[str]) -> dict[str, str]:
     return dict(item.partition("=")[::2] for item in given) if isinstance(given, list) else given
 
 
+def _host_reserve(given: Any) -> int:
+    found = size(str(given))
+    if found is None:
+        raise InvalidArgument(f"host-reserve: {given!r} is not a size such as 256MB")
+    return found
+
+
 READERS: Mapping[str, Callable[[Any], Any]] = {
+    "host-reserve": _host_reserve,
     **dict.fromkeys(("data-root", "exec-root", "pidfile", "swarm-root-ca", "tlscacert", "tlscert", "tlskey"), _path),
     **{
         key: partial(_at_least_one, key)

@@ -91,6 +91,8 @@ class Config(msgspec.Struct, frozen=True):
     max_concurrent_uploads: int = 5
     max_download_attempts: int = 5
     pull_from_peers: bool = True
+    host_reserve: int | None = None
+    """Bytes. None: the default, which depends on the installation."""
     image_policy: ImagePolicy = ImagePolicy()
     task_logs: Limits = Limits()
     builder_gc: tuple[CacheRule, ...] = ()

@@ -15,9 +15,10 @@ from api.types.usage import FINDINGS_MAX, HostFinding
 from base import openfiles
 from daemon.engine import Engine
 from daemon.hostchecks import rules
+from daemon.hostchecks.meter import Meter
 from daemon.hostchecks.rules import Space
 from worker.engine.files import pathcalls
-from worker.engine.runtime.cgroups import CGROUPS
+from worker.engine.reserve.usage import number, text
 
 if TYPE_CHECKING:
     from daemon.swarm.node import SwarmMember
@@ -38,6 +39,7 @@ class HostChecks:
         self._data_root = data_root
         self._engine = engine
         self._refused_logins = refused_logins
+        self._meter = Meter(engine.reserve, engine.runtime.cgroup)
         self.findings: list[HostFinding] = []
         """Empty outside a swarm."""
 
@@ -46,6 +48,12 @@ class HostChecks:
         try:
             while True:
                 found = [*await asyncio.to_thread(self._of_kernel), *await self._of_other_disks(), *self._of_engine()]
+                containers = self._engine.containers
+                found += await asyncio.to_thread(
+                    self._meter.findings, containers.running_records(), list(containers.host_kills)
+                )
+                if member.manager is not None:
+                    found += rules.slow_disk(member.manager.raft.slow_write_s())
                 if (clock := member.agent.clock) is not None:
                     found += rules.clock(clock.ahead_s, clock.round_trip_s)
                 self.findings = member.findings = found[:FINDINGS_MAX]
@@ -56,12 +64,11 @@ class HostChecks:
     def _of_kernel(self) -> list[HostFinding]:
         found = [
             *rules.network(
-                forwarding=_text("/proc/sys/net/ipv4/ip_forward").strip() != "0",
-                connections=_number("/proc/sys/net/netfilter/nf_conntrack_count"),
-                connections_max=_number("/proc/sys/net/netfilter/nf_conntrack_max"),
+                forwarding=text("/proc/sys/net/ipv4/ip_forward").strip() != "0",
+                connections=number("/proc/sys/net/netfilter/nf_conntrack_count"),
+                connections_max=number("/proc/sys/net/netfilter/nf_conntrack_max"),
             ),
             *rules.open_files(*openfiles.usage(os.getpid())),
-            *(list(rules.memory(*cgroup_memory(CGROUPS))) or rules.memory(*_host_memory())),
         ]
         with suppress(OSError):
             found += rules.inodes(str(self._data_root), _space(str(self._data_root)))
@@ -75,7 +82,7 @@ class HostChecks:
             for mount in record.mounts
             if mount.rw and mount.source and mount.type in ("volume", "bind")
         }
-        mounts = rules.writable_mounts(await asyncio.to_thread(_text, "/proc/self/mountinfo")) if users else {}
+        mounts = rules.writable_mounts(await asyncio.to_thread(text, "/proc/self/mountinfo")) if users else {}
         seen = {"", mounts.get(rules.mount_point_of(os.path.abspath(self._data_root), mounts), "")}
         found: list[HostFinding] = []
         for path, user in sorted(users.items()):
@@ -104,35 +111,7 @@ class HostChecks:
                 yield rules.registry_login(service_id, digest, error)
 
 
-def cgroup_memory(root: Path) -> tuple[int, int]:
-    """Bytes in use and the limit, of a host that is itself a container. The limit is 0 without one."""
-    if (root / "memory.max").exists():
-        directory, limit, usage, prefix = root, "memory.max", "memory.current", ""
-    else:
-        directory, limit, usage, prefix = root / "memory", "memory.limit_in_bytes", "memory.usage_in_bytes", "total_"
-    stat = dict(line.split() for line in _text(directory / "memory.stat").splitlines())
-    caches = sum(int(stat.get(prefix + name, 0)) for name in ("active_file", "inactive_file", "slab_reclaimable"))
-    return _number(directory / usage) - caches, _number(directory / limit)
-
-
-def _host_memory() -> tuple[int, int]:
-    sizes = {words[0]: int(words[1]) * 1024 for words in map(str.split, _text("/proc/meminfo").splitlines())}
-    total = sizes.get("MemTotal:", 0)
-    return total - sizes.get("MemAvailable:", total), total
-
-
 def _space(path: str) -> Space:
     found = os.statvfs(path)
     used = found.f_blocks - found.f_bfree
     return Space(used * found.f_frsize, (used + found.f_bavail) * found.f_frsize, found.f_files, found.f_favail)
-
-
-def _text(path: str | Path) -> str:
-    with suppress(OSError):
-        return Path(path).read_text(errors="replace")
-    return ""
-
-
-def _number(path: str | Path) -> int:
-    text = _text(path).strip()
-    return int(text) if text.isdecimal() else 0

@@ -13,7 +13,6 @@ CONNECTIONS: Final = 0.9
 """Part of the capacity of connection tracking. Beyond this, packets are about to be dropped."""
 OPEN_FILES: Final = 0.8
 """Part of the daemon's limit of open files. Beyond this, starts are about to fail."""
-MEMORY: Final = 0.95
 FEW_INODES: Final = 50_000
 CLOCK_S, CLOCK_BAD_S = 5.0, 60.0
 PRUNE: Final = "check the usage with docker system df, and remove unused data with docker system prune -a"
@@ -86,14 +85,12 @@ def _lacks_inodes(space: Space) -> bool:
     return space.free_inodes < min(space.inodes / 10, FEW_INODES)
 
 
-def memory(used: int, limit: int) -> Iterator[HostFinding]:
-    """`used`: without the caches that the kernel can free."""
-    if limit and used >= MEMORY * limit:
+def slow_disk(waited_s: float) -> Iterator[HostFinding]:
+    if waited_s:
         yield HostFinding(
-            check="memory",
-            what=f"{used / limit:.0%} of the memory ({limit / 2**30:.1f} GiB) is in use: processes will be killed",
-            hint="find the largest containers with docker stats, and give their services --limit-memory and "
-            "--reserve-memory",
+            check="slow-disk",
+            what=f"a write of the Raft log has waited {waited_s:.0f} s for the disk, so changes of the swarm are slow",
+            hint="docker stats shows which containers write much; otherwise ask the provider about this disk",
         )
 
 

@@ -206,7 +206,7 @@ def _cells(service: Service, tasks: Iterable[Task], nodes: Mapping[str, Node]) -
     for node_id, node in nodes.items():
         has = node.description
         free_cpus = (has.nano_cpus if has is not None else 0) - cpus[node_id]
-        free_memory = (has.memory_bytes if has is not None else 0) - memory[node_id]
+        free_memory = (has.offered_memory_bytes if has is not None else 0) - memory[node_id]
         found[node_id] = Cell(node, own[node_id], total[node_id], free_cpus, free_memory)
     return found
 

@@ -9,6 +9,7 @@ from msgspec.structs import replace
 
 from api.types.objects import Node, NodeState, Service, Task, TaskState
 from api.types.overview import FAULT, WARNING, Problem
+from api.types.victims import HOST_OUT_OF_MEMORY
 from api.types.volumesets import VolumeSet
 from base.clock import NS, parse_time
 from manager.orchestrator.slots import meets
@@ -36,7 +37,7 @@ _OF_SAME_OBJECT: Final = {
     "registry-login": ("crash-loop",),
     "proxy": ("node-down",),
     "overlay": ("node-down",),
-    "daemon": ("node-down", "disk", "inodes"),
+    "daemon": ("node-down", "disk", "inodes", "pids"),
 }
 """By check: the checks that explain it. There are no cycles."""
 
@@ -109,6 +110,8 @@ def _of_hosts(view: View, service: Service, check: str) -> Iterator[str]:
     for task in view.tasks_of_service(service.id):
         if check in ("crash-loop", "run-failed") and "no space left" in task.status.err:
             yield from (key("disk", task.node_id), key("inodes", task.node_id))
+        elif check in ("crash-loop", "run-failed") and HOST_OUT_OF_MEMORY in task.status.err:
+            yield key("memory", task.node_id)
         elif check in ("route", "http-errors") and task.wanted:
             yield key("overlay", task.node_id)
     if check == "route":  # also the proxy's own node may be cut off

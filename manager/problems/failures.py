@@ -9,6 +9,7 @@ from api.types.objects import Service, Task, TaskState
 from api.types.overview import Problem
 from api.types.stacks import ONE_OFF_LABEL
 from api.types.swarm import RESTART_DELAY_NS
+from api.types.victims import HOST_OUT_OF_MEMORY
 from api.wire.hints import hint
 from base.clock import NS
 from manager.controlapi.pendingreasons import span
@@ -103,6 +104,8 @@ def _end(last: Task | None) -> str:
         return f"becomes unhealthy {lived}" if status.ran_at else "never passes its health check"
     if not status.ran_at and status.err and "non-zero exit" not in status.err:
         return "fails to start"
+    if HOST_OUT_OF_MEMORY in status.err:
+        return f"is killed {lived} because its node is out of memory"
     if "out of memory" in status.err:
         return f"runs out of memory {lived}"
     return f"exits with code {status.exit_code} {lived}"

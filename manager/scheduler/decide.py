@@ -114,7 +114,7 @@ def _info(node: Node, totals: Totals | None = None) -> NodeInfo:
     return NodeInfo(
         node,
         nano_cpus=(description.nano_cpus if description is not None else 0) - taken.nano_cpus,
-        memory_bytes=(description.memory_bytes if description is not None else 0) - taken.memory_bytes,
+        memory_bytes=(description.offered_memory_bytes if description is not None else 0) - taken.memory_bytes,
         tasks=taken.tasks,
         service_tasks=dict(taken.service_tasks),
         generic_resources=GenericResourcePool(description.generic_resources if description is not None else ()),

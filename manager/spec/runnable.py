@@ -26,6 +26,7 @@ def why_no_node(nodes: Sequence[Node], spec: ServiceSpec) -> str:
         if not described:
             return f"no suitable node allows {', '.join(sorted(options))}. Start shoald with --allow-service-options"
     needed = reservations_of(spec.task_template)
-    if not any(node.nano_cpus >= needed.nano_cpus and node.memory_bytes >= needed.memory_bytes for node in described):
+    with_cpus = [description for description in described if description.nano_cpus >= needed.nano_cpus]
+    if not any(description.offered_memory_bytes >= needed.memory_bytes for description in with_cpus):
         return "insufficient resources: no suitable node has the CPUs and the memory that it reserves"
     return ""

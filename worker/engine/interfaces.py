@@ -86,6 +86,15 @@ class Exit(msgspec.Struct, frozen=True):
     error: str = ""
 
 
+class OomKill(msgspec.Struct, frozen=True):
+    """The kernel has killed a process for want of memory."""
+
+    by_host: bool = False
+    """The container had not reached a limit of its own."""
+    peak_bytes: int = 0
+    """The most that the container has used; 0 if unknown."""
+
+
 class CheckLimits(msgspec.Struct, frozen=True):
     """Of a health check."""
 
@@ -150,8 +159,8 @@ class Process(Protocol):
         """The process's end. May be called many times, also after a restart of the daemon."""
         ...
 
-    async def next_oom(self) -> bool:
-        """Wait until the OOM killer kills a process of this container. False after the main process has ended."""
+    async def next_oom(self) -> OomKill | None:
+        """Wait until the OOM killer kills a process of this container. None after the main process has ended."""
         ...
 
     async def attach(self) -> Stream:

@@ -25,6 +25,7 @@ from api.types.genericresource import environment
 from api.types.mount import Mount as EngineMount
 from api.types.objects import Task
 from api.types.swarm import HOST_NETWORK, DNSConfig, HealthCheck, Mount, Privileges, ResourceRequirements, VolumeOptions
+from api.types.victims import oom_score_of
 from api.wire import httplabels, publishing, runoptions
 from base.clock import NS
 from worker.engine.containers.config.hostconfig import CPU_QUOTA_US_MIN, INT64_MAX, MEMORY_BYTES_MIN
@@ -153,7 +154,7 @@ def _host(task: Task, cpus: int, of_interface: Callable[[str], Sequence[str]]) -
         sysctls=dict(spec.sysctls) or None,
         cap_add=list(spec.capability_add) or None,
         cap_drop=list(spec.capability_drop) or None,
-        oom_score_adj=spec.oom_score_adj,
+        oom_score_adj=oom_score_of(task.spec),
         ulimits=[Ulimit(name=each.name, soft=each.soft, hard=each.hard) for each in spec.ulimits],
         port_bindings=_bindings(task, of_interface) or None,
     )

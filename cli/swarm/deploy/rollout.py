@@ -18,6 +18,7 @@ from api.types.container import ContainerBrief
 from api.types.servicestatus import PlannedChange, PlannedResult, PlanRequest, ServiceReport
 from api.types.swarm import MONITOR_NS, ServiceSpec
 from api.types.swarm_views import Iteration, NodeView, ServiceCreated, ServiceView, TaskView
+from api.types.victims import HOST_OUT_OF_MEMORY
 from api.wire.stdcopy import Deframer
 from base.clock import NS
 from cli.output import printable
@@ -326,7 +327,7 @@ class Rollout:
             return
         with contextlib.suppress(ShoalError):
             state = self._client.get(f"/containers/task/{task.id}/json", ContainerBrief).state
-            if state.oom_killed:
+            if state.oom_killed and HOST_OUT_OF_MEMORY not in (task.status.err or ""):
                 yield "it exceeded its memory limit"
             for check in state.health.log[-1:] if state.health else ():
                 yield f"last health check: exit {check.exit_code}: {check.output.strip()}"

@@ -371,7 +371,7 @@ def test_a_host_at_its_memory_limit(drill: Drill) -> None:
         hierarchy.mount / CGROUP / drill.lab.name / "m3" / ("memory.max" if hierarchy.v2 else "memory.limit_in_bytes")
     )
     drill.sh("m3", "mkdir /run/big && mount -t tmpfs -o size=2g x /run/big && fallocate -l 1g /run/big/file")
-    measure = "from daemon.hostchecks.loop import *; print(cgroup_memory(CGROUPS)[0])"
+    measure = 'from worker.engine.reserve.usage import *; print(cgroup_memory(find_groups("/")).used)'
     used = int(drill.sh("m3", f"{sys.executable} -c '{measure}'"))  # includes about 3 % for this process
     limit.write_text(str(used))
     try:

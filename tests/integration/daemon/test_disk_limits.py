@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from daemon.logrotation import MARKER
+from daemon.newdefaults import ROTATE_LOGS
 from lab.wait import until
 from tests.integration.cli import Cli
 from tests.integration.shoald import running
@@ -60,4 +60,4 @@ def test_logs_are_rotated_on_a_new_data_root_only(data_root: Path) -> None:
             assert len(list((data_root / "containers" / container).glob("*-json.log*"))) == (2 if new else 1)
             assert api.ok("GET", "/debug/log-rotation") == {"UnlimitedByDefault": not new}
             api.clear()
-        (data_root / MARKER).unlink(missing_ok=True)
+        (data_root / ROTATE_LOGS).unlink(missing_ok=True)

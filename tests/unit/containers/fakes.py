@@ -83,9 +83,8 @@ class FakeProcess:
     async def wait(self) -> Exit:
         return await asyncio.shield(self.exit)
 
-    async def next_oom(self) -> bool:
+    async def next_oom(self) -> None:
         await self.wait()
-        return False
 
     async def attach(self) -> FakeStream:
         if self.exit.done():

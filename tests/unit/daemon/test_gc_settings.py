@@ -13,7 +13,7 @@ from api.types.build import CacheLimits
 from api.types.container import LogConfig
 from base.clock import NS
 from daemon.config.settings import Config, load
-from daemon.logrotation import rotates_by_default
+from daemon.newdefaults import RESERVE_HOST, ROTATE_LOGS, new_defaults
 from worker.engine.gc.policy import CacheRule, ImagePolicy
 from worker.engine.logs.drivers.options import log_file_limits
 
@@ -59,13 +59,13 @@ def test_an_invalid_builder_gc_is_reported_and_removes_nothing(tmp_path: Path) -
     assert found.without_effect == ("builder: gc: defaultKeepStorage: 'much' is not a size such as 20GB",)
 
 
-def test_only_a_new_data_root_rotates_logs_and_goes_on_doing_so(tmp_path: Path) -> None:
+def test_only_a_new_data_root_gets_the_new_defaults_and_keeps_them(tmp_path: Path) -> None:
     new, old = tmp_path / "new", tmp_path / "old"
     new.mkdir()
-    assert rotates_by_default(new)
+    assert {ROTATE_LOGS, RESERVE_HOST} <= (defaults := new_defaults(new))
     for root in (new, old):
         (root / "containers").mkdir(parents=True)
-    assert (rotates_by_default(new), rotates_by_default(old)) == (True, False)
+    assert (new_defaults(new), new_defaults(old)) == (defaults, frozenset())
 
 
 @pytest.mark.parametrize(

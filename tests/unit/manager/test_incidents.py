@@ -25,8 +25,7 @@ from api.types.overview import FAULT, WARNING, Problem, flattened
 from api.types.swarm import ReplicatedJob, RestartPolicy, ServiceMode
 from api.types.usage import NodeUsage, ProxyUsage, RequestCounts
 from base.clock import NS
-from daemon.hostchecks import rules
-from daemon.hostchecks.loop import cgroup_memory
+from daemon.hostchecks import rules, shortages
 from manager.dispatcher import absences
 from manager.orchestrator.slots import Slot, make_task
 from manager.problems.causes import grouped
@@ -34,6 +33,8 @@ from manager.problems.errorrates import ErrorRates
 from manager.problems.rules import Observations, is_sound, judge
 from tests.unit.manager import make
 from tests.unit.manager.test_problems import DATABASE, NOW, NOW_S, changed, ended, labelled, slot_history, view
+from worker.engine.reserve.usage import cgroup_memory
+from worker.engine.runtime.cgroups import Groups
 
 N1 = make.node("n1")
 ROUTE = {"shoal.http.host": "shop.test", "shoal.http.port": "80", "shoal.http.tls": "off"}
@@ -200,14 +201,14 @@ def test_the_findings_of_a_host_are_problems(tmp_path: Path) -> None:
     for name, text in {"max": "1000", "current": "990", "stat": "anon 900\nactive_file 5\ninactive_file 15"}.items():
         (tmp_path / f"memory.{name}").write_text(text)
     findings = [
-        *rules.memory(*cgroup_memory(tmp_path)),
+        *shortages.memory(cgroup_memory(Groups(2, tmp_path, "")), {}, []),
         *rules.inodes("/data", rules.Space(1, 100, 1000, 0)),
         *rules.inodes("/btrfs", rules.Space(1, 100, 0, 0)),
         *rules.other_disk("/mnt/db", "volume db", rules.Space(97, 100, 1000, 900)),
         *rules.other_disk("/mnt/ok", "volume ok", rules.Space(50, 100, 1000, 900)),
     ]
     assert faults(usages={"n1": NodeUsage(findings=findings)}) == [
-        "Node host-n1: 97% of the memory (0.0 GiB) is in use: processes will be killed",
+        "Node host-n1: 97% of the memory (1kB) is in use: processes will be killed",
         "Node host-n1: only 0 of 1000 inodes are free for /data",
         "Node host-n1: the disk of volume db is 97% full",
     ]

@@ -143,7 +143,7 @@ class StageBuild:
         except ShoalError as error:
             text = error.message
             if isinstance(error, CommandFailed):
-                text = f'process "{error.command}" did not complete successfully: exit code: {error.code}'
+                text = f'process "{error.command}" did not complete successfully: exit code: {error.outcome}'
             self._reporter.failed(text)
             raise BuildFailed(text, instruction.line, instruction.last) from error
         except asyncio.CancelledError:

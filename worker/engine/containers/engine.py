@@ -122,6 +122,7 @@ class Containers:
             log_shipper.begin(container)
 
         runs = Supervisor(deps, rootfs, starter, self.execs, began)
+        self.host_kills = runs.host_kills
         lifecycle = Lifecycle(deps, runs)
         remover = Remover(deps, rootfs, lifecycle, self.execs, log_shipper, populator)
         runs.over = remover.after_end

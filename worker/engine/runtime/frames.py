@@ -24,7 +24,7 @@ READY, FAILED, ENDED, STARTED, EXIT, LISTENING, OOM = 20, 21, 22, 23, 24, 25, 26
 """READY: JSON {"pid": N, "log": the log's present end, for attachers (jsonfile.place)}. FAILED: text. ENDED: nothing.
 STARTED: error text, empty after a good start. EXIT: JSON {"code", "at_ns", "oom", "error"}, the last frame of a
 connection. LISTENING: to the first control connection, once attachers can connect. OOM: to control connections, the
-kernel has killed a process of the container."""
+kernel has killed a process of the container; JSON {"by_host", "peak_bytes"}, or nothing from monitors before 0.4.0."""
 
 
 class FrameError(Exception):

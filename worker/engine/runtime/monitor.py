@@ -222,8 +222,9 @@ class Monitor:
     def _report_oom(self) -> None:
         daemons = [connection for connection in self._peers if connection.role == frames.CONTROL]
         self._oom_unreported = not daemons
+        details = json.dumps(self._oom.details() if self._oom is not None else {}).encode()
         for connection in daemons:
-            self._peers.send(connection, frames.OOM)
+            self._peers.send(connection, frames.OOM, details)
 
     def _ready(self, log: dict[str, Any] | None = None) -> bytes:
         return json.dumps({"pid": self._pid, "log": log}).encode()

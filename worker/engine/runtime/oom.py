@@ -87,11 +87,25 @@ class Oom:
             self._seen = count
             self._killed()
 
-    def _count(self) -> int:
+    def details(self) -> dict[str, int]:
+        """The fields of `interfaces.OomKill`."""
+        if self._path.endswith("memory.events"):
+            # `oom` counts only how often this cgroup's own limit was the cause.
+            return {"by_host": not self._count("oom"), "peak_bytes": self._number("memory.peak")}
+        peak, limit = self._number("memory.max_usage_in_bytes"), self._number("memory.limit_in_bytes")
+        return {"by_host": peak < 0.98 * limit, "peak_bytes": peak}
+
+    def _number(self, name: str) -> int:
+        try:
+            return int(smallfiles.read(f"{os.path.dirname(self._path)}/{name}"))
+        except (OSError, ValueError):
+            return 0
+
+    def _count(self, counter: str = "oom_kill") -> int:
         try:
             for line in smallfiles.read(self._path).split("\n"):
                 name, _, value = line.partition(" ")
-                if name == "oom_kill":
+                if name == counter:
                     return int(value)
         except OSError:
             pass

@@ -14,9 +14,11 @@ from collections.abc import AsyncIterator, Callable
 from pathlib import Path
 from typing import Any, TypeVar, cast
 
+import msgspec
+
 from api.errors import Conflict, Internal, NotFound
 from base.libc import pidfd_open, pidfd_send_signal
-from worker.engine.interfaces import Exit, LogEnd
+from worker.engine.interfaces import Exit, LogEnd, OomKill
 from worker.engine.runtime import frames
 
 _T = TypeVar("_T")
@@ -39,8 +41,8 @@ class EndedProcess:
     async def wait(self) -> Exit:
         return self._exit
 
-    async def next_oom(self) -> bool:
-        return False
+    async def next_oom(self) -> OomKill | None:
+        return None
 
     async def attach(self) -> MonitorStream:
         raise Conflict("the process has ended")
@@ -66,7 +68,7 @@ class MonitoredProcess(asyncio.Protocol):
         self._exit: asyncio.Future[Exit] = loop.create_future()
         self._left: asyncio.Future[None] = loop.create_future()
         self._started: deque[asyncio.Future[str]] = deque()
-        self._oom_pending = False
+        self._oom_pending: OomKill | None = None
         self._oom_or_exit = asyncio.Event()
         self._pidfd = -1
         self.silent = False
@@ -91,7 +93,7 @@ class MonitoredProcess(asyncio.Protocol):
             elif kind == frames.STARTED and self._started:
                 _resolve(self._started.popleft(), payload.decode(errors="replace"))
             elif kind == frames.OOM:
-                self._oom_pending = True
+                self._oom_pending = msgspec.json.decode(payload or b"{}", type=OomKill)
                 self._oom_or_exit.set()
             elif kind == frames.EXIT:
                 self._ended(parse_exit(payload))
@@ -226,11 +228,11 @@ class MonitoredProcess(asyncio.Protocol):
     async def wait(self) -> Exit:
         return await asyncio.shield(self._exit)
 
-    async def next_oom(self) -> bool:
+    async def next_oom(self) -> OomKill | None:
         if not self.ended:
             await self._oom_or_exit.wait()
         self._oom_or_exit.clear()
-        pending, self._oom_pending = self._oom_pending, False
+        pending, self._oom_pending = self._oom_pending, None
         return pending
 
     async def attach(self) -> MonitorStream:

@@ -17,6 +17,7 @@ import asyncio
 import contextlib
 import posixpath
 import re
+from collections.abc import Mapping
 from pathlib import Path
 from typing import Final
 
@@ -30,6 +31,10 @@ from worker.engine.runtime.spec import DEFAULT_CGROUP_PARENT
 TIMEOUT_S: Final = 60.0
 STOP_S: Final = 15
 """When a scope is stopped, from SIGTERM to SIGKILL."""
+INFINITY: Final = 2**64 - 1
+"""As the value of a limit."""
+MONITORS_WEIGHT: Final = 1000
+"""Ten times a container's. All monitors and the check runner share one cgroup, and carry every container's output."""
 _POLL_S = 0.002
 _PRIVATE_SOCKET = "/run/systemd/private"
 """systemctl uses it, too. It works on hosts without a D-Bus daemon."""
@@ -143,6 +148,7 @@ async def _enter(systemd: dbus.Connection, scope: Scope, pid: int) -> bool:
         if unified():
             (CGROUPS / scope.cgroup.lstrip("/") / _MONITORS).mkdir(exist_ok=True)
             await systemd.call(_MANAGER, "AttachProcessesToUnit", "ssau", scope.name, f"/{_MONITORS}", [pid])
+            _favor_monitors(CGROUPS / scope.cgroup.lstrip("/"))
         elif not started:
             await systemd.call(_MANAGER, "AttachProcessesToUnit", "ssau", scope.name, "", [pid])
     except (OSError, dbus.CallError):
@@ -152,13 +158,30 @@ async def _enter(systemd: dbus.Connection, scope: Scope, pid: int) -> bool:
     return started or await _active(systemd, scope)
 
 
+def _favor_monitors(scope: Path) -> None:
+    for controller in ("cpu", "io"):
+        with contextlib.suppress(OSError):  # the host does not offer this controller
+            (scope / "cgroup.subtree_control").write_text(f"+{controller}")
+            (scope / _MONITORS / f"{controller}.weight").write_text(str(MONITORS_WEIGHT))
+
+
+async def set_properties(unit: str, properties: Mapping[str, int]) -> None:
+    """Until the host reboots. Raises Internal."""
+    values = [(name, ("t", value)) for name, value in properties.items()]
+    try:
+        async with asyncio.timeout(TIMEOUT_S), dbus.connect(_PRIVATE_SOCKET, direct=True) as systemd:
+            await systemd.call(_MANAGER, "SetUnitProperties", "sba(sv)", unit, True, values)
+    except (OSError, dbus.CallError) as error:
+        raise Internal(f"systemd cannot change {unit}: {str(error) or 'no response'}") from None
+
+
 def _settings(scope: Scope, pid: int) -> list[tuple[str, tuple[str, object]]]:
     return [
         ("Description", ("s", scope.description)),
         ("Slice", ("s", scope.slice)),
         ("PIDs", ("au", [pid])),
         ("Delegate", ("b", True)),
-        ("TasksMax", ("t", 2**64 - 1)),
+        ("TasksMax", ("t", INFINITY)),
         ("CollectMode", ("s", "inactive-or-failed")),
         ("TimeoutStopUSec", ("t", STOP_S * 1_000_000)),
         ("Before", ("as", [own_service(Path("/proc/self/cgroup").read_text())])),

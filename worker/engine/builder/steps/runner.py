@@ -16,8 +16,10 @@ import msgspec
 from msgspec.structs import replace
 
 from api.errors import NotFound, ShoalError
+from api.types import victims
 from api.types.build import BuildRequest
 from api.types.container import (
+    ContainerInspect,
     ContainerSummary,
     CreateBody,
     CreateOptions,
@@ -34,6 +36,8 @@ from worker.engine.containers.io.attach import AttachSession
 from worker.engine.containers.model import BUILD_LABEL
 from worker.engine.interfaces import STDERR
 
+CPU_SHARES = 256
+"""A quarter of the default: a build can wait, and a site's requests cannot."""
 _FRAME_HEAD = 8
 _NO_PROGRAM = b"xec format error"
 """What runtimes and shells say where the kernel answers ENOEXEC."""
@@ -49,6 +53,8 @@ class BuildContainers(Protocol):
     async def start(self, ref: str, private_env: Sequence[str] = ()) -> None: ...
 
     async def wait(self, ref: str) -> int: ...
+
+    async def inspect(self, ref: str) -> ContainerInspect: ...
 
     async def attach(self, ref: str, options: AttachOptions) -> AttachSession: ...
 
@@ -66,11 +72,13 @@ class BuildContainers(Protocol):
 class CommandFailed(ShoalError):
     """A RUN ended with a status other than 0. The build ends with the same status."""
 
-    def __init__(self, words: Sequence[str], code: int) -> None:
+    def __init__(self, words: Sequence[str], code: int, reason: str = "") -> None:
+        """`reason`: why the engine or the kernel has ended the command."""
+        self.outcome = f"{code} ({reason})" if reason else str(code)
         self.unknown_program = False
         """The kernel can't run the command's program: it is for another kind of machine."""
         self.command = " ".join(words)
-        super().__init__(f"The command '{self.command}' returned a non-zero code: {code}")
+        super().__init__(f"The command '{self.command}' returned a non-zero code: {self.outcome}")
         self.code = code
 
 
@@ -171,7 +179,7 @@ class Runner:
                 keep = not request.force_remove
                 if not keep:
                     reporter.note(removing)
-                error = CommandFailed(command.words, code)
+                error = CommandFailed(command.words, code, (await self._containers.inspect(container)).state.error)
                 error.unknown_program = _NO_PROGRAM in output.last
                 raise error
             yield container, self._containers.upper(container)
@@ -213,7 +221,8 @@ def host_config(request: BuildRequest, command: Command) -> HostConfig:
     return HostConfig(
         memory=limits.memory,
         memory_swap=limits.memory_swap,
-        cpu_shares=limits.cpu_shares,
+        cpu_shares=limits.cpu_shares or CPU_SHARES,
+        oom_score_adj=victims.BUILD_STEP,
         cpu_period=limits.cpu_period,
         cpu_quota=limits.cpu_quota,
         cpuset_cpus=limits.cpuset_cpus,

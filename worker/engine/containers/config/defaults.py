@@ -36,7 +36,9 @@ class Defaults(msgspec.Struct, frozen=True):
     replace_docker: bool = False
     """Links and paths have the names that dockerd gives them."""
     rotate_logs: bool = False
-    """json-file logs without `max-size` are rotated too. This is no setting; see daemon/logrotation.py."""
+    """json-file logs without `max-size` are rotated too. This is no setting; see daemon/newdefaults.py."""
+    task_pids_limit: int = 0
+    """For tasks and build steps without a limit of their own. It follows from the setting `host-reserve`."""
 
     def fill_in(self, host: HostConfig) -> HostConfig:
         """The same configuration, with the defaults in all open fields but the runtime."""

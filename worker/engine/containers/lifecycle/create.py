@@ -12,7 +12,7 @@ import msgspec
 from msgspec.structs import replace
 
 from api.errors import InvalidArgument, NotFound
-from api.types.container import CreateBody, CreateOptions, CreateResponse, HostConfig
+from api.types.container import TASK_ID_LABEL, CreateBody, CreateOptions, CreateResponse, HostConfig
 from api.types.endpoint import EndpointSettings
 from base import cpus
 from base.ids import hex_id, short_id
@@ -36,7 +36,7 @@ from worker.engine.containers.deps import Deps
 from worker.engine.containers.lifecycle.namespaces import network_request
 from worker.engine.containers.lifecycle.oci import resources, tmpfs_options
 from worker.engine.containers.lifecycle.sources import check_exists
-from worker.engine.containers.model import ContainerRecord, MountRecord
+from worker.engine.containers.model import BUILD_LABEL, ContainerRecord, MountRecord
 from worker.engine.containers.rootfs.layered import check_volume_targets, check_working_directory
 from worker.engine.containers.rootfs.rootfs import Rootfs
 from worker.engine.containers.store import Container
@@ -113,6 +113,10 @@ class Creator:
             if mount.must_exist and await deps.docker_paths.of(mount.source) is None:
                 await check_exists(mount)
         host, warnings = normalise(host, cpus.for_containers(), memory_nodes(), deps.defaults)
+        # Plain containers keep Docker's behavior, and share only the limit of all containers.
+        is_managed = not {TASK_ID_LABEL, BUILD_LABEL}.isdisjoint(body.labels or ())
+        if is_managed and not host.pids_limit and deps.defaults.task_pids_limit and deps.host.pids:
+            host.pids_limit = deps.defaults.task_pids_limit
         host.cgroupns_mode = host.cgroupns_mode or ("private" if deps.host.cgroup_version == 2 else "host")
         if deps.remap.home is not None and host.userns_mode != "host":
             _check_remapped(host)

@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
+import re
 import signal
 from collections import deque
 from collections.abc import Sequence
@@ -26,6 +27,8 @@ from worker.engine.containers.deps import Deps
 from worker.engine.containers.lifecycle.execs import Execs
 from worker.engine.containers.states import Status
 from worker.engine.containers.store import Container
+from worker.engine.reserve import usage
+from worker.engine.runtime.cgroups import find_groups
 
 log = logging.getLogger(__name__)
 
@@ -38,6 +41,10 @@ PROBES_KEPT = 5
 OUTPUT_BYTES_MAX = 4096
 HUNG_EXIT_CODE = -1
 KILLED_EXIT_CODE = 128 + signal.SIGKILL
+_TIMED_OUT = "Health check exceeded timeout"
+_SHORTAGE = re.compile(
+    "resource temporarily unavailable|cannot allocate memory|too many open files|no space left on device", re.IGNORECASE
+)
 _END_HEARD_S = 2.0
 _EXITING = 0x4
 """The kernel's flag (`PF_EXITING`) of a process that is being taken down."""
@@ -79,6 +86,11 @@ def judge(status: str, streak: int, *, passed: bool, starting: bool, retries: in
         return status, 0
     streak += 1
     return (UNHEALTHY if streak >= retries else status), streak
+
+
+def is_start_failure(code: int, output: str) -> bool:
+    """Whether the engine's own error names a shortage. What a check prints is the user's text, and does not count."""
+    return code == HUNG_EXIT_CODE and not output.startswith(_TIMED_OUT) and bool(_SHORTAGE.search(output))
 
 
 def pause_ns(config: HealthConfig, status: str, age_ns: int) -> int:
@@ -152,6 +164,8 @@ class HealthChecks:
         watch.log.append(Probe(begun, now, code, output))
         self.checks.observe((now - begun) / NS)
         self.checks.failed += code != 0
+        if code != 0 and self._was_prevented(container, code, output):
+            return
         before = watch.status
         watch.status, watch.streak = judge(
             before,
@@ -166,6 +180,14 @@ class HealthChecks:
             action = f"health_status: {watch.status}"
             self._deps.events.publish("container", action, container.id, container.attributes())
 
+    def _was_prevented(self, container: Container, code: int, output: str) -> bool:
+        """Whether the host's shortage kept a failed check from running. That says nothing about the container, and its
+        replacement could not start either."""
+        cgroup = self._deps.runtime.cgroup(container.record.pid)
+        if not cgroup or usage.is_exhausted(usage.cgroup_pids(find_groups(cgroup))):
+            return False  # it has reached a limit of its own
+        return is_start_failure(code, output) or usage.lacks_pids(cgroup)
+
     async def _probe(self, container: Container, line: list[str], timeout_s: float) -> tuple[int, str]:
         """(exit code, beginning of the output)."""
         try:
@@ -176,7 +198,7 @@ class HealthChecks:
             return result.code, _text(result.output)
         time = f"{timeout_s:g}s" if timeout_s >= 1 else f"{timeout_s * 1000:g}ms"
         text = f": {_text(result.output)}" if result.output else ""
-        return HUNG_EXIT_CODE, f"Health check exceeded timeout ({time}){text}"
+        return HUNG_EXIT_CODE, f"{_TIMED_OUT} ({time}){text}"
 
 
 def _text(output: bytes) -> str:

@@ -8,11 +8,15 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from collections import deque
 from collections.abc import Awaitable, Callable
 from functools import partial
-from typing import Any
+from typing import Any, Final, NamedTuple
+
+from msgspec.structs import replace
 
 from api.errors import ShoalError
+from api.types.victims import HOST_OUT_OF_MEMORY
 from base.clock import NS
 from base.supervise import OnFailure, cancel_and_wait
 from worker.engine.containers.deps import Deps
@@ -23,9 +27,20 @@ from worker.engine.containers.model import ContainerRecord
 from worker.engine.containers.rootfs.rootfs import Rootfs
 from worker.engine.containers.states import Status
 from worker.engine.containers.store import Container
-from worker.engine.interfaces import Exit, Process
+from worker.engine.interfaces import Exit, OomKill, Process
 
 log = logging.getLogger(__name__)
+
+HOST_KILLS_MAX: Final = 100
+
+
+class HostKill(NamedTuple):
+    """The kernel has killed a process of a container, because the host was out of memory."""
+
+    at: float
+    """On the monotonic clock."""
+    record: ContainerRecord
+    peak_bytes: int
 
 
 class Supervisor:
@@ -42,6 +57,7 @@ class Supervisor:
         self._began = began
         self.over: Callable[[Container], None] = lambda _container: None
         """Hears of every ended container, after the cleaning up. Set by the engine."""
+        self.host_kills: deque[HostKill] = deque(maxlen=HOST_KILLS_MAX)
         self.final = False
         """The host goes down: the next daemon carries out all restarts."""
 
@@ -57,15 +73,21 @@ class Supervisor:
         )
 
     async def _watch(self, container: Container, process: Process) -> None:
-        while await process.next_oom():
-            await self._oom_killed(container, process)
+        killed_by_host = False
+        while (kill := await process.next_oom()) is not None:
+            killed_by_host = kill.by_host
+            await self._oom_killed(container, process, kill)
         ended = await process.wait()
+        if killed_by_host and ended.code and not ended.error:
+            ended = replace(ended, error=HOST_OUT_OF_MEMORY)
         if container.process is process:
             await self.ended(container, ended)
 
-    async def _oom_killed(self, container: Container, process: Process) -> None:
+    async def _oom_killed(self, container: Container, process: Process, kill: OomKill) -> None:
         """The kernel killed a process, and the container may still run."""
         if container.process is process:
+            if kill.by_host:
+                self.host_kills.append(HostKill(self._deps.clock.monotonic(), container.record, kill.peak_bytes))
             if not container.record.oom_killed:
                 await _step("record OOM kill", self._deps.store.save(container, oom_killed=True))
             self._deps.events.publish("container", "oom", container.id, container.attributes())

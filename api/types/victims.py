@@ -1,0 +1,31 @@
+"""The order in which the kernel kills processes when the host runs out of memory. Pure.
+
+The kernel adds a process's score to its share of the memory, in thousandths, and kills the highest. Without scores it
+kills the largest process, which is usually the database. Plain containers have the score 0.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from api.types.mountsharing import is_persistent, is_system_path
+from api.types.swarm import TaskSpec
+
+BUILD_STEP: Final = 1000
+UNRESERVED_TASK: Final = 600
+RESERVED_TASK: Final = 300
+"""Above that of data, because a task that leaks soon exceeds what it has reserved."""
+TASK_WITH_DATA: Final = 0
+
+HOST_OUT_OF_MEMORY: Final = "out of memory on the host"
+"""The error of a container that was killed although it had not reached a limit of its own."""
+
+
+def oom_score_of(spec: TaskSpec) -> int:
+    if spec.container_spec.oom_score_adj:
+        return spec.container_spec.oom_score_adj
+    for mount in spec.container_spec.mounts:
+        if is_persistent(mount) and not mount.read_only and not is_system_path(mount.source):
+            return TASK_WITH_DATA
+    reservations = spec.resources.reservations if spec.resources is not None else None
+    return RESERVED_TASK if reservations is not None and reservations.memory_bytes else UNRESERVED_TASK

@@ -1,0 +1,122 @@
+"""On a host of 1 GB, the kernel ends the culprit and not the service with data, and the problem names the culprit."""
+
+from __future__ import annotations
+
+import json
+
+import pytest
+
+from lab import swarm
+from lab.lab import running
+from lab.wait import until
+from tests.e2e.client import Today
+from tests.e2e.conftest import RUN
+from tests.support.smallhosts import FORK_BOMB, hold_memory, shrink
+
+pytestmark = pytest.mark.timeout(600)
+DEADLINE_S = 120
+CONTAINERS_LIMIT = "cat /sys/fs/cgroup/memory/shoal/memory.limit_in_bytes || cat /sys/fs/cgroup/shoal/memory.max"
+
+
+class Host:
+    def __init__(self, lab):
+        self.lab, self.docker = lab, Today(lab.socket("m1"))
+
+    def create(self, name, script, *options):
+        words = ["--detach", "--no-resolve-image", "--stop-grace-period=1s", f"--name={name}", *options]
+        self.docker.ok("service", "create", *words, "busybox", "sh", "-c", script)
+
+    def tasks(self, service):
+        return self.docker.http("GET", "/tasks?filters=" + json.dumps({"service": [service]}).replace(" ", "")).value
+
+    def state(self, service):
+        """Of the container of its only task."""
+        (task,) = self.tasks(service)
+        return self.docker.state(task["Status"]["ContainerStatus"]["ContainerID"])
+
+    def wait_for_task(self, service, text):
+        def find():
+            statuses = [task["Status"] for task in self.tasks(service)]
+            return next((status for status in statuses if text in status["State"] + status.get("Err", "")), None)
+
+        return until(find, timeout_s=DEADLINE_S, what=f"a task of {service} with {text}", interval_s=0.5)
+
+    def wait_for_problem(self, check, text):
+        def find():
+            problems = self.docker.http("GET", "/swarm/troubles").value
+            matches = [found for found in problems if found["Key"].startswith(f"{check}/") and text in found["What"]]
+            return matches[0] if matches else None
+
+        return until(find, timeout_s=DEADLINE_S, what=f"{check}: {text}", interval_s=1)
+
+
+@pytest.fixture(scope="module")
+def _host():
+    with running(f"{RUN}-small") as lab:
+        shrink(lab, "m1")
+        swarm.form(lab)
+        host = Host(lab)
+        health = ["--health-cmd=true | true", "--health-interval=500ms", "--health-retries=2"]
+        host.create("db", hold_memory(250), "--mount=source=data,target=/data", *health)
+        host.wait_for_task("db", "running")
+        yield host
+
+
+@pytest.fixture
+def host(_host):
+    """After each test, the service with data must be untouched."""
+    yield _host
+    others = [name for name in _host.docker.ok("service", "ls", "--format={{.Name}}").split() if name != "db"]
+    if others:
+        _host.docker.ok("service", "rm", *others)
+    until(lambda: len(_host.docker.ok("ps", "-q").split()) == 1, timeout_s=DEADLINE_S, what="the tasks to end")
+    state = _host.state("db")
+    assert (state["Running"], state["OOMKilled"], state["Health"]["Status"]) == (True, False, "healthy")
+
+
+def test_smaller_workers_of_a_leaking_task_are_killed_before_the_database(host):
+    host.create("leak", hold_memory(170, processes=4))
+    problem = host.wait_for_problem("memory", "leak")
+    assert "db" not in problem["What"]
+    assert problem["Why"].startswith("the largest users are leak (")
+
+
+def test_a_build_step_is_killed_before_any_task_and_says_why(host):
+    host.create("web", hold_memory(200))
+    host.wait_for_task("web", "running")
+    dockerfile = "FROM busybox\nRUN exec dd if=/dev/zero of=/dev/null bs=500M count=1000000\n"
+    done = host.docker.run("build", "-", stdin=dockerfile, timeout_s=DEADLINE_S)
+    assert "137 (out of memory on the host)" in done.out + done.err
+    host.wait_for_problem("memory", "build steps")
+    assert not host.state("web")["OOMKilled"]
+
+
+def test_a_kill_by_the_host_is_told_apart_from_the_limit_of_the_task(host):
+    grow = "exec dd if=/dev/zero of=/dev/null bs=700M count=1000000"
+    host.create("limited", grow, "--limit-memory=32M", "--restart-condition=none")
+    assert host.wait_for_task("limited", "failed")["Err"].endswith("(137): out of memory")
+    host.create("generous", grow, "--limit-memory=900M", "--restart-condition=none")
+    assert host.wait_for_task("generous", "failed")["Err"].endswith("(137): out of memory on the host")
+
+
+def test_the_scheduler_offers_only_what_the_reserve_leaves(host):
+    assert int(host.lab.run("m1", "sh", "-c", CONTAINERS_LIMIT).stdout) == 768 << 20
+    host.create("large", "sleep 1d", "--reserve-memory=800M")
+    host.wait_for_task("large", "insufficient resources")
+
+
+def test_a_fork_bomb_stops_at_its_own_limit_and_is_named(host):
+    host.create("bomb", FORK_BOMB)
+    assert host.wait_for_problem("pids", "bomb")["Why"].startswith("the largest users are bomb (")
+
+
+def test_health_checks_that_cannot_start_give_no_verdict(host):
+    def has_only_failed_checks():
+        return all(check["ExitCode"] for check in host.state("db")["Health"]["Log"])
+
+    host.docker.ok("run", "--detach", "--name=bomb", "busybox", "sh", "-c", FORK_BOMB)
+    try:
+        host.wait_for_problem("pids", "containers cannot start processes")
+        until(has_only_failed_checks, timeout_s=DEADLINE_S, what="five failed checks")
+    finally:
+        host.docker.ok("rm", "--force", "bomb")

@@ -1,0 +1,40 @@
+"""What a node says when its host is short of CPUs, and who is killed first when it is short of memory."""
+
+from __future__ import annotations
+
+import pytest
+
+from api.types.swarm import ContainerSpec, Mount, ResourceRequirements, Resources, TaskSpec
+from api.types.victims import BUILD_STEP, oom_score_of
+from daemon.hostchecks import shortages
+
+
+def test_busy_cpus_name_the_largest_users():
+    (finding,) = shortages.cpu(2, {"web": 0.1, "miner": 1.8, "idle": 0.0})
+    assert finding.why == "the largest users are miner (90%), web (5%)"
+
+
+@pytest.mark.parametrize("users", [{shortages.BUILDS: 1.9, "web": 0.1}, {"web": 0.5}])
+def test_a_build_or_another_program_that_uses_the_cpus_is_no_fault(users):
+    assert list(shortages.cpu(2, users)) == []
+
+
+def test_a_killed_service_is_listed_with_its_peak():
+    (finding,) = shortages.memory(None, {"db": 250e6, "leak": 1e6}, [("leak", 500_000_000)] * 2)
+    assert finding.what == "the memory ran out, and the kernel killed processes of leak"
+    assert finding.why == "the largest users are leak (500MB), db (250MB)"
+
+
+def score(*mounts, reserved=0, explicit=0):
+    container = ContainerSpec(image="app", mounts=list(mounts), oom_score_adj=explicit)
+    resources = ResourceRequirements(reservations=Resources(memory_bytes=reserved))
+    return oom_score_of(TaskSpec(container_spec=container, resources=resources))
+
+
+def test_the_order_of_victims():
+    data = Mount(type="volume", source="data", target="/data")
+    assert BUILD_STEP > score() > score(reserved=1 << 26) > score(data) == 0
+    assert score(Mount(type="bind", source="/srv/db", target="/data")) == 0
+    assert score(Mount(type="volume", source="data", target="/data", read_only=True)) == score()
+    assert score(Mount(type="bind", source="/var/run/docker.sock", target="/docker.sock")) == score()
+    assert (score(explicit=-100), score(data, explicit=900)) == (-100, 900)

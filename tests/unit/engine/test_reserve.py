@@ -1,0 +1,71 @@
+"""The host's reserve, on a cgroup tree of plain files."""
+
+from __future__ import annotations
+
+from functools import partial
+
+import pytest
+
+from api.errors import InvalidArgument
+from daemon.config.settings import load
+from worker.engine.reserve import limits, reserve, usage
+from worker.engine.reserve.limits import MIB, Capacity
+from worker.engine.runtime import scopes
+from worker.engine.runtime.cgroups import find_groups
+
+GIB = 1024 * MIB
+
+
+@pytest.fixture
+def cgroup(tmp_path, monkeypatch):
+    """The containers' cgroup on a host of 1 GiB, with cgroup v2."""
+    (tmp_path / "cgroup.controllers").touch()
+    monkeypatch.setattr(reserve, "find_groups", partial(find_groups, root=tmp_path))
+    monkeypatch.setattr(usage, "host_capacity", lambda: Capacity(GIB, 1500))
+    monkeypatch.setattr(scopes, "systemd_runs", lambda: False)
+    (tmp_path / "shoal").mkdir()
+    return tmp_path / "shoal"
+
+
+async def start(cgroup, reserve_bytes):
+    """Returns the problem, and the limits of memory and process IDs."""
+    host_reserve = reserve.HostReserve(reserve_bytes, "/shoal", cgroup.parent)
+    await host_reserve.apply()
+    return host_reserve.problem, usage.number(cgroup / "memory.max") // MIB, usage.number(cgroup / "pids.max")
+
+
+@pytest.mark.parametrize(("host_mib", "reserve_mib"), [(480, 160), (1024, 256), (4096, 256), (25600, 1024)])
+def test_the_default_follows_the_size_of_the_host(host_mib, reserve_mib):
+    assert limits.default_reserve(Capacity(host_mib * MIB, 1000)) == reserve_mib * MIB
+
+
+async def test_a_changed_setting_changes_the_limits_and_zero_lifts_them(cgroup):
+    assert await start(cgroup, None) == ("", 768, 1200)
+    assert await start(cgroup, 128 * MIB) == ("", 896, 1200)
+    assert await start(cgroup, 0) == ("", 0, 0)
+
+
+async def test_a_lower_limit_of_the_administrator_stays(cgroup):
+    (cgroup / "memory.max").write_text(str(500 * MIB))
+    assert await start(cgroup, 0) == ("", 500, 0)
+    assert await start(cgroup, None) == ("", 500, 1200)
+    assert await start(cgroup, 0) == ("", 500, 0)
+
+
+async def test_no_limit_is_set_below_what_containers_use(cgroup):
+    (cgroup / "memory.current").write_text(str(800 * MIB))
+    problem, memory_mib, _ = await start(cgroup, None)
+    assert "containers already use 839MB" in problem
+    assert memory_mib == 0
+
+
+async def test_a_reserve_that_leaves_nothing_is_reported_and_not_set(cgroup):
+    assert await start(cgroup, 2 * GIB) == ("host-reserve leaves containers nothing of this host's 1.07GB", 0, 0)
+
+
+def test_the_setting_is_a_size(tmp_path):
+    (file := tmp_path / "daemon.json").write_text("{}")
+    assert load([f"--config-file={file}"]).host_reserve is None
+    assert load([f"--config-file={file}", "--host-reserve=300MB"]).host_reserve == 300 * MIB
+    with pytest.raises(InvalidArgument, match="host-reserve: 'much' is not a size"):
+        load([f"--config-file={file}", "--host-reserve=much"])

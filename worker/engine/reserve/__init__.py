@@ -1,0 +1,1 @@
+"""The memory and process IDs that containers leave to their host (docs/small-hosts.md)."""

@@ -1,0 +1,36 @@
+"""What all containers together may use. Pure."""
+
+from __future__ import annotations
+
+from typing import Final, NamedTuple
+
+MIB: Final = 1 << 20
+DEFAULT_BYTES: Final = 256 * MIB
+"""Shoal's own processes take about half of this on a small host, and the kernel and the system's services the rest."""
+DEFAULT_SHARE: Final = 0.04
+"""A large host runs more monitors, and its kernel has larger tables."""
+RESERVED_PIDS_MAX: Final = 4096
+
+
+class Capacity(NamedTuple):
+    """Of a host, or of its containers."""
+
+    memory_bytes: int
+    pids: int
+    """Each thread has one."""
+
+
+def default_reserve(host: Capacity) -> int:
+    """In bytes. Even the smallest host keeps two thirds for containers."""
+    return min(max(DEFAULT_BYTES, int(host.memory_bytes * DEFAULT_SHARE)), host.memory_bytes // 3)
+
+
+def for_containers(host: Capacity, reserve_bytes: int) -> Capacity:
+    """The memory is in whole mebibytes, so that the kernel does not round it."""
+    memory_bytes = max(host.memory_bytes - reserve_bytes, 0) // MIB * MIB
+    return Capacity(memory_bytes, host.pids - min(host.pids // 5, RESERVED_PIDS_MAX))
+
+
+def task_pids_limit(containers: Capacity) -> int:
+    """A task that took all process IDs of the containers would keep a database from accepting connections."""
+    return containers.pids // 2
