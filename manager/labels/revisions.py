@@ -175,6 +175,24 @@ def rolled_back(view: View, service: Service, now: int) -> Service:
     return replace(after, update_status=None if after.job is not None or runs.has_runs(after) else status)
 
 
+def spec_after_failure(service: Service) -> ServiceSpec:
+    """What an automatic rollback restores.
+
+    A change of a route's options during an update makes the failing version the previous spec. Those options cannot
+    have caused the failure, and may protect the tasks, so they stay.
+    """
+    if (promoted_spec := canary.promoted_spec(service)) is not None:
+        return promoted_spec
+    present, previous = service.spec, service.previous_spec or service.spec
+    have_routes = httplabels.routes(present.labels) and httplabels.routes(previous.labels)
+    same_tasks = specs_equal(previous.task_template, present.task_template)
+    if not have_routes or not same_tasks or httplabels.replaces_task(previous.labels, present):
+        return previous
+    labels = {name: value for name, value in previous.labels.items() if not name.startswith(httplabels.PREFIX)}
+    labels |= {name: value for name, value in present.labels.items() if name.startswith(httplabels.PREFIX)}
+    return replace(previous, labels=labels)
+
+
 def rollback_spec(view: View, service: Service) -> ServiceSpec | None:
     """The spec to which the swarm would return by itself, if the update that is under way failed."""
     config, status = service.spec.update_config, service.update_status

@@ -204,7 +204,7 @@ def _finish(service: Service, plan: ServicePlan, update: UpdatePlan) -> None:
     if update.status != service.update_status:
         plan.service = replace(service, update_status=update.status)
         if update.roll_back:
-            spec = canary.promoted_spec(service) or service.previous_spec
+            spec = revisions.spec_after_failure(service)
             plan.service = replace(plan.service, spec=spec, previous_spec=None, canary=canary.ended(service))
 
 

@@ -327,3 +327,24 @@ def test_an_exit_with_0_fails_the_update_only_of_a_service_that_kept_running(bef
         make.task(new, state=S.COMPLETE, desired=S.SHUTDOWN, created=101, at=102),
     ]
     assert plan(new, tasks).service.update_status.state == state
+
+
+@pytest.mark.parametrize(
+    ("change", "is_kept"),
+    [({"shoal.http.allow": "10.0.0.0/8"}, True), ({"shoal.http.allow": "10.0.0.0/8", "shoal.http.port": "81"}, False)],
+)
+def test_a_failure_keeps_a_protection_that_was_added_during_the_update(change: dict[str, str], is_kept: bool) -> None:
+    route = {"shoal.http.host": "shop.test", "shoal.http.port": "80"}
+    status = UpdateStatus(state="updating", started_at=1 * NS)
+    service, tasks = updated(2, UpdateConfig(parallelism=1, failure_action="rollback"), update_status=status)
+    previous = msgspec.structs.replace(service.spec, labels=route)
+    present = msgspec.structs.replace(service.spec, labels=route | change)
+    service = msgspec.structs.replace(service, spec=present, previous_spec=previous)
+    failed = make.task(service, 1, state=S.FAILED, created=50, at=51)
+    back = plan(service, [tasks[1], failed]).service
+    assert (back.spec, back.update_status.state) == (present if is_kept else previous, "rollback_started")
+    # The rollback ends, and is not judged by the failure that began it.
+    retry = msgspec.structs.replace(make.task(back, 1, created=10_001), labels=back.spec.labels)
+    other = msgspec.structs.replace(make.task(back, 2, created=10_001), labels=back.spec.labels)
+    failed = msgspec.structs.replace(failed, desired_state=S.SHUTDOWN)
+    assert plan(back, [failed, retry, other], now=10_006).service.update_status.state == "rollback_completed"
