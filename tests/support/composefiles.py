@@ -89,7 +89,7 @@ def draw_service(draw: random.Random, *, share: float) -> dict[str, Any]:
         "pids_limit": draw.randint(50, 99),
         "shm_size": one(["1m", "3145728"]),
         "devices": ["/dev/null:/dev/other"],
-        "tmpfs": [one(["/m/tmp", "/m/tmp:exec", "/m/t-1:size=1m,mode=1777"]), "/m/towned:uid=1234,gid=7,mode=750"],
+        "tmpfs": [one(["/m/tmp", "/m/tmp:exec", "/m/t-1:size=1m,mode=1777"])],
         "volumes": draw.sample(mounts, draw.randint(2, len(mounts))),
         "secrets": [one(["Key.1", {"source": "Key.1", "target": "other.name"}])],
         "configs": [{"source": "page_1", "target": "/m/page"}],

@@ -32,7 +32,10 @@ def test_containers_see_the_same_as_under_compose(api: Api, project: Project) ->
     draw = random.Random(SEED)
     # Without these keys, a task gets the defaults that protect its host (docs/small-hosts.md).
     explicit = {"oom_score_adj": 1, "pids_limit": 100}
-    write(project, {name: explicit | draw_service(draw, share=1 if name == "a" else 0.5) for name in NAMES})
+    services = {name: explicit | draw_service(draw, share=1 if name == "a" else 0.5) for name in NAMES}
+    # Not drawn, because earlier releases deploy the drawn services too, and refuse an owner.
+    services["a"]["tmpfs"].append("/m/towned:uid=1234,gid=7,mode=750")
+    write(project, services)
     compose = ("compose", "--project-name=one", f"--project-directory={project.directory}")
     try:
         project.docker(*compose, "up", "--detach")
