@@ -12,6 +12,8 @@ AUDIT_COPY_SERVICE: Final = "audit-copy"
 """On the peer channel: an `AuditBatch`, then an empty one as the receipt."""
 UI_USER_HEADER: Final = "X-Shoal-Ui-User"
 """The percent-encoded name of the user for whom the web UI sends a request."""
+UNWRITABLE: Final = "the audit log cannot be written"
+"""The start of a warning in `docker info`."""
 RESULTS: Final = ("ok", "failed", "denied", "cancelled")
 TAIL_MAX: Final = 10_000
 _ID_PREFIX_MIN: Final = 8

@@ -1,4 +1,4 @@
-"""The difference between two specs of a service or a node, as text. Pure.
+"""The difference between two specs of a service, a node or the swarm, as text. Pure.
 
 The output often ends up in a CI log, so values that tend to hold passwords are hidden unless the user asks for them.
 """
@@ -12,32 +12,74 @@ from typing import Any, Final
 import msgspec
 
 from api.types.base import fields_of
-from api.types.swarm import DIRECTORY, NodeSpec, PinnedImage, ServiceSpec
+from api.types.swarm import DIRECTORY, Mount, NodeSpec, PinnedImage, ServiceSpec, SwarmSpec
 from api.wire.specform import normal_service
 
-Spec = ServiceSpec | NodeSpec
+Spec = ServiceSpec | NodeSpec | SwarmSpec
 SHOWN_MAX: Final = 100
 """Characters of a value."""
 _CONTAINER: Final = "TaskTemplate.ContainerSpec."
 _HIDDEN: Final = re.compile(
-    r"Env\..*|Args|Command|Healthcheck\.Test|LogDriver\.Options\..*|\w*Labels\..*(passw|secret|token|auth|command).*",
+    r"Env\..*|Args|Command|Healthcheck\.Test|(TaskDefaults\.)?LogDriver\.Options\..*|CAConfig\.SigningCA.*"
+    r"|\w*Labels\..*(passw|secret|token|auth|command).*",
     re.IGNORECASE | re.DOTALL,
 )
+_FOREIGN_LABEL: Final = re.compile(r"\w*Labels\.(?!shoal\.(?!.*header)|com\.docker\.stack\.)", re.DOTALL)
+"""The name of another program's label does not say whether its value is a password."""
 _URL_LOGIN: Final = re.compile(r"(?<=://)[^/\s]*(?=@)")
 
 
 def differences(before: Spec, after: Spec, *, show_values: bool = False) -> Iterator[str]:
     """An indented line for each field, label, variable, mount, secret and config that differs."""
+    for name, _, change in _differences(before, after, show_values=show_values):
+        yield f"    {name}: {change}"
+
+
+def _differences(before: Spec, after: Spec, *, show_values: bool) -> Iterator[tuple[str, str, str]]:
+    """The name, what has happened to it, and the same with the values that may be shown."""
     old, new = _entries(before), _entries(after)
     normal_old, normal_new = _entries(_normal(before)), _entries(_normal(after))
     for name in sorted(old.keys() | new.keys()):
         if old.get(name) == new.get(name) or normal_old.get(name) == normal_new.get(name):
             continue
         texts = [_text(each.get(name), show_values) for each in (old, new)]
+        verb = "added" if name not in old else "changed" if name in new else "removed"
         if texts[0] == texts[1] or (not show_values and _HIDDEN.fullmatch(name)):
-            yield f"    {name}: {'added' if name not in old else 'changed' if name in new else 'removed'}"
+            yield name, verb, verb
         else:
-            yield f"    {name}: {_change(*texts)}"
+            yield name, verb, _change(*texts)
+
+
+def logged_differences(before: Spec, after: Spec) -> Iterator[str]:
+    """For a log, which is kept and shipped: with a line for each mount, and without the values of a service's labels,
+    except for Shoal's own."""
+    if not (isinstance(before, ServiceSpec) and isinstance(after, ServiceSpec)):
+        yield from (line.strip() for line in differences(before, after))
+        return
+    old, new = (_mounts(spec) for spec in (before, after))
+    for target in sorted(old.keys() | new.keys()):
+        if old.get(target) != new.get(target):
+            yield f"Mounts.{target}: {_change(*(_mount_text(mounts.get(target)) for mounts in (old, new)))}"
+    for name, verb, change in _differences(before, after, show_values=False):
+        if name != "Mounts":
+            yield f"{name}: {verb if _FOREIGN_LABEL.match(name) else change}"
+
+
+def _mounts(spec: ServiceSpec) -> dict[str, Mount]:
+    return {mount.target: mount for mount in normal_service(spec).task_template.container_spec.mounts}
+
+
+def _mount_text(mount: Mount | None) -> str:
+    if mount is None:
+        return "none"
+    # A volume's options can make it a bind mount, but they may hold a password.
+    driver = mount.volume_options.driver_config if mount.volume_options is not None else None
+    words = [mount.type or "bind", mount.source]
+    if mount.read_only:
+        words.append("(read-only)")
+    if driver is not None and driver.options:
+        words.append(f"(options {', '.join(sorted(driver.options))})")
+    return " ".join(filter(None, words))
 
 
 def _normal(spec: Spec) -> Spec:
@@ -67,7 +109,8 @@ def _entries(spec: Spec) -> dict[str, Any]:
     for path, value in _flat(spec).items():
         name = path.removeprefix(_CONTAINER).removeprefix("TaskTemplate.")
         name = "ContainerLabels" if path == f"{_CONTAINER}Labels" else name
-        if name == "ContainerLabels" and (pin := spec.task_template.pinned_image) is not None:
+        pin = spec.task_template.pinned_image if isinstance(spec, ServiceSpec) else None
+        if name == "ContainerLabels" and pin is not None:
             value = {key: each for key, each in value.items() if each != pin.id}  # shown as PinnedImage
         elif name == "Env":
             value = dict(each.partition("=")[::2] for each in value)

@@ -18,9 +18,9 @@ import shutil
 import sqlite3
 import tempfile
 import time
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing, suppress
+from contextlib import closing, contextmanager, suppress
 from pathlib import Path
 from typing import Any
 
@@ -136,16 +136,26 @@ def _unlock_key(path: Path | None) -> str:
 
 
 def catch_up(host: str) -> None:
-    """Bring this manager's log up to all writes acknowledged so far: a read of the swarm waits for them. Raises as
-    `ask`."""
-    ask(host, "/swarm")
+    """Bring this manager's log up to all writes acknowledged so far, and have the audit log record the backup.
+    Raises as `ask`."""
+    with _asking(host) as client:
+        try:
+            client.request("POST", "/swarm/backup")
+        except NotFound:  # a daemon of 0.3.1, where any read of the swarm waits for the writes
+            client.request("GET", "/swarm")
 
 
 def ask(host: str, address: str) -> dict[str, Any]:
     """The daemon's response. Raises Unavailable for a silent daemon and for a refusal (no manager, no leader)."""
+    with _asking(host) as client:
+        return client.get(address, dict[str, Any])
+
+
+@contextmanager
+def _asking(host: str) -> Iterator[Client]:
     with Client(local(host), version="/v1.24", timeout_s=BARRIER_S) as client:
         try:
-            return client.get(address, dict[str, Any])
+            yield client
         except Unreachable as error:
             raise Unavailable(f"cannot connect to shoald at {host}: {error.reason}") from None
         except ShoalError as error:

@@ -31,10 +31,16 @@ class RotatedLog:
         with suppress(FileNotFoundError):
             if self._paths[0].stat().st_size >= FILE_BYTES:
                 self._rotate()
-        with open(self._paths[0], "a+b", opener=lambda path, flags: os.open(path, flags, 0o600)) as file:
-            if (size := file.tell()) and os.pread(file.fileno(), 1, size - 1) != b"\n":  # a crash, or a full disk
-                file.write(b"\n")
-            file.write(_encode_lines(entries))
+        with open(self._paths[0], "a+b", buffering=0, opener=lambda path, flags: os.open(path, flags, 0o600)) as file:
+            size, lines = file.tell(), _encode_lines(entries)
+            if size and os.pread(file.fileno(), 1, size - 1) != b"\n":  # after a crash
+                lines = b"\n" + lines
+            try:
+                while lines:
+                    lines = lines[os.write(file.fileno(), lines) :]
+            except OSError:
+                file.truncate(size)  # a full disk must leave no part of a line: the entries are written again
+                raise
 
     def _rotate(self) -> None:
         with self._renaming:

@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Final
 
 from api.errors import Internal
-from api.types.audit import AuditEntry, AuditQuery
+from api.types.audit import UNWRITABLE, AuditEntry, AuditQuery
 from base import taskhealth
 from daemon.audit.files import RotatedLog
 
@@ -92,7 +92,7 @@ class AuditStore:
 
     def problems(self) -> list[str]:
         waiting = sum(map(len, self._queues.values()))
-        text = f"the audit log cannot be written: {waiting} entries wait in memory, and {self._lost} were dropped"
+        text = f"{UNWRITABLE}: {waiting} entries wait in memory, and {self._lost} were dropped"
         return [text] if self._failing else []
 
     async def read(self, query: AuditQuery) -> list[AuditEntry]:

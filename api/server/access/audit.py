@@ -4,27 +4,30 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import time
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
-from typing import Any, NamedTuple, Protocol
+from typing import Any, Final, NamedTuple, Protocol
 
 from aiohttp import web
 from msgspec.structs import replace
 
 from api.server.access import summary
-from api.server.access.identity import acting_for
+from api.server.access.identity import Identity, acting_for
 from api.server.access.notes import NOTES, Notes
-from api.server.access.routes import AUDITED
+from api.server.access.routes import AUDITED, AUDITED_FOR_ADMINS
 from api.server.errormap import status_of
-from api.server.http import Route, version_of
+from api.server.http import Route, is_admin, version_of
 from api.server.requestkeys import BODY, IDENTITY
 from api.types.audit import UI_USER_HEADER, AuditEntry
-from api.types.swarm import NodeSpec, ServiceSpec
-from api.wire.specdiff import differences
+from api.types.swarm import ServiceSpec
+from api.wire.specdiff import Spec, logged_differences
 
 log = logging.getLogger(__name__)
 HANDLER_ERROR: web.RequestKey[Exception] = web.RequestKey("handler_error", Exception)
 """Recorded as a failure, whatever its status."""
+READ_AGAIN_S: Final = 60.0
+"""A dashboard reads the swarm all the time, and would push changes out of the log with an entry for each read."""
 
 
 class Target(NamedTuple):
@@ -78,8 +81,8 @@ class Recording:
             target = Target(summary.requested_name(request.query, body) or target.name, created, stack=target.stack)
         lines: Iterable[str] = summary.of_request(request.query, body, target.name)
         if notes.specs is not None:
-            found = differences(*map(self._with_network_names, notes.specs))
-            changes = sorted(map(str.strip, found), key=lambda line: not line.startswith("Mode."))
+            found = logged_differences(*map(self._with_network_names, notes.specs))
+            changes = sorted(found, key=summary.importance)
             lines = [*summary.of_request(request.query, {}, target.name), *changes]
         elif self._action == "service.update":  # a refused rollback, which ignores the body
             lines = summary.of_request(request.query, {}, target.name)
@@ -91,9 +94,9 @@ class Recording:
         entry = _entry(request, self._action, target, lines, result, status)
         self._backend.record(entry, notes.node_id or target.node_id)
 
-    def _with_network_names(self, spec: ServiceSpec | NodeSpec) -> ServiceSpec | NodeSpec:
+    def _with_network_names(self, spec: Spec) -> Spec:
         """A stored spec has IDs, and a request may have names."""
-        if isinstance(spec, NodeSpec):
+        if not isinstance(spec, ServiceSpec):
             return spec
         task = spec.task_template
         named = [replace(each, target=self._backend.find("network", each.target).name) for each in task.networks]
@@ -102,6 +105,8 @@ class Recording:
 
 def recorded(backend: AuditBackend, route: Route) -> Route:
     """The route, which writes its entry when its handler ends, even if the client has left by then."""
+    if read_action := AUDITED_FOR_ADMINS.get(f"{route.method} {route.path}"):
+        return _recorded_read(backend, route, read_action)
     action = action_of(route)
     if not action:
         return route
@@ -121,6 +126,22 @@ def recorded(backend: AuditBackend, route: Route) -> Route:
         return response
 
     return Route(route.method, route.path, handler, route.cancellable, route.slashes)
+
+
+def _recorded_read(backend: AuditBackend, route: Route, action: str) -> Route:
+    recent: dict[Identity, float] = {}
+
+    async def handler(request: web.Request) -> web.StreamResponse:
+        response = await route.handler(request)
+        who, now = request[IDENTITY], time.monotonic()
+        for earlier in [other for other, read_at in recent.items() if now - read_at >= READ_AGAIN_S]:
+            del recent[earlier]
+        if is_admin(request) and who not in recent:
+            recent[who] = now
+            Recording(backend, request, action).write(response.status)
+        return response
+
+    return replace(route, handler=handler)
 
 
 def action_of(route: Route) -> str:

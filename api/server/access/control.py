@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import asyncio
+from typing import Final
 from urllib.parse import unquote
 
 from aiohttp import web
 
+from api.errors import Unavailable
 from api.server.access import audit, readers
 from api.server.access.identity import Identity, Role, identify, lowered
 from api.server.access.limits import REQUEST_S, ReaderLimits
@@ -14,10 +16,8 @@ from api.server.http import Route
 from api.server.requestkeys import IDENTITY
 from api.types.access import CLIENT_HEADER, ROLE_HEADER
 
-_TOO_MANY = (
-    b"HTTP/1.1 503 Service Unavailable\r\nContent-Type: application/json\r\nConnection: close\r\n\r\n"
-    b'{"message":"too many connections of readers"}\n'
-)
+REFUSAL_S: Final = 1.0
+"""A connection beyond the limit stays for this long. If it ended before its request, clients would report a reset."""
 
 
 class AccessControl:
@@ -39,13 +39,15 @@ class AccessControl:
         """For each new connection to a socket that gives `role`."""
         who = identify(transport, role)
         if who.role is not Role.ADMIN and not self._limits.admit(who, transport):
-            transport.write(_TOO_MANY)
-            transport.close()
+            asyncio.get_running_loop().call_later(REFUSAL_S, transport.abort)
+            return who._replace(over_limit=True)
         return who
 
     async def admit(self, request: web.Request) -> None:
         """For each request, also one without a route."""
         who = request[IDENTITY] = lowered(request[IDENTITY], request.headers.get(ROLE_HEADER))
+        if who.over_limit:
+            raise Unavailable("too many connections of readers")
         if who.role is not Role.ADMIN:
             account = self._limits.account(who)
             await account.wait()

@@ -37,6 +37,8 @@ class Identity(NamedTuple):
     address: str = ""
     uid: int | None = None
     """On a unix socket."""
+    over_limit: bool = False
+    """The connection is one too many, and stays only to tell the client so."""
 
     @property
     def names_users(self) -> bool:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import logging
 import time
 import types
 from collections.abc import AsyncIterator, Callable, Coroutine, Generator
@@ -11,6 +12,7 @@ from typing import Any, Final, TypeVar
 
 from api.server.access.identity import Identity
 
+log = logging.getLogger(__name__)
 T = TypeVar("T")
 
 CONNECTIONS_EACH: Final = 256
@@ -26,6 +28,7 @@ BURST_S: Final = 2.0
 """An idle reader saves up its share of this time."""
 REQUEST_S: Final = 0.0005
 """What a request costs outside its handler."""
+WARN_AGAIN_S: Final = 60.0
 
 
 class Account:
@@ -58,16 +61,20 @@ class Account:
 
     @types.coroutine
     def metered(self, work: Coroutine[Any, Any, T], may_pause: Callable[[], bool]) -> Generator[Any, None, T]:
-        """Run `work`, and charge the CPU time of each of its steps. Between steps it waits if it `may_pause`."""
+        """Run `work`, and charge the time of each of its steps. Between steps it waits if it `may_pause`.
+
+        That is elapsed time, not CPU time: on a busy host the daemon gets only a part of a core, and readers must not
+        get all of that part.
+        """
         error: BaseException | None = None
         while True:
-            began = time.thread_time()
+            began = time.monotonic()
             try:
                 awaited = work.send(None) if error is None else work.throw(error)
             except StopIteration as end:
                 return end.value  # type: ignore[no-any-return]
             finally:
-                self.charge(time.thread_time() - began)
+                self.charge(time.monotonic() - began)
             try:
                 error = None
                 yield awaited
@@ -83,9 +90,11 @@ class ReaderLimits:
     def __init__(self) -> None:
         self._accounts: dict[tuple[str, str], Account] = {}
         self._searches = asyncio.Semaphore(SEARCHES_MAX)
+        self._next_warning_s = 0.0
 
     def account(self, who: Identity) -> Account:
-        key = ("name", who.user) if who.uid is None else ("uid", str(who.uid))
+        # Most containers run as root, and one must not use up the connections of the others.
+        key = (who.via, who.user) if who.uid is None or who.via == "container" else ("uid", str(who.uid))
         if key not in self._accounts:
             self._accounts[key] = Account(self._accounts, self._searches)
         return self._accounts[key]
@@ -100,6 +109,9 @@ class ReaderLimits:
         account = self.account(who)
         total = sum(len(each.transports) for each in self._accounts.values())
         if len(account.transports) >= CONNECTIONS_EACH or total >= CONNECTIONS_MAX:
+            if now >= self._next_warning_s:
+                log.warning("refusing connections of a reader that has too many user=%r via=%s", who.user, who.via)
+                self._next_warning_s = now + WARN_AGAIN_S
             return False
         account.transports.add(transport)
         return True

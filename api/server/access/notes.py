@@ -7,13 +7,13 @@ from dataclasses import dataclass
 
 from aiohttp import web
 
-from api.types.swarm import NodeSpec, ServiceSpec
+from api.wire.specdiff import Spec
 
 
 @dataclass(slots=True)
 class Notes:
-    specs: tuple[ServiceSpec, ServiceSpec] | tuple[NodeSpec, NodeSpec] | None = None
-    """Of a service or a node, before and after an update."""
+    specs: tuple[Spec, Spec] | None = None
+    """Before and after an update. A creation begins with the empty spec."""
     node_id: str = ""
     """The other node that carries out the request."""
     failed: bool = False

@@ -12,7 +12,7 @@ from typing import Any, Final
 import msgspec
 from aiohttp import web
 
-from api.errors import Forbidden, Internal, InvalidArgument
+from api.errors import Forbidden, Internal, InvalidArgument, NotFound
 from api.server.access import masks, summary
 from api.server.access.identity import Identity, Role
 from api.server.access.limits import Account
@@ -23,14 +23,18 @@ from api.server.requestkeys import HEADERS, HIJACKED, REDACT, STREAMING, WHOLE
 
 SEND_S: Final = 30.0
 """A reader that takes longer to receive a document loses its connection."""
+PLUGIN_INSPECT: Final = "GET /plugins/{name:.+}/json"
+"""`docker inspect NAME` tries each kind of object, and goes on to the next only after a 404."""
 Work = Callable[[], Coroutine[Any, Any, web.StreamResponse]]
 
 
 async def serve(request: web.Request, route: Route, who: Identity, account: Account, work: Work) -> web.StreamResponse:
-    """`work` responds as to an administrator. Raises Forbidden."""
+    """`work` responds as to an administrator. Raises Forbidden, NotFound."""
     if who.role is not Role.READER:
         raise Forbidden("access denied: the client certificate names an unknown role; the only role is shoal:reader")
     rule = READERS.get(f"{route.method} {route.path}")
+    if f"{route.method} {route.path}" == PLUGIN_INSPECT:
+        raise NotFound("the reader role sees no plugins")
     if rule is None:
         raise Forbidden(f"access denied: the reader role does not allow {request.method} {request.path[:200]}")
     if request.can_read_body:

@@ -214,6 +214,7 @@ AUDITED: Final[dict[str, str]] = {
     "POST /swarm/alerts/settings": "alerts.update",
     "POST /swarm/alerts/silences": "alerts.silence",
     "POST /swarm/alerts/test": "alerts.test",
+    "POST /swarm/backup": "swarm.back-up",
     "POST /swarm/wireguard": "wireguard.update",
     "POST /swarm/http/ca": "http.read-ca",
     "POST /swarm/http/renew": "http.renew",
@@ -239,3 +240,6 @@ AUDITED: Final[dict[str, str]] = {
     "PUT /volumes/{name}": "volume.update",
 }
 """For administrators, with the action that the audit log records."""
+
+AUDITED_FOR_ADMINS: Final = {"GET /swarm": "swarm.read-join-tokens"}
+"""Those of `READERS` whose response to an administrator has credentials."""

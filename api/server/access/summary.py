@@ -18,8 +18,16 @@ _PARAMETERS: Final = frozenset(
 _KEYS: Final = frozenset(
     "image user privileged binds capadd pidmode networkmode container driver role availability service node slot "  # noqa: SIM905
     "force dryrun replace snapshot target volumes replicas commit rollbackto removed result serveraddress "
-    "username".split()
+    "username devices securityopt ipcmode usernsmode volumesfrom memory memoryswap memoryreservation nanocpus "
+    "cpushares cpuquota cpuperiod cpusetcpus pidslimit blkioweight subnet port".split()
 )
+_SETTINGS: Final = frozenset(
+    "replicas httpport httpsport constraints trustedproxies acmedirectory acmeacceptterms accesslog enabled "  # noqa: SIM905
+    "delayseconds heartbeatseconds".split()
+)
+"""Keys that a request has only if it sets them, so an empty or false value is a change too."""
+_HIDDEN_SETTINGS: Final = frozenset({"acmeemail", "acmecacertificate", "heartbeaturl"})
+_FIRST: Final = ("Mode.", "Mounts.", "Capability", "Privileges.", "Labels.shoal.", "Secrets.", "Image")
 _COMMANDS: Final = frozenset({"cmd", "entrypoint", "command"})
 _NESTED: Final = frozenset({"hostconfig", "tasktemplate", "containerspec", "mode", "replicated"})
 _NAMING: Final = ("fromImage", "container", "name", "names", "remote", "repo", "t")
@@ -51,15 +59,34 @@ def of_request(query: Mapping[str, str], body: Mapping[str, Any], name: str) -> 
 def _of_body(body: Mapping[str, Any], depth: int) -> Iterator[str]:
     """The API reads keys in any case."""
     for key, value in body.items():
-        if not value and key != "Replicas":
-            continue
         lower = key.lower()
-        if isinstance(value, dict):
+        if value is None:
+            continue
+        if lower in _HIDDEN_SETTINGS:
+            yield f"{key}={masks.text(value)}"
+        elif not value and lower not in _SETTINGS:
+            continue
+        elif lower == "mounts" and isinstance(value, list):
+            yield from (f"Mount={_values(mount, 'type', 'source', 'target')}" for mount in value)
+        elif lower == "restartpolicy":
+            if (policy := _values(value, "name")) not in ("", "no"):
+                yield f"{key}={policy}"
+        elif isinstance(value, dict):
             if lower in _NESTED and depth:
                 yield from _of_body(value, depth - 1)
-        elif lower in _COMMANDS or lower in _KEYS:
+        elif lower in _COMMANDS or lower in _KEYS or lower in _SETTINGS:
             words = [str(each) for each in value] if isinstance(value, list) else [str(value)]
             yield f"{key}={masks.command(' '.join(words)) if lower in _COMMANDS else ','.join(words)}"
+
+
+def _values(part: Any, *keys: str) -> str:
+    by_key = {key.lower(): value for key, value in part.items()} if isinstance(part, dict) else {}
+    return ":".join(str(by_key[key]) for key in keys if by_key.get(key))
+
+
+def importance(line: str) -> int:
+    """Of a line about a spec, the lowest first: a long summary loses its last lines."""
+    return next((rank for rank, start in enumerate(_FIRST) if line.startswith(start)), len(_FIRST))
 
 
 def bounded(lines: Iterable[str]) -> list[str]:

@@ -66,6 +66,7 @@ def routes(backend: ClusterBackend, images: ImagePinner) -> list[Route]:
     async def create(request: web.Request) -> web.StreamResponse:
         control = backend.control()
         spec, auth = await read_json(request, ServiceSpec), _auth(request)
+        notes_of(request).specs = ServiceSpec(name=spec.name), spec
         spec, warnings = await images.pin(spec, None, auth, local=flag(request, "localImage"))
         service_id = await control.create_service(spec, auth)
         await images.stored(spec)

@@ -10,8 +10,10 @@ from aiohttp import web
 from msgspec.structs import replace
 
 from api.errors import InvalidArgument
+from api.server.access.identity import Identity
 from api.server.backends import ImagePinner
 from api.server.http import Route, empty, flag, read_json, reply, text
+from api.server.requestkeys import IDENTITY
 from api.types.access import VersionKey
 from api.types.stacks import LockBody, ResultBody, RevisionBody, RevisionNumber, StackHistory
 from api.types.swarm import IMAGE_ID_LABEL, ServiceSpec
@@ -37,7 +39,9 @@ def routes(backend: Callable[[], StackBackend], images: ImagePinner) -> list[Rou
     """The routes of this area. `backend` fails on a node that is no manager."""
 
     async def lock(request: web.Request) -> web.StreamResponse:
-        await backend().lock(request.match_info["name"], await read_json(request, LockBody))
+        stacks, body = backend(), await read_json(request, LockBody)
+        body.holder = _verified(body.holder, request.get(IDENTITY))
+        await stacks.lock(request.match_info["name"], body)
         return empty()
 
     async def unlock(request: web.Request) -> web.StreamResponse:
@@ -75,6 +79,16 @@ def routes(backend: Callable[[], StackBackend], images: ImagePinner) -> list[Rou
         Route("DELETE", "/swarm/stacks/{name}/revisions", clear),
         Route("POST", "/swarm/stacks/{name}/result", finish),
     ]
+
+
+def _verified(holder: str, who: Identity | None) -> str:
+    """The client says `USER@HOST`. The daemon knows the user better, unless that is root, who may act for others."""
+    if not holder or who is None or who.via not in ("tls", "sudo", "unix"):
+        return holder
+    if who.via == "unix" and who.names_users:
+        return holder
+    _, at, host = holder.partition("@")
+    return f"{who.user}{at}{host}"
 
 
 async def _pinned(images: ImagePinner, spec: ServiceSpec) -> ServiceSpec:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from aiohttp import web
 
+from api.server.access.notes import notes_of
 from api.server.backends import ClusterBackend
 from api.server.convert.swarm import swarm_view
 from api.server.http import Route, empty, flag, read_json, reply
@@ -34,6 +35,7 @@ def routes(backend: ClusterBackend) -> list[Route]:
         control = backend.control()
         version = required_version(request)
         update = await read_json(request, SwarmUpdate)
+        notes_of(request).specs = (await control.get_cluster()).spec, update.spec()
         await control.update_cluster(
             update.spec(),
             version,
@@ -48,6 +50,11 @@ def routes(backend: ClusterBackend) -> list[Route]:
     async def unlock_key(request: web.Request) -> web.StreamResponse:
         return reply(request, UnlockKey(unlock_key=(await backend.control().get_cluster()).unlock_key))
 
+    async def backup(request: web.Request) -> web.StreamResponse:
+        """`shoal backup` copies the files itself. This brings them up to date, and gives the audit log its entry."""
+        await backend.control().get_cluster()
+        return empty()
+
     async def unlock(request: web.Request) -> web.StreamResponse:
         await backend.unlock((await read_json(request, UnlockKey)).unlock_key)
         return empty(200)
@@ -58,6 +65,7 @@ def routes(backend: ClusterBackend) -> list[Route]:
         Route("POST", "/swarm/join", join),
         Route("POST", "/swarm/leave", leave),
         Route("POST", "/swarm/update", update),
+        Route("POST", "/swarm/backup", backup),
         Route("GET", "/swarm/unlockkey", unlock_key),
         Route("POST", "/swarm/unlock", unlock),
     ]

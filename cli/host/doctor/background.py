@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 
 from api.server.routers.background import BackgroundTasks
+from api.types.audit import UNWRITABLE
 from cli.host.doctor.findings import Finding, fault, ok, warning
 
 _HINTS = {
@@ -19,3 +20,10 @@ def judge(tasks: BackgroundTasks) -> Iterator[Finding]:
         yield level("background", each.message, _HINTS.get(each.state, ""))
     if not tasks.problems:
         yield ok("background", f"all {len(tasks.supervised)} tasks of the daemon are running")
+
+
+def of_audit_log(warnings: Iterable[str]) -> Iterator[Finding]:
+    """`warnings`: those of `docker info`."""
+    for text in warnings:
+        if UNWRITABLE in text:
+            yield fault("audit", text.removeprefix("WARNING: "), "free space in the data root before shoald stops")

@@ -133,12 +133,41 @@ def test_entries_name_their_object_and_the_changes(lab: Lab) -> None:
     run("network", "rm", network[:12])
     run("node", "update", "--label-add=zone=a", "m3")
     assert [(each["Action"], each["ObjectID"], each.get("Summary")) for each in entries(lab, "m1", "short")[1:]] == [
-        ("service.update", service, ["Labels.a: none -> b"]),
-        ("service.update", service, ["rollback=previous", "Labels.a: b -> none"]),
+        ("service.update", service, ["Labels.a: added"]),
+        ("service.update", service, ["rollback=previous", "Labels.a: removed"]),
         ("service.remove", service, None),
     ]
     assert entries(lab, "m1", "back")[-1]["Action"] == "network.remove"
     assert entries(lab, "m1", "m3")[-1]["Summary"] == ["Labels.zone: none -> a"]
+
+
+def test_creations_settings_tokens_and_backups_are_recorded(lab: Lab) -> None:
+    def summary(action: str, *words: str) -> list[str]:
+        if words[0] == "shoal":
+            done = lab.run("m1", str(VENV_BIN / "shoal"), *words[1:])
+        else:
+            done = docker(lab, "m1", ANN, *words)
+        assert done.returncode == 0, done.stderr
+        return entries(lab, "m1", f"--action={action}")[-1].get("Summary", [])
+
+    bind = "--mount=type=bind,src=/etc,dst=/host"
+    many = [f"-eV{number}={PLANTED}" for number in range(50)]
+    options = ["-d", "--name=risky", "--replicas=0", "--cap-add=ALL", f"--label=api.key={PLANTED}", bind]
+    created = summary("service.create", "service", "create", *options, *many, "busybox")
+    assert {"Mounts./host: none -> bind /etc", 'CapabilityAdd: none -> ["ALL"]'} <= set(created)
+    assert "Mount=bind:/etc:/host" in summary("container.create", "create", "--name=plain", bind, "busybox")
+    updated = summary("container.update", "update", "--cpu-shares=512", "--restart=always", "plain")
+    assert updated == ["CpuShares=512", "RestartPolicy=always"]
+    assert summary("swarm.update", "swarm", "update", "--task-history-limit=7") == [
+        "Orchestration.TaskHistoryRetentionLimit: 5 -> 7"
+    ]
+    settings = summary("http.update", "shoal", "http", "set", "--access-log=off", "--trusted-proxy=0.0.0.0/0")
+    assert settings == ["TrustedProxies=0.0.0.0/0", "AccessLog=False"]
+    for _ in range(2):
+        summary("swarm.read-join-tokens", "swarm", "join-token", "manager")
+    assert len(entries(lab, "m1", "--action=swarm.read-join-tokens", f"--user={ANN}")) == 1
+    lab.run("m1", "sh", "-c", "head -c 32 /dev/urandom | base64 >/run/key")
+    assert summary("swarm.back-up", "shoal", "backup", "--key-file=/run/key", "/run/backup") == []
 
 
 def test_changes_in_the_web_ui_bear_its_user(lab: Lab) -> None:

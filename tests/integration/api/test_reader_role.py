@@ -71,6 +71,7 @@ def plant(site: Site) -> None:
     site.secrets += [*api.ok("GET", "/swarm")["JoinTokens"].values(), api.ok("GET", "/swarm/unlockkey")["UnlockKey"]]
     assert all(site.secrets)
     api.ok("POST", "/secrets/create", {"Name": "it", "Data": data})
+    api.ok("POST", "/secrets/create", {"Name": "only-a-secret", "Data": data})
     api.ok("POST", "/configs/create", {"Name": "it", "Data": data})
     api.ok("POST", "/networks/create", {"Name": "it", "Driver": "overlay"})
     cifs = {"type": "cifs", "device": "//127.0.0.1/share", "o": f"username=ann,password={PLANTED}"}
@@ -190,7 +191,8 @@ def test_every_other_route_is_denied(site: Site) -> None:
         method, pattern = route.split()
         path = re.sub(r"\{[^}]*\}", "it", re.sub(r"\{what:(\w+)[^}]*\}", r"\1", pattern))
         for version in ("", "1.24", NEWEST):
-            assert site.reader.at(version)(method, path).status == 403, route
+            hides_plugins = method == "GET" and path == "/plugins/it/json"
+            assert site.reader.at(version)(method, path).status == (404 if hides_plugins else 403), route
     assert (site.admin.ok("GET", "/services"), site.admin.inspect("it")["State"]["StartedAt"]) == before
 
 
@@ -198,6 +200,7 @@ def test_the_docker_cli_works_for_the_group_and_nobody_else(site: Site) -> None:
     expected = {
         "ps": "sh <hidden>",
         "inspect it --type container": "PASSWORD=<hidden>",
+        "inspect only-a-secret": "only-a-secret",
         "logs it": "started",
         "stats --no-stream it": "iB / ",
         "images": "busybox",
@@ -253,6 +256,17 @@ def test_a_certificate_gives_the_role(site: Site) -> None:
         ("bob", "tls", "ok"),
         ("ann", "tls", "denied"),
     ]
+
+
+def test_the_history_names_the_user_of_a_certificate(site: Site) -> None:
+    script = "import sys; from api.client.client import *; from api.client.target import resolve; "
+    script += "Client(resolve(context='certified-True')).request('POST', '/swarm/stacks/own/lock', "
+    script += "{'Token': 't', 'Holder': 'root@laptop'})"
+    assert Remote(site.admin, site.certificates / "bob").shoal("status").returncode == 0  # creates the context
+    environment = base_environment() | {"DOCKER_CONFIG": str(site.certificates / "bob/config")}
+    enter = ["nsenter", "-t", str(site.admin.pid), "-n"]
+    subprocess.run([*enter, sys.executable, "-c", script], env=environment, check=True, timeout=60)
+    assert site.admin.ok("GET", "/swarm/stacks/own/revisions")["Lock"]["Holder"] == "bob@laptop"
 
 
 def test_no_log_has_a_planted_value(site: Site) -> None:

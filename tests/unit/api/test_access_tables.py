@@ -28,7 +28,7 @@ Routes:
 FIELDS = """
 Readers can request these fields. Add each to FIELDS in api/server/access/fields.py, under "module.Struct":
   "module.Struct": Fields("Key Other")        it cannot hold a secret value: append its JSON key to the string
-  "module.Struct": Fields("...", Key=message) it can: choose a function of masks.py (message for errors and URLs,
+  "module.Struct": Fields("...", Key=error)   it can: choose a function of masks.py (error, own_text for URLs,
                                               text, variables, options, command, hidden)
   "module.Struct": Fields("...", Key=Type)    it has no type (Any): name the struct that it holds, or `public`
 Fields:

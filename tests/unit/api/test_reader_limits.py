@@ -21,9 +21,8 @@ Client = tuple[asyncio.StreamReader, asyncio.StreamWriter]
 
 
 def burn(seconds: float) -> None:
-    end = time.thread_time() + seconds
-    while time.thread_time() < end:
-        pass
+    """Holds the loop without CPU time, as on a host that gives its cores to others."""
+    time.sleep(seconds)
 
 
 class Server:
@@ -95,7 +94,7 @@ async def test_an_unlisted_route_is_denied_and_a_stream_is_no_document(server: S
 async def test_connections_are_limited_for_readers_only(server: Server, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "CONNECTIONS_EACH", 3)
     held = [await server.connect() for _ in range(3)]
-    assert b"too many connections" in await (await server.connect())[0].read()
+    assert b"too many connections" in await server.get("/version")
     assert b" 200 " in await server.get("/version", Role.ADMIN)
     held[0][1].write_eof()
     await held[0][0].read()
@@ -117,6 +116,12 @@ async def test_a_reader_does_not_wait_for_the_excess_of_another() -> None:
     known.account(Identity("ann", "unix", Role.READER)).charge(3600)
     async with asyncio.timeout(30):
         await known.account(Identity("traefik", "tls", Role.READER)).wait()
+
+
+def test_containers_that_run_as_root_have_their_own_accounts() -> None:
+    known = limits.ReaderLimits()
+    one, other = (known.account(Identity(name, "container", Role.READER, uid=0)) for name in ("a", "b"))
+    assert one is not other
 
 
 async def test_unread_responses_do_not_pile_up(server: Server, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import errno
+import os
 from pathlib import Path
 
 import pytest
@@ -10,6 +12,7 @@ from msgspec.structs import replace
 from api.types.audit import AuditEntry, AuditQuery
 from base.clock import timestamp
 from daemon.audit import files, store
+from daemon.audit.files import RotatedLog
 from daemon.audit.store import AuditStore
 
 
@@ -93,3 +96,20 @@ def test_a_stack_does_not_select_another_whose_name_begins_with_its_own() -> Non
     for staging in (service, replace(entry(5), action="stack.deploy", object="shop_staging")):
         assert not AuditQuery(object="shop").selects(staging)
         assert AuditQuery(object="shop_staging").selects(staging)
+
+
+def test_a_full_disk_leaves_no_part_of_a_line(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    log, write = RotatedLog(tmp_path, "changes", 2), os.write
+    one = AuditEntry(id="1", time="t", node="n", action="a", result="ok")
+    log.append([one])
+    before = (tmp_path / "changes.log").read_bytes()
+
+    def write_a_part(descriptor: int, data: bytes) -> int:
+        write(descriptor, data[:10])
+        raise OSError(errno.ENOSPC, "full")
+
+    with monkeypatch.context() as patch:
+        patch.setattr(os, "write", write_a_part)
+        with pytest.raises(OSError, match="full"):
+            log.append([one])
+    assert (tmp_path / "changes.log").read_bytes() == before
