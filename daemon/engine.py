@@ -27,6 +27,7 @@ from daemon.newdefaults import RESERVE_HOST, ROTATE_LOGS, new_defaults
 from worker.engine.builder.builder import Builder
 from worker.engine.containers.engine import Containers
 from worker.engine.events.bus import EventBus
+from worker.engine.gc.pressure import DiskPressure
 from worker.engine.images.builtin import ensure_busybox
 from worker.engine.images.service import ImageService
 from worker.engine.images.store import ImageStore
@@ -117,6 +118,7 @@ class Engine:
         )
         self.buildkit = LazyBuildKit(self.images, self.registries, self.builder, self.client_files, run, clock)
         self.usage = Usage(self.images, self.containers, self.volumes, self.builder)
+        self.disk_pressure = DiskPressure(data, self.containers, self.store.disk, clock)
         # Images and containers know of each other: one direction is a call, the other this question.
         self.store.container_running = self._is_running
         self._open = contextlib.AsyncExitStack()

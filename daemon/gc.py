@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import shutil
 from collections.abc import Awaitable, Callable, Collection
 from functools import partial
 from typing import Final
@@ -13,12 +14,15 @@ from base.clock import NS
 from base.supervise import OnFailure, TaskOwner
 from daemon.config.settings import Config
 from daemon.engine import Engine
+from daemon.newdefaults import LIMIT_BUILD_CACHE
 from worker.engine.gc.buildcache import CacheCollector
 from worker.engine.gc.images import ImageCollector
+from worker.engine.gc.policy import CacheRule, rule_of_new_installations
 
 log = logging.getLogger(__name__)
 
 PERIOD_S: Final = 60.0
+PRESSURE_PERIOD_S: Final = 5.0
 CACHE_PERIOD_S: Final = 600.0
 """Longer, because a round measures the directories of cache mounts."""
 
@@ -27,23 +31,36 @@ class GarbageCollection:
     def __init__(self, config: Config, engine: Engine, needed: Callable[[], Awaitable[Collection[str]]]) -> None:
         self._config = config
         self._images = ImageCollector(engine.store, config.image_policy, needed)
-        self._cache = CacheCollector(engine.store, engine.builder, config.builder_gc)
+        self._cache_rules = _cache_rules(config, engine)
+        self._cache = CacheCollector(engine.store, engine.builder, self._cache_rules)
+        self._pressure = engine.disk_pressure
         self._owner = TaskOwner("gc")
 
     def start(self) -> None:
+        self._owner.supervise(
+            partial(_repeat, self._pressure.collect, PRESSURE_PERIOD_S), name="disk", on_failure=OnFailure.RESTART
+        )
         policy = self._config.image_policy
         if policy.enabled:
             period_s = min(max(policy.max_age_ns / NS, 1.0), PERIOD_S)
             self._owner.supervise(
                 partial(_repeat, self._images.collect, period_s), name="images", on_failure=OnFailure.RESTART
             )
-        if self._config.builder_gc:
+        if self._cache_rules:
             self._owner.supervise(
                 partial(_repeat, self._cache.collect, CACHE_PERIOD_S), name="build-cache", on_failure=OnFailure.RESTART
             )
 
     async def close(self) -> None:
         await self._owner.close()
+
+
+def _cache_rules(config: Config, engine: Engine) -> tuple[CacheRule, ...]:
+    if config.builder_gc is not None:
+        return config.builder_gc
+    if LIMIT_BUILD_CACHE in engine.new_defaults:
+        return (rule_of_new_installations(shutil.disk_usage(config.data_root).total),)
+    return ()
 
 
 async def _repeat(collect: Callable[[], Awaitable[None]], period_s: float) -> None:

@@ -71,8 +71,8 @@ class Networks:
 
     async def _swarm_networks(self) -> Sequence[SwarmNetwork] | None:
         """None on a node that is no manager, and without a leader."""
-        control = self._control()
         try:
+            control = self._control()  # also raises while this manager waits for its disk
             return await _all(control) if control is not None else None
         except Unavailable:
             return None

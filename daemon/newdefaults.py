@@ -10,12 +10,13 @@ from typing import Final
 
 ROTATE_LOGS: Final = "rotate-logs"
 RESERVE_HOST: Final = "reserve-host"
+LIMIT_BUILD_CACHE: Final = "limit-build-cache"
 _OF_AN_EARLIER_RUN: Final = ("engine.db", "records", "containers")
 
 
 def new_defaults(data_root: Path) -> frozenset[str]:
     """Those that apply. Call before the engine writes to its data root. Blocks."""
-    markers = [data_root / ROTATE_LOGS, data_root / RESERVE_HOST]
+    markers = [data_root / ROTATE_LOGS, data_root / RESERVE_HOST, data_root / LIMIT_BUILD_CACHE]
     if not any((data_root / name).exists() for name in _OF_AN_EARLIER_RUN):
         with contextlib.suppress(OSError):  # the engine reports a full or read-only disk
             for marker in markers:

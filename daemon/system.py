@@ -250,6 +250,7 @@ class System:
             data_path_mtu=min(self._engine.networks.prober.path_mtu or SIZES[0], wireguard.mtu or SIZES[0]),
             wireguard=wireguard.report,
             generic_resources=offered,
+            disk_full=self._engine.disk_pressure.full,
             container_memory_bytes=containers.memory_bytes if containers is not None else 0,
             service_options=self._config.allow_service_options,
         )

@@ -331,7 +331,9 @@ class Manager:
     def _open_log(self) -> SqliteStorage:
         path = self._config.state_dir / LOG_FILE
         self._keys = raft_keys(self._config.state_dir, self._clock, self._sealer)
-        return SqliteStorage(path, self._keys.ring)
+        storage = SqliteStorage(path, self._keys.ring)
+        storage.reserve_space()
+        return storage
 
     async def resign(self) -> None:
         """Before a planned stop: hand leadership over, if any member can take it."""

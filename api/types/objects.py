@@ -109,6 +109,7 @@ class NodeDescription(Record, frozen=True, kw_only=True):
     wireguard: WireGuardReport | None = None
     container_memory_bytes: int = 0
     """What the host's reserve leaves to containers; 0 without a reserve."""
+    disk_full: bool = False
 
     @property
     def offered_memory_bytes(self) -> int:

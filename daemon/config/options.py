@@ -144,7 +144,7 @@ OPTIONS: tuple[Option, ...] = (
         ("--host-reserve",),
         "memory that containers leave to the host; 0 turns the reserve off (on new installations 256MB or more)",
     ),
-    Option("image-gc", ("--image-gc",), "remove unused images that tasks have pulled (default true)", "switch"),
+    Option("image-gc", ("--image-gc",), "remove unused images of tasks and deployments (default true)", "switch"),
     Option("image-gc-max-age", ("--image-gc-max-age",), "how long such an image stays unused (default 168h)"),
     Option(
         "image-gc-threshold",

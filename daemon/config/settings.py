@@ -95,7 +95,8 @@ class Config(msgspec.Struct, frozen=True):
     """Bytes. None: the default, which depends on the installation."""
     image_policy: ImagePolicy = ImagePolicy()
     task_logs: Limits = Limits()
-    builder_gc: tuple[CacheRule, ...] = ()
+    builder_gc: tuple[CacheRule, ...] | None = None
+    """None: not set, so the default depends on the installation."""
     http_proxy: str = ""
     https_proxy: str = ""
     no_proxy: str = ""
@@ -253,16 +254,17 @@ def _turns_cdi_off(features: Any) -> bool:
     return features.get("cdi") is False if isinstance(features, dict) else "cdi=false" in (features or ())
 
 
-def _read_builder(settings: dict[str, Any]) -> tuple[list[str], tuple[CacheRule, ...]]:
+def _read_builder(settings: dict[str, Any]) -> tuple[list[str], tuple[CacheRule, ...] | None]:
     """Takes `gc` out of `builder`. An invalid one is reported and has no effect: earlier releases started with it."""
     builder = settings.get("builder")
     if not isinstance(builder, dict):
-        return [], ()
+        return [], None
+    is_set = any(key.lower() == "gc" for key in builder)
     settings["builder"] = {key: value for key, value in builder.items() if key.lower() != "gc"}
     if not settings["builder"]:
         del settings["builder"]
     try:
-        return gc.unknown_keys(builder), gc.cache_rules(builder)
+        return gc.unknown_keys(builder), gc.cache_rules(builder) if is_set else None
     except InvalidArgument as error:
         return [error.message], ()
 

@@ -15,6 +15,7 @@ from api.types.usage import FINDINGS_MAX, HostFinding
 from base import openfiles
 from daemon.engine import Engine
 from daemon.hostchecks import rules
+from daemon.hostchecks.diskusers import DiskUsers
 from daemon.hostchecks.meter import Meter
 from daemon.hostchecks.rules import Space
 from worker.engine.files import pathcalls
@@ -40,26 +41,35 @@ class HostChecks:
         self._engine = engine
         self._refused_logins = refused_logins
         self._meter = Meter(engine.reserve, engine.runtime.cgroup)
+        self._disk_users = DiskUsers(engine)
         self.findings: list[HostFinding] = []
         """Empty outside a swarm."""
 
     async def run(self, member: SwarmMember) -> None:
         """A `daemon.swarm.node.MemberService`."""
         try:
-            while True:
-                found = [*await asyncio.to_thread(self._of_kernel), *await self._of_other_disks(), *self._of_engine()]
-                containers = self._engine.containers
-                found += await asyncio.to_thread(
-                    self._meter.findings, containers.running_records(), list(containers.host_kills)
-                )
-                if member.manager is not None:
-                    found += rules.slow_disk(member.manager.raft.slow_write_s())
-                if (clock := member.agent.clock) is not None:
-                    found += rules.clock(clock.ahead_s, clock.round_trip_s)
-                self.findings = member.findings = found[:FINDINGS_MAX]
-                await asyncio.sleep(CHECK_S)
+            async with asyncio.TaskGroup() as group:
+                group.create_task(self._disk_users.run(), name="disk users")
+                while True:
+                    self.findings = member.findings = (await self._check(member))[:FINDINGS_MAX]
+                    await asyncio.sleep(CHECK_S)
         finally:
             self.findings = member.findings = []
+
+    async def _check(self, member: SwarmMember) -> list[HostFinding]:
+        containers = self._engine.containers
+        found = [
+            *await asyncio.to_thread(self._of_kernel),
+            *await asyncio.to_thread(self._meter.findings, containers.running_records(), list(containers.host_kills)),
+            *self._disk_users.findings(),
+            *await self._of_other_disks(),
+            *self._of_engine(),
+        ]
+        if member.manager is not None:
+            found += rules.slow_disk(member.manager.raft.slow_write_s())
+        if (clock := member.agent.clock) is not None:
+            found += rules.clock(clock.ahead_s, clock.round_trip_s)
+        return found
 
     def _of_kernel(self) -> list[HostFinding]:
         found = [

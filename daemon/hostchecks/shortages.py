@@ -1,4 +1,4 @@
-"""Judges the memory, CPUs and process IDs of a host, and names those who use the most. Pure."""
+"""Judges the memory, CPUs, process IDs and disk of a host, and names those who use the most. Pure."""
 
 from __future__ import annotations
 
@@ -87,6 +87,24 @@ def pids(full: Usage | None, users: Amounts, at_limit: Sequence[str]) -> Iterato
         why=_users(f"{user} ({amount:.0f})" for user, amount in largest(users)),
         hint="look for a program that starts processes without end; --limit-pids sets a service's own limit",
     )
+
+
+def disk(users: Amounts, cleared: Amounts) -> Iterator[HostFinding]:
+    """`users`: empty unless the disk is nearly full. `cleared`: what ended tasks have recently given back.
+
+    While the disk is nearly full, the managers say so in their own words, and add only the reason from here."""
+    if users or cleared:
+        peaks = {user: max(users.get(user, 0), cleared.get(user, 0)) for user in {*users, *cleared}}
+        what = "the disk is nearly full"
+        if cleared:
+            names = ", ".join(user for user, _ in largest(cleared))
+            what = f"the disk ran full, and the files of ended tasks of {names} were removed"
+        yield HostFinding(
+            check="disk",
+            what=what,
+            why=_users(f"{user} ({human_size(amount)})" for user, amount in largest(peaks)),
+            hint="give what a service writes a volume or a limit, or remove the service",
+        )
 
 
 def is_contended(runnable: int, cpus: int) -> bool:

@@ -21,6 +21,7 @@ from api.types.levels import (
 from api.types.objects import Node, NodeState, Task, TaskState
 from api.wire import constraints, httplabels, publishing, runoptions
 from api.wire.architectures import architecture_of
+from base.diskerrors import NO_SPACE
 from manager.labels import volumelabels
 from manager.spec.genericresources import GenericResourcePool
 from manager.spec.reservations import reservations
@@ -106,6 +107,16 @@ def _resources(task: Task) -> Callable[[NodeInfo], bool]:
     def check(info: NodeInfo) -> bool:
         has_capacity = wanted.nano_cpus <= max(info.nano_cpus, 0) and wanted.memory_bytes <= max(info.memory_bytes, 0)
         return has_capacity and info.generic_resources.has(wanted.generic_resources)
+
+    return check
+
+
+def _disk(task: Task) -> Callable[[NodeInfo], bool]:
+    """A task that belongs to one node may still try there: it has no other place, and may be what frees the space."""
+
+    def check(info: NodeInfo) -> bool:
+        node = info.node
+        return node.description is None or not node.description.disk_full or node.id in (task.node_id, task.home)
 
     return check
 
@@ -207,5 +218,6 @@ PIPELINE: Final = (
     Filter(_platforms, lambda count: f"unsupported platform on {_nodes(count)}"),
     Filter(_ports, lambda count: f"host-mode port already in use on {_nodes(count)}"),
     Filter(_max_replicas, lambda _count: "max replicas per node limit exceed"),
+    Filter(_disk, lambda count: f"{NO_SPACE} {_nodes(count)}"),
 )
 """A node counts for the first filter that refuses it. The filters that dockerd has, too, are in dockerd's order."""

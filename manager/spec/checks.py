@@ -19,6 +19,7 @@ class Check(NamedTuple):
 
 
 HOST_CHECKS: Final = {
+    "disk": Check("disk", FAULT),
     "inodes": Check("disk", FAULT),
     "volume-disk": Check("disk", FAULT),
     "mount": Check("mounts", FAULT, 20),
@@ -48,7 +49,6 @@ CHECKS: Final = HOST_CHECKS | {
     "clone": Check("membership", FAULT),
     "raft-log": Check("raft", WARNING),
     "node-certificate": Check("certificates", FAULT),
-    "disk": Check("disk", FAULT),
     "overlay": Check("overlay", FAULT, 20),
     "mtu": Check("overlay", FAULT),
     "low-mtu": Check("mtu", WARNING),

@@ -19,6 +19,7 @@ from typing import TypeVar
 
 import msgspec
 
+from base.preallocation import Preallocation
 from raft.core.messages import Entry, EntryKind, HardState, Snapshot, Stored
 from raft.errors import StorageCorrupt
 from raft.storage.encryption import Plain, Sealer
@@ -36,6 +37,9 @@ SNAPSHOT = "snapshot"
 OLD_SNAPSHOT, OLD_SNAPSHOTS = "old-snapshot-{:012}", "old-snapshot-*"
 ROWS = 128
 """Rows of a statement: SQLite takes 32,766 values (999 before 3.32)."""
+RESERVE_BYTES = 32 << 20
+"""Kept free beyond the end of the file, and half as much beyond that of its WAL. That holds the entries between two
+snapshots, so a manager with a full disk still accepts the removal of the service that has filled it."""
 _PUT = "INSERT INTO records VALUES (?, ?, ?) ON CONFLICT (name) DO UPDATE SET data = excluded.data, sum = excluded.sum"
 
 
@@ -77,6 +81,7 @@ class SqliteStorage:
         """
         self.path = path
         self._sealer = sealer or Plain()
+        self._reserves: list[Preallocation] = []
         self._mark_file = HighWaterFile(path)
         self._mark = self._mark_file.read()
         os.close(os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600))
@@ -90,6 +95,16 @@ class SqliteStorage:
         except BaseException:
             self._db.close()
             raise
+
+    def reserve_space(self) -> None:
+        """From now on."""
+        self._reserves.append(Preallocation(self.path, RESERVE_BYTES))
+        self._reserves.append(Preallocation(Path(f"{self.path}-wal"), RESERVE_BYTES // 2))
+        self._refill_reserves()
+
+    def _refill_reserves(self) -> None:
+        for reserve in self._reserves:
+            reserve.refill()
 
     def raft_id(self) -> int | None:
         return None if self._state is None else self._state.raft_id
@@ -146,6 +161,8 @@ class SqliteStorage:
 
     def close(self) -> None:
         self._db.close()
+        while self._reserves:  # only now, or SQLite would lose its locks
+            self._reserves.pop().close()
         self._mark_file.close()
 
     def _save(
@@ -226,6 +243,7 @@ class SqliteStorage:
         self._state = state = self._next_state
         self._mark = HighWaterMark(state.raft_id, state.writes, state.hard_state.term, state.hard_state.commit)
         self._mark_file.write(self._mark)
+        self._refill_reserves()
 
     @contextmanager
     def _reading(self) -> Iterator[None]:

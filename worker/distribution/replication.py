@@ -87,10 +87,10 @@ class Replication:
             raise Unavailable("no manager responds") from None
 
     async def needed(self) -> set[str]:
-        """Of the images that tasks have fetched, those that a spec or a previous spec needs. Raises a ShoalError when
+        """Of the managed images, those that a spec, a previous spec or a kept revision needs. Raises a ShoalError when
         no leader answers."""
         index = self._store.index
-        ids = {record.id for record in index.visible() if record.for_tasks}
+        ids = {record.id for record in index.visible() if record.is_managed}
         names = {local.parsed(name) for name, image in index.references.items() if image in ids}
         last = sorted({name.path.rpartition("/")[2] for name in names if name is not None})
         found = await self._ask(NeededImagesRequest(ids=sorted(ids), names=last))

@@ -2,52 +2,16 @@
 
 from __future__ import annotations
 
-import json
-
 import pytest
 
 from lab import swarm
 from lab.lab import running
 from lab.wait import until
-from tests.e2e.client import Today
 from tests.e2e.conftest import RUN
-from tests.support.smallhosts import FORK_BOMB, hold_memory, shrink
+from tests.support.smallhosts import DEADLINE_S, FORK_BOMB, Host, hold_memory, shrink
 
 pytestmark = pytest.mark.timeout(600)
-DEADLINE_S = 120
 CONTAINERS_LIMIT = "cat /sys/fs/cgroup/memory/shoal/memory.limit_in_bytes || cat /sys/fs/cgroup/shoal/memory.max"
-
-
-class Host:
-    def __init__(self, lab):
-        self.lab, self.docker = lab, Today(lab.socket("m1"))
-
-    def create(self, name, script, *options):
-        words = ["--detach", "--no-resolve-image", "--stop-grace-period=1s", f"--name={name}", *options]
-        self.docker.ok("service", "create", *words, "busybox", "sh", "-c", script)
-
-    def tasks(self, service):
-        return self.docker.http("GET", "/tasks?filters=" + json.dumps({"service": [service]}).replace(" ", "")).value
-
-    def state(self, service):
-        """Of the container of its only task."""
-        (task,) = self.tasks(service)
-        return self.docker.state(task["Status"]["ContainerStatus"]["ContainerID"])
-
-    def wait_for_task(self, service, text):
-        def find():
-            statuses = [task["Status"] for task in self.tasks(service)]
-            return next((status for status in statuses if text in status["State"] + status.get("Err", "")), None)
-
-        return until(find, timeout_s=DEADLINE_S, what=f"a task of {service} with {text}", interval_s=0.5)
-
-    def wait_for_problem(self, check, text):
-        def find():
-            problems = self.docker.http("GET", "/swarm/troubles").value
-            matches = [found for found in problems if found["Key"].startswith(f"{check}/") and text in found["What"]]
-            return matches[0] if matches else None
-
-        return until(find, timeout_s=DEADLINE_S, what=f"{check}: {text}", interval_s=1)
 
 
 @pytest.fixture(scope="module")

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -13,7 +14,8 @@ from api.types.build import CacheLimits
 from api.types.container import LogConfig
 from base.clock import NS
 from daemon.config.settings import Config, load
-from daemon.newdefaults import RESERVE_HOST, ROTATE_LOGS, new_defaults
+from daemon.gc import _cache_rules
+from daemon.newdefaults import LIMIT_BUILD_CACHE, RESERVE_HOST, ROTATE_LOGS, new_defaults
 from worker.engine.gc.policy import CacheRule, ImagePolicy
 from worker.engine.logs.drivers.options import log_file_limits
 
@@ -79,3 +81,12 @@ def test_only_a_new_data_root_gets_the_new_defaults_and_keeps_them(tmp_path: Pat
 )
 def test_a_container_s_options_win_over_the_default_rotation(options: dict[str, str], limits: tuple[int, int]) -> None:
     assert log_file_limits(LogConfig(type="json-file", config=options), rotate=True) == limits
+
+
+def test_a_new_installation_limits_the_build_cache_unless_the_setting_decides(tmp_path: Path) -> None:
+    new, old = SimpleNamespace(new_defaults={LIMIT_BUILD_CACHE}), SimpleNamespace(new_defaults=set())
+    unset = config(tmp_path, {"data-root": str(tmp_path)})
+    (rule,) = _cache_rules(unset, new)
+    assert 0 < rule.limits.most <= 20 << 30
+    assert _cache_rules(unset, old) == ()
+    assert _cache_rules(config(tmp_path, {"builder": {"gc": {"enabled": False}}}), new) == ()

@@ -8,9 +8,11 @@ from typing import Any
 import pytest
 
 from api.errors import Unavailable
+from api.types.swarm import BUILD_REPOSITORY
 from tests.unit.distribution.cluster import Cluster, Member
 from tests.unit.images.archives import TestImage, files
 from tests.unit.registry.server import RegistryServer
+from worker.engine.gc import images
 from worker.engine.gc.images import ImageCollector
 from worker.engine.gc.policy import ImagePolicy
 
@@ -112,3 +114,15 @@ async def test_young_images_go_only_under_disk_pressure_and_the_longest_unused_f
         assert await left_after(collector, w1) == [0, 1, 2, 3]
     other_data = 73
     assert await left_after(collector, w1) == [1, 2]
+
+
+async def test_builds_of_deployments_go_unless_they_are_needed_new_or_a_user_s(cluster: Cluster, monkeypatch) -> None:
+    (m1,) = await cluster.add("m1")
+    for number, image in enumerate(IMAGES):
+        pin = await m1.build(f"{BUILD_REPOSITORY}:{number}", image)
+        await m1.store.tag(image.id, "app", f"v{number}", by_hand=number == 1)
+        cluster.deploy("app", pin)
+    collector = ImageCollector(m1.store, AT_ONCE, m1.replication.needed)
+    assert await left_after(collector, m1) == [0, 1, 2, 3]
+    monkeypatch.setattr(images, "NEW_BUILD_NS", 0)
+    assert await left_after(collector, m1) == [1, 2, 3]

@@ -142,6 +142,7 @@ class Containers:
         self.rename, self.resize = lifecycle.rename, lifecycle.resize
         self.update = Updater(deps).update
         self.remove = remover.remove
+        self.clear_layer = remover.clear_layer
         self.prune = Pruner(deps, remover, sizes).prune
         self.connect_network, self.disconnect_network = attachments.connect, attachments.disconnect
 

@@ -1,1 +1,1 @@
-"""Garbage collection: images that only tasks have asked for, and the build cache."""
+"""Garbage collection: images of tasks and deployments, the build cache, and the layers of ended tasks."""

@@ -1,13 +1,16 @@
-"""Removes images that tasks have pulled and nothing needs any more. What a user has pulled, built, loaded or tagged
-is never removed (`ImageRecord.for_tasks`)."""
+"""Removes images that tasks have pulled or deployments have built, once nothing needs them. What a user has pulled,
+built, loaded or tagged is never removed (`ImageRecord.is_managed`)."""
 
 from __future__ import annotations
 
 import logging
 import os
 from collections.abc import Awaitable, Callable, Collection
+from contextlib import suppress
 
-from worker.engine.gc.policy import MARGIN_PERCENT, ImagePolicy
+from api.errors import Conflict, NotFound
+from worker.engine.gc.policy import MARGIN_PERCENT, NEW_BUILD_NS, ImagePolicy, removable_steps
+from worker.engine.images.model import ImageRecord
 from worker.engine.images.store import ImageStore
 
 log = logging.getLogger(__name__)
@@ -26,13 +29,13 @@ class ImageCollector:
         """One round. An image is removed at the earliest in the round after the one that found it unneeded: a task
         that was assigned during the question has claimed it by then."""
         store, index = self._store, self._store.index
-        known = [record.id for record in index.visible() if record.for_tasks]
+        known = [record.id for record in index.visible() if record.is_managed]
         if not known:
             return
         needed, now = await self._needed(), store.now_ns()
         unused: list[tuple[int, str]] = []
         for image in known:
-            if image in needed or not index.collectable(image):
+            if image in needed or not index.collectable(image) or _is_new_build(index.images[image], now):
                 await store.amend(image, unused_since_ns=0)
             elif since := index.images[image].unused_since_ns:
                 unused.append((since, image))
@@ -45,12 +48,27 @@ class ImageCollector:
             expired = now - since >= self._policy.max_age_ns
             if not expired and await self._used_percent() < limit:
                 break
-            if await store.remove_task_image(image):
+            record = index.images.get(image)
+            if record is not None and await store.remove_task_image(image):
+                await self._remove_steps_from(record.parent)
                 log.info("removed an unused image id=%s reason=%s", image, "age" if expired else "disk pressure")
                 await store.unpacker.settled()
+
+    async def _remove_steps_from(self, step: str) -> None:
+        """The steps below a build hold its layers. Those that another build shares stay."""
+        index, pins = self._store.index, self._store.pins
+        with suppress(Conflict, NotFound):  # a build has begun to use the step
+            while step and not index.children(step) and step in removable_steps(index, pins):
+                parent = index.images[step].parent
+                await self._store.remove(step, prune=False)
+                step = parent
 
     async def _used_percent(self) -> float:
         """As `df` counts: blocks that are reserved for root are not free."""
         disk = await self._store.disk.run(os.statvfs, self._store.layers.root)
         used = disk.f_blocks - disk.f_bfree
         return 100 * used / (used + disk.f_bavail) if used else 0.0
+
+
+def _is_new_build(record: ImageRecord, now_ns: int) -> bool:
+    return record.for_deployment and now_ns - record.tagged_ns < NEW_BUILD_NS

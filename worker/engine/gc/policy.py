@@ -13,6 +13,9 @@ from worker.engine.images.model import Index
 
 MARGIN_PERCENT: Final = 5
 """Under disk pressure, images are removed until the disk is this far below the threshold."""
+FULL_BYTES: Final = 64 << 20
+NEW_BUILD_NS: Final = 3600 * NS
+"""A deployment may still be building its other images, so no service names this one yet."""
 
 
 class ImagePolicy(msgspec.Struct, frozen=True):
@@ -34,6 +37,18 @@ class CacheRule(msgspec.Struct, frozen=True):
 
 def default_limits(disk_bytes: int) -> CacheLimits:
     return CacheLimits(reserved=disk_bytes // 10, most=disk_bytes * 4 // 5, free=disk_bytes // 5)
+
+
+def rule_of_new_installations(disk_bytes: int) -> CacheRule:
+    """Stricter than `default_limits`, which let the cache take most of the disk that the site's data needs too."""
+    most = min(disk_bytes // 10, 20 << 30)
+    return CacheRule(CacheLimits(reserved=most // 5, most=most, free=disk_bytes // 5))
+
+
+def is_full(free_bytes: int, disk_bytes: int, *, was_full: bool) -> bool:
+    """Each change is a write to the Raft log, so a full disk must gain twice as much to count as usable again."""
+    least = min(FULL_BYTES, disk_bytes // 100)
+    return free_bytes < (2 * least if was_full else least)
 
 
 def removable_steps(index: Index, pinned: Collection[str]) -> set[str]:

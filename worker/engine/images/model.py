@@ -48,7 +48,7 @@ class ImageRecord(Record, kw_only=True, frozen=True, omit_defaults=True):
     """Only tasks of a swarm have asked for the image, so garbage collection may remove it. A user's pull, load, build
     or tag clears this."""
     unused_since_ns: int = 0
-    """Since when no service or container has needed an image `for_tasks`; 0 while one does."""
+    """Since when no service or container has needed a managed image; 0 while one does."""
     manifest: bytes = b""
     """Of an image that a task pulled without an index. Other nodes verify the image's digest with it."""
     pinned_as: tuple[str, ...] = ()
@@ -59,6 +59,11 @@ class ImageRecord(Record, kw_only=True, frozen=True, omit_defaults=True):
     """`shoal deploy` has built the image. An ordinary update of a deployed service does not take such a build."""
     named_by_hand: dict[str, int] = {}
     """When a user's own build, load or tag last gave the image each name. A cached build has an earlier one's ID."""
+
+    @property
+    def is_managed(self) -> bool:
+        """Whether only tasks or deployments have asked for the image, so that garbage collection may remove it."""
+        return self.for_tasks or (self.for_deployment and not self.named_by_hand and not self.brought_ns)
 
 
 class LayerRecord(Record, kw_only=True, frozen=True, omit_defaults=True):
@@ -317,9 +322,9 @@ class Index:
         }
 
     def collectable(self, image_id: str) -> bool:
-        """Whether only tasks have asked for the image, and no container, build or user's name depends on it."""
+        """Whether the image is managed, and no container, build or user's name depends on it."""
         record = self.images.get(image_id)
-        if record is None or not record.for_tasks or self.holds.get(image_id) or self.children(image_id):
+        if record is None or not record.is_managed or self.holds.get(image_id) or self.children(image_id):
             return False
         return not any(image_id in images.values() for images in self.platforms.values())
 

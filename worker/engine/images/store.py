@@ -476,7 +476,7 @@ class ImageStore:
         return untagged + [ImageRemoved(deleted=digest) for digest in gone]
 
     async def remove_task_image(self, image: str) -> bool:
-        """Remove an image with its names, if only tasks have asked for it and it is still marked as unused. Returns
+        """Remove an image with its names, if it is collectable and still marked as unused. Returns
         whether it was removed."""
         async with self._change:
             if self.pins[image] or not self.index.collectable(image) or not self.index.images[image].unused_since_ns:

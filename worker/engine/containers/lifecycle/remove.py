@@ -175,6 +175,14 @@ class Remover:
         await self._execs.forget(container)
         container.finish()
 
+    async def clear_layer(self, ref: str) -> bool:
+        """Remove the files that an exited container has written, but not its log and its volumes. Returns whether that
+        was possible. Raises NotFound."""
+        container = self._deps.store.get(ref)
+        async with container.lock:
+            await container.settled.wait()
+            return container.record.status is Status.EXITED and await self._rootfs.clear(container.id)
+
     def _destroyed(self, container: Container) -> None:
         self._deps.events.publish("container", "destroy", container.id, container.attributes())
         self._deps.events.unmute(container.id)

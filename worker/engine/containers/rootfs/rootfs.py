@@ -156,6 +156,20 @@ class Rootfs:
         finally:
             await self.unmount(container_id)
 
+    async def clear(self, container_id: str) -> bool:
+        """Remove all that a container has written to its root. Returns False while the root is in use."""
+        async with self._locks.of(container_id):
+            if self._users.get(container_id):
+                return False
+            await self._unmount_unused(container_id)
+            await to_its_end(self._reclaim.run(self._clear, container_id))
+        return True
+
+    def _clear(self, container_id: str) -> None:
+        """The directory itself stays, with its owner and its quota."""
+        for entry in self._layout.upper(container_id).iterdir():
+            remove_tree(entry)
+
     async def remove(self, container_id: str) -> None:
         """Take away all files of a container soon; idempotent. The id is never used again.
 

@@ -1,0 +1,68 @@
+"""A task fills the disk of a manager. The swarm can still be changed, and the space comes back."""
+
+from __future__ import annotations
+
+import pytest
+
+from lab import swarm
+from lab.lab import running
+from lab.wait import until
+from tests.e2e.conftest import RUN
+from tests.support.smallhosts import DATA_ROOT, DEADLINE_S, Host, shrink_disk
+
+pytestmark = pytest.mark.timeout(600)
+FILL = "echo filling; dd if=/dev/zero of=/tmp/big bs=64k"
+
+
+@pytest.fixture
+def host():
+    with running(f"{RUN}-filled") as lab:
+        shrink_disk(lab, "m1", megabytes=256)
+        swarm.form(lab)
+        yield Host(lab)
+
+
+def free_kb(host):
+    return int(host.lab.run("m1", "df", "--output=avail", "-k", DATA_ROOT).stdout.split()[-1])
+
+
+def test_an_ended_task_gives_its_layer_back_and_keeps_its_log(host):
+    host.docker.ok("run", "--name=plain", "busybox", "dd", "if=/dev/zero", "of=/kept", "bs=1M", "count=20")
+    host.create("fill", FILL, "--restart-condition=none")
+    problem = host.wait_for_problem("disk", "ended tasks of fill")
+    assert problem["Why"].startswith("the largest users are fill (")
+    assert free_kb(host) > 100_000
+    assert "filling" in host.docker.ok("service", "logs", "fill")
+    assert "A /kept" in host.docker.ok("diff", "plain")
+
+
+def test_a_task_that_takes_all_free_space_can_be_removed(host):
+    host.create("fill", "while :; do cat /dev/zero >>/tmp/big; sleep 0.05; done 2>/dev/null")
+    until(lambda: free_kb(host) == 0, timeout_s=DEADLINE_S, what="a full disk")
+    problem = host.wait_for_problem("disk", "is 100% full", why="the largest users are fill (")
+    assert "system prune" in problem["Cure"]
+
+    node = host.docker.http("GET", "/nodes").value[0]["ID"]
+    for number in range(400):
+        present = host.docker.http("GET", f"/nodes/{node}").value
+        spec = present["Spec"] | {"Labels": {"number": str(number)}}
+        host.docker.http("POST", f"/nodes/{node}/update?version={present['Version']['Index']}", spec)
+    assert int(host.docker.http("GET", f"/nodes/{node}").value["Spec"]["Labels"]["number"]) > 390
+
+    host.create("web", "sleep 1d")
+    host.wait_for_task("web", "no space left on 1 node")
+    host.docker.ok("system", "prune", "--force")
+    host.docker.ok("service", "rm", "fill")
+    host.wait_for_task("web", "running")
+
+
+def test_a_manager_that_waits_for_its_disk_can_prune(host):
+    host.docker.ok("run", "--name=plain", "busybox", "dd", "if=/dev/zero", "of=/big", "bs=1M", "count=50")
+    host.lab.stop("m1")
+    host.lab.run("m1", "sh", "-c", f"cat /dev/zero >{DATA_ROOT}/filler")
+    host.lab.start("m1")
+    until(lambda: "waits for its disk" in host.docker.run("node", "ls").err, timeout_s=DEADLINE_S, what="the error")
+    assert "bridge" in host.docker.ok("network", "ls")
+    host.docker.ok("network", "prune", "--force")
+    host.docker.ok("system", "prune", "--force")
+    until(lambda: host.docker.run("node", "ls").code == 0, timeout_s=DEADLINE_S, what="the manager")
