@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import re
 from collections import Counter
+from dataclasses import replace
 
 from tests.simulation.system.observer import Dataset, route_for
 from tests.simulation.system.project import STACK
@@ -85,13 +86,29 @@ class User:
         async with self.spreading():
             was_calm, self.deployed = self.is_calm(), None
             command = await self.world.shoal("rollback", STACK, TIMEOUT, host=host, accident=accident)
-            number = re.search(r"back to revision (\d+)", command.output)
+            number = re.search(r"is (?:back|already) at revision (\d+)", command.output)
             history = await self.world.inspect(f"/swarm/stacks/{STACK}/revisions") if number else None
             commits = [
                 found["Commit"] for found in (history or {}).get("Revisions", ()) if found["Number"] == int(number[1])
             ]
-            self._check_deployed(command, self._projects.get(commits[0]) if commits else None, was_calm)
+            project = self._projects.get(commits[0]) if commits else None
+            if project is not None:
+                project = replace(project, password=self._password_in_force(project))
+            self._check_deployed(command, project, was_calm)
         return command
+
+    def _password_in_force(self, project):
+        """A rollback may keep the present password, so any one of the file's will do. All nodes must agree on it."""
+        accepted = {lines for _, _, lines in self._accepted_users()}
+        known = [other.password for other in self._projects.values() if other.users().strip() in accepted]
+        return max(known, default=project.password)
+
+    def _accepted_users(self):
+        """For each host and protected service: their names, and the lines of the htpasswd file."""
+        for host in self.world.hosts.values():
+            for routed in host.networks.routed():
+                if (users := route_for(routed, "/admin/").users) is not None:
+                    yield host.name, routed.name, users.lines.strip()
 
     def _check_deployed(self, command, project, was_calm):
         self.had_trouble |= command.status != 0
@@ -111,11 +128,10 @@ class User:
                 self._check_password(project, service)
 
     def _check_password(self, project, service):
-        for host in self.world.hosts.values():
-            for routed in host.networks.routed():
-                users = route_for(routed, "/admin/").users if routed.name == service.full_name else None
-                text = f"the command succeeded, but {host.name} accepts another password than that of the file"
-                self.require(users is None or users.lines.strip() == project.users().strip(), "success is true", text)
+        for host_name, service_name, lines in self._accepted_users():
+            if service_name == service.full_name:
+                text = f"the command succeeded, but {host_name} accepts another password than that of the file"
+                self.require(lines == project.users().strip(), "success is true", text)
 
     @contextlib.asynccontextmanager
     async def _keeping_databases(self, project):
