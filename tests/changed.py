@@ -39,6 +39,7 @@ RULES = {
     "daemon/ui/* api/client/stackcli.py manager/overview/* manager/problems/*": "*/test_web_ui.py */test_observing.py",
     "daemon/history/* worker/tasklogs/* cli/swarm/logs.py": "*/test_history_with_old_node.py",
     "manager/alerts/* manager/problems/* manager/spec/checks.py daemon/hostchecks/*": "*/test_alerts.py",
+    "*/reserve/* */gc/pressure.py daemon/hostchecks/*": "*/test_pressure_drill.py hosts/test_small_host.py",
     "daemon/metrics/* cli/host/doctor/*": "*/test_observing.py */test_monitoring.py */test_self_test.py",
     "cli/host/dockerimport/*": "*/test_import_docker.py",
     "script/bootstrap script/package requirements/* pyproject.toml README.md cli/host/install*": (

@@ -22,7 +22,8 @@ COMMAND_S = 600.0
 class VirtualMachine:
     """`directory` holds the disk, the console's output and the sockets."""
 
-    def __init__(self, directory: Path) -> None:
+    def __init__(self, directory: Path, memory_mb: int = 2048) -> None:
+        self._memory_mb = memory_mb
         self._directory = directory
         self._qemu: subprocess.Popen[bytes] | None = None
         self.api = Api(directory / "api.sock", version=NEWEST)
@@ -53,7 +54,18 @@ class VirtualMachine:
         )
         self._qemu = subprocess.Popen(
             [
-                *(QEMU, "-accel", ACCELERATOR, "-cpu", "Nehalem", "-smp", "2", "-m", "2048", "-nodefaults"),
+                *(
+                    QEMU,
+                    "-accel",
+                    ACCELERATOR,
+                    "-cpu",
+                    "Nehalem",
+                    "-smp",
+                    "2",
+                    "-m",
+                    str(self._memory_mb),
+                    "-nodefaults",
+                ),
                 *(
                     "-display",
                     "none",

@@ -1,0 +1,58 @@
+"""A manager of 1 GB on Debian 13, with systemd and cgroup v2. No greedy container ends the database or the daemon."""
+
+from __future__ import annotations
+
+import shutil
+from pathlib import Path
+
+import pytest
+
+from tests.hosts.vm import QEMU, VirtualMachine
+from tests.support import alertreceiver
+from tests.support.pressuredrill import INCIDENTS, Drill
+
+pytestmark = [
+    pytest.mark.root,
+    pytest.mark.timeout(3600),
+    pytest.mark.skipif(not shutil.which(QEMU), reason="needs QEMU: apt-get install qemu-system-x86"),
+]
+MIB = 1 << 20
+
+
+@pytest.fixture(scope="module")
+def vm(package, tmp_path_factory):
+    machine = VirtualMachine(tmp_path_factory.mktemp("vm"), memory_mb=1024)
+    machine.install(package)
+    try:
+        machine.power_on()
+        yield machine
+    finally:
+        machine.power_off()
+
+
+@pytest.fixture(scope="module")
+def drill(vm):
+    vm.write("/root/receiver.py", Path(alertreceiver.__file__).read_text())
+    vm.run("touch /run/alerts.jsonl; systemd-run -q python3 /root/receiver.py 8099 /run/alerts.jsonl")
+    vm.run("docker swarm init --advertise-addr 127.0.0.1")
+    return Drill(vm.run, "http://127.0.0.1:8099/", lambda: vm.run("cat /run/alerts.jsonl"))
+
+
+def test_the_reserve_and_the_weights_are_in_force_also_after_a_reload(vm):
+    def read(path):
+        return int(vm.run(f"cat /sys/fs/cgroup/{path}"))
+
+    vm.run("docker run --rm busybox true; systemctl daemon-reload")
+    total = int(vm.run("awk '/MemTotal/ { print $2 }' /proc/meminfo")) * 1024
+    assert 256 * MIB <= total - read("shoal.slice/memory.max") < 257 * MIB
+    assert read("shoal.slice/pids.max") < int(vm.run("cat /proc/sys/kernel/threads-max"))
+    assert read("system.slice/memory.min") == read("system.slice/shoald.service/memory.min") == 200 * MIB
+    assert read("system.slice/shoald.service/cpu.weight") == 1000
+    assert read("shoal.slice/shoal-containers.scope/monitors/cpu.weight") == 1000
+
+
+@pytest.mark.parametrize("incident", INCIDENTS)
+def test_the_database_and_the_daemon_stay_and_the_alert_names_the_culprit(vm, drill, incident):
+    daemon = vm.run("systemctl show -P MainPID shoald")
+    getattr(drill, incident)()
+    assert vm.run("systemctl show -P MainPID shoald") == daemon
