@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import posixpath
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from pathlib import PurePosixPath
 
-from api.types.swarm import Mount, ServiceSpec
+from api.types.swarm import Mount, ServiceSpec, TaskSpec
 
 ANONYMOUS_LABEL = "com.docker.stack.anonymous"
 """On a volume that a Compose file does not name: its path in the container."""
+_OF_THE_HOST = ("/", "/etc/localtime", "/etc/timezone", "/tmp", "/var/tmp")
 _PER_TASK_PLACEHOLDERS = (".Task.ID", ".Task.Name")
 
 
@@ -34,6 +35,55 @@ def is_system_path(source: str) -> bool:
     """Whether a bind mount gives access to a socket or to the kernel, and so has no data to keep."""
     path = f"{posixpath.normpath(source)}/"
     return path.startswith(("/dev/", "/proc/", "/run/", "/sys/", "/var/run/")) or path.endswith(".sock/")
+
+
+def place_of(mount: Mount) -> str:
+    """Identifies a persistent mount's data on its node: a path, or else the name of a volume. A local volume with the
+    option `bind` is another name for its device. Symbolic links and templates are not resolved."""
+    if mount.type == "bind":
+        return posixpath.normpath(mount.source)
+    driver = mount.volume_options.driver_config if mount.volume_options is not None else None
+    if driver is not None and driver.name in ("", "local"):
+        return bound_device(driver.options) or mount.source
+    return mount.source
+
+
+def bound_device(options: Mapping[str, str]) -> str:
+    """The directory for which a local volume with these options stands; empty if it has its own."""
+    device = options.get("device", "")
+    if device.startswith("/") and not {"bind", "rbind"}.isdisjoint(options.get("o", "").split(",")):
+        return posixpath.normpath(device)
+    return ""
+
+
+def overlap(one: str, other: str) -> bool:
+    """Whether two places have files in common: they are the same, or one is a directory within the other."""
+    if not (one.startswith("/") and other.startswith("/")):
+        return one == other
+    first, second = PurePosixPath(one), PurePosixPath(other)
+    return first.is_relative_to(second) or second.is_relative_to(first)
+
+
+def written_data(mounts: Iterable[Mount]) -> list[Mount]:
+    """The mounts through which a task writes data that outlives it. A socket or a device holds no such data."""
+    persistent = (mount for mount in mounts if is_persistent(mount) and not mount.read_only)
+    return [mount for mount in persistent if mount.type == "volume" or not is_system_path(mount.source)]
+
+
+def written_directories(mounts: Iterable[Mount]) -> list[Mount]:
+    """Those of them that are bind mounts, apart from what all programs of a host use."""
+    return [mount for mount in written_data(mounts) if mount.type == "bind" and place_of(mount) not in _OF_THE_HOST]
+
+
+def repository_of(template: TaskSpec) -> str:
+    """The last part of the image's name, without a tag or a digest."""
+    return template.container_spec.image.partition("@")[0].rpartition("/")[2].partition(":")[0]
+
+
+def is_same_program(one: TaskSpec, other: TaskSpec) -> bool:
+    """Whether both run the same command of the same image, in any version."""
+    first, second = one.container_spec, other.container_spec
+    return repository_of(one) == repository_of(other) and (first.command, first.args) == (second.command, second.args)
 
 
 def writable_local_volumes(mounts: Iterable[Mount]) -> list[str]:
@@ -89,9 +139,7 @@ def _per_task(mount: Mount) -> bool:
 
 
 def _overlap(one: Mount, other: Mount) -> bool:
-    if one.type != other.type or (one.read_only and other.read_only):
+    if one.read_only and other.read_only:
         return False
-    if one.type == "volume":
-        return one.source == other.source
-    first, second = (PurePosixPath(posixpath.normpath(mount.source)) for mount in (one, other))
-    return first.is_relative_to(second) or second.is_relative_to(first)
+    # A volume keeps the options with which it was created, whatever a later spec says.
+    return one.source == other.source or overlap(place_of(one), place_of(other))

@@ -47,6 +47,8 @@ class VolumeInfo(Record, frozen=True, kw_only=True):
     """It is known to have no files."""
     writers: list[str] = []
     """The names of running containers that can write to it, and are no tasks."""
+    path: str = ""
+    """For a directory, its name without symbolic links. For a volume with the option `bind`, its device."""
 
 
 class Manifest(Record, frozen=True, kw_only=True):

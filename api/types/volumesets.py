@@ -113,6 +113,8 @@ class OldCopy(Record, frozen=True, kw_only=True):
     set_aside: bool = False
     expires_at: int = 0
     error: str = ""
+    left_by_move: bool = False
+    """It was of the kind `MOVED`, and is kept because the data was replaced afterwards."""
 
 
 class OtherCopy(Record, frozen=True, kw_only=True):

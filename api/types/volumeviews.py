@@ -79,6 +79,10 @@ class SwarmVolume(Api, kw_only=True):
     """Of each slot with backups."""
     current: bool = False
     """The managers know this copy as the data of a service, which may have been removed."""
+    owners: list[str] = []
+    """For such a copy, the slots whose data it is: `db.1`."""
+    path: str = ""
+    """For a directory, its name without symbolic links. For a volume with the option `bind`, its device."""
     standby: StandbyView | None = None
     transfer: TransferView | None = None
 

@@ -106,7 +106,9 @@ class VolumeApi:
         view = await self._manager().current_view()
         found, warnings = await self._inventories(view, [node.id for node in view.all(Node)], Query(paths=body.paths))
         rows = [
-            SwarmVolume(name=each.name, node_id=node_id, node=node_name(view, node_id), driver=each.driver)
+            SwarmVolume(
+                name=each.name, node_id=node_id, node=node_name(view, node_id), driver=each.driver, path=each.path
+            )
             for node_id, paths in sorted(found.items())
             for each in paths
         ]
@@ -243,7 +245,10 @@ class VolumeApi:
         if body.node:
             return find_node(view, body.node).id
         service = view.service_named(body.name) if not body.volumes or not body.repository else None
-        homes = [slot.home for n, slot in sorted(service.slots.items()) if body.slot in (0, n)] if service else []
+        slots = (
+            sorted(service.slots.items(), key=lambda entry: (bool(entry[1].removed_at), entry[0])) if service else []
+        )
+        homes = [slot.home for number, slot in slots if body.slot in (0, number)]
         ready = [home for home in homes if is_ready(view.get(Node, home))]
         if ready:
             return ready[0]
@@ -257,7 +262,10 @@ class VolumeApi:
         view = await self._view()
         node_id = self._chosen_node(view, body)
         node = node_name(view, node_id) if view is not None else socket.gethostname()
-        snapshot = _chosen_snapshot(await self._snapshots(view, node_id, body), body, _swarm_id(view), node)
+        snapshots = await self._snapshots(view, node_id, body)
+        if not body.snapshot and not body.slot:
+            snapshots = _of_present_slots(view, body, snapshots) or snapshots
+        snapshot = _chosen_snapshot(snapshots, body, _swarm_id(view), node)
         names, slot = _restored_names(snapshot, body), _slot_of(snapshot, body, _backup_names(view, body.name))
         replaced = {name: new for name, new in names.items() if body.replace and not is_bind_name(name)}
         by_leader = bool(replaced) and view is not None and bool(slot)
@@ -329,6 +337,16 @@ def _slot_of(snapshot: Snapshot, body: BackupBody, names: Collection[str]) -> in
     if service in names and number.isdecimal() and len(number) < 7 and body.slot in (0, int(number)):
         return int(number)
     return 0 if snapshot.name == body.name and not body.slot else None
+
+
+def _of_present_slots(view: View | None, body: BackupBody, snapshots: Sequence[Snapshot]) -> list[Snapshot]:
+    """Without those of replicas that were scaled away."""
+    service = view.service_named(body.name) if view is not None else None
+    if service is None:
+        return []
+    present = {number for number, slot in service.slots.items() if not slot.removed_at}
+    names = _backup_names(view, body.name)
+    return [snapshot for snapshot in snapshots if _slot_of(snapshot, body, names) in present]
 
 
 def _chosen_snapshot(snapshots: Sequence[Snapshot], body: BackupBody, swarm: str, node: str) -> Snapshot:

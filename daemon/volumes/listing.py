@@ -7,13 +7,15 @@ from collections.abc import Iterator, Mapping, Sequence
 from msgspec.structs import replace
 
 from api.types.objects import BackupStatus, Service
+from api.types.volumelocations import NODE_IS
 from api.types.volumepeers import VolumeInfo
-from api.types.volumesets import OldCopy, OldCopyKind, Progress, Standby, TransferKind, VolumeSet
+from api.types.volumesets import OldCopy, OldCopyKind, Progress, Standby, Transfer, TransferKind, VolumeSet
 from api.types.volumeviews import BackupView, CopyProgress, StandbyView, SwarmVolume, TransferView
 from api.wire.volumenames import is_bind_name, old_copy_name
 from base.clock import NS, rfc3339nano
 from manager.labels.volumelabels import bind_sources, volume_names
 from manager.store.view import View
+from manager.volumes.locations import constrained_with
 from manager.volumes.membership import may_run, node_name
 
 UNCHECKED = "release 0.2.0 made or served this copy, so no checksums confirm it"
@@ -34,6 +36,7 @@ def listed(view: View, inventories: Mapping[str, Sequence[VolumeInfo]]) -> list[
             size=each.size,
             empty=each.empty,
             writers=each.writers,
+            path=each.path,
         )
         for node_id, volumes in inventories.items()
         for each in volumes
@@ -66,7 +69,7 @@ def listed(view: View, inventories: Mapping[str, Sequence[VolumeInfo]]) -> list[
                         each.backup, ranks[node_id, each.name] = backup, rank
     for volume_set in view.all(VolumeSet):
         for each in (row(volume_set.node_id, name) for name in volume_set.volumes if volume_set.members):
-            each.current = True
+            each.current, each.owners = True, _names(volume_set)
             each.standby = _standby(view, volume_set.standby, each.name) if volume_set.standby is not None else None
             each.transfer = transfer_view(view, volume_set) if volume_set.transfer is not None else None
             each.status = f"cannot move: {volume_set.blocked}" if volume_set.blocked else _failure(volume_set)
@@ -171,8 +174,21 @@ def transfer_view(view: View, volume_set: VolumeSet) -> TransferView:
         message=transfer.waiting,
         lost_since=time_text(standby.taken_at) if standby and transfer.kind is TransferKind.FAILOVER else "",
         old_copies=[old_copy_name(name, transfer.generation) for name in volume_set.volumes],
-        warning=UNCHECKED if standby and standby.unchecked and transfer.kind is TransferKind.FAILOVER else "",
+        warning="; ".join(_transfer_warnings(view, volume_set, transfer)),
     )
+
+
+def _transfer_warnings(view: View, volume_set: VolumeSet, transfer: Transfer) -> Iterator[str]:
+    if transfer.kind is TransferKind.FAILOVER and volume_set.standby is not None and volume_set.standby.unchecked:
+        yield UNCHECKED
+    if transfer.target == volume_set.node_id:
+        return
+    # The managers cannot tell a constraint of an earlier `shoal deploy` from one that the user has written.
+    for service in constrained_with(view, volume_set, volume_set.node_id):
+        yield (
+            f"the constraint {NODE_IS}{volume_set.node_id} of {service.spec.name} becomes {NODE_IS}{transfer.target}. "
+            "If your Compose file has it, change it there too"
+        )
 
 
 def find_transfer(view: View, transfer_id: str) -> TransferView | None:

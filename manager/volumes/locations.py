@@ -76,13 +76,19 @@ def following(view: View, source: str, volume_set: VolumeSet, now: int) -> Itera
         was_lost = is_member and (view.get(Node, location.node_id) is None or not source)
         if location.node_id != volume_set.node_id and (left_source or was_lost):
             yield replace(location, node_id=volume_set.node_id)
+    for service in constrained_with(view, volume_set, source):
+        spec = _constrained_to(service.spec, source, volume_set.node_id)
+        previous = service.previous_spec and _constrained_to(service.previous_spec, source, volume_set.node_id)
+        yield replace(revisions.updated(view, service, spec, now), previous_spec=previous)
+
+
+def constrained_with(view: View, volume_set: VolumeSet, source: str) -> Iterator[Service]:
+    """The services whose constraint changes when the set's current copy leaves the node `source`."""
     for service in view.all(Service):
         uses_volumes = not set(volume_names(service, 1)).isdisjoint(volume_set.volumes)
         is_migration = service.spec.mode.is_job and service.schedule is None  # an update would run it again
         if uses_volumes and not is_migration and has_earlier_constraint(view, service, source):
-            spec = _constrained_to(service.spec, source, volume_set.node_id)
-            previous = service.previous_spec and _constrained_to(service.previous_spec, source, volume_set.node_id)
-            yield replace(revisions.updated(view, service, spec, now), previous_spec=previous)
+            yield service
 
 
 def has_earlier_constraint(view: View, service: Service, node_id: str) -> bool:

@@ -4,14 +4,17 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import os
+from functools import partial
 
 from msgspec.structs import replace
 
-from api.errors import InvalidArgument
-from api.types.mountsharing import is_persistent
+from api.errors import InvalidArgument, Unavailable
+from api.types.mountsharing import is_persistent, is_system_path, place_of
 from api.types.objects import Task, TaskState, TaskStatus
 from api.types.swarm import Mount
 from base.clock import Clock
+from worker.engine.files import pathcalls
 from worker.exec.dependencies import filled
 from worker.exec.predecessors import Hold, LocalTask, hold_for, share_data
 
@@ -28,6 +31,8 @@ class StartBarrier:
         self._with_data: dict[str, None] = {}
         """The IDs of the tasks with volumes or bind mounts. With both indexes, a task without data costs the same
         however many tasks the node has."""
+        self._unresolved: set[str] = set()
+        """The IDs of the tasks with paths that may be symbolic links."""
         self._strays: set[str] = set()
         self._changed = asyncio.Event()
 
@@ -49,7 +54,22 @@ class StartBarrier:
         self._slots.setdefault((task.service_id, task.slot), {})[task.id] = None
         if any(map(is_persistent, local.mounts)):
             self._with_data[task.id] = None
+        if any(map(_has_path, local.mounts)):
+            self._unresolved.add(task.id)
         return local
+
+    async def resolve_links(self, task: Task) -> None:
+        """Call this before `hold`, so that two names of one directory count as the same data."""
+        if task.id not in self._with_data or not any(map(_has_path, self._tasks[task.id].mounts)):
+            return
+        for task_id in sorted(self._unresolved):
+            if task_id not in self._unresolved:
+                continue  # released or resolved during an earlier wait
+            real = await _real_mounts(self._tasks[task_id].mounts)
+            if task_id in self._unresolved:
+                self._unresolved.remove(task_id)
+                known = self._tasks[task_id]
+                self._tasks[task_id] = replace(known, mounts=[*known.mounts, *real])
 
     def _note_sharing(self, task_id: str) -> None:
         for other_id in self._with_data:
@@ -63,6 +83,7 @@ class StartBarrier:
         if self._tasks.pop(task.id, None) is None:
             return
         self._with_data.pop(task.id, None)
+        self._unresolved.discard(task.id)
         slot = (task.service_id, task.slot)
         del self._slots[slot][task.id]
         if not self._slots[slot]:
@@ -106,3 +127,20 @@ def _mounts(task: Task) -> list[Mount]:
         with contextlib.suppress(InvalidArgument):  # such a task is rejected when it is prepared
             return filled(task).spec.container_spec.mounts
     return mounts
+
+
+def _has_path(mount: Mount) -> bool:
+    return is_persistent(mount) and place_of(mount).startswith("/") and not is_system_path(place_of(mount))
+
+
+async def _real_mounts(mounts: list[Mount]) -> list[Mount]:
+    """For each path that goes through a symbolic link, a mount of the path to which it leads."""
+    found = []
+    for mount in filter(_has_path, mounts):
+        path = place_of(mount)
+        # A file system that hangs, or a path that is invalid, must not hold up the node's other tasks.
+        with contextlib.suppress(Unavailable, OSError, ValueError):
+            real = await pathcalls.run(path, partial(os.path.realpath, path))
+            if real != path:
+                found.append(Mount(type="bind", source=real, target=mount.target, read_only=mount.read_only))
+    return found

@@ -161,6 +161,8 @@ class Controller:
                 log.warning("container not observed task_id=%s error=%s", self.task.id, error)
                 await self._pause()
                 continue
+            if about_to_start(self.task, self.status, seen):
+                await self._barrier.resolve_links(self.task)
             if seen.phase is not Phase.RUNNING and (self._ending.is_set() or self.status.state.terminal):
                 self._exited = True
                 self._barrier.release(self.task)

@@ -15,7 +15,7 @@ from typing import Final
 
 import msgspec
 
-from api.types.mountsharing import is_persistent, is_system_path, shared_mount
+from api.types.mountsharing import shared_mount, written_data
 from api.types.objects import Task
 from api.types.swarm import Mount
 
@@ -28,7 +28,7 @@ class LocalTask(msgspec.Struct, frozen=True):
 
     task: Task
     mounts: list[Mount]
-    """With templates expanded."""
+    """With templates expanded. Once its links are resolved, a path is also there as a mount of its real name."""
     started: bool
     stopping_since: float | None = None
     """Monotonic seconds; None while the task is meant to run."""
@@ -44,12 +44,6 @@ class Hold(msgspec.Struct, frozen=True):
     reason: str
     until: float | None = None
     """Monotonic seconds; None if there is no time limit."""
-
-
-def written_data(mounts: Iterable[Mount]) -> list[Mount]:
-    """The mounts through which a task writes data that outlives it. A socket or a device holds no such data."""
-    persistent = (mount for mount in mounts if is_persistent(mount) and not mount.read_only)
-    return [mount for mount in persistent if mount.type == "volume" or not is_system_path(mount.source)]
 
 
 def hold_for(new: LocalTask, others: Iterable[LocalTask], now: float) -> Hold | None:

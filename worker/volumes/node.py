@@ -11,6 +11,7 @@ from pathlib import Path
 
 from api.errors import Internal, ShoalError, Upstream
 from api.types.container import TASK_ID_LABEL
+from api.types.mountsharing import bound_device
 from api.types.volumepeers import Query, QueryResult, Snapshot, VolumeInfo
 from worker.engine.volumes.pruning import plain
 from worker.volumes import directories
@@ -63,7 +64,9 @@ class NodeVolumes:
                 return QueryResult(images=[image for image in query.images if self._has_image(image)])
             if query.paths:
                 found = await directories.with_data(query.paths)
-                return QueryResult(volumes=[VolumeInfo(name=path, driver="bind") for path in found])
+                return QueryResult(
+                    volumes=[VolumeInfo(name=path, driver="bind", path=real) for path, real in found.items()]
+                )
             if query.repository is None:
                 return QueryResult(volumes=await self._volumes(sizes=query.sizes))
             if query.restore is not None:
@@ -93,6 +96,7 @@ class NodeVolumes:
                 empty=record.name in empty,
                 containers=len(record.holders),
                 writers=writers.get(record.name, []),
+                path=bound_device(record.options) if record.driver == "local" else "",
             )
             for record in records
         ]

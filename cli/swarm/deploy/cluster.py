@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Final
+
+from msgspec.structs import replace
 
 from api.client.client import Client
 from api.errors import NotSupported
@@ -11,14 +14,28 @@ from api.types.objects import EngineDescription, Node, NodeDescription, NodeStat
 from api.types.servicestatus import ServiceReport
 from api.types.stacks import Result, RevisionView
 from api.types.swarm import NodeSpec, ServiceSpec
-from api.types.swarm_views import NodeView
+from api.types.swarm_views import NodeView, ServiceView
 from api.types.volumelocations import Location, Locations
-from api.types.volumeviews import PathsBody, SwarmVolumes
+from api.types.volumeviews import PathsBody, SwarmVolume, SwarmVolumes
 from cli.swarm.deploy.lock import history_of
-from cli.swarm.deploy.model import Stack
-from cli.swarm.deploy.sources import Cluster, changed_sources, is_path, mounts_of, project_paths, volume_names
-from cli.swarm.deploy.swarm import Deployed
+from cli.swarm.deploy.model import ONE_OFF, Stack
+from cli.swarm.deploy.sources import (
+    Cluster,
+    Writer,
+    gained,
+    in_use,
+    is_path,
+    mounts_of,
+    names_of,
+    project_paths,
+    volume_names,
+    written_data,
+)
+from cli.swarm.deploy.swarm import Deployed, deployed, replicas_of
 from cli.swarm.services import tasks_of
+
+PATHS_MAX: Final = 1000
+"""In one request."""
 
 
 def survey(client: Client, stack: Stack, current: Mapping[str, Deployed], this_node: str) -> Cluster:
@@ -29,17 +46,15 @@ def survey(client: Client, stack: Stack, current: Mapping[str, Deployed], this_n
     last_deployed = {spec.name: spec for spec in deployments[-1].services} if deployments else {}
     earlier = removed | {name: service.spec for name, service in current.items()}
     specs = [service.spec for service in stack.services]
-    specs += [earlier[spec.name] for spec in specs if spec.name in earlier]
+    specs += earlier.values()
     anonymous = [mount for spec in last_deployed.values() for mount in mounts_of(spec) if is_anonymous(mount)]
     if anonymous or any(volume_names(spec, 1) for spec in specs):
         volumes = client.get("/swarm/volumes", SwarmVolumes)
     paths = {path for each in stack.services for path in (*each.directories, *each.read_directories)}
     for service in stack.services:
         paths.update(project_paths(service))
-        for pair in changed_sources(service.spec, earlier.get(service.spec.name)):
-            paths.update(filter(is_path, pair))
     directories = _directories(client, sorted(paths))
-    return Cluster(
+    cluster = Cluster(
         this_node=this_node,
         nodes={view.id: _node(view) for view in client.get("/nodes", list[NodeView])},
         volumes=volumes.volumes,
@@ -54,7 +69,57 @@ def survey(client: Client, stack: Stack, current: Mapping[str, Deployed], this_n
         removed=removed,
         last_deployed=last_deployed,
         locations=_locations(client, stack.name) if any(map(mounts_of, specs)) else {},
+        links=_links([*volumes.volumes, *directories.volumes]),
     )
+    if not any(_changes_data(service.spec, current.get(service.spec.name), cluster) for service in stack.services):
+        return cluster
+    return _with_other_data(client, stack, current, cluster, specs, paths)
+
+
+def _changes_data(spec: ServiceSpec, before: Deployed | None, cluster: Cluster) -> bool:
+    old = in_use(before.spec, cluster) if before is not None else []
+    return names_of(written_data(spec, replicas_of(spec, before), cluster)) != names_of(old)
+
+
+def _with_other_data(
+    client: Client,
+    stack: Stack,
+    current: Mapping[str, Deployed],
+    cluster: Cluster,
+    specs: Sequence[ServiceSpec],
+    searched: set[str],
+) -> Cluster:
+    """Adds the directories that the stack has used, and the other writers of its data, which may know it by other
+    names. A node that does not respond here refuses nothing, because the placement does not depend on these paths."""
+    services = [deployed(view) for view in client.get("/services", list[ServiceView])]
+    services = [service for service in services if ONE_OFF not in service.spec.labels]
+    all_specs = [*specs, *(service.spec for service in services)]
+    names = (name for spec in all_specs for data in written_data(spec, 1, cluster) for name in sorted(data.names))
+    paths = [path for path in dict.fromkeys(filter(is_path, names)) if path not in searched]
+    directories = [*cluster.directories, *_directories(client, paths[:PATHS_MAX]).volumes]
+    cluster = replace(cluster, directories=directories, links=_links([*cluster.volumes, *directories]))
+    new = names_of(data for service in stack.services for data in gained(service, current, cluster))
+    others = [
+        Writer(service.spec, _nodes_with_tasks(client, service))
+        for service in services
+        if not new.isdisjoint(names_of(in_use(service.spec, cluster)))
+    ]
+    return replace(cluster, others=others)
+
+
+def _links(rows: Iterable[SwarmVolume]) -> dict[str, set[str]]:
+    """See `Cluster.links`."""
+    links: dict[str, set[str]] = {}
+    for row in rows:
+        if row.path not in ("", row.name):
+            links.setdefault(row.name, set()).add(row.path)
+    # A volume's device may be a symbolic link.
+    return {name: paths.union(*(links.get(path, ()) for path in paths)) for name, paths in links.items()}
+
+
+def _nodes_with_tasks(client: Client, service: Deployed) -> set[str]:
+    tasks = tasks_of(client, service.id)
+    return {task.node_id for task in tasks if task.node_id and task.desired_state in ("ready", "running")}
 
 
 def _revisions(client: Client, stack: str) -> list[RevisionView]:

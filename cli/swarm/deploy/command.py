@@ -118,13 +118,16 @@ def _deploy(client: Client, given: argparse.Namespace) -> str:
                 if given.no_build and service.build and before and _build_of(before.spec) == _build_of(service.spec):
                     deployment.notes.append(f"{service.spec.name}: {NOT_BUILT}")
             deployment.notes += _fit_to_nodes(client, stack, current, info.swarm.node_id)
-            orphans = _orphans(project, name, current.keys() - {service_name(name, key) for key in config["services"]})
+            absent = current.keys() - {service_name(name, key) for key in config["services"]}
+            orphans = _orphans(project, name, absent)
             deployment.notes += [
                 f"{each}: is not in the file; --prune removes it" for each in orphans if not given.prune
             ]
             removals = pruning.order(stack, current, orphans if given.prune else [], detach=given.detach)
             deployment.notes += removals.notes
-            changes = deployment.plan(stack, current, removals.first, removals.last, orphans=orphans)
+            changes = deployment.plan(
+                stack, current, removals.first, removals.last, orphans=orphans, inactive=absent - set(orphans)
+            )
             return deployment.carry_out(changes, RevisionBody(commit=project.commit()), atomic=given.atomic)
 
 

@@ -19,7 +19,7 @@ from api.types.volumeviews import Images
 from cli import output
 from cli.parser import Parser
 from cli.progress import Progress
-from cli.swarm.deploy import datachecks
+from cli.swarm.deploy import datachanges, datachecks, writers
 from cli.swarm.deploy.changes import Changes, remove_old_versions
 from cli.swarm.deploy.cluster import survey
 from cli.swarm.deploy.handover import wait_for_removed_writers
@@ -30,7 +30,7 @@ from cli.swarm.deploy.placement import Placer
 from cli.swarm.deploy.readback import changes_by_others
 from cli.swarm.deploy.retry import retried
 from cli.swarm.deploy.revert import Present, Revert, is_migration
-from cli.swarm.deploy.rollout import Rollout
+from cli.swarm.deploy.rollout import CONTINUES, Rollout
 from cli.swarm.deploy.selection import with_dependencies
 from cli.swarm.deploy.swarm import Deployed, services_of
 from cli.swarm.services import tasks_of
@@ -84,6 +84,8 @@ class Deployment:
         """Printed together, before the plan."""
         self._locations: list[Location] = []
         """Those to which the services of the last plan refer."""
+        self._taken_over: set[str] = set()
+        """The data to which the services of the last plan begin to write."""
 
     def plan(
         self,
@@ -93,17 +95,27 @@ class Deployment:
         removed_last: Sequence[str] = (),
         *,
         orphans: Sequence[str] = (),
+        inactive: Collection[str] = (),
+        is_restore: bool = False,
     ) -> Changes:
         """Places the services, and prints the plan. Raises ShoalError if any part of it cannot be carried out.
 
-        `orphans`: the present services that are not in the file, whether they are removed or not.
+        `orphans`: the present services that are not in the file, whether they are removed or not. `inactive`: those
+        of profiles that are not enabled. `is_restore`: it undoes a deployment that has just failed.
         """
         try:
-            writers = datachecks.second_writers(stack, current, set(orphans) - set(removed))
-            writers += datachecks.order_handovers(stack, current)
-            if writers:
-                raise refusal(", because two services would write to the same data", writers)
-            self._place(stack, current, sorted({*orphans, *removed, *removed_last}))
+            cluster = survey(self._client, stack, current, self._node_id)
+            early = writers.handing_over(stack, current, cluster, removed_last)
+            removed, removed_last = [*removed, *early], [name for name in removed_last if name not in early]
+            found = writers.second_writers(stack, current, cluster, set(orphans) - set(removed))
+            self._refuse_writers(found, writers.order_handovers(stack, current, cluster))
+            placer = Placer(stack, current, cluster, removed)
+            self._locations = placer.place()
+            self.notes += placer.notes
+            self._refuse_writers(writers.other_writers(stack, current, cluster, placer.nodes(), inactive))
+            leaving = sorted({*orphans, *removed, *removed_last})
+            self._check_data(placer, datachecks.check(stack, current, cluster, leaving, is_restore=is_restore))
+            self._taken_over = writers.taken_over(stack, current, cluster)
             changes = Changes(self._client, stack, current, removed, removed_last)
             refusals = changes.check(show_values=self._given.show_values)
             self.notes += changes.notes
@@ -116,19 +128,17 @@ class Deployment:
             raise refusal("", refusals)
         return changes
 
-    def _place(self, stack: Stack, current: Mapping[str, Deployed], leaving: Sequence[str]) -> None:
-        cluster = survey(self._client, stack, current, self._node_id)
-        placer = Placer(stack, current, cluster)
-        self._locations = placer.place()
-        self.notes += placer.notes + datachecks.other_users(stack, current, cluster, leaving)
-        risks = placer.risks + datachecks.risks(stack, current, cluster, leaving)
+    def _refuse_writers(self, found: writers.Findings, more: Sequence[str] = ()) -> None:
+        self.notes += found.warnings
+        if found.refusals or more:
+            raise refusal(", because two services would write to the same data", [*found.refusals, *more])
+
+    def _check_data(self, placer: Placer, found: datachanges.Findings) -> None:
+        self.notes += found.warnings
+        risks = placer.risks + found.risks
         if risks and not self._given.allow_empty_volumes:
-            raise refusal(
-                ", because these services might start without their data",
-                risks,
-                "Among several copies, choose one with deploy.placement.constraints. For a path on shared storage, "
-                "set the label shoal.volumes: prefer. To deploy anyway, pass --allow-empty-volumes",
-            )
+            advice = ". ".join([*placer.remedies, "To go on without that data, pass --allow-empty-volumes"])
+            raise refusal(", because these services might start without their data", risks, advice)
         self.notes += [f"{each} (ignored)" for each in risks]
 
     def plan_return(self, specs: Sequence[ServiceSpec], scaled: Collection[str] = ()) -> Changes:
@@ -141,6 +151,8 @@ class Deployment:
         current: Mapping[str, Deployed],
         scaled: Collection[str],
         kept: Collection[str] = (),
+        *,
+        is_restore: bool = False,
     ) -> Changes:
         """`kept`: the services that keep their present specs."""
         states = {
@@ -157,7 +169,7 @@ class Deployment:
         revert = Revert(self._name, specs, present)
         self.notes += revert.notes
         self._require_builds(revert.new_builds)
-        return self.plan(revert.stack, current, revert.removed_first, revert.removed_last)
+        return self.plan(revert.stack, current, revert.removed_first, revert.removed_last, is_restore=is_restore)
 
     def _require_builds(self, builds: Mapping[str, PinnedImage]) -> None:
         """`builds`: by service. No registry has them, so a task would be stopped for one that cannot start."""
@@ -204,8 +216,7 @@ class Deployment:
             body = Locations(stack=self._name, locations=self._locations)
             retried(lambda: self._client.request("POST", "/swarm/volumes/locations", body))
         changes.prepare()
-        taken_over = datachecks.taken_over(changes.stack, changes.current)
-        wait_for_removed_writers(self._client, taken_over, self._given.timeout)
+        wait_for_removed_writers(self._client, self._taken_over, self._given.timeout)
         with Progress(sys.stdout) as display:
             rollout = Rollout(
                 self._client, changes, display, self._lock.confirm, send_logins=self._given.with_registry_auth
@@ -219,6 +230,7 @@ class Deployment:
         """Restores `before`, and records the result. Returns the error for the user."""
         result, message = Result.FAILED, error.message
         if before is not None:
+            message = message.replace(CONTINUES, "")
             output.note(f"the deployment failed: restoring {self._name}")
             try:
                 if left := self._restore(failed, before):
@@ -254,7 +266,7 @@ class Deployment:
         for name in sorted((needed & current.keys()) - failed.current.keys() - kept):
             kept.add(name)
             report.append(f"{name}: was not removed, because a service that was not restored depends on it")
-        restore = self._plan_return(before, current, scaled, kept)
+        restore = self._plan_return(before, current, scaled, kept, is_restore=True)
         self._wait_for_jobs(restore)
         self._roll_out(restore)
         return report

@@ -24,15 +24,25 @@ from cli.swarm.deploy.sources import Cluster, bound_paths, is_path, mounts_of, p
 from cli.swarm.deploy.swarm import Deployed, replicas_of
 
 _NOT_CURRENT: Final = ("old copy", "other data of")
+_CHOOSE: Final = "Among several copies, choose one with deploy.placement.constraints, or remove the others"
+_REACH: Final = "Change deploy.placement.constraints, or bring the data to one node on which the service can run"
+_SHARED_STORAGE: Final = "For a path on shared storage, set the label shoal.volumes: prefer"
+_SILENT: Final = "Start that node, or remove it with docker node rm"
 
 
 class Placer:
-    def __init__(self, stack: Stack, current: Mapping[str, Deployed], cluster: Cluster) -> None:
+    def __init__(
+        self, stack: Stack, current: Mapping[str, Deployed], cluster: Cluster, removed: Collection[str] = ()
+    ) -> None:
+        """`removed`: the present services that the deployment removes."""
         self._stack, self._current, self._cluster = stack, current, cluster
+        self._remaining = current.keys() - set(removed)
         self._ties: dict[str, Tie] = {}
         self.notes: list[str] = []
         self.risks: list[str] = []
         """Why a service might start without its data."""
+        self.remedies: list[str] = []
+        """What the user can do about these risks."""
 
     def place(self) -> list[Location]:
         """Changes the specs of the stack's services. Returns the locations to which they refer."""
@@ -52,6 +62,12 @@ class Placer:
             if self._file_shares_volumes(service):
                 service.spec = replace(service.spec, labels={SHARE_LABEL: "true"} | service.spec.labels)
         return refer(self._stack, self._ties, self._current, self._cluster)
+
+    def nodes(self) -> dict[str, set[str]]:
+        """After `place`: by service, the nodes on which it may run."""
+        return {
+            service.spec.name: self._homes(service) or self._eligible([service]) for service in self._stack.services
+        }
 
     def _tie(self, service: StackService, node: str) -> None:
         if service.spec.name in self._ties:
@@ -114,7 +130,7 @@ class Placer:
         elif nodes & allowed or (current is not None and path in bound_paths(current.spec)):
             self._note(service, f"{where}, and is empty on other nodes")
         else:
-            self._risk([service], f"{where}, where the service cannot run")
+            self._risk([service], f"{where}, where the service cannot run", _REACH)
 
     def _check_replicas(self, service: StackService) -> None:
         """Under Compose, all replicas share a named volume, and each has its own anonymous ones."""
@@ -144,7 +160,9 @@ class Placer:
         volume = mounts[0].source
         if grows and len(homes) == 1:
             self._risk(
-                [service], f"volume {volume} is on {self._names(homes)}, and new replicas may run on other nodes"
+                [service],
+                f"volume {volume} is on {self._names(homes)}, and new replicas may run on other nodes",
+                "To share the volume, constrain the service to that node",
             )
         else:
             self._note(
@@ -187,10 +205,13 @@ class Placer:
             self._risk(
                 group,
                 f"volume {missing[0]} may be on a node that did not respond ({'; '.join(self._cluster.unanswered)})",
+                _SILENT,
             )
         elif searched and self._cluster.unsearched and not reasons:
             self._risk(
-                group, f"{searched[0]} may be on a node that did not respond ({'; '.join(self._cluster.unsearched)})"
+                group,
+                f"{searched[0]} may be on a node that did not respond ({'; '.join(self._cluster.unsearched)})",
+                _SILENT,
             )
         if not reasons and not together and len(group) > 1:
             return  # the managers keep services together that move a shared volume
@@ -248,7 +269,11 @@ class Placer:
             node = present_node(self._cluster, service, self._current.get(service.spec.name))
             paths = [path for path in (*service.directories, *_written_project_paths(service)) if path not in filled]
             if node and node not in nodes and paths:
-                self._risk([service], f"the directory {paths[0]} was on a node that has left the swarm")
+                self._risk(
+                    [service],
+                    f"the directory {paths[0]} was on a node that has left the swarm",
+                    "Copy the directory to the same path on another node",
+                )
         return False
 
     def _new_directories(self, service: StackService) -> list[str]:
@@ -274,9 +299,36 @@ class Placer:
             return found.pop()
         if len(group) == 1 and found == eligible and self._needs_no_single_copy(group[0]):
             return ""
+        if len(group) == 1 and found <= eligible and self._inherits_slots(group[0], reasons):
+            return ""
         where = ", ".join(f"{what} is on {self._names(nodes)}" for what, nodes in reasons.items())
-        self._risk(group, where + ("" if found <= eligible else ", which the placement constraints exclude"))
+        remedies = [_CHOOSE if any(len(nodes & eligible) > 1 for nodes in reasons.values()) else _REACH]
+        if any(service.directories for service in group):
+            remedies.append(_SHARED_STORAGE)
+        self._risk(group, where + ("" if found <= eligible else ", which the placement constraints exclude"), *remedies)
         return self._first_node(group, set()) if len(group) > 1 or group[0].needs_project else ""
+
+    def _inherits_slots(self, service: StackService, reasons: Collection[str]) -> bool:
+        """Whether each copy has the data of other replicas of a removed service. The managers then start each replica
+        on the copy of its slot."""
+        names = sorted(self._volumes([service]))
+        if not _keeps_node(service.spec) or not set(reasons) <= {f"volume {name}" for name in names}:
+            return False
+        nodes: dict[int, set[str]] = {}
+        for row in (row for name in names for row in self._copies(name, [service])):
+            slots = self._inherited_slots(row, service)
+            if not slots:
+                return False
+            for slot in slots:
+                nodes.setdefault(slot, set()).add(row.node_id)
+        return all(len(found) == 1 for found in nodes.values())
+
+    def _inherited_slots(self, row: SwarmVolume, service: StackService) -> set[int]:
+        """The replicas of this service that take the copy over. None do while one of its owners remains."""
+        owners = [owner.rpartition(".") for owner in row.owners]
+        if any(name in self._remaining for name, _, _ in owners):
+            return set()
+        return {int(slot) for _, _, slot in owners if int(slot) <= max(self._replicas(service), 1)}
 
     def _needs_no_single_copy(self, service: StackService) -> bool:
         return self._replicas(service) > 1 or (VOLUMES not in service.spec.labels and not service.needs_project)
@@ -303,9 +355,18 @@ class Placer:
         rows = [row for row in rows if row.node_id in self._cluster.nodes]
         own = [row for row in rows if any(_uses(each, row) for each in group)]
         chosen = own or [row for row in rows if row.slots] or [row for row in rows if row.current] or rows
+        # A replica that was scaled away has left a copy too. The file's constraints may still choose that one.
+        inherited = [row for row in chosen if any(self._inherited_slots(row, service) for service in group)]
+        if inherited and {row.node_id for row in inherited} <= self._eligible(group):
+            chosen = [row for row in chosen if row in inherited or not row.owners or self._has_present_owner(row)]
         if unused := [row.node_id for row in rows if row not in chosen and not row.slots]:
             self._note(group[0], f"volume {name} also exists on {self._names(unused)}, where no service uses it")
         return chosen
+
+    def _has_present_owner(self, row: SwarmVolume) -> bool:
+        """Whether the copy belongs to a service that stays, or to one of another stack."""
+        users = {slot.rpartition(".")[0] for slot in row.slots}
+        return any(name in self._remaining or name not in self._current for name in users)
 
     def _is_settled(self, service: StackService, copies: Mapping[str, Sequence[SwarmVolume]]) -> bool:
         """Whether it has run, and gets no volume that has data elsewhere."""
@@ -354,8 +415,9 @@ class Placer:
     def _note(self, service: StackService, text: str) -> None:
         self.notes.append(f"{service.spec.name}: {text}")
 
-    def _risk(self, group: Iterable[StackService], text: str) -> None:
+    def _risk(self, group: Iterable[StackService], text: str, *remedies: str) -> None:
         self.risks.append(f"{', '.join(each.spec.name for each in group)}: {text}")
+        self.remedies += [remedy for remedy in remedies if remedy not in self.remedies]
 
 
 def _need(service: StackService) -> str:

@@ -129,8 +129,8 @@ class Revert:
         return ended and spec.name not in self._present.running and not _entrances(spec)
 
     def _may_conflict(self, added: ServiceSpec) -> bool:
-        """Whether a service that returns may need its ports, host names or data."""
-        return any(_claims(added) & _claims(each.spec) for each in self.stack.services)
+        """Whether a service that returns may need its ports or host names. The plan adds those whose data it needs."""
+        return any(_entrances(added) & _entrances(each.spec) for each in self.stack.services)
 
     def _adapted(self, spec: ServiceSpec) -> ServiceSpec:
         spec, now = self._without_waiting_for_jobs(spec), self._present.specs.get(spec.name)
@@ -242,8 +242,3 @@ def _template(spec: ServiceSpec) -> object:
 def _entrances(spec: ServiceSpec) -> set[object]:
     ports = spec.endpoint_spec.ports if spec.endpoint_spec is not None else []
     return {*(port.published_port for port in ports), *([httplabels.HOST] if httplabels.HOST in spec.labels else [])}
-
-
-def _claims(spec: ServiceSpec) -> set[object]:
-    mounts = spec.task_template.container_spec.mounts
-    return _entrances(spec) | {each.source for each in mounts if is_persistent(each) and not each.read_only}

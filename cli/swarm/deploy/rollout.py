@@ -38,6 +38,7 @@ UNSCHEDULABLE_S: Final = 20.0
 LOG_LINES: Final = 20
 TRIES: Final = 5
 CANARY: Final = "shoal.canary"
+CONTINUES: Final = ", and continues in the background"
 
 
 class _Watch(msgspec.Struct):
@@ -110,9 +111,7 @@ class Rollout:
             elapsed = time.monotonic() - began
             if elapsed > timeout_s:
                 late = [name for name, watch in self._watches.items() if not watch.finished]
-                raise self._failure(
-                    [*failed, *late], f"is not ready after {timeout_s:g} s, and continues in the background"
-                )
+                raise self._failure([*failed, *late], f"is not ready after {timeout_s:g} s{CONTINUES}")
             time.sleep(min(max(POLL_S, elapsed / 50), POLL_MAX_S))
 
     def _is_deployed(self) -> bool:

@@ -3,20 +3,51 @@
 from __future__ import annotations
 
 import contextlib
-from typing import Final
+from collections.abc import Iterable, Mapping
+from typing import Final, NamedTuple
 
 import msgspec
+from msgspec.structs import replace
 
 from api.errors import InvalidArgument
-from api.types.mountsharing import is_local_volume
+from api.types.mountsharing import is_local_volume, is_persistent, place_of
 from api.types.objects import Node
 from api.types.swarm import Mount, ServiceSpec
 from api.types.volumelocations import Location
 from api.types.volumeviews import SwarmVolume
 from api.wire import templates
 from cli.swarm.deploy.model import StackService, holds_data
+from cli.swarm.deploy.swarm import Deployed, replicas_of
 
 SLOTS_MAX: Final = 1000
+
+
+class Data(NamedTuple):
+    """A volume or a directory to which a service writes."""
+
+    mount: Mount
+    source: str
+    """As the spec names it, with its template expanded."""
+    place: str
+    """The directory, or else the volume's name."""
+    names: frozenset[str]
+    """All that stand for it on some node. Two mounts have the same data if they have a name in common."""
+
+    @property
+    def target(self) -> str:
+        return self.mount.target
+
+    @property
+    def is_local(self) -> bool:
+        return self.mount.type == "bind" or is_local_volume(self.mount)
+
+
+class Writer(NamedTuple):
+    """A service of any stack."""
+
+    spec: ServiceSpec
+    nodes: set[str]
+    """Those that have its tasks."""
 
 
 class Cluster(msgspec.Struct, frozen=True, kw_only=True):
@@ -38,6 +69,10 @@ class Cluster(msgspec.Struct, frozen=True, kw_only=True):
     """By name, the last specs of the services that are in a kept revision, and no longer exist."""
     last_deployed: dict[str, ServiceSpec] = {}
     """By name, the specs of the last deployment that succeeded."""
+    links: dict[str, set[str]] = {}
+    """For a path, or a volume that is a bind mount: the other paths to which it leads on some node."""
+    others: list[Writer] = []
+    """The services of the swarm that write to data which a service of this stack gets."""
 
 
 def mounts_of(spec: ServiceSpec) -> list[Mount]:
@@ -72,12 +107,51 @@ def written(spec: ServiceSpec) -> dict[str, str]:
     return found
 
 
-def changed_sources(spec: ServiceSpec, earlier: ServiceSpec | None) -> list[tuple[str, str]]:
-    """The old and the new source of each writable mount that gets another one."""
-    before = written(earlier) if earlier is not None else {}
-    return [
-        (before[target], source) for target, source in written(spec).items() if before.get(target, source) != source
-    ]
+def written_data(spec: ServiceSpec, replicas: int, cluster: Cluster) -> list[Data]:
+    """What this many replicas write to, also on shared storage."""
+    found = []
+    for mount in mounts_of(spec):
+        if not is_persistent(mount) or mount.read_only or (mount.type == "bind" and not holds_data(mount.source)):
+            continue
+        slots = range(1, min(max(replicas, 1), SLOTS_MAX) + 1) if "{{" in mount.source else [1]
+        for source in dict.fromkeys(source_of(spec, mount, slot) for slot in slots):
+            if source:
+                place = place_of(replace(mount, source=source))
+                names = {source, place, *cluster.links.get(source, ()), *cluster.links.get(place, ())}
+                found.append(Data(mount, source, place, frozenset(names)))
+    return found
+
+
+def in_use(spec: ServiceSpec, cluster: Cluster) -> list[Data]:
+    """The data to which a present service's tasks keep writing. A job ends by itself."""
+    replicas = replicas_of(spec, None)
+    return written_data(spec, replicas, cluster) if replicas and not spec.mode.is_job else []
+
+
+def gained(service: StackService, current: Mapping[str, Deployed], cluster: Cluster) -> list[Data]:
+    """The data to which it begins to write."""
+    before = current.get(service.spec.name)
+    replicas = replicas_of(service.spec, before)
+    if not replicas:
+        return []
+    used = names_of(in_use(before.spec, cluster)) if before is not None else set()
+    return [data for data in written_data(service.spec, replicas, cluster) if data.names.isdisjoint(used)]
+
+
+def names_of(found: Iterable[Data]) -> set[str]:
+    return {name for data in found for name in data.names}
+
+
+def copies_of(cluster: Cluster, place: str) -> list[SwarmVolume]:
+    return [row for row in (cluster.directories if is_path(place) else cluster.volumes) if row.name == place]
+
+
+def has_data(cluster: Cluster, place: str) -> bool:
+    return any(not row.empty for row in copies_of(cluster, place))
+
+
+def shown(source: str) -> str:
+    return source if is_path(source) else f"volume {source}"
 
 
 def project_paths(service: StackService) -> list[str]:
@@ -85,17 +159,9 @@ def project_paths(service: StackService) -> list[str]:
     if not service.needs_project:
         return []
     paths = bound_paths(service.spec)
-    for mount in mounts_of(service.spec):
-        driver = mount.volume_options.driver_config if mount.volume_options is not None else None
-        if driver is not None and "bind" in driver.options.get("o", "").split(","):
-            paths.add(driver.options.get("device", ""))
+    paths.update(place_of(mount) for mount in mounts_of(service.spec) if mount.type == "volume")
     others = {*service.directories, *service.read_directories}
     return sorted(path for path in paths - others if is_path(path) and holds_data(path))
-
-
-def repository_of(spec: ServiceSpec) -> str:
-    """The last part of the image's name, without a tag or a digest."""
-    return spec.task_template.container_spec.image.partition("@")[0].rpartition("/")[2].partition(":")[0]
 
 
 def is_path(source: str) -> bool:

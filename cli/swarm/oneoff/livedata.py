@@ -18,10 +18,11 @@ from api.client.client import Client
 from api.errors import ShoalError
 from api.types.base import Api
 from api.types.lease import is_exclusive
+from api.types.mountsharing import repository_of
 from api.types.swarm import ServiceSpec
 from api.wire import httplabels
 from cli.swarm.deploy.model import SCHEDULE, VOLUMES
-from cli.swarm.deploy.sources import repository_of, written
+from cli.swarm.deploy.sources import written
 from cli.swarm.deploy.swarm import Deployed, replicas_of
 from cli.swarm.services import tasks_of
 
@@ -77,7 +78,7 @@ def protection_beside(
     given = [entrypoint, *command] if entrypoint else list(command)
     repeats = (entrypoint is None and not command) or (bool(own) and _program(given) == _program(own))
     runs_server = starts_server([*spec.task_template.container_spec.command, *own]) or starts_server(own)
-    runs_server = runs_server or repository_of(spec) in _IMAGES
+    runs_server = runs_server or repository_of(spec.task_template) in _IMAGES
     is_database = runs_server or _has_labels_of_database(spec)
     only_options = entrypoint is None and bool(command) and command[0].startswith("-")
     if starts_server(given) or (repeats and is_database) or (only_options and runs_server):

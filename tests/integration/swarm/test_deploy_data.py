@@ -67,6 +67,54 @@ def test_a_renamed_volume_is_refused_also_after_its_service_was_removed(project)
     assert "its data is in volume gone_data, but it would mount volume other" in project.deploy("gone", status=1)
 
 
+def test_a_rollback_removes_a_service_before_its_directory_is_used_under_another_name(project, tmp_path_factory):
+    directory = tmp_path_factory.mktemp("data")
+    (directory / "row").touch()
+    (link := tmp_path_factory.mktemp("links") / "data").symlink_to(directory)
+    write_file(project, db={"volumes": [f"{directory}:/data"]})
+    project.deploy("link")
+    write_file(project, pg={"volumes": [f"{link}:/data"]})
+    assert "link_db is not in the file, and still writes" in project.deploy("link", status=1)
+    project.deploy("--prune", "link")
+    plan = project.command("rollback", "link")
+    assert plan.index("remove service link_pg") < plan.index("create service link_db")
+
+
+def test_a_mistyped_stack_name_starts_no_second_server_on_a_directory(project):
+    write_file(project, db={"volumes": ["./data:/data"]})
+    project.deploy("typo")
+    assert "use the stack name typo." in project.deploy("tpyo", status=1)
+    write_file(project, db={"volumes": ["./data:/data"], "deploy": {"labels": {"shoal.share-volumes": "true"}}})
+    project.deploy("tpyo")
+
+
+def test_a_checkout_with_only_a_placeholder_does_not_replace_the_data(project):
+    for name in ("first/.gitkeep", "first/row", "second/.gitkeep", "second/uploads/.gitignore"):
+        (project.directory / name).parent.mkdir(exist_ok=True)
+        (project.directory / name).touch()
+    write_file(project, db={"volumes": ["./first:/data"]})
+    project.deploy("keep")
+    write_file(project, db={"volumes": ["./second:/data"]})
+    assert "second, which is empty" in project.deploy("keep", status=1)
+    (project.directory / "second/row").touch()
+    assert "Whatever you have not copied there stays behind" in project.deploy("keep")
+
+
+def test_a_restored_stack_is_not_said_to_continue(project):
+    write_file(project, db={"volumes": ["data:/data"]})
+    project.deploy("late")
+    write_file(
+        project,
+        pg={
+            "volumes": ["data:/data"],
+            "healthcheck": {"test": ["CMD", "false"], "interval": "1h", "start_period": "1h"},
+        },
+    )
+    report = project.deploy("--prune", "--atomic", "--timeout=8", "late", status=1)
+    assert "late was restored" in report
+    assert "continues in the background" not in report
+
+
 def test_a_second_server_cannot_write_to_the_data(project):
     write_file(
         project,
@@ -113,6 +161,7 @@ def test_a_backup_reports_its_own_run_after_a_replica_was_removed(project, tmp_p
     (line,) = project.command("volume", "backup", "bk_web").splitlines()[:1]
     assert "of bk_web.1;" in line
     assert line.split()[2] in project.command("volume", "backups", "bk_web")
+    assert "restored snapshot" in project.command("volume", "restore", "bk_web"), "the only slot is the default"
     shutil.rmtree(repository)
     assert "the backup of bk_web.1 failed" in project.command("volume", "backup", "bk_web", status=1)
 

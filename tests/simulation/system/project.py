@@ -15,6 +15,8 @@ REPOSITORY = "s3:s3.example.com/backups"
 PERIOD_S = 60
 """Of the job and of backups."""
 ANONYMOUS = "(anonymous)"
+EXTERNAL = "external-"
+"""Precedes the name of an external volume in its key."""
 
 DOCKERFILE = """\
 FROM busybox
@@ -159,7 +161,7 @@ class Project:
             "name": STACK,
             "services": {service.name: service.compose_entry(directory) for service in self.services},
             "networks": {"default": {"name": f"{STACK}_default"}},
-            "volumes": {name: {"name": f"{STACK}_{name}"} for name in volumes},
+            "volumes": {key: _volume_entry(key) for key in volumes},
             "secrets": {
                 name: {"name": f"{STACK}_{name}", "file": f"{directory}/{name}"} for name in ("token", "admins")
             },
@@ -171,3 +173,9 @@ class Project:
         files["compose.yaml"] = json.dumps(self.compose_config("."), indent=1).replace(REPOSITORY, repository)
         for name, text in files.items():
             (directory / name).write_text(text)
+
+
+def _volume_entry(key):
+    if key.startswith(EXTERNAL):
+        return {"name": key.removeprefix(EXTERNAL), "external": True}
+    return {"name": f"{STACK}_{key}"}

@@ -6,16 +6,21 @@ import json
 from dataclasses import replace
 
 from tests.simulation.system import accidents
-from tests.simulation.system.project import ANONYMOUS, STACK, Project, Service
+from tests.simulation.system.project import ANONYMOUS, EXTERNAL, STACK, Project, Service
 
 PLAIN_IMAGE = "plain:1"
 STEPS = {}
 """By name: the function, and its weight in the runs that use it."""
+LATER_STEPS = set()
+"""The names of those that only seeds from `LATER_SEEDS` on draw, so that each recorded seed keeps its sequence."""
+LATER_SEEDS = 3000
 
 
-def step(weight):
+def step(weight, *, later=False):
     def register(function):
         STEPS[function.__name__] = function, weight
+        if later:
+            LATER_STEPS.add(function.__name__)
         return function
 
     return register
@@ -107,6 +112,32 @@ async def rename_volume(user, rng):
     service = _pick(user, rng, "db")
     if service is not None and service.volume != ANONYMOUS:
         await _edit(user, rng, service, volume=f"data{rng.randrange(1000)}")
+
+
+@step(1, later=True)
+async def rename_service_and_volume(user, rng):
+    service, number = _pick(user, rng, "db"), rng.randrange(1000)
+    if service is not None and service.volume != ANONYMOUS:
+        await _edit(user, rng, service, name=f"db{number}", volume=f"data{number}")
+
+
+@step(2, later=True)
+async def rename_with_anonymous_volume(user, rng):
+    """As the refusal advises, the new service mounts the volume as an external one. A rollback often follows."""
+    world, name = user.world, f"db{rng.randrange(1000)}"
+    anonymous = [service for service in world.project.with_role("db") if service.volume == ANONYMOUS]
+    if not anonymous:
+        anonymous = [Service(f"old{name}", "db", volume=ANONYMOUS, dataset=f"old{name}")]
+        world.project = replace(world.project, services=(*world.project.services, *anonymous))
+        world.note(f"# edit the file: add old{name}")
+        await user.deploy()
+    volumes = [container.data_volume for container in world.containers(anonymous[0].full_name) if container.slot == "1"]
+    if volumes:
+        world.project = world.project.with_changed(anonymous[0], name=name, volume=EXTERNAL + volumes[0])
+        world.note(f"# edit {anonymous[0].name}: name={name}, external volume {volumes[0]}")
+        await user.deploy("--prune")
+        if rng.random() < 0.7:
+            await rollback(user, rng)
 
 
 @step(2)

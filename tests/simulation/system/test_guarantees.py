@@ -26,7 +26,11 @@ FOUND_IN_0_3_1 = {
 }
 """For each checker, a short sequence that violates its guarantee in that release."""
 
-FOUND_BY_SEARCH = {"failover to a drained node": "--seed 2076"}
+FOUND_BY_SEARCH = {
+    "failover to a drained node": "--seed 2076",
+    "rename of a service and its volume": "--seed 17 --steps rename_service_and_volume:1 deploy:1",
+    "rollback across the rename of an anonymous volume": "--seed 17 --steps rename_with_anonymous_volume:1",
+}
 
 
 def simulate(*words, tree=ROOT):

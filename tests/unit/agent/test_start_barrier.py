@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from api.types.dispatch import AssignmentsMessage
 from api.types.objects import Task, TaskState, TaskStatus
-from api.types.swarm import ContainerSpec, Mount, TaskSpec
+from api.types.swarm import ContainerSpec, Driver, Mount, TaskSpec, VolumeOptions
 from base.clock import SystemClock
 from tests.unit.exec.engine import Box, FakeEngine
 from worker.agent.storage import AgentStorage
@@ -197,6 +197,24 @@ async def test_a_service_waits_for_a_stopping_task_whose_directory_it_takes_over
         await node.running("old")
         await node.assign(stopped(old), task("new", Mount(type="bind", source="/srv/db/pg", target="/pg"), **RENAMED))
         assert await node.held("new") == "waiting for task old to stop: both use the path /srv/db/pg"
+        await node.finish_stop("new")
+
+
+@pytest.mark.parametrize("name", ["link", "volume", "volume on a link"])
+async def test_a_directory_is_the_same_data_under_each_of_its_names(node, tmp_path, name):
+    (directory := tmp_path / "db").mkdir()
+    (link := tmp_path / "link").symlink_to(directory)
+    driver = Driver(
+        name="local", options={"type": "none", "o": "bind", "device": str(link if "link" in name else directory)}
+    )
+    other = Mount(source="v", target="/data", volume_options=VolumeOptions(driver_config=driver))
+    if name == "link":
+        other = Mount(type="bind", source=str(link), target="/data")
+    async with node.daemon():
+        await node.assign(old := task("old", other))
+        await node.running("old")
+        await node.assign(stopped(old), task("new", Mount(type="bind", source=str(directory), target="/d"), **RENAMED))
+        assert await node.held("new") == f"waiting for task old to stop: both use the path {directory}"
         await node.finish_stop("new")
 
 

@@ -13,4 +13,20 @@ async def test_empty_and_missing_paths_have_no_data(tmp_path: Path) -> None:
     (tmp_path / "file").write_text("x")
     (tmp_path / "empty-file").touch()
     names = ("empty", "new-disk", "used", "file", "empty-file", "missing", "file/below")
-    assert await with_data([str(tmp_path / name) for name in names]) == [str(tmp_path / "used"), str(tmp_path / "file")]
+    found = await with_data([str(tmp_path / name) for name in names])
+    assert list(found) == [str(tmp_path / "used"), str(tmp_path / "file")]
+
+
+async def test_the_placeholders_of_a_checkout_are_no_data(tmp_path: Path) -> None:
+    (tmp_path / "uploads").mkdir()
+    for name in (".gitkeep", "uploads/.gitignore"):
+        (tmp_path / name).write_text("*")
+    assert await with_data([str(tmp_path)]) == {}
+    (tmp_path / "uploads/photo").touch()
+    assert await with_data([str(tmp_path)])
+
+
+async def test_a_link_is_reported_with_its_real_name(tmp_path: Path) -> None:
+    (tmp_path / "data/table").mkdir(parents=True)
+    (tmp_path / "link").symlink_to("data")
+    assert await with_data([str(tmp_path / "link")]) == {str(tmp_path / "link"): str(tmp_path / "data")}

@@ -9,8 +9,9 @@ import pytest
 
 from api.errors import Conflict, Unavailable
 from cli.swarm import volume
-from cli.swarm.deploy import datachecks, handover
+from cli.swarm.deploy import handover, writers
 from tests.unit.cli.deploy.test_placement import mounting, present, stack_of
+from tests.unit.cli.deploy.test_writers import cluster_with
 
 
 class Manager:
@@ -30,7 +31,7 @@ class Manager:
 
 
 def test_a_renamed_service_waits_until_the_old_task_has_ended() -> None:
-    sources = datachecks.taken_over(stack_of({"new": mounting("v")}), present({"old": mounting("v")}))
+    sources = writers.taken_over(stack_of({"new": mounting("v")}), present({"old": mounting("v")}), cluster_with())
     manager = Manager("running", "running", "shutdown", "unread")
     handover.wait_for_removed_writers(manager, sources, 60)
     assert manager.states == ["unread"]

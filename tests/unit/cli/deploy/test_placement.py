@@ -58,10 +58,10 @@ def plan(
 ) -> tuple[dict[str, Location], list[str]]:
     """The locations by name, and the risks."""
     cluster, current = Cluster(**{"this_node": "m1", "nodes": NODES, "volumes": list(volumes)} | facts), present(before)
-    placer = Placer(stack, current, cluster)
-    locations = {location.name: location for location in placer.place()}
     leaving = current.keys() - {each.spec.name for each in stack.services}
-    return locations, placer.risks + datachecks.risks(stack, current, cluster, leaving)
+    placer = Placer(stack, current, cluster, leaving)
+    locations = {location.name: location for location in placer.place()}
+    return locations, placer.risks + datachecks.check(stack, current, cluster, leaving).risks
 
 
 def placed(services: dict[str, Any], *volumes: SwarmVolume, **facts: Any) -> dict[str, str] | list[str]:
@@ -287,6 +287,7 @@ def test_a_renamed_volume_is_refused() -> None:
     after["volumes"][0]["source"] = "pgdata"
     facts, old = {"before": {"db": mounting("data")}, "homes": {"s_db": {"w1"}}}, copy("data", "w1", "s_db.1")
     refusal = "s_db: its data is in volume data, but it would mount volume pgdata, which is empty"
+    refusal += ". To keep the data, give the volume name: data in the file"
     assert placed({"db": after}, old, **facts) == [refusal]
     assert placed({"db": after}, old, copy("pgdata", "w1"), **facts) == {"s_db": "w1"}
 
@@ -313,29 +314,32 @@ def test_an_adopted_volume_gets_no_second_replica() -> None:
 def test_a_rollback_to_a_volume_that_was_pruned_is_refused() -> None:
     stack = stack_of({"db": mounting("dbvol")})
     stack.is_rollback = True
-    assert plan(stack, copy("pgvol", "w1", "s_pg.1"))[1] == ["s_db: no node has its volume dbvol any more"]
+    assert plan(stack, copy("pgvol", "w1", "s_pg.1"))[1][0].startswith("s_db: no node has its volume dbvol any more")
 
 
-def test_a_service_that_has_left_the_file_must_not_keep_writing() -> None:
-    renamed, current = stack_of({"pg": mounting("v")}), present({"db": mounting("v")})
-    assert "s_db is not in the file, and still writes" in datachecks.second_writers(renamed, current, ["s_db"])[0]
-    assert not datachecks.second_writers(renamed, present({"db": mounting("v", replicas=0)}), ["s_db"])
-    assert not datachecks.second_writers(renamed, present({"db": mounting("v"), "pg": mounting("v")}), ["s_db"])
+def owned(node: str, *owners: str, used: bool = True) -> SwarmVolume:
+    return replace(copy("v", node, *(owners if used else ())), current=True, owners=list(owners))
 
 
-def test_a_volume_that_another_stack_uses_gets_a_warning() -> None:
-    stack, cluster = (
-        stack_of({"db": mounting("v")}),
-        Cluster(this_node="m1", nodes=NODES, volumes=[copy("v", "w1", "old_db.1")]),
-    )
-    assert "which old_db uses too" in datachecks.other_users(stack, {}, cluster, [])[0]
-    assert not datachecks.other_users(stack, {}, cluster, ["old_db"])
-    assert not datachecks.other_users(stack, present(stack), cluster, [])
+@pytest.mark.parametrize("exists", [True, False], ids=["pruned", "removed before"])
+def test_a_renamed_service_takes_over_the_copies_of_its_slots(exists) -> None:
+    copies = owned("w1", "s_db.2", used=exists), owned("w2", "s_db.1", used=exists)
+    before = {"db": mounting("v")} if exists else None
+    assert placed({"pg": mounting("v")}, *copies, before=before) == {"s_pg": "w2"}
+    assert placed({"pg": mounting("v", replicas=2)}, *copies, before=before) == {}
+    assert placed({"pg": mounting("v", on="node.hostname==w1")}, *copies, before=before) == {}
+    rivals = owned("w1", "s_other.1", used=False), owned("w2", "s_db.1", used=False)
+    assert placed({"pg": mounting("v", replicas=2)}, *rivals) == ["s_pg: volume v is on w1 and w2"]
 
 
-def test_a_service_gives_a_volume_up_before_another_one_gets_it() -> None:
-    current = present({"a": mounting("x"), "b": mounting("y")})
-    stack = stack_of({"a": mounting("y"), "b": mounting("z")})
-    assert datachecks.order_handovers(stack, current) == []
-    assert [(each.spec.name, each.after) for each in stack.services] == [("s_b", []), ("s_a", ["s_b"])]
-    assert len(datachecks.order_handovers(stack_of({"a": mounting("y"), "b": mounting("x")}), current)) == 2
+def test_the_advice_fits_the_refusal() -> None:
+    def remedies(services, *volumes, before=None) -> str:
+        placer = Placer(
+            stack_of(services), present(before), Cluster(this_node="m1", nodes=NODES, volumes=list(volumes))
+        )
+        placer.place()
+        return ". ".join(placer.remedies)
+
+    assert remedies({"db": mounting("v")}, copy("v", "w1"), copy("v", "w2")).startswith("Among several copies")
+    lost = remedies({"app": mounting("/srv/app")}, before={"app": mounting("/srv/app", on="node.id==gone")})
+    assert lost == "Copy the directory to the same path on another node"

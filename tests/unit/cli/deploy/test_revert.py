@@ -87,8 +87,9 @@ def test_a_service_keeps_its_node_and_its_volumes() -> None:
 
 
 def test_added_services_are_removed_last_unless_they_conflict_or_migrate() -> None:
-    now = [spec("renamed", mounts=[DATA]), spec("cache"), spec("migrate", **JOB)]
-    found = revert([spec("db", mounts=[DATA])], now, running={"s_migrate"})
+    port = {"Ports": [{"TargetPort": 80, "PublishedPort": 80}]}
+    now = [spec("renamed", EndpointSpec=port), spec("cache"), spec("migrate", **JOB)]
+    found = revert([spec("db", EndpointSpec=port)], now, running={"s_migrate"})
     assert (deployed(found), found.removed_first, found.removed_last) == (["s_db"], ["s_renamed"], ["s_cache"])
 
 

@@ -1,0 +1,166 @@
+"""The changes of a stack that would give data a second writer, and the order that avoids one. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Mapping
+from graphlib import CycleError, TopologicalSorter
+from typing import NamedTuple
+
+from api.types.mountsharing import is_same_program, overlap
+from api.types.swarm import ServiceSpec
+from api.types.volumelocations import SHARE_LABEL
+from api.wire import httplabels
+from cli.swarm.deploy.model import STACK, Stack, StackService
+from cli.swarm.deploy.sources import Cluster, Data, gained, in_use, names_of, shown, written_data
+from cli.swarm.deploy.swarm import Deployed, replicas_of
+
+
+class Findings(NamedTuple):
+    refusals: list[str]
+    warnings: list[str]
+
+
+def second_writers(
+    stack: Stack, current: Mapping[str, Deployed], cluster: Cluster, left_running: Collection[str]
+) -> Findings:
+    """Why a service would write to data beside a service that has left the file, as after a rename."""
+    found = Findings([], [])
+    for service in stack.services:
+        for name in sorted(left_running):
+            new, old = gained(service, current, cluster), in_use(current[name].spec, cluster)
+            taken = _among(new, old)
+            if taken:
+                found.refusals.append(
+                    f"{service.spec.name}: {name} is not in the file, and still writes to {shown(taken[0].source)}. "
+                    f"Deploy with --prune, or run docker service rm {name}"
+                )
+            elif nested := _overlapping(old, new):
+                found.warnings.append(
+                    f"{service.spec.name}: may write to the same files as {name}, which is not in the file and still "
+                    f"writes to {shown(nested[0].source)}"
+                )
+    return found
+
+
+def other_writers(
+    stack: Stack,
+    current: Mapping[str, Deployed],
+    cluster: Cluster,
+    nodes: Mapping[str, Collection[str]],
+    inactive: Collection[str] = (),
+) -> Findings:
+    """About the data that a service gets while one of another stack, or of a profile that is not enabled, writes to it.
+    Stacks may share data on purpose, so only a second instance of the same server is refused.
+
+    `nodes`: by service, those on which it may run.
+    """
+    others = [other for other in cluster.others if other.spec.name not in current or other.spec.name in inactive]
+    found = Findings([], [])
+    for service in stack.services:
+        spec, new = service.spec, gained(service, current, cluster)
+        if spec.labels.get(SHARE_LABEL) == "true":
+            continue
+        for other in others:
+            old = in_use(other.spec, cluster)
+            taken = _among(new, old)
+            if not taken or other.nodes.isdisjoint(nodes[spec.name]):
+                continue
+            text = f"{spec.name}: writes to {shown(taken[0].source)}, which {other.spec.name} uses too"
+            at_same_path = [data for data in taken if any(_is_same_mount(data, used) for used in old)]
+            if at_same_path and _is_second_instance(spec, other.spec) and not _is_external(at_same_path[0]):
+                found.refusals.append(
+                    f"{text}. {_way_out(spec, other.spec)}. If both may write at once, give this service the label "
+                    f'{SHARE_LABEL}: "true" in the file'
+                )
+            else:
+                found.warnings.append(f"{text}. Two servers on the same files corrupt a database")
+    return found
+
+
+def _is_same_mount(one: Data, other: Data) -> bool:
+    return one.target == other.target and not one.names.isdisjoint(other.names)
+
+
+def _is_second_instance(spec: ServiceSpec, other: ServiceSpec) -> bool:
+    """Whether it is a single server that already runs under another name. Web applications and services with replicas
+    are made to run beside others."""
+    if spec.mode.replicated is None or replicas_of(spec, None) > 1 or replicas_of(other, None) > 1:
+        return False
+    if httplabels.HOST in spec.labels or other.labels.get(SHARE_LABEL) == "true":
+        return False
+    return _key(spec) == _key(other) or is_same_program(spec.task_template, other.task_template)
+
+
+def _key(spec: ServiceSpec) -> str:
+    """The service's name in its Compose file."""
+    return spec.name.removeprefix(f"{spec.labels.get(STACK, '')}_")
+
+
+def _is_external(data: Data) -> bool:
+    """With an external volume, the file says that the data belongs to someone else."""
+    options = data.mount.volume_options
+    return data.mount.type == "volume" and (options is None or STACK not in options.labels)
+
+
+def _way_out(spec: ServiceSpec, other: ServiceSpec) -> str:
+    removal = f"To replace that service, first run docker service rm {other.name}"
+    stack = other.labels.get(STACK, "")
+    if stack in ("", spec.labels.get(STACK)):
+        return removal
+    return f"To update that service, use the stack name {stack}. {removal}"
+
+
+def order_handovers(stack: Stack, current: Mapping[str, Deployed], cluster: Cluster) -> list[str]:
+    """Changes the stack so that a service gives data up before another one gets it. Returns why that is impossible."""
+    handovers = []
+    for old in stack.services:
+        before = current.get(old.spec.name)
+        if before is None:
+            continue
+        kept = names_of(written_data(old.spec, replicas_of(old.spec, before), cluster))
+        given_up = [data for data in in_use(before.spec, cluster) if data.names.isdisjoint(kept)]
+        if not given_up:
+            continue
+        for new in stack.services:
+            taken = _among(gained(new, current, cluster), given_up)
+            if taken:
+                new.after = [*new.after, old.spec.name]
+                handovers.append(f"{new.spec.name}: takes over {shown(taken[0].source)} from {old.spec.name}")
+    if not handovers:
+        return []
+    named = {service.spec.name: service for service in stack.services}
+    try:
+        order = TopologicalSorter({name: service.after for name, service in named.items()}).static_order()
+        stack.services = [named[name] for name in order]
+    except CycleError:
+        return [f"{text}, which cannot be updated first. Scale that service to 0" for text in handovers]
+    return []
+
+
+def handing_over(stack: Stack, current: Mapping[str, Deployed], cluster: Cluster, names: Iterable[str]) -> list[str]:
+    """Those of these present services whose data another one gets. They must be removed before it starts."""
+    new = _all_gained(stack.services, current, cluster)
+    return [name for name in names if _overlapping(in_use(current[name].spec, cluster), new)]
+
+
+def taken_over(stack: Stack, current: Mapping[str, Deployed], cluster: Cluster) -> set[str]:
+    """The volumes and paths to which services begin to write, under each name that a spec has for them."""
+    new = _all_gained(stack.services, current, cluster)
+    earlier = [*(service.spec for service in current.values()), *cluster.removed.values()]
+    old = [data for spec in earlier for data in _overlapping(in_use(spec, cluster), new)]
+    return names_of(new) | {data.mount.source for data in (*new, *old)}
+
+
+def _all_gained(services: Iterable[StackService], current: Mapping[str, Deployed], cluster: Cluster) -> list[Data]:
+    return [data for service in services for data in gained(service, current, cluster)]
+
+
+def _among(candidates: Iterable[Data], others: Iterable[Data]) -> list[Data]:
+    names = names_of(others)
+    return [data for data in candidates if not data.names.isdisjoint(names)]
+
+
+def _overlapping(candidates: Iterable[Data], others: Iterable[Data]) -> list[Data]:
+    """As `_among`, but also the directories that contain one of the others, or lie in one."""
+    names = names_of(others)
+    return [data for data in candidates if any(overlap(own, name) for own in data.names for name in names)]

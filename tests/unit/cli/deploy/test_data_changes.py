@@ -1,0 +1,83 @@
+"""A deployment or rollback that leaves data behind is refused, or says so."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from cli.swarm.deploy import datachecks
+from tests.unit.cli.deploy.test_placement import copy, mounting, present, stack_of
+from tests.unit.cli.deploy.test_writers import cluster_with
+
+OLD, NEW = copy("old", "w1", "s_db.1"), copy("new", "w1")
+
+
+def at(source: str, target: str = "/data", **keys: Any) -> dict[str, Any]:
+    service = mounting(source, **keys)
+    service["volumes"][0]["target"] = target
+    return service
+
+
+def check(services, *volumes, before=None, rollback=False, is_restore=False, **facts):
+    stack, current = stack_of(services), present({"db": at("old")} if before is None else before or None)
+    stack.is_rollback = rollback
+    leaving = current.keys() - {service.spec.name for service in stack.services}
+    cluster = cluster_with(volumes=[OLD, *volumes], **facts)
+    return datachecks.check(stack, current, cluster, leaving, is_restore=is_restore)
+
+
+@pytest.mark.parametrize("key", ["db", "pg"])
+@pytest.mark.parametrize("target", ["/data", "/data/18", "/srv"])
+def test_a_renamed_volume_is_refused_whatever_else_changes(key, target) -> None:
+    (risk,) = check({key: at("new", target)}).risks
+    assert "is in volume old, but it would mount volume new, which is empty" in risk
+    assert "give the volume name: old" in risk
+    assert check({key: at("old", target)}) == ([], [])
+
+
+def test_that_also_holds_after_the_stack_was_removed() -> None:
+    specs = {name: service.spec for name, service in present({"db": at("old")}).items()}
+    assert (
+        "the data of s_db is in volume old"
+        in check({"pg": at("new")}, before={}, removed=specs, last_deployed=specs).risks[0]
+    )
+    assert check({"pg": at("new")}, before={}, removed=specs) == ([], []), "an earlier deployment has removed it"
+
+
+def test_another_program_gets_its_own_volume() -> None:
+    risks, (warning,) = check({"cache": at("new", image="redis")})
+    assert not risks
+    assert "the data of s_db is in volume old" in warning
+    assert check({"cache": at("new", "/cache", image="redis")}) == ([], [])
+
+
+@pytest.mark.parametrize("new", [NEW, replace(NEW, empty=True)], ids=["copied", "created"])
+def test_a_volume_that_the_user_has_prepared_gets_a_warning(new) -> None:
+    risks, (warning,) = check({"db": at("new")}, new)
+    assert not risks
+    assert "its data is in volume old, but it would mount volume new" in warning
+
+
+@pytest.mark.parametrize("key", ["db", "pg"])
+def test_a_rollback_does_not_return_to_an_outdated_volume(key) -> None:
+    (risk,) = check({key: at("new")}, NEW, rollback=True).risks
+    assert "volume new, which lacks what was written since" in risk
+    assert check({key: at("new")}, NEW, rollback=True, is_restore=True) == ([], [risk])
+
+
+def test_a_rollback_returns_to_the_directory_of_a_release_with_a_warning() -> None:
+    directories = [copy("/srv/1", "w1"), copy("/srv/2", "w1")]
+    risks, (warning,) = check({"db": at("/srv/1")}, before={"db": at("/srv/2")}, rollback=True, directories=directories)
+    assert not risks
+    assert "its data is in /srv/2" in warning
+
+
+def test_a_dropped_mount_gets_a_warning() -> None:
+    assert check({"db": mounting()}) == ([], ["s_db: no longer writes to volume old, which keeps the data of /data"])
+
+
+@pytest.mark.parametrize("source", ["bound", "/srv/link"])
+def test_another_name_of_a_directory_is_no_change(source) -> None:
+    assert check({"db": at(source)}, before={"db": at("/p/dir")}, directories=[copy("/p/dir", "m1")]) == ([], [])

@@ -1,0 +1,102 @@
+"""A deployment gives data no second writer, whatever the data and its services are called."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from api.types.volumelocations import SHARE_LABEL
+from cli.swarm.deploy import writers
+from cli.swarm.deploy.model import STACK
+from cli.swarm.deploy.sources import Cluster, Writer
+from tests.unit.cli.deploy.test_placement import NODES, mounting, present, stack_of
+
+LINKS = {"/srv/link": {"/p/dir"}, "external": {"/p/dir"}}
+SAME_DATA = pytest.mark.parametrize(
+    ("old", "new"),
+    [
+        ("v", "v"),
+        ("v-1", "v-{{.Task.Slot}}"),
+        ("v-{{.Task.Slot}}", "v-1"),
+        ("/p/dir", "bound"),
+        ("bound", "/srv/link"),
+        ("/p/dir/", "external"),
+    ],
+)
+
+
+def cluster_with(**facts: Any) -> Cluster:
+    return Cluster(**{"this_node": "m1", "nodes": NODES, "volumes": [], "links": LINKS} | facts)
+
+
+@SAME_DATA
+def test_a_service_that_has_left_the_file_must_not_keep_writing(old, new) -> None:
+    def refusals(services) -> list[str]:
+        return writers.second_writers(
+            stack_of({"pg": mounting(new)}), present(services), cluster_with(), ["s_db"]
+        ).refusals
+
+    assert "s_db is not in the file, and still writes" in refusals({"db": mounting(old)})[0]
+    assert not refusals({"db": mounting(old, replicas=0)})
+    assert not refusals({"db": mounting(old), "pg": mounting(new)})
+
+
+def test_a_directory_within_that_of_such_a_service_gets_a_warning() -> None:
+    stack, current = stack_of({"pg": mounting("/srv/db/pg")}), present({"db": mounting("/srv/db")})
+    refusals, (warning,) = writers.second_writers(stack, current, cluster_with(), ["s_db"])
+    assert not refusals
+    assert "may write to the same files as s_db" in warning
+
+
+@SAME_DATA
+def test_a_removed_service_goes_first_and_is_awaited_if_its_data_is_taken_over(old, new) -> None:
+    stack, current = stack_of({"db": mounting(new)}), present({"pg": mounting(old), "cache": mounting("other")})
+    assert writers.handing_over(stack, current, cluster_with(), ["s_cache", "s_pg"]) == ["s_pg"]
+    assert old in writers.taken_over(stack, current, cluster_with())
+
+
+def test_a_service_gives_a_volume_up_before_another_one_gets_it() -> None:
+    current = present({"a": mounting("x"), "b": mounting("y")})
+    stack = stack_of({"a": mounting("y"), "b": mounting("z")})
+    assert writers.order_handovers(stack, current, cluster_with()) == []
+    assert [(each.spec.name, each.after) for each in stack.services] == [("s_b", []), ("s_a", ["s_b"])]
+    swapped = stack_of({"a": mounting("y"), "b": mounting("x")})
+    assert len(writers.order_handovers(swapped, current, cluster_with())) == 2
+
+
+def beside_other_stack(service, *, key="db", node="m1", before=None) -> writers.Findings:
+    """The stack `old` runs `db` on m1, with the same mount."""
+    (other,) = stack_of({"db": mounting(service["volumes"][0]["source"])}).services
+    spec = replace(other.spec, name="old_db", labels={STACK: "old"})
+    cluster = cluster_with(others=[Writer(spec, {"m1"})])
+    return writers.other_writers(stack_of({key: service}), present(before), cluster, {f"s_{key}": {node}})
+
+
+@pytest.mark.parametrize("source", ["v", "/p/data"])
+def test_the_same_server_in_another_stack_is_refused(source) -> None:
+    (refusal,) = beside_other_stack(mounting(source, image="other")).refusals
+    assert "use the stack name old. To replace that service, first run docker service rm old_db" in refusal
+    assert beside_other_stack(mounting(source), key="pg").refusals
+
+
+@pytest.mark.parametrize("keys", [{"image": "backup"}, {"replicas": 2}, {"labels": {"shoal.http.host": "example.com"}}])
+def test_other_programs_and_web_applications_share_with_a_warning(keys) -> None:
+    refusals, (warning,) = beside_other_stack(mounting("/p/data", **keys), key="app")
+    assert not refusals
+    assert "/p/data, which old_db uses too" in warning
+
+
+def test_sharing_that_exists_or_is_declared_and_other_nodes_get_no_message() -> None:
+    db = mounting("/p/data")
+    assert beside_other_stack(db, before={"db": db}) == ([], [])
+    assert beside_other_stack(db, node="w1") == ([], [])
+    assert beside_other_stack(mounting("/p/data", labels={SHARE_LABEL: "true"})) == ([], [])
+
+
+def test_a_service_of_a_profile_that_is_not_enabled_counts_as_another_writer() -> None:
+    stack, current = stack_of({"pg": mounting("v")}), present({"db": mounting("v")})
+    cluster, nodes = cluster_with(others=[Writer(current["s_db"].spec, {"m1"})]), {"s_pg": {"m1"}}
+    assert "docker service rm s_db" in writers.other_writers(stack, current, cluster, nodes, ["s_db"]).refusals[0]
+    assert writers.other_writers(stack, current, cluster, nodes) == ([], []), "the file has both"
