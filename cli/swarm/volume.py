@@ -180,6 +180,7 @@ def _adopt(client: Client, given: argparse.Namespace) -> str:
         service=given.service, slot=given.slot, node=given.node, copies=given.copy or [], dry_run=given.dry_run
     )
     started = _post(client, "/adopt", TransferView, body)
+    output.warn(started.warning)
     result = (
         f"{given.service} {'would use' if given.dry_run else 'uses'} {', '.join(given.copy or started.volumes)} on "
         f"{started.target}. Any replaced data is kept; {output.program} volume ls lists it"
@@ -308,6 +309,7 @@ def _restore(client: Client, given: argparse.Namespace) -> str:
         restored = _post(client, "/restore", Restored, _backup_body(given))
     line = f"restored {text.snapshot(restored.snapshot)} on {restored.node} as {', '.join(restored.volumes)}"
     if restored.transfer is not None:
+        output.warn(restored.transfer.warning)
         _follow(client, restored.transfer)
         _require_start(client, given.name, restored.transfer, line)
     if restored.set_aside:

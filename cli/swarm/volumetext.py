@@ -25,7 +25,7 @@ def volume_table(volumes: Sequence[SwarmVolume], now: int) -> str:
             each.node,
             human_size(each.size) if each.size >= 0 else "",
             ",".join(each.slots),
-            _backup(each.backup, now),
+            _backup(each, now),
             _standby(each.standby, now),
             _status(each),
         )
@@ -34,8 +34,13 @@ def volume_table(volumes: Sequence[SwarmVolume], now: int) -> str:
     return table([("VOLUME", "NODE", "SIZE", "SERVICE", "LAST BACKUP", "STANDBY", "STATUS"), *rows])
 
 
-def _backup(backup: BackupView | None, now: int) -> str:
-    return "" if backup is None else f"{age(backup.time, now)} ago" if backup.time else "none yet"
+def _backup(volume: SwarmVolume, now: int) -> str:
+    if volume.backup is None:
+        return ""
+    if volume.backup.time:
+        return f"{age(volume.backup.time, now)} ago"
+    # A removed service takes the status of its backups along, while its snapshots stay.
+    return "none since rename" if set(volume.owners) - set(volume.slots) else "none yet"
 
 
 def _standby(standby: StandbyView | None, now: int) -> str:

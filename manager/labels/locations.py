@@ -6,7 +6,7 @@ from collections.abc import Mapping
 
 import msgspec
 
-from api.types.lease import is_exclusive
+from api.types.lease import EXCLUSIVE, is_exclusive
 from api.types.mountsharing import is_adopted, volumes_of_all_replicas
 from api.types.objects import Node, NodeState, Service, Task
 from api.types.stacks import STACK_LABEL
@@ -17,6 +17,7 @@ from manager.cron.schedule import SCHEDULE
 from manager.labels.definitions import BACKUP, PREFER, is_pinned, volume_policy
 from manager.labels.homes import predates_upgrade
 from manager.labels.volumelabels import moves
+from manager.labels.writers import exclusive_rivals
 from manager.store.view import View
 
 
@@ -45,10 +46,13 @@ def location_of_slot(view: View, labels: Mapping[str, str], slot: int) -> DataLo
 
 def limit_of(view: View, task: Task) -> NodeLimit | None:
     """For a pending task with its home node (`volumesets.placement`). None if any node will do."""
-    if task.node_id or (LOCATION_LABEL not in task.labels and not volume_policy(task.labels)):
+    is_tied = LOCATION_LABEL in task.labels or bool(volume_policy(task.labels))
+    if task.node_id or not (is_tied or is_exclusive(task.labels)):
         return None
     service = view.get(Service, task.service_id)
-    apart = _apart_from_replicas(view, service, task) if service is not None else None
+    apart = _apart_from_replicas(view, service, task) if service is not None and is_tied else None
+    if service is not None and apart is None and is_exclusive(task.labels):
+        apart = _apart_from_writers(view, service, task)
     if is_pinned(task.labels) and view.get(Node, task.home) is not None:
         # The scheduler keeps the slot at home. A new slot may have got it from another service that uses the volume.
         if apart is not None and task.home in apart.excluded:
@@ -114,6 +118,23 @@ def _apart_from_replicas(view: View, service: Service, task: Task) -> NodeLimit 
         excluded=taken,
         reason=f"another replica has its data in volume {(adopted or mounts)[0].source} on {names}, and two writers "
         f"can corrupt it. {hint}",
+    )
+
+
+def _apart_from_writers(view: View, service: Service, task: Task) -> NodeLimit | None:
+    """For a task with `shoal.exclusive`, also if its data is a directory, or its rival has another name."""
+    rivals = exclusive_rivals(view, service, task)
+    if not rivals:
+        return None
+    rival, use = rivals[0]
+    if rival.service_id == service.id:
+        hint = "For data per replica, put {{.Task.Slot}} into its name"
+    else:
+        hint = f"After a rename, run docker service rm {rival.service_name}"
+    return NodeLimit(
+        excluded=frozenset(other.node_id for other, _ in rivals),
+        reason=f"{rival.service_name}.{rival.slot} writes to {use.shown}, and {EXCLUSIVE} allows no second writer. "
+        f"{hint}. To share it, run docker service update --label-add {SHARE_LABEL}=true {service.spec.name}",
     )
 
 

@@ -7,11 +7,11 @@ from collections.abc import Callable, Mapping
 from typing import Final, NamedTuple, TypeVar
 
 from api.errors import InvalidArgument
-from api.types.mountsharing import is_local_volume, is_system_path, volumes_of_all_replicas
+from api.types.mountsharing import is_local_volume, is_system_path, volumes_of_all_replicas, written_directories
 from api.types.objects import Service
 from api.types.swarm import ServiceSpec, TaskSpec
 from api.types.volumelocations import LOCATION_LABEL, SHARE_LABEL
-from api.wire import backups, templates
+from api.wire import backups, httplabels, templates
 from api.wire.volumenames import bind_name
 from base.clock import NS
 from manager.cron import schedule as cron
@@ -148,7 +148,11 @@ def warnings(spec: ServiceSpec) -> list[str]:
             mounts[mount.target] = "bind"
         elif mount.type == "volume" and not is_local_volume(mount):
             mounts[mount.target] = "external" if mount.source else "anonymous"
-    return [f"{text}: {UNCOVERED_HINT}" for text in uncovered(spec.labels, mounts)] + _replica_warnings(spec)
+    return (
+        [f"{text}: {UNCOVERED_HINT}" for text in uncovered(spec.labels, mounts)]
+        + _replica_warnings(spec)
+        + _directory_warnings(spec)
+    )
 
 
 def _replica_warnings(spec: ServiceSpec) -> list[str]:
@@ -161,6 +165,21 @@ def _replica_warnings(spec: ServiceSpec) -> list[str]:
     return [
         f"each node has its own volume {volumes[0].source}: replicas on one node write to the same files, which "
         "corrupts a database, and a replica on another node starts empty"
+    ]
+
+
+def _directory_warnings(spec: ServiceSpec) -> list[str]:
+    labels, replicas = spec.labels, spec.mode.replicated.replicas if spec.mode.replicated is not None else None
+    is_tied = is_pinned(labels) or LOCATION_LABEL in labels
+    if (replicas or 0) < 2 or not is_tied or labels.get(SHARE_LABEL) == "true" or httplabels.HOST in labels:
+        return []
+    mounts = written_directories(spec.task_template.container_spec.mounts)
+    shared = [mount.source for mount in mounts if ".Task." not in mount.source]
+    if not shared:
+        return []
+    return [
+        f"replicas on one node write to the same files in {shared[0]}, which corrupts a database. If the program "
+        f"supports several writers, set the label {SHARE_LABEL}=true"
     ]
 
 

@@ -41,6 +41,7 @@ from manager.problems.leaderless import Contacts, leaderless_problems
 from manager.problems.localvolumes import Move, moves, services_with_data
 from manager.problems.planned import awaits_reboot
 from manager.problems.publishedports import port_problems
+from manager.problems.secondwriters import writer_problems
 from manager.spec import updatestatus
 from manager.spec.checks import as_warning, check_of, key, node_problem, service_problem, swarm_problem
 from manager.store.view import View
@@ -114,6 +115,7 @@ def judge(view: View, services: Sequence[Service], observations: Observations, n
     found += path_problems(view, reports, now)
     found += port_problems(view, observations.usages)
     found += label_problems(view)
+    found += writer_problems(view)
     found += alert_problems(view)
     found = [as_warning(each) if _is_away(view, each, now) else each for each in found]
     return found + [problem for each in services for problem in of_service(view, each, now)]

@@ -72,6 +72,7 @@ CHECKS: Final = HOST_CHECKS | {
     "eviction": Check("tasks", WARNING),
     "schedule": Check("tasks", FAULT),
     "volume-left": Check("volumes", FAULT),
+    "two-writers": Check("volumes", FAULT, 10),
     "volume-shared": Check("volumes", WARNING),
     "volume-lost": Check("volumes", FAULT),
     "volume-move": Check("volumes", FAULT),
@@ -85,7 +86,16 @@ CHECKS: Final = HOST_CHECKS | {
     "volume-notice": Check("disk", WARNING),
 }
 
-DAMAGE: Final = ("site-down", "route", "http-errors", "volume-lost", "volume-left", "no-success", "no-backup")
+DAMAGE: Final = (
+    "site-down",
+    "route",
+    "http-errors",
+    "volume-lost",
+    "volume-left",
+    "two-writers",
+    "no-success",
+    "no-backup",
+)
 """The checks that say what users lose, the worst first. The others mostly say why."""
 
 Entry = TypeVar("Entry", bound=ProblemEntry)

@@ -254,11 +254,18 @@ def _replaced_copies(view: View, volume_set: VolumeSet) -> Iterator[Finding]:
     for old in volume_set.old_copies:
         if old.kind is OldCopyKind.REPLACED and old.set_aside and old.volumes and not old.error:
             node, names = node_name(view, old.node_id), [old_copy_name(name, old.generation) for name in old.volumes]
+            copies = ", ".join(names)
+            if old.left_by_move:
+                what = f"Node {node} keeps {copies}, the old copy of a move"
+                why = "it has the data from before that move, and does not expire, because the data was replaced since"
+            else:
+                what = f"Node {node} keeps the data that a failover, a restore or a new volume replaced, as {copies}"
+                why = "it may have writes that the current copy lacks"
             yield (
                 "volume-notice",
                 f"{old.node_id}/{old.generation}",
-                f"Node {node} keeps the data that a failover, a restore or a new volume replaced",
-                "it may have writes that the current copy lacks",
+                what,
+                why,
                 f"copy what you need from it, then run on {node}: docker volume rm {' '.join(names)}"
                 if is_intact(view, volume_set)
                 else "keep it: the current copy cannot be reached",

@@ -13,6 +13,7 @@ from api.types.volumesets import Member, OldCopyKind, TransferKind, VolumeSet
 from manager.controlapi.lookup import find_node, find_service
 from manager.labels.definitions import MOVE, VOLUMES, volume_policy
 from manager.labels.volumelabels import STANDBY, moves, volume_names
+from manager.labels.volumesets import ways_back
 from manager.store.view import View
 from manager.volumes import backups, targets, transfers
 from manager.volumes.membership import knows_identities, may_run, node_name
@@ -23,6 +24,8 @@ def with_transfer(view: View, request: TransferRequest, now: int, new_id: Callab
     if request.kind is TransferKind.RESTORE:
         volume_set, target = _restore(view, request, new_id)
     else:
+        if request.kind is TransferKind.FAILOVER:
+            _require_standby_label(view, find_service(view, request.service))
         volume_set = set_of(view, request.service, request.slot)
         _require_idle(volume_set)
         target = (_move_target if request.kind is TransferKind.MOVE else _failover_target)(view, volume_set, request)
@@ -62,6 +65,15 @@ def _require_label(service: Service) -> None:
         )
 
 
+def _require_standby_label(view: View, service: Service) -> None:
+    """For a failover. A label that is added now makes no copy of data that cannot be reached."""
+    name = service.spec.name
+    for volume_set in view.all(VolumeSet):
+        is_member = any(member.service == name for member in volume_set.members)
+        if is_member and not moves(service.spec.labels) and not targets.is_intact(view, volume_set):
+            raise Conflict(f"service {name} has no standby copy (label {STANDBY}). {ways_back(view, volume_set, name)}")
+
+
 def _require_idle(volume_set: VolumeSet) -> None:
     if volume_set.transfer is not None:
         raise Conflict(f"a {volume_set.transfer.kind.value} of these volumes is under way; see shoal volume ls")
@@ -85,7 +97,14 @@ def _move_target(view: View, volume_set: VolumeSet, request: TransferRequest) ->
 def _failover_target(view: View, volume_set: VolumeSet, request: TransferRequest) -> str:
     standby = volume_set.standby
     if standby is None or not standby.node_id:
-        raise Conflict(f"service {request.service} has no standby copy (label {STANDBY}). Restore a backup instead")
+        name = find_service(view, request.service).spec.name
+        missing = f"service {name} has no standby copy (label {STANDBY})"
+        if targets.is_intact(view, volume_set):
+            raise Conflict(
+                f"{missing}, and needs no failover: its data is on node {node_name(view, volume_set.node_id)}, which "
+                "is up. shoal volume move changes the node without a loss"
+            )
+        raise Conflict(f"{missing}. {ways_back(view, volume_set, name)}")
     if targets.is_intact(view, volume_set) and not request.force:
         raise Conflict(
             f"node {node_name(view, volume_set.node_id)} with the current copy is up, so shoal volume move loses "
@@ -105,7 +124,12 @@ def _require_usable(view: View, volume_set: VolumeSet, node_id: str) -> None:
     for other in view.all(VolumeSet):
         shared = set(other.volumes) & set(volume_set.volumes)
         if other.id != volume_set.id and other.members and other.node_id == node_id and shared:
-            raise Conflict(f"node {name} has another volume named {min(shared)}")
+            owner = other.members[-1]
+            raise Conflict(
+                f"node {name} has another volume named {min(shared)}, with the data of {owner.service}.{owner.slot}. "
+                "Use another node. To give that replica the data of a snapshot, restore it without --replace, and run "
+                f"shoal volume adopt {owner.service} {name} --slot {owner.slot} --copy COPY"
+            )
     if reason := targets.cannot_serve(view, volume_set, node_id):
         raise Conflict(f"no task could start on node {name}: {reason}")
 

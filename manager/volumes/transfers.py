@@ -212,7 +212,9 @@ def finished(view: View, volume_set: VolumeSet, identities: dict[str, VolumeIden
 def kept_for_good(volume_set: VolumeSet) -> list[OldCopy]:
     """The old copies without an expiry. Once the current copy has other data, that of a move may be the last one."""
     return [
-        replace(old, kind=OldCopyKind.REPLACED, expires_at=0) if old.kind is OldCopyKind.MOVED else old
+        replace(old, kind=OldCopyKind.REPLACED, expires_at=0, left_by_move=True)
+        if old.kind is OldCopyKind.MOVED
+        else old
         for old in volume_set.old_copies
     ]
 

@@ -14,8 +14,10 @@ from api.types.secret import DependencySpec
 from api.types.stacks import StackRevision
 from api.types.swarm import Mount, VolumeOptions
 from api.types.volumelocations import LOCATION_LABEL, DataLocation, Location, Locations
+from api.types.volumeviews import BackupView
 from api.wire import httplabels
 from base.clock import NS
+from cli.swarm import volumetext
 from daemon.volumes import listing
 from manager import operations as ops
 from manager.configrollout import ConfigRollout
@@ -61,6 +63,13 @@ def rename(swarm, labels, **more):
 def test_a_renamed_service_keeps_its_node_and_its_set(swarm, labels):
     before = rename(swarm, labels)
     assert (swarm.nodes(), [each.id for each in swarm.sets()], problems(swarm)) == (["n3"], [before.id], "")
+
+
+def test_the_list_does_not_say_that_a_renamed_service_has_no_backups(swarm):
+    rename(swarm, BACKUP)
+    (row,) = listing.listed(swarm.store.view(), {})
+    assert row.owners == ["db.1", "web.1"]
+    assert "none since rename" in volumetext.volume_table([replace(row, backup=BackupView())], 0)
 
 
 def test_constraints_choose_another_node_than_that_of_a_removed_service(swarm):
@@ -219,6 +228,8 @@ def test_the_constraint_of_an_earlier_release_prevents_neither_a_standby_copy_no
     target = swarm.sets()[0].standby.node_id
     swarm.lose_node("n3", power=True)
     swarm.request("failover")
+    warning = listing.transfer_view(swarm.store.view(), swarm.sets()[0]).warning
+    assert f"the constraint node.id==n3 of web becomes node.id=={target}" in warning
     swarm.wait(30)
     assert swarm.nodes() == [target]
 

@@ -167,7 +167,7 @@ def test_an_old_copy_no_longer_expires_once_the_current_volume_is_removed(swarm)
     swarm.disks[new].remove("data")
     swarm.update(with_replicas, 1, wait_s=300)
     assert len(swarm.disks[old].volumes) == 1
-    assert "keeps the data" in problems(swarm)
+    assert "does not expire" in problems(swarm)
 
 
 def test_a_restore_is_refused_before_it_stops_a_task_that_could_not_start_again(swarm):

@@ -1,0 +1,141 @@
+"""Plain commands may give data a second writer. That is a fault, and `shoal.exclusive` prevents it."""
+
+from __future__ import annotations
+
+import re
+
+import pytest
+from msgspec.structs import replace
+
+from api.errors import Conflict
+from api.types.overview import FAULT
+from api.types.stacks import Result, StackRevision
+from api.types.volumelocations import LOCATION_LABEL
+from manager.problems.rules import Observations, judge
+from tests.simulation.services import test_volume_identity
+from tests.simulation.services.scenarios import spec_of
+from tests.simulation.services.specs import LOCAL, STACK, with_replicas
+from tests.simulation.services.test_locations import DIRECTORY, locate, reasons, with_label
+from tests.simulation.services.test_volumes import BACKUP, MOVE, STANDBY, problems
+
+swarm = test_volume_identity.swarm
+IN_DIRECTORY = STACK | {LOCATION_LABEL: DIRECTORY.source}
+EXCLUSIVE = {"shoal.exclusive": "true"}
+ON_N1 = "node.id==n1"
+
+
+def faults(swarm):
+    found = judge(swarm.store.view(), [], Observations("n1"), swarm.clock.now_ns())
+    return [problem for problem in found if problem.key.startswith("two-writers/") and problem.severity == FAULT]
+
+
+def record_deployment(swarm, *names):
+    specs = [swarm.service(name).spec for name in names]
+    revision = StackRevision(id="app.1", stack="app", number=1, result=Result.SUCCEEDED, services=specs)
+    swarm.write(lambda batch: batch.put(revision))
+
+
+def follow_hint(swarm, text):
+    label = re.search(r"--label-add (\S+) web", text).group(1)
+    swarm.update(with_label, label, wait_s=30)
+
+
+def test_scaling_a_service_with_a_directory_is_a_warning_and_a_fault(swarm):
+    locate(swarm, "n2", DIRECTORY.source, shared=True)
+    swarm.create(spec_of(IN_DIRECTORY, mount=DIRECTORY))
+    record_deployment(swarm, "web")
+    swarm.update(with_replicas, 2)
+    assert "write to the same files in /srv/app" in swarm.control.warnings(swarm.service("web").spec)[0]
+    (fault,) = faults(swarm)
+    assert fault.what == "Several replicas of web write to directory /srv/app on host-n2"
+    follow_hint(swarm, fault.hint)
+    assert (faults(swarm), swarm.control.warnings(swarm.service("web").spec)) == ([], [])
+
+
+def test_the_workers_of_a_web_application_share_its_directory(swarm):
+    swarm.create(spec_of(STACK, mount=DIRECTORY, constraint=ON_N1))
+    swarm.create(spec_of(STACK, name="site", mount=DIRECTORY, replicas=0))
+    record_deployment(swarm, "web", "site")
+    swarm.update(with_replicas, 2)
+    assert faults(swarm)
+    # This world has no ingress network, so the route does not go through the control API.
+    site = swarm.service("site")
+    swarm.write(lambda batch: batch.put(replace(site, spec=with_label(site.spec, "shoal.http.host=example.com"))))
+    assert not faults(swarm)
+
+
+def test_replicas_of_the_file_are_no_fault(swarm):
+    locate(swarm, "n2", DIRECTORY.source, shared=True)
+    swarm.create(spec_of(IN_DIRECTORY, mount=DIRECTORY, replicas=2))
+    record_deployment(swarm, "web")
+    swarm.update(with_replicas, 3)
+    assert (swarm.nodes(), faults(swarm)) == (["n2"] * 3, [])
+
+
+@pytest.mark.parametrize(("labels", "mount"), [(IN_DIRECTORY, DIRECTORY), ({}, DIRECTORY), ({}, LOCAL)])
+def test_an_exclusive_service_gets_no_second_writer_by_scaling(swarm, labels, mount):
+    locate(swarm, "n1", DIRECTORY.source, shared=True)
+    swarm.create(spec_of(labels | EXCLUSIVE, mount=mount, constraint="" if labels else ON_N1))
+    swarm.update(with_replicas, 2)
+    assert swarm.nodes() == ["n1"]
+    follow_hint(swarm, reasons(swarm))
+    assert swarm.nodes() == ["n1", "n1"]
+
+
+def test_exclusive_replicas_that_share_a_directory_may_become_more(swarm):
+    swarm.create(spec_of(EXCLUSIVE, mount=DIRECTORY, replicas=2, constraint=ON_N1))
+    swarm.update(with_replicas, 3)
+    assert swarm.nodes() == ["n1"] * 3
+
+
+@pytest.mark.parametrize(("labels", "mount"), [(MOVE, LOCAL), ({}, LOCAL), ({}, DIRECTORY)])
+def test_a_rename_that_leaves_the_old_service_is_a_fault(swarm, labels, mount):
+    swarm.create(spec_of(labels, name="db", mount=mount, constraint=ON_N1), wait_s=30)
+    swarm.create(spec_of(labels, mount=mount, constraint=ON_N1))
+    (fault,) = faults(swarm)
+    assert fault.what.startswith("db and web both write to ")
+    assert "docker service rm db" in fault.hint
+    swarm.run(swarm.control.remove_service("db"))
+    assert not faults(swarm)
+
+
+def test_services_of_one_file_and_other_programs_share_without_a_fault(swarm):
+    swarm.create(spec_of(STACK, name="db", mount=LOCAL, constraint=ON_N1), wait_s=30)
+    swarm.create(spec_of(STACK, name="dump", mount=LOCAL, constraint=ON_N1, sleep_s=9999), wait_s=30)
+    assert not faults(swarm)
+    swarm.create(spec_of(STACK, mount=LOCAL, constraint=ON_N1))
+    record_deployment(swarm, "db", "web")
+    assert not faults(swarm)
+
+
+@pytest.mark.parametrize("labels", [MOVE | EXCLUSIVE, EXCLUSIVE], ids=["move", "plain"])
+def test_a_renamed_exclusive_service_waits_until_the_old_one_is_removed(swarm, labels):
+    swarm.create(spec_of(labels, name="db", mount=LOCAL, constraint=ON_N1), wait_s=30)
+    swarm.create(spec_of(labels, mount=LOCAL, constraint=ON_N1), wait_s=30)
+    assert swarm.nodes() == []
+    assert "docker service rm db" in reasons(swarm)
+    swarm.run(swarm.control.remove_service("db"))
+    swarm.wait(60)
+    assert swarm.nodes() == ["n1"]
+
+
+def test_a_failover_without_a_standby_copy_names_what_helps(swarm):
+    swarm.create(spec_of(MOVE, mount=replace(LOCAL, source="other"), name="side"), wait_s=30)
+    swarm.create(spec_of(BACKUP, mount=LOCAL), wait_s=30)
+    with pytest.raises(Conflict, match=f"needs no failover: its data is on node host-{swarm.nodes('side')[0]}"):
+        swarm.request("failover", service="side")
+    swarm.lose_node(swarm.nodes()[0], power=True)
+    with pytest.raises(Conflict, match="Run shoal volume restore --replace web"):
+        swarm.request("failover")
+
+
+def test_the_old_copy_of_a_move_is_not_called_newer_after_a_failover(swarm):
+    swarm.create(spec_of(STANDBY, mount=LOCAL), wait_s=30)
+    (first,) = swarm.nodes()
+    swarm.update_node(first, availability="drain")
+    swarm.wait(120)
+    swarm.request("failover", force=True)
+    swarm.wait(60)
+    found = problems(swarm)
+    assert re.search(rf"Node host-{first} keeps data\.old-\w+, the old copy of a move", found)
+    assert found.count("may have writes that the current copy lacks") == 1
