@@ -17,6 +17,7 @@ from typing import Final
 
 from api.types.auth import LOGIN_REFUSED
 from api.types.objects import MISPLACED
+from api.types.victims import HOST_OUT_OF_MEMORY
 from api.wire.logins import HIDDEN, without_logins
 
 _PLACEHOLDERS: Final = {
@@ -52,6 +53,7 @@ _TASKS: Final = (
     'invalid mount config for type "bind"|bind source path does not exist: {path} (on {name})',
     "secret {name}|config {name}|secret {name} not found|config {name} not found",
     "no manager has sent the secrets {...}|syslog-address",
+    HOST_OUT_OF_MEMORY,
     MISPLACED,
 )
 _PLACEMENT: Final = (
@@ -61,7 +63,7 @@ _PLACEMENT: Final = (
     "an older release, which does not know {...}|options of shoal.{...}",
     "no label with an address for the published port {...}|the label {name} keeps the task on node {...}",
     "no ingress network for its published ports|no port is left to publish for {...}",
-    "one of its networks has no subnet",
+    "one of its networks has no subnet|no space left on {n} node|no space left on {n} nodes",
     "its node is down|its node is drained|its node no longer meets the constraints|it is being moved",
     "the task keeps running if the node returns before it is replaced|its volumes are copied first",
     "fewer than {n} tasks {...}|its replacement has no node|its replacement failed",
@@ -119,6 +121,7 @@ _LOOPS: Final = (
     "ended|fails to start|never passes its health check|cannot pull its image {image}",
     "exits with code {n} immediately|runs out of memory immediately|becomes unhealthy immediately",
     "exits with code {n} after {span}|runs out of memory after {span}|becomes unhealthy after {span}",
+    "is killed immediately because its node is out of memory|is killed after {span} because its node is out of memory",
 )
 
 _CAUSES: Final = (
@@ -151,7 +154,7 @@ _OWN_REASONS: Final = frozenset(
     "inodes volume-disk mount memory forwarding conntrack open-files clock clock-drift no-leader alerts heartbeat "  # noqa: SIM905
     "split node-down flapping clone raft-log node-certificate disk mtu low-mtu label port address no-route site-down "
     "http-errors update-stalled run-overdue no-success schedule volume-left volume-shared volume-lost volume-home "
-    "no-backup".split()
+    "pids cpu slow-disk no-backup".split()
 )
 """The checks of `manager/spec/checks.py` whose reasons never quote an error."""
 _OTHER_REASONS: Final = (

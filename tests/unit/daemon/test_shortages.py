@@ -5,7 +5,8 @@ from __future__ import annotations
 import pytest
 
 from api.types.swarm import ContainerSpec, Mount, ResourceRequirements, Resources, TaskSpec
-from api.types.victims import BUILD_STEP, oom_score_of
+from api.types.victims import BUILD_STEP, HOST_OUT_OF_MEMORY, oom_score_of
+from api.wire.descriptions import description, problem_reason
 from daemon.hostchecks import shortages
 
 
@@ -38,3 +39,16 @@ def test_the_order_of_victims():
     assert score(Mount(type="volume", source="data", target="/data", read_only=True)) == score()
     assert score(Mount(type="bind", source="/var/run/docker.sock", target="/docker.sock")) == score()
     assert (score(explicit=-100), score(data, explicit=900)) == (-100, 900)
+
+
+def test_alerts_and_readers_get_the_culprit_and_the_kind_of_shortage():
+    users = {"bomb": 600.0}
+    for finding in (
+        *shortages.pids(None, users, ["bomb"]),
+        *shortages.cpu(1, users),
+        *shortages.disk(users, {}),
+        *shortages.memory(None, users, [("bomb", 1)]),
+    ):
+        assert problem_reason(f"{finding.check}/node", finding.why).startswith("the largest users are bomb")
+    for error in (f"task: non-zero exit (137): {HOST_OUT_OF_MEMORY}", "no suitable node (no space left on 1 node)"):
+        assert description(error) == error
