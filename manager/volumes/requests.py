@@ -124,7 +124,8 @@ def _require_usable(view: View, volume_set: VolumeSet, node_id: str) -> None:
     for other in view.all(VolumeSet):
         shared = set(other.volumes) & set(volume_set.volumes)
         if other.id != volume_set.id and other.members and other.node_id == node_id and shared:
-            owner = other.members[-1]
+            # A removed service stays a member, and the hint needs one that exists.
+            owner = min(other.members, key=lambda member: view.service_named(member.service) is None)
             raise Conflict(
                 f"node {name} has another volume named {min(shared)}, with the data of {owner.service}.{owner.slot}. "
                 "Use another node. To give that replica the data of a snapshot, restore it without --replace, and run "

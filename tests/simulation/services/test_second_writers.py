@@ -129,6 +129,20 @@ def test_a_failover_without_a_standby_copy_names_what_helps(swarm):
         swarm.request("failover")
 
 
+def test_a_restore_onto_the_volume_of_another_replica_names_a_command_that_works(swarm):
+    swarm.create(spec_of(MOVE, mount=LOCAL), wait_s=30)
+    (home,) = swarm.nodes()
+    swarm.update(with_replicas, 2, wait_s=30)
+    swarm.update(with_replicas, 1, wait_s=30)
+    swarm.disks[home].volumes["restored"] = swarm.disks[home].volumes["data"].copy(0)
+    with pytest.raises(Conflict, match=f"shoal volume adopt web host-{home} --slot 1 --copy COPY"):
+        swarm.request("restore", slot=2, node=home, restored={"data": "restored"})
+    swarm.request("restore", slot=1, node=home, restored={"data": "restored"}, adopts=True)
+    swarm.wait(30)
+    assert swarm.nodes() == [home]
+    assert [outcome.error for volume_set in swarm.sets() for outcome in volume_set.outcomes] == [""]
+
+
 def test_the_old_copy_of_a_move_is_not_called_newer_after_a_failover(swarm):
     swarm.create(spec_of(STANDBY, mount=LOCAL), wait_s=30)
     (first,) = swarm.nodes()
