@@ -18,7 +18,9 @@ from base.libc import memfd_create
 
 CERTIFICATE = "CERTIFICATE"
 PRIVATE_KEY = "PRIVATE KEY"
+REVOCATION_LIST = "X509 CRL"
 _BLOCK = re.compile(rb"-----BEGIN ([A-Z0-9 ]+)-----(.*?)(?:-----END \1-----|(?=-----BEGIN )|\Z)", re.DOTALL)
+_ENCODINGS = ("ascii", "utf-16-le", "utf-16-be")
 _DER_SEQUENCE = b"\x30\x82"
 
 
@@ -32,6 +34,13 @@ def blocks(content: bytes, kind: str) -> bytes:
         form = "it is in DER form, not PEM" if content.startswith(_DER_SEQUENCE) else f'no "-----BEGIN {kind}-----"'
         raise ValueError(f"no {kind.lower()} in it: {form}")
     return b"".join(found)
+
+
+def each_block(path: Path, kind: str) -> list[bytes]:
+    """The blocks of a kind that a file need not have. Raises as `read`."""
+    if not any(f"BEGIN {kind}".encode(encoding) in path.read_bytes() for encoding in _ENCODINGS):
+        return []
+    return [match[0] for match in _BLOCK.finditer(read(path, kind))]
 
 
 def read(path: Path, kind: str) -> bytes:
@@ -72,11 +81,16 @@ def show(context: ssl.SSLContext, certificate: Path, key: Path | None = None) ->
     """Use a certificate, with the following ones in its file, and its key (from the same file by default). Raises as
     `trust` does."""
     content = read(certificate, CERTIFICATE) + read(key or certificate, PRIVATE_KEY)
+    try:
+        show_content(context, content)
+    except ssl.SSLError as error:
+        raise ValueError(f"{certificate} with {key or 'its key'}: {error}") from None
+
+
+def show_content(context: ssl.SSLContext, content: bytes) -> None:
+    """`content`: certificates and a key. Raises ssl.SSLError."""
     # OpenSSL reads certificates only from files; this file is in memory.
     with os.fdopen(memfd_create("pem"), "wb") as file:
         file.write(content)
         file.flush()
-        try:
-            context.load_cert_chain(f"/proc/self/fd/{file.fileno()}")
-        except ssl.SSLError as error:
-            raise ValueError(f"{certificate} with {key or 'its key'}: {error}") from None
+        context.load_cert_chain(f"/proc/self/fd/{file.fileno()}")

@@ -12,6 +12,8 @@ managers alike.
 from __future__ import annotations
 
 import datetime
+import ipaddress
+from collections.abc import Iterable
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -198,6 +200,41 @@ def _join_name(role: str) -> str:
     return f"shoal join {role}"
 
 
+# --- clients of the API -------------------------------------------------------------------------------------------
+
+
+def create_client_root(now_ns: int) -> RootCA:
+    key = new_key()
+    certificate = _authority("shoal-access-ca", key, now_ns)
+    return RootCA(certificate_pem=certificate.public_bytes(Encoding.PEM), key_pem=key_pem(key))
+
+
+def issue_for_client(root: RootCA, csr_pem: bytes, name: str, unit: str, now_ns: int, life_ns: int) -> bytes:
+    """Its holder cannot pose as a manager. Raises InvalidArgument for a wrong request."""
+    builder = _builder(_name(name, unit), _subject(root), requested_key(csr_pem), now_ns, life_ns)
+    return _signed(builder, load_key(root.key_pem), ExtendedKeyUsageOID.CLIENT_AUTH).public_bytes(Encoding.PEM)
+
+
+def issue_for_server(root: RootCA, hosts: Iterable[str], now_ns: int) -> KeyPair:
+    """For a manager's API. `hosts`: host names and IP addresses. The key is never stored, so it needs no renewal."""
+    key = new_key()
+    builder = _builder(_name("shoal-manager"), _subject(root), key.public_key(), now_ns, ROOT_LIFE_NS)
+    builder = builder.add_extension(x509.SubjectAlternativeName(map(_host_name, hosts)), critical=False)
+    certificate = _signed(builder, load_key(root.key_pem), ExtendedKeyUsageOID.SERVER_AUTH)
+    return KeyPair(certificate.public_bytes(Encoding.PEM), key_pem(key))
+
+
+def _subject(root: RootCA) -> x509.Name:
+    return x509.load_pem_x509_certificate(root.certificate_pem).subject
+
+
+def _host_name(host: str) -> x509.GeneralName:
+    try:
+        return x509.IPAddress(ipaddress.ip_address(host))
+    except ValueError:
+        return x509.DNSName(host)
+
+
 # --- keys and requests -------------------------------------------------------------------------------------------
 
 
@@ -325,10 +362,16 @@ def _leaf(
 ) -> x509.Certificate:  # fmt: skip
     builder = _builder(_name(name, unit, organization), issuer, public_key, now_ns, life_ns)
     names = x509.SubjectAlternativeName([x509.DNSName(name), x509.DNSName(unit)])
+    return _signed(builder.add_extension(names, critical=False), signer, *usages)
+
+
+def _signed(
+    builder: x509.CertificateBuilder, signer: ec.EllipticCurvePrivateKey, *usages: x509.ObjectIdentifier
+) -> x509.Certificate:
+    """A leaf."""
     authority = x509.AuthorityKeyIdentifier.from_issuer_public_key(signer.public_key())
     return (
-        builder.add_extension(names, critical=False)
-        .add_extension(authority, critical=False)
+        builder.add_extension(authority, critical=False)
         .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
         .add_extension(_usage(signs=False), critical=True)
         .add_extension(x509.ExtendedKeyUsage(usages), critical=False)

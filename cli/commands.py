@@ -53,6 +53,7 @@ GROUPS: Final = {
         "node": Command("add, upgrade, reboot and remove hosts over SSH", "swarm.nodes.command:main"),
         "volume": Command("list, move, back up and restore volumes; fail over", "swarm.volume:main"),
         "http": Command("show and configure the HTTP proxy and its certificates", "swarm.httpproxy:main"),
+        "access": Command("issue, list and revoke client certificates", "swarm.access.command:main"),
         "audit": Command("show who changed what, from the logs of all nodes", "swarm.audit:main"),
         "alerts": Command("list problems, and send faults to chat, phone or email", "swarm.alerts:main"),
         "wireguard": Command("show or switch the encryption of traffic between nodes", "swarm.wireguard:main"),

@@ -14,6 +14,7 @@ from api.server.access.control import AccessControl
 from api.server.app import App
 from api.server.reservedports import ReservedPorts
 from api.server.routers import (
+    access,
     alerts,
     audit,
     background,
@@ -57,6 +58,8 @@ from base.clock import SystemClock
 from base.supervise import OnFailure
 from base.unprivileged import Unprivileged, User
 from daemon import VERSION
+from daemon.access.port import AccessPort
+from daemon.access.tlsfiles import TlsFiles
 from daemon.audit.log import AuditLog
 from daemon.background import Background
 from daemon.config.settings import Config
@@ -116,7 +119,15 @@ class Daemon:
         self._engine = Engine(config, clock, unix_path(config, sockets), own_sockets(config))
         self._settings = LiveSettings(config, read_config)
         self._audit = AuditLog(config.data_root, self._engine.containers)
-        self._system = System(self._settings, self._engine, clock, lambda: self._swarm.info(), self._audit.problems)
+        self._access = AccessControl(self._audit)
+        self._access_port, self._tls_files = AccessPort(), TlsFiles(config)
+        self._system = System(
+            self._settings,
+            self._engine,
+            clock,
+            lambda: self._swarm.info(),
+            lambda: [*self._audit.problems(), *self._access_problems()],
+        )
         judges = config.authorization_plugins
         authz = AuthorizationPlugins(judges, self._engine.finder) if judges else None
         self._tunnel_api = TunnelApi(self._engine, authz)
@@ -145,6 +156,7 @@ class Daemon:
                 (log_search.run, "log-search", OnFailure.RESTART),
                 (swarm_history.run, "history", OnFailure.RESTART),
                 (self._audit.serve, "audit", OnFailure.RESTART),
+                (self._access_port.run, "access-port", OnFailure.RESTART),
                 (host_checks.run, "host-checks", OnFailure.RESTART),
                 (self._volumes.run, "volumes", OnFailure.EXIT),
             ],
@@ -169,7 +181,9 @@ class Daemon:
             *network.routes(networks, self._engine.containers),
             *paths.routes(pathcalls.stalled),
             *background.routes(Background(config.exec_root)),
-            *settings.routes(lambda: [*self._settings.compare(), *self._system.setting_problems()]),
+            *settings.routes(
+                lambda: [*self._settings.compare(), *self._system.setting_problems(), *self._access_problems()]
+            ),
             *logrotation.routes(self._engine.log_rotation),
             *selftest.routes(self._self_test.run),
             *recovery.routes(Recovery(config.data_root, self._engine)),
@@ -180,6 +194,7 @@ class Daemon:
             *swarm_volume.routes(self._volumes.api),
             *stacks.routes(lambda: self._swarm.manager().stacks, self._images),
             *alerts.routes(lambda: self._swarm.manager().alerts),
+            *access.routes(lambda: self._swarm.manager().access, self._access_port.apply_now),
             *overview.routes(self._swarm),
             *plan.routes(self._swarm, networks, self._images),
             *wireguard.routes(self._swarm),
@@ -200,7 +215,7 @@ class Daemon:
             cors_headers=config.api_cors_header,
             names=self._called,
             strict=True,
-            access=AccessControl(self._audit),
+            access=self._access,
         )
         self._app, self._swarm_wide_app = new_app(routes), new_app(swarm_wide.routes(routes))
         self._app.authz = self._swarm_wide_app.authz = authz
@@ -240,7 +255,9 @@ class Daemon:
             await self._engine.containers.returned()
             main = self._swarm_wide_app if self._config.swarm_wide_api else self._app
             await listen_for_readers(main, self._swarm_wide_app, self._config, stack)
-            await listen(main, self._config, self._sockets, reserved)
+            await listen(main, self._config, self._sockets, reserved, self._tls_files.load())
+            self._access_port.app = main
+            stack.callback(setattr, self._access_port, "app", None)
             await listen_swarm_wide(self._swarm_wide_app, self._config, self._sockets, stack)
             for problem in self._system.setting_problems():
                 log.warning("%s", problem)
@@ -248,6 +265,9 @@ class Daemon:
             stack.push_async_callback(self._gc.close)
             stack.callback(forget_sockets, self._config, self._sockets)
             self._open = stack.pop_all()
+
+    def _access_problems(self) -> list[str]:
+        return [*self._tls_files.problems(), *self._access.warnings, *self._access_port.problems()]
 
     async def _after_leaving(self) -> None:
         await remove_task_containers(self._engine)
@@ -271,6 +291,8 @@ class Daemon:
 
     def reload(self) -> None:
         """Take over settings changeable without a restart; the log names the others."""
+        if self._tls_files.reload():
+            self._ui.reload_tls()
         if self._settings.reload():
             self._config = self._settings.config
             logsetup.set_level(self._config.log_level)

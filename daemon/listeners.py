@@ -57,21 +57,24 @@ def own_sockets(config: Config) -> tuple[Path, ...]:
 
 
 async def listen(
-    app: App, config: Config, given: Sequence[socket.socket] = (), reserved: ReservedPorts | None = None
+    app: App,
+    config: Config,
+    given: Sequence[socket.socket] = (),
+    reserved: ReservedPorts | None = None,
+    security: tls.ServerTls | None = None,
 ) -> None:
     """Open every configured socket, and serve the service manager's open sockets, which replace the default socket.
-    Raises Conflict for a socket in use; then none stays open."""
+    `security`: for TCP, if the settings ask for TLS. Raises Conflict for a socket in use; then none stays open."""
     loop = asyncio.get_running_loop()
-    security = None
-    if config.tls or config.tlsverify:
+    assert (security is not None) == (config.tls or config.tlsverify)
+    if security is not None:
         from daemon.servernames import certified  # late: most daemons do without
 
-        security = tls.context(config.tlscert, config.tlskey, config.tlscacert if config.tlsverify else None)
         app.know(certified(pem.read(config.tlscert, pem.CERTIFICATE)))
     for sock in given:
         factory: tls.Factory = app.protocol_factory()
         if sock.family != socket.AF_UNIX and security is not None:
-            factory = tls.secured(factory, security)
+            factory = security.secured(factory)
         app.add_listener(await loop.create_server(factory, sock=sock, backlog=BACKLOG))
         log.info("listening socket=%s", sock.getsockname())
     for host in sorted(config.hosts, key=lambda host: host.startswith("tcp://")):  # nobody else has to wait
@@ -96,7 +99,7 @@ async def listen(
                     )
                     await asyncio.sleep(SECOND_THOUGHTS_S)
             if security is not None:
-                factory = tls.secured(factory, security)
+                factory = security.secured(factory)
             if reserved is not None:
                 reserved.release(host)
             await listen_on(app, factory, address, port)

@@ -123,7 +123,7 @@ def _log_options(config: Config) -> None:
 
 def _tls(config: Config) -> None:
     if config.tls or config.tlsverify:
-        tls.context(config.tlscert, config.tlskey, config.tlscacert if config.tlsverify else None)
+        tls.from_files(config.tlscert, config.tlskey, config.tlscacert if config.tlsverify else None)
 
 
 def _listeners(config: Config) -> None:

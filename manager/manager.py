@@ -45,6 +45,8 @@ from ca.server import CaServer
 from ca.tls import ServerTls, channel
 from ca.tokens import new_token
 from manager import operations as ops
+from manager.access import mutations as access_mutations
+from manager.access.api import AccessApi
 from manager.alerts import mutations as alert_mutations
 from manager.alerts import relay
 from manager.alerts.api import AlertsApi
@@ -167,6 +169,11 @@ class Manager:
     def stacks(self) -> StackApi:
         """Raises Unavailable until `run` has come so far."""
         return StackApi(self.store, self._running().link, self._identity.node_id)
+
+    @property
+    def access(self) -> AccessApi:
+        """Raises Unavailable until `run` has come so far."""
+        return AccessApi(self.store, self._running().link, self._identity.node_id)
 
     @property
     def alerts(self) -> AlertsApi:
@@ -398,6 +405,7 @@ class Manager:
             **HttpSettings(self.store).handlers(),
             **WireGuardLoop(self.store).handlers(),
             **stack_mutations.handlers(self.store),
+            **access_mutations.handlers(self.store),
             **alert_mutations.handlers(self.store),
         }
         link.bind({**settling, **membership.handlers(), **keepers, **ours})

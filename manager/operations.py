@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from typing import Any, Final
 
+from api.types.access import ClientBody, IssuedCertificate
 from api.types.alerts import Destination, SettingsBody, SilenceBody
 from api.types.base import Record
 from api.types.dispatch import RaftJoinResponse
@@ -239,6 +240,17 @@ class RemoveSilence(Operation, frozen=True, kw_only=True):
     target: str
 
 
+class AddClient(Operation, frozen=True, kw_only=True):
+    """For leaders of level 5, like the next one."""
+
+    name: str
+    body: ClientBody
+
+
+class RevokeClient(Operation, frozen=True, kw_only=True):
+    name: str
+
+
 class GetMembers(Operation, frozen=True, kw_only=True):
     """How the leader sees the Raft members."""
 
@@ -303,6 +315,8 @@ _TABLE: Final[dict[str, tuple[type[Operation], Any]]] = {
     "UpdateAlertSettings": (UpdateAlertSettings, None),
     "AddSilence": (AddSilence, None),
     "RemoveSilence": (RemoveSilence, None),
+    "AddClient": (AddClient, IssuedCertificate),
+    "RevokeClient": (RevokeClient, None),
     "Summon": (RequestTunnel, None),
 }
 """By wire name: each operation and the type of its response. Managers of other releases use these names, so a name

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import socket
-import ssl
 from collections.abc import Sequence
 
 from api.server import tls
@@ -14,7 +13,7 @@ BACKLOG = 1024
 
 
 async def serve(
-    app: App, daemon: socket.socket, listening: Sequence[socket.socket], security: ssl.SSLContext | None = None
+    app: App, daemon: socket.socket, listening: Sequence[socket.socket], security: tls.Settings | None = None
 ) -> None:
     """Until the daemon ends. `daemon`: the connection to it, over which the daemon itself says nothing."""
     loop, ended = asyncio.get_running_loop(), asyncio.Event()
@@ -22,7 +21,7 @@ async def serve(
     loop.add_reader(daemon.fileno(), ended.set)
     factory: tls.Factory = app.protocol_factory()
     if security is not None:
-        factory = tls.secured(factory, security)
+        factory = tls.ServerTls(security).secured(factory)
     for each in listening:
         app.add_listener(await loop.create_server(factory, sock=each, backlog=BACKLOG))
     await ended.wait()

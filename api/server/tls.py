@@ -9,9 +9,10 @@ from __future__ import annotations
 import asyncio
 import logging
 import ssl
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
+from functools import partial
 from pathlib import Path
-from typing import Any, cast
+from typing import Any, NamedTuple, cast
 
 from api.errors import InvalidArgument
 from base import pem
@@ -21,37 +22,89 @@ log = logging.getLogger(__name__)
 HANDSHAKE_S = 10.0
 READ_BYTES = 256 * 1024
 Factory = Callable[[], asyncio.Protocol]
+Refusal = Callable[[Sequence[bytes]], str]
+"""Why the client with this verified chain (DER, its own certificate first) gets no access; empty if it does."""
+REFUSAL = "refusal"
+"""For `get_extra_info`: a function that returns the present refusal of the connection's client, also after its end. A
+refused client completes the handshake, so that its requests are answered with the reason."""
+LAST_RESPONSE_S = 0.2
+"""Before the end of a connection whose client has lost its access, perhaps by its own request."""
 
 
-def context(certificate: Path, key: Path, authorities: Path | None) -> ssl.SSLContext:
-    """For the server's side. With `authorities`, clients must have a certificate signed by one of them.
+class Settings(NamedTuple):
+    context: ssl.SSLContext
+    refusal: Refusal = lambda chain: ""
+
+
+def new_context() -> ssl.SSLContext:
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.minimum_version = ssl.TLSVersion.TLSv1_2
+    return context
+
+
+def from_files(certificate: Path, key: Path, authorities: Path | None) -> Settings:
+    """With `authorities`, clients must have a certificate that one of them has signed, and not revoked.
 
     Raises InvalidArgument.
     """
-    found = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-    found.minimum_version = ssl.TLSVersion.TLSv1_2
+    context = new_context()
     try:
-        pem.show(found, certificate, key)
-        if authorities is not None:
-            pem.trust(found, authorities)
-            found.verify_mode = ssl.CERT_REQUIRED
+        pem.show(context, certificate, key)
+        if authorities is None:
+            return Settings(context)
+        from api.server.access.authorities import Authorities  # late: most daemons do without its library
+
+        pem.trust(context, authorities)
+        context.verify_mode = ssl.CERT_REQUIRED
+        return Settings(context, Authorities(authorities).refusal)
     except (OSError, ValueError) as error:
         raise InvalidArgument(f"failed to load the TLS certificate, key or CA: {error}") from None
-    return found
 
 
-def secured(factory: Factory, security: ssl.SSLContext) -> Factory:
-    """Makes the protocol of an accepted connection: TLS, with the protocol of `factory` inside."""
-    return lambda: _Front(factory, security)
+class ServerTls:
+    """The TLS of some sockets, and their open connections."""
+
+    def __init__(self, settings: Settings) -> None:
+        self.settings = settings
+        self.connections: set[_Front] = set()
+        self._chains: dict[bytes, list[bytes]] = {}
+        """By client certificate. OpenSSL has no chain for a resumed session."""
+
+    def secured(self, factory: Factory) -> Factory:
+        """Makes the protocol of an accepted connection: TLS, with the protocol of `factory` inside."""
+        return lambda: _Front(factory, self)
+
+    def update(self, settings: Settings) -> None:
+        """Also ends the open connections for which the refusal has changed."""
+        self.settings = settings
+        for connection in list(self.connections):
+            if self.refusal(connection.chain) != connection.first_refusal:
+                connection.end()
+
+    def refusal(self, chain: Sequence[bytes]) -> str:
+        return self.settings.refusal(chain)
+
+    def chain_of(self, tls: ssl.SSLObject) -> list[bytes]:
+        """After the handshake. Empty without a client certificate."""
+        certificate = tls.getpeercert(binary_form=True)
+        if certificate is None:
+            return []
+        # Public only from Python 3.13 on.
+        if verified := cast(Any, tls)._sslobj.get_verified_chain():
+            self._chains[certificate] = [ssl.PEM_cert_to_DER_cert(link.public_bytes()) for link in verified]
+        return self._chains.get(certificate, [])
 
 
 class _Front(asyncio.Protocol):
     """Between the socket and the protocol within."""
 
-    def __init__(self, factory: Factory, security: ssl.SSLContext) -> None:
+    def __init__(self, factory: Factory, server: ServerTls) -> None:
         self._factory = factory
+        self.server = server
+        self.chain: list[bytes] = []
+        self.first_refusal = ""
         self._incoming, self._outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
-        self.tls = security.wrap_bio(self._incoming, self._outgoing, server_side=True)
+        self.tls = server.settings.context.wrap_bio(self._incoming, self._outgoing, server_side=True)
         self._inner: _Transport | None = None
         self._deadline: asyncio.TimerHandle | None = None
         self._ended = False
@@ -71,6 +124,7 @@ class _Front(asyncio.Protocol):
         return self._inner is not None and not self.socket.is_closing()
 
     def connection_lost(self, error: Exception | None) -> None:
+        self.server.connections.discard(self)
         if self._deadline is not None:
             self._deadline.cancel()
         if self._inner is not None:
@@ -83,6 +137,12 @@ class _Front(asyncio.Protocol):
     def resume_writing(self) -> None:
         if self._inner is not None:
             self._inner.protocol.resume_writing()
+
+    def end(self) -> None:
+        """Nothing more is read from now on."""
+        self.server.connections.discard(self)
+        self._ended = True
+        asyncio.get_running_loop().call_later(LAST_RESPONSE_S, self.socket.abort)
 
     def advance(self) -> None:
         """Process the received bytes as far as possible."""
@@ -121,6 +181,9 @@ class _Front(asyncio.Protocol):
         if self._deadline is not None:
             self._deadline.cancel()
         self.flush()
+        self.chain = self.server.chain_of(self.tls)
+        self.first_refusal = self.server.refusal(self.chain)
+        self.server.connections.add(self)
         protocol = self._factory()
         self._inner = _Transport(self, protocol)
         protocol.connection_made(self._inner)
@@ -195,6 +258,8 @@ class _Transport(asyncio.Transport):
     def get_extra_info(self, name: str, default: Any = None) -> Any:
         if name == "peercert":
             return self._front.tls.getpeercert()
+        if name == REFUSAL:
+            return partial(self._front.server.refusal, self._front.chain)
         if name == "ssl_object":
             return self._front.tls
         return self._front.socket.get_extra_info(name, default)

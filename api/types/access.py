@@ -1,15 +1,27 @@
-"""Roles of API clients (docs/access.md)."""
+"""Roles of API clients, and the client certificates that a swarm issues (docs/access.md)."""
 
 from __future__ import annotations
 
 from typing import Final
 
-from api.types.base import Api
+from api.types.base import Api, Record
+from api.types.objects import Meta, RootCA
 
 ROLES_LEVEL: Final = 5
 """The first level whose nodes apply the role of a forwarded request."""
 VERSION_KEY_LEVEL: Final = 5
 """The first level whose managers keep a key for the versions of secrets and configs."""
+CLIENTS_LEVEL: Final = 5
+"""The first level whose managers store client certificates, and serve their holders."""
+ACCESS_PORT: Final = 2378
+"""On managers, for those clients. 2376 stays free for the users' own CAs."""
+ADMIN: Final = "admin"
+READER: Final = "reader"
+READER_UNIT: Final = "shoal:reader"
+"""The organizational unit of a reader's certificate."""
+ROLE_LABEL: Final = "shoal.client.role"
+"""Among the labels in `GET /info`, which the docker CLI prints: the role of a reader, or of a certificate's holder."""
+DAYS: Final = 365
 ROLE_HEADER: Final = "X-Shoal-Role"
 """The role of the client for whom a request is sent. It can only lower the sender's own role."""
 CLIENT_HEADER: Final = "X-Shoal-Client"
@@ -20,3 +32,50 @@ class VersionKey(Api, kw_only=True):
     """The response of `POST /swarm/version-key`."""
 
     key: bytes
+
+
+class ClientAuthority(Record, frozen=True, kw_only=True):
+    """The CA of the clients, and of the managers towards them. It exists while there is a client. It is not the nodes'
+    CA, so no node's certificate opens the API, and a rotation of the root locks nobody out."""
+
+    id: str = "ca"
+    meta: Meta = Meta()
+    root: RootCA = RootCA()
+
+
+class ApiClient(Record, frozen=True, kw_only=True):
+    """A certificate is valid only while its record exists."""
+
+    id: str
+    """The client's name."""
+    meta: Meta = Meta()
+    role: str
+    certificate_pem: bytes
+    expires_at: int
+    address: str
+    """At which it reaches a manager. The managers' certificates must have it."""
+
+
+class ClientBody(Api, kw_only=True):
+    """Of `POST /swarm/access/{name}`."""
+
+    role: str = ""
+    request: str = ""
+    """A certificate signing request, so the private key stays with the caller."""
+    address: str = ""
+    days: int = DAYS
+
+
+class IssuedCertificate(Api, kw_only=True):
+    certificate: str
+    ca_certificate: str
+    warnings: list[str] = []
+
+
+class ClientView(Api, kw_only=True):
+    name: str
+    role: str
+    address: str
+    created_at: str
+    expires_at: str
+    expired: bool

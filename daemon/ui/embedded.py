@@ -38,6 +38,7 @@ class EmbeddedUi:
         self._config = config
         self._names = names
         self._backend: UiBackend | None = None
+        self._server: Unprivileged | None = None
         self._certified: list[str] = []
         """Names that the web UI's certificate is valid for."""
 
@@ -58,7 +59,7 @@ class EmbeddedUi:
         options: dict[str, object] = {}
         if config.tls or config.tlsverify:
             clients = config.tlscacert if config.tlsverify else None
-            tls.context(config.tlscert, config.tlskey, clients)  # the process reads them, too, but can't refuse a start
+            tls.from_files(config.tlscert, config.tlskey, clients)  # the process reads them too, but cannot refuse
             self._certified = certified(pem.read(config.tlscert, pem.CERTIFICATE))
             options = {"certificate": str(config.tlscert), "key": str(config.tlskey), "authorities": str(clients or "")}
         elif address not in LOOPBACK:
@@ -69,8 +70,13 @@ class EmbeddedUi:
         stack.push_async_callback(server.close)
         names = [*self._names, address, *self._certified]
         server.start(await open_sockets(address, port), {"names": names, **options})
-        self._backend = backend
+        self._backend, self._server = backend, server
         log.info("page address=%s", self._address())
+
+    def reload_tls(self) -> None:
+        """The server can read files only at its start. Its connections end, and the sessions stay."""
+        if self._server is not None:
+            self._server.kill()
 
     def new_key(self, user: str) -> UiKey:
         if self._backend is None:

@@ -34,7 +34,7 @@ def prepare(given: dict[str, Any]) -> Callable[[socket.socket, Sequence[socket.s
     files, security = read_files(), None
     if options.certificate:
         authorities = Path(options.authorities) if options.authorities else None
-        security = tls.context(Path(options.certificate), Path(options.key), authorities)
+        security = tls.from_files(Path(options.certificate), Path(options.key), authorities)
 
     async def run(daemon: socket.socket, listening: Sequence[socket.socket]) -> None:
         page = UiServer(partial(dial, daemon), files, names=options.names, secure=security is not None)

@@ -7,6 +7,7 @@ from typing import Any, Final, TypeAlias
 
 import msgspec
 
+from api.types.access import CLIENTS_LEVEL, ApiClient, ClientAuthority
 from api.types.alerts import AlertReceiver, AlertSettings
 from api.types.httpproxy import HttpAccessControl, HttpCertificate, HttpConfig
 from api.types.objects import Attachment, Cluster, Node, Service, SwarmNetwork, Task, WireGuardConfig
@@ -35,6 +36,8 @@ StoreObject: TypeAlias = (
     | AlertReceiver
     | AlertSettings
     | WireGuardConfig
+    | ApiClient
+    | ClientAuthority
 )
 
 
@@ -98,6 +101,8 @@ STACK_REVISIONS: Final = Table("stack_revisions", StackRevision, level=4)
 ALERT_RECEIVERS: Final = Table("alert_receivers", AlertReceiver, level=4)
 ALERT_SETTINGS: Final = Table("alert_settings", AlertSettings, level=4)
 WIREGUARD: Final = Table("wireguard", WireGuardConfig, level=4)
+API_CLIENTS: Final = Table("api_clients", ApiClient, level=CLIENTS_LEVEL)
+CLIENT_AUTHORITY: Final = Table("client_authority", ClientAuthority, level=CLIENTS_LEVEL)
 
 TABLES: Final = {
     table.name: table
@@ -120,6 +125,8 @@ TABLES: Final = {
         ALERT_SETTINGS,
         WIREGUARD,
         DATA_LOCATIONS,
+        API_CLIENTS,
+        CLIENT_AUTHORITY,
     )
 }
 TABLE_OF: Final[dict[type[Any], Table]] = {table.kind: table for table in TABLES.values()}

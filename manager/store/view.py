@@ -6,6 +6,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import TypeVar
 
+from api.types.access import ApiClient, ClientAuthority
 from api.types.alerts import AlertReceiver, AlertSettings
 from api.types.httpproxy import HttpAccessControl, HttpCertificate, HttpConfig
 from api.types.objects import Attachment, Cluster, Node, Service, SwarmNetwork, Task, TaskState, WireGuardConfig
@@ -36,6 +37,8 @@ T = TypeVar(
     AlertReceiver,
     AlertSettings,
     WireGuardConfig,
+    ApiClient,
+    ClientAuthority,
 )
 
 

@@ -35,6 +35,15 @@ class Authority:
             )
         )
 
+    def revocation_list(self, certificate: Path) -> bytes:
+        """It is outdated already, which must lock nobody else out."""
+        then = datetime.datetime.now(datetime.UTC) - datetime.timedelta(days=2)
+        serial = x509.load_pem_x509_certificate(certificate.read_bytes()).serial_number
+        entry = x509.RevokedCertificateBuilder().serial_number(serial).revocation_date(then).build()
+        builder = x509.CertificateRevocationListBuilder().issuer_name(self.certificate.subject).last_update(then)
+        builder = builder.next_update(then + datetime.timedelta(days=1)).add_revoked_certificate(entry)
+        return builder.sign(self.key, hashes.SHA256()).public_bytes(serialization.Encoding.PEM)
+
     def write(self, path: Path) -> None:
         path.write_bytes(self.certificate.public_bytes(serialization.Encoding.PEM))
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import logging
 from typing import Final
 from urllib.parse import unquote
 
@@ -14,8 +15,10 @@ from api.server.access.identity import Identity, Role, identify, lowered
 from api.server.access.limits import REQUEST_S, ReaderLimits
 from api.server.http import Route
 from api.server.requestkeys import IDENTITY
-from api.types.access import CLIENT_HEADER, ROLE_HEADER
+from api.types.access import CLIENT_HEADER, READER_UNIT, ROLE_HEADER
 
+log = logging.getLogger(__name__)
+WARNINGS_MAX: Final = 20
 REFUSAL_S: Final = 1.0
 """A connection beyond the limit stays for this long. If it ended before its request, clients would report a reset."""
 
@@ -26,6 +29,8 @@ class AccessControl:
     def __init__(self, audit_log: audit.AuditBackend | None) -> None:
         self._audit_log = audit_log
         self._limits = ReaderLimits()
+        self.warnings: list[str] = []
+        """About the certificates of administrators that have connected."""
 
     def audited(self, route: Route) -> Route:
         return route if self._audit_log is None else audit.recorded(self._audit_log, route)
@@ -38,10 +43,18 @@ class AccessControl:
     def connect(self, role: Role, transport: asyncio.Transport) -> Identity:
         """For each new connection to a socket that gives `role`."""
         who = identify(transport, role)
+        if who.doubtful_subject:
+            self._warn_of(who.doubtful_subject)
         if who.role is not Role.ADMIN and not self._limits.admit(who, transport):
             asyncio.get_running_loop().call_later(REFUSAL_S, transport.abort)
             return who._replace(over_limit=True)
         return who
+
+    def _warn_of(self, subject: str) -> None:
+        text = f"the client certificate {subject[:200]!r} is an administrator's: a reader's needs OU={READER_UNIT}"
+        if text not in self.warnings and len(self.warnings) < WARNINGS_MAX:
+            log.warning("%s", text)
+            self.warnings.append(text)
 
     async def admit(self, request: web.Request) -> None:
         """For each request, also one without a route."""

@@ -12,12 +12,14 @@ from functools import cache, lru_cache
 from typing import Any, Final, NamedTuple
 from urllib.parse import unquote
 
+from api.server.tls import REFUSAL
 from base.unprivileged import User
 
 ROLE_PREFIX: Final = "shoal:"
 """Of the organizational unit that gives a client certificate its role."""
 _CREDENTIALS: Final = struct.Struct("iII")
 _CONTAINER_ID: Final = re.compile(rb"[/-]([0-9a-f]{64})\b")
+_READER_WORD: Final = re.compile(r"(?<![a-z])(shoal)?(readers?|read.?only)(?![a-z])", re.IGNORECASE)
 _NO_LOGIN: Final = 2**32 - 1
 
 
@@ -25,7 +27,7 @@ class Role(enum.StrEnum):
     ADMIN = "admin"
     READER = "reader"
     NONE = "none"
-    """A certificate names a role that this release does not know."""
+    """A certificate is revoked, or names a role that this release does not know."""
 
 
 class Identity(NamedTuple):
@@ -39,6 +41,10 @@ class Identity(NamedTuple):
     """On a unix socket."""
     over_limit: bool = False
     """The connection is one too many, and stays only to tell the client so."""
+    refusal: str = ""
+    """Why its role is `NONE`."""
+    doubtful_subject: str = ""
+    """Of an administrator's certificate that may have been meant for a reader."""
 
     @property
     def names_users(self) -> bool:
@@ -60,7 +66,16 @@ def identify(transport: asyncio.BaseTransport, role: Role) -> Identity:
     if roles := {each.removeprefix(ROLE_PREFIX) for each in units if each.startswith(ROLE_PREFIX)}:
         role = Role.READER if roles == {Role.READER} else Role.NONE
     names = _subject(certificate, "commonName") or [f"serial {certificate.get('serialNumber', '')}"]
-    return Identity(names[0], "tls", role, address)
+    if refusal := transport.get_extra_info(REFUSAL, str)():
+        return Identity(names[0], "tls", Role.NONE, address, refusal=refusal)
+    doubtful = _nearly_reader(certificate) if role is Role.ADMIN else ""
+    return Identity(names[0], "tls", role, address, doubtful_subject=doubtful)
+
+
+def _nearly_reader(certificate: dict[str, Any]) -> str:
+    """The subject, if it mentions the role anywhere."""
+    subject = ", ".join(f"{name}={value}" for entry in certificate.get("subject", ()) for name, value in entry)
+    return subject if _READER_WORD.search(subject) else ""
 
 
 def acting_for(who: Identity, ui_user: str | None) -> Identity:

@@ -20,6 +20,7 @@ from api.server.access.redact import redacted
 from api.server.access.routes import READERS, Json, JsonLines, Unfiltered
 from api.server.http import Route, flag
 from api.server.requestkeys import HEADERS, HIJACKED, REDACT, STREAMING, WHOLE
+from api.types.access import READER_UNIT
 
 SEND_S: Final = 30.0
 """A reader that takes longer to receive a document loses its connection."""
@@ -31,7 +32,8 @@ Work = Callable[[], Coroutine[Any, Any, web.StreamResponse]]
 async def serve(request: web.Request, route: Route, who: Identity, account: Account, work: Work) -> web.StreamResponse:
     """`work` responds as to an administrator. Raises Forbidden, NotFound."""
     if who.role is not Role.READER:
-        raise Forbidden("access denied: the client certificate names an unknown role; the only role is shoal:reader")
+        reason = who.refusal or f"the client certificate names an unknown role; the only role is {READER_UNIT}"
+        raise Forbidden(f"access denied: {reason}")
     rule = READERS.get(f"{route.method} {route.path}")
     if f"{route.method} {route.path}" == PLUGIN_INSPECT:
         raise NotFound("the reader role sees no plugins")

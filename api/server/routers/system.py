@@ -9,8 +9,9 @@ from typing import Protocol
 from aiohttp import web
 
 from api.errors import InvalidArgument, ShoalError
-from api.server.http import Route, filters, raw_stream, read_json, reply, text, to_json, version_of
-from api.server.requestkeys import VERSION
+from api.server.http import Route, filters, is_admin, raw_stream, read_json, reply, text, to_json, version_of
+from api.server.requestkeys import IDENTITY, VERSION
+from api.types.access import ROLE_LABEL
 from api.types.auth import AuthConfig
 from api.types.event import EventMessage
 from api.types.system import SEVERAL_PLATFORMS, AuthResponse, RegistryConfig, SystemInfo, VersionInfo
@@ -77,6 +78,9 @@ def routes(backend: SystemBackend) -> list[Route]:
 
     async def info(request: web.Request) -> web.Response:
         found = await backend.info()
+        who = request.get(IDENTITY)
+        if who is not None and (who.via == "tls" or not is_admin(request)):
+            found.labels = [*(found.labels or ()), f"{ROLE_LABEL}={who.role}"]
         if reads_own_version(request):
             found.server_version = found.shoal_version
         if version_of(request) >= (1, 48) and request[VERSION] is not None:

@@ -1,0 +1,1 @@
+"""`shoal access`: client certificates from the swarm's own CA."""

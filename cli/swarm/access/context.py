@@ -1,0 +1,48 @@
+"""A client's key, and the file that `docker context import` reads."""
+
+from __future__ import annotations
+
+import io
+import tarfile
+
+import msgspec
+from cryptography import x509
+from cryptography.hazmat.primitives import hashes
+from cryptography.hazmat.primitives.asymmetric import ec
+from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
+
+from api.types.access import ACCESS_PORT, IssuedCertificate
+
+
+def new_key() -> tuple[bytes, str]:
+    """A private key, and the signing request for it."""
+    key = ec.generate_private_key(ec.SECP256R1())
+    request = x509.CertificateSigningRequestBuilder().subject_name(x509.Name([])).sign(key, hashes.SHA256())
+    key_pem = key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())
+    return key_pem, request.public_bytes(Encoding.PEM).decode()
+
+
+def host_url(address: str) -> str:
+    return f"tcp://[{address}]:{ACCESS_PORT}" if ":" in address else f"tcp://{address}:{ACCESS_PORT}"
+
+
+def archive(name: str, description: str, address: str, issued: IssuedCertificate, key_pem: bytes) -> bytes:
+    """As `docker context export` writes it."""
+    meta = {
+        "Name": name,
+        "Metadata": {"Description": description},
+        "Endpoints": {"docker": {"Host": host_url(address), "SkipTLSVerify": False}},
+    }
+    files = {
+        "meta.json": msgspec.json.encode(meta),
+        "tls/docker/ca.pem": issued.ca_certificate.encode(),
+        "tls/docker/cert.pem": issued.certificate.encode(),
+        "tls/docker/key.pem": key_pem,
+    }
+    buffer = io.BytesIO()
+    with tarfile.open(fileobj=buffer, mode="w", format=tarfile.USTAR_FORMAT) as tar:
+        for path, content in files.items():
+            member = tarfile.TarInfo(path)
+            member.size, member.mode = len(content), 0o600
+            tar.addfile(member, io.BytesIO(content))
+    return buffer.getvalue()

@@ -1,0 +1,1 @@
+"""The client certificates that the swarm issues (docs/access.md)."""

@@ -1,0 +1,53 @@
+"""Serves `/swarm/access` on any manager: reads here, and writes at the leader."""
+
+from __future__ import annotations
+
+from api.types.access import CLIENTS_LEVEL, ApiClient, ClientBody, ClientView, IssuedCertificate
+from api.types.levels import Need
+from base.clock import NS, rfc3339nano
+from manager import operations as ops
+from manager.controlapi.control import Leader
+from manager.controlapi.featurelevel import check_level
+from manager.store.store import Store
+
+
+class AccessApi:
+    """Satisfies `api.server.routers.access.AccessBackend`."""
+
+    def __init__(self, store: Store, leader: Leader, node_id: str) -> None:
+        self._store, self._leader, self._node_id = store, leader, node_id
+
+    async def catch_up(self) -> None:
+        """Until this manager knows every revocation so far. Raises Unavailable without a leader."""
+        await self._leader.read_barrier()
+
+    async def add(self, name: str, body: ClientBody) -> IssuedCertificate:
+        self._check_level()
+        issued: IssuedCertificate = await self._leader.execute(ops.AddClient(name=name, body=body))
+        return issued
+
+    async def revoke(self, name: str) -> None:
+        self._check_level()
+        await self._leader.execute(ops.RevokeClient(name=name))
+
+    async def clients(self) -> list[ClientView]:
+        await self.catch_up()
+        now = self._store.clock.now_ns()
+        return [
+            ClientView(
+                name=client.id,
+                role=client.role,
+                address=client.address,
+                created_at=_time(client.meta.created_at),
+                expires_at=_time(client.expires_at),
+                expired=client.expires_at <= now,
+            )
+            for client in sorted(self._store.view().all(ApiClient), key=lambda client: client.id)
+        ]
+
+    def _check_level(self) -> None:
+        check_level(self._store.view(), Need(CLIENTS_LEVEL, "client certificates"), self._node_id)
+
+
+def _time(ns: int) -> str:
+    return rfc3339nano(ns - ns % NS)
