@@ -18,7 +18,8 @@ class Command(NamedTuple):
 
     @property
     def is_for_this_host(self) -> bool:
-        return self.entry_point.startswith("host.")
+        # The web UI is the daemon's code, but a client of the API.
+        return self.entry_point.startswith("host.") and not self.entry_point.startswith("host.open:")
 
     def run(self, words: Sequence[str]) -> str:
         module, _, function = self.entry_point.partition(":")
@@ -53,6 +54,7 @@ GROUPS: Final = {
         "node": Command("add, upgrade, reboot and remove hosts over SSH", "swarm.nodes.command:main"),
         "volume": Command("list, move, back up and restore volumes; fail over", "swarm.volume:main"),
         "http": Command("show and configure the HTTP proxy and its certificates", "swarm.httpproxy:main"),
+        "open": Command("serve the web UI", "host.open:main"),
         "access": Command("issue, list and revoke client certificates", "swarm.access.command:main"),
         "audit": Command("show who changed what, from the logs of all nodes", "swarm.audit:main"),
         "alerts": Command("list problems, and send faults to chat, phone or email", "swarm.alerts:main"),
@@ -63,7 +65,6 @@ GROUPS: Final = {
         "install": Command("install and start the systemd service", "host.install:install"),
         "uninstall": Command("stop and remove the systemd service, and keep all data", "host.install:uninstall"),
         "doctor": Command("check this host and its swarm for problems", "host.doctor.command:main"),
-        "open": Command("serve the web UI", "host.open:main"),
         "backup": Command("back up the managers' state (not volumes) to a file", "host.backup:run_backup"),
         "restore": Command("restore the managers' state from such a file", "host.backup:run_restore"),
         "import-docker": Command(
@@ -71,8 +72,6 @@ GROUPS: Final = {
         ),
         "recover": Command("list or remove containers that have lost their record", "host.recover:main"),
         "debug": Command("repair overlay networks, or preview rebalancing", "host.debug:main"),
-    },
-    "Shell": {
         "completion": Command("print the completion script for bash or zsh", "completion:main"),
     },
 }

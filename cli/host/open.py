@@ -1,6 +1,7 @@
-"""`shoald open`: a web UI of an engine and its swarm, in a browser.
+"""`shoal open`: a web UI of an engine and its swarm, in a browser.
 
-The web UI is served from here, on loopback, until Ctrl-C; the daemon needs no setting. `--key` asks a daemon with a
+The web UI is served from here, on loopback, until Ctrl-C; the daemon may be remote, and needs no setting.
+ `--key` asks a daemon with a
 page of its own (`--ui`) for a link instead.
 """
 
@@ -14,17 +15,21 @@ import signal
 import socket
 import sys
 from collections.abc import Sequence
+from contextlib import nullcontext
+from typing import Any
 
 from api.client.client import Client
-from api.client.target import local
-from api.errors import Conflict
-from api.wire.hosts import DEFAULT_HOST
-from base import logsetup, privileges
-from cli import output
+from api.client.relay import relayed
+from api.errors import Conflict, NotSupported
+from api.types.access import READER, ROLE_HEADER, ROLE_LABEL
+from base import logsetup
 from cli.parser import Parser
+from cli.swarm.connection import connect
+from daemon.ui.sessions import Grant
 
 ADDRESS = "127.0.0.1"
-ASK_S = 5.0
+ASK_S = 30.0
+NO_READERS = "the daemon runs a release whose web UI has no reader role: upgrade it"
 
 
 def main(words: Sequence[str]) -> str:
@@ -32,34 +37,55 @@ def main(words: Sequence[str]) -> str:
     Conflict (the port is taken)."""
     parser = Parser(
         "open",
-        examples=["", "--read-only --port 8090"],
+        examples=["", "--context prod --port 8090", "--key --reader"],
         description="Serve the web UI on loopback until Ctrl-C, and print a login link.",
     )
-    parser.add_argument("-H", "--host", help="unix socket of the daemon (default: DOCKER_HOST if it is one)")
+    parser.add_target()
     parser.add_argument("--port", type=int, default=0, help="port on loopback (default: a free one)")
-    parser.add_argument("--read-only", action="store_true", help="make the web UI read-only")
+    parser.add_argument("--read-only", action="store_true", help="no changes or terminals, but secret values are shown")
+    parser.add_argument("--reader", action="store_true", help="the reader role: no changes, and no secret values")
     parser.add_argument("--key", action="store_true", help="only print a login link for the daemon's own web UI (--ui)")
     given = parser.parse(words)
     user = os.environ.get("SUDO_USER") or getpass.getuser()
-    with Client(local(given.host or _default_host()), version="", timeout_s=ASK_S) as client:
+    with connect(given, changes=True) as client:
+        client.version, client.timeout_s = "", ASK_S
         if given.key:
-            found = client.post("/ui/keys", dict[str, str], {"User": user})
-            return link(found["Address"], found["Key"])
-        client.request("GET", "/version")
-    logsetup.set_up("info")
-    try:
-        listener = socket.create_server((ADDRESS, given.port))
-    except (OSError, OverflowError) as error:
-        raise Conflict(f"failed to listen on {ADDRESS}:{given.port}: {error}") from None
-    asyncio.run(_serve(client.target.path, listener, user, read_only=given.read_only))
+            # The daemon's own web UI has no read-only links, and a link must not give more than was asked for.
+            return _link_of_daemon(client, user, is_reader=given.reader or given.read_only)
+        is_reader = _is_reader(client, wanted=given.reader)
+        client.disconnect()
+        _open(client, given.port, user, Grant(is_reader=is_reader), read_only=given.read_only)
     return ""
 
 
-def _default_host() -> str:
-    if (named := os.environ.get("DOCKER_HOST") or DEFAULT_HOST).startswith("unix://"):
-        return named
-    output.warn("DOCKER_HOST is not a unix socket, so this is the web UI of this host's daemon")
-    return DEFAULT_HOST
+def _link_of_daemon(client: Client, user: str, *, is_reader: bool) -> str:
+    found = client.post("/ui/keys", dict[str, Any], {"User": user} | ({"Reader": True} if is_reader else {}))
+    if is_reader and not found.get("Reader"):
+        raise NotSupported(NO_READERS)
+    return link(found["Address"], found["Key"])
+
+
+def _is_reader(client: Client, *, wanted: bool) -> bool:
+    """Whether the daemon will serve the session as a reader."""
+    info = client.get("/info", dict[str, Any], {ROLE_HEADER: READER} if wanted else None)
+    is_reader = f"{ROLE_LABEL}={READER}" in (info.get("Labels") or ())
+    if wanted and not is_reader:
+        raise NotSupported(NO_READERS)
+    return is_reader
+
+
+def _open(client: Client, port: int, user: str, grant: Grant, *, read_only: bool) -> None:
+    logsetup.set_up("info")
+    try:
+        listener = socket.create_server((ADDRESS, port))
+    except (OSError, OverflowError) as error:
+        raise Conflict(f"failed to listen on {ADDRESS}:{port}: {error}") from None
+
+    async def serve() -> None:
+        async with nullcontext(client.target.path) if client.target.is_local else relayed(client.transport) as path:
+            await _serve(path, listener, user, grant, read_only=read_only)
+
+    asyncio.run(serve())
 
 
 def link(address: str, key: str) -> str:
@@ -67,12 +93,15 @@ def link(address: str, key: str) -> str:
     return f"{address}#key={key}"
 
 
-async def _serve(path: str, listener: socket.socket, user: str, *, read_only: bool) -> None:
+async def _serve(path: str, listener: socket.socket, user: str, grant: Grant, *, read_only: bool) -> None:
     from daemon.ui.backend import UiBackend  # late: `--key` and `--help` do without
     from daemon.ui.server import UiServer, read_files
 
     importlib.import_module("encodings.idna")  # the last late import: files of other users can't be read any more
-    privileges.keep((), for_good=True)
+    if sys.platform == "linux":
+        from base import privileges
+
+        privileges.keep((), for_good=True)
     stop = asyncio.Event()
     loop = asyncio.get_running_loop()
     for number in (signal.SIGINT, signal.SIGTERM):
@@ -82,7 +111,7 @@ async def _serve(path: str, listener: socket.socket, user: str, *, read_only: bo
     try:
         page.app.add_listener(await loop.create_server(page.app.protocol_factory(), sock=listener))
         address = f"http://{ADDRESS}:{listener.getsockname()[1]}/"
-        sys.stdout.write(f"{link(address, backend.sessions.new_key(user))}\n")
+        sys.stdout.write(f"{link(address, backend.sessions.new_key(user, grant))}\n")
         sys.stdout.flush()
         sys.stderr.write("This login link works once. Press Ctrl-C to stop the web UI.\n")
         await stop.wait()

@@ -36,10 +36,11 @@ from daemon.ui.wire import ApiRequest, Head
 
 log = logging.getLogger(__name__)
 
-NO_SESSION = "You need a login link for the web UI. Run `shoald open` to get one."
+NO_SESSION = "You need a login link for the web UI. Run `shoal open` to get one."
 CONNECTIONS_MAX = 2000
 ASK_S = 30.0
 """Time for a request to arrive from the web UI's server, which has it whole."""
+REFUSAL_S = 0.5
 STACK = re.compile("[A-Za-z0-9][A-Za-z0-9_-]*")
 """The name of a stack."""
 QUERY = re.compile("[!-~]*")
@@ -96,14 +97,25 @@ class UiBackend:
             await _reply(line, secret.encode())
             return
         session = self._find(request.secret, request.host)
-        uiuser.current.set(session.user)
+        # The API applies the role. A link cannot raise that of a browser's certificate, nor a certificate a link's.
+        is_reader = session.grant.is_reader or request.is_reader
+        uiuser.current.set(request.user or session.user)
+        uiuser.is_reader.set(is_reader)
+        async with alongside(_end_when_refused(session, line)):
+            await self._respond_in(session, request, line, is_reader=is_reader)
+
+    async def _respond_in(self, session: Session, request: ApiRequest, line: Channel, *, is_reader: bool) -> None:
+        what, read_only = request.what, self._read_only or is_reader
+        assert not isinstance(what, wire.Key)
         if isinstance(what, wire.Call) and not _is_allowed(what):
             raise Forbidden(f"the web UI does not allow {what.method} /{what.path}")
         # The audit log has users' addresses and the commands that they ran.
-        if self._read_only and (_changes(what) or (isinstance(what, wire.Call) and what.path == "audit")):
+        if read_only and (_changes(what) or (isinstance(what, wire.Call) and what.path == "audit")):
             raise Forbidden("the web UI is read-only")
+        if is_reader and isinstance(what, wire.ReadStack):
+            raise Forbidden("the reader role does not allow reading Compose files")
         if isinstance(what, wire.SessionInfo):
-            await _reply(line, msgspec.json.encode({"ReadOnly": self._read_only}))
+            await _reply(line, msgspec.json.encode({"ReadOnly": read_only, "Reader": is_reader}))
         elif isinstance(what, wire.Feed):
             await _while_wanted(line, self._feed(line))
         elif isinstance(what, wire.Call) and _changes(what):
@@ -125,7 +137,7 @@ class UiBackend:
             log.info("page stack %s %s=%s", _who(request, session), what.verb, what.name)
             if what.verb == "remove":
                 await self._stacks.remove(what.name)
-            elif lines := await self._stacks.deploy(what.name, StackFile(file=what.file), session.user):
+            elif lines := await self._stacks.deploy(what.name, StackFile(file=what.file), request.user or session.user):
                 await _reply(line, msgspec.json.encode(lines))
                 return
             await _reply(line, b"", status=204)
@@ -138,6 +150,8 @@ class UiBackend:
         session = self.sessions.find(secret, host)
         if session is None:
             raise Unauthorized(NO_SESSION)
+        if refusal := session.grant.refusal():
+            raise Unauthorized(f"This session has no access: {refusal}.")
         return session
 
     async def _feed(self, line: Channel) -> None:
@@ -169,6 +183,13 @@ class UiBackend:
         except ShoalError as error:
             await line.send(error.message)
         await line.send(b"")
+
+
+async def _end_when_refused(session: Session, line: Channel) -> None:
+    """Feeds, logs and terminals must not outlast a revocation."""
+    while not session.grant.refusal():
+        await asyncio.sleep(REFUSAL_S)
+    line.close()
 
 
 def _without_comments(alerts_report: bytes) -> bytes:
@@ -217,4 +238,4 @@ def _is_allowed(call: wire.Call) -> bool:
 
 def _who(request: ApiRequest, session: Session) -> str:
     """For the log. The user's name is quoted: a client chose the name, and could write more fields with it."""
-    return f"user={shlex.quote(session.user)} session={session.name} from={shlex.quote(request.peer)}"
+    return f"user={shlex.quote(request.user or session.user)} session={session.name} from={shlex.quote(request.peer)}"

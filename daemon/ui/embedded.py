@@ -9,7 +9,7 @@ from __future__ import annotations
 import contextlib
 import logging
 import os
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING
 
 from api.errors import NotFound
@@ -22,6 +22,7 @@ from base.unprivileged import Unprivileged, User
 from daemon.config.settings import Config
 from daemon.listeners import listen_privately, open_sockets
 from daemon.swarm.addresses import interface_addresses
+from daemon.ui.sessions import Grant
 
 if TYPE_CHECKING:
     from daemon.ui.backend import UiBackend
@@ -78,10 +79,11 @@ class EmbeddedUi:
         if self._server is not None:
             self._server.kill()
 
-    def new_key(self, user: str) -> UiKey:
+    def new_key(self, user: str, refusal: Callable[[], str], *, is_reader: bool) -> UiKey:
         if self._backend is None:
             raise NotFound("this daemon serves no web UI: start it with --ui ADDRESS:PORT, or use `shoald open`")
-        return UiKey(address=self._address(), key=self._backend.sessions.new_key(user))
+        key = self._backend.sessions.new_key(user, Grant(is_reader, refusal))
+        return UiKey(address=self._address(), key=key, reader=is_reader)
 
     def _address(self) -> str:
         from daemon.servernames import found_at

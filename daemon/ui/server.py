@@ -19,6 +19,7 @@ from pathlib import Path
 from aiohttp import WSMsgType, web
 
 from api.errors import Forbidden, NotFound, Unavailable
+from api.server.access.identity import Role, identify
 from api.server.app import App
 from api.server.http import Route, read_body, read_json
 from api.server.requestkeys import HEADERS, STREAMING
@@ -174,8 +175,12 @@ class UiServer:
 
     @contextlib.asynccontextmanager
     async def _forward(self, request: web.Request, what: wire.What) -> AsyncIterator[tuple[Head, Channel]]:
-        """Pass a request on. Raises Unavailable without a response."""
-        peer = request.transport.get_extra_info("peername") if request.transport is not None else None
+        """Pass a request on. Raises Unavailable without a response, and Forbidden for a refused certificate."""
+        if request.transport is None:
+            raise ConnectionResetError("the browser is gone")
+        who = identify(request.transport, Role.ADMIN)
+        if who.role is Role.NONE:
+            raise Forbidden(f"access denied: {who.refusal or 'the client certificate names an unknown role'}")
         secret = request.cookies.get(self._cookie(request), "")
         try:
             line = await Channel.over(await self._dial())
@@ -183,7 +188,7 @@ class UiServer:
             raise Unavailable(f"the daemon does not respond: {error}") from None
         try:
             try:
-                await line.send(ApiRequest(what, secret, request.host, peer[0] if peer else ""))
+                await line.send(ApiRequest(what, secret, request.host, who.address, who.user, who.role is Role.READER))
                 head = await line.receive(Head)
             except ConnectionError as error:
                 raise Unavailable(f"the daemon does not respond: {error}") from None

@@ -24,6 +24,17 @@ USED_UP = (
 )
 
 
+class Grant(msgspec.Struct, frozen=True):
+    """What a key gives its session."""
+
+    is_reader: bool = False
+    refusal: Callable[[], str] = str
+    """Why the client that asked for the key has no access now, such as a revocation. The session then has none."""
+
+
+UNRESTRICTED = Grant()
+
+
 class Session(msgspec.Struct):
     """The session of one browser."""
 
@@ -34,6 +45,7 @@ class Session(msgspec.Struct):
     host: str
     """The web UI's address as the browser uses it."""
     seen: float
+    grant: Grant
 
 
 class Sessions:
@@ -42,20 +54,20 @@ class Sessions:
     def __init__(self, now: Callable[[], float]) -> None:
         """`now`: a monotonic clock, in seconds."""
         self._now = now
-        self._keys: dict[str, tuple[str, float]] = {}
+        self._keys: dict[str, tuple[str, float, Grant]] = {}
         self._sessions: dict[str, Session] = {}
 
-    def new_key(self, user: str) -> str:
+    def new_key(self, user: str, grant: Grant = UNRESTRICTED) -> str:
         """Make a key that opens one session for this user."""
         now = self._now()
         self._keys = {key: value for key, value in self._keys.items() if now - value[1] < KEY_S}
         key = secrets.token_urlsafe(24)
-        self._keys[key] = user, now
+        self._keys[key] = user, now, grant
         return key
 
     def open(self, key: str, host: str) -> str:
         """Open a session with an unused key and return the session's secret. Raises Forbidden."""
-        user, made = self._keys.pop(key, ("", -KEY_S))
+        user, made, grant = self._keys.pop(key, ("", -KEY_S, UNRESTRICTED))
         now = self._now()
         if now - made >= KEY_S:
             raise Forbidden(USED_UP)
@@ -63,7 +75,7 @@ class Sessions:
         while len(self._sessions) >= SESSIONS_MAX:
             del self._sessions[next(iter(self._sessions))]
         secret = secrets.token_urlsafe(32)
-        self._sessions[secret] = Session(user, secrets.token_hex(3), host, now)
+        self._sessions[secret] = Session(user, secrets.token_hex(3), host, now, grant)
         return secret
 
     def find(self, secret: str, host: str) -> Session | None:

@@ -77,6 +77,10 @@ class ApiRequest(msgspec.Struct):
     """The web UI's address as the browser uses it."""
     peer: str
     """The browser's address."""
+    user: str = ""
+    """The name in the browser's client certificate, if it has one."""
+    is_reader: bool = False
+    """That certificate is a reader's."""
 
 
 class Head(msgspec.Struct):

@@ -176,6 +176,16 @@ FIELDS: Final[dict[str, Fields]] = {
     "network.NetworkStatus": Fields("IPAM"),
     "network.NetworkTask": Fields("Name EndpointID EndpointIP Info"),
     "network.SubnetStatus": Fields("IPsInUse DynamicIPsAvailable"),
+    "overview.NodeSummary": Fields("ID Name State Availability Role Addr NanoCPUs MemoryBytes", Message=own_text),
+    "overview.OverviewMessage": Fields("Begins Whole Leader Silent Nodes Services Tasks Ended Gone Uses Troubles"),
+    "overview.PortSummary": Fields("published target protocol mode"),
+    "overview.ServiceSummary": Fields(
+        "ID Name Image Stack Mode Replicas UpdateState UpdateDone UpdateOf NanoCPUs MemoryBytes Ports Urls CanaryTasks "
+        "Scheduled RunState RunCompleted",
+        UpdateMessage=own_text,
+    ),
+    "overview.TaskSummary": Fields("id service_id node_id slot state desired since", reason=error),
+    "overview.UsageSummary": Fields("node_id cpu memory_bytes disk_bytes disk_size"),
     "overview.Problem": Fields(
         "About Kind ID Name Key Severity Since Consequences Cause",
         What=own_text,

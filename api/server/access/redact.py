@@ -74,7 +74,14 @@ def _struct_mask(kind: inspect.StructType) -> Mask:
                 shown[key] = object_mask(value)
         return shown
 
-    return mask
+    def array_mask(value: Any) -> Any:
+        if not isinstance(value, list):
+            return None
+        names = [field.encode_name for field in kind.fields][: len(value)]
+        shown = mask(dict(zip(names, value, strict=False)))
+        return [shown.get(name) for name in names]
+
+    return array_mask if kind.array_like else mask
 
 
 def _parts(kind: inspect.Type) -> tuple[inspect.Type, ...]:

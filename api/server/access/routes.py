@@ -11,7 +11,7 @@ from api.types.history import Rates, Timeline
 from api.types.httpproxy import HttpReport
 from api.types.image import ImageInspect, ImageSummary
 from api.types.network import Network
-from api.types.overview import Problem
+from api.types.overview import OverviewMessage, Problem
 from api.types.servicestatus import ServiceReport
 from api.types.stacks import StackHistory
 from api.types.swarm_views import NodeView, ServiceView, SpecView, SwarmView, TaskView
@@ -69,6 +69,7 @@ READERS: Final[dict[str, Readable]] = {
     "GET /swarm/http/logs": Unfiltered(),
     "GET /swarm/logs": Unfiltered(),
     "GET /swarm/logs/search": Unfiltered(searches=True),
+    "GET /swarm/picture": JsonLines(OverviewMessage),
     "GET /swarm/rates": Json(Rates),
     "GET /swarm/stacks/{name}/revisions": Json(StackHistory),
     "GET /swarm/status": Json(list[ServiceReport]),
@@ -111,7 +112,6 @@ ADMINS: Final = frozenset(
         "GET /plugins/{name:.+}/json",
         "GET /swarm/access",
         "GET /swarm/alerts",
-        "GET /swarm/picture",
         "GET /system/df",
         "GET /tasks/{id}/container/{what:json|logs|stats|top}",
         "GET /tasks/{id}/exec/{exec}/{what:json}",

@@ -8,6 +8,7 @@ from aiohttp import web
 
 from api.server.backends import ClusterBackend
 from api.server.http import Route, flag, raw_stream, reply, text
+from api.server.requestkeys import REDACT
 from api.types.overview import complete
 
 
@@ -18,7 +19,8 @@ def routes(backend: ClusterBackend) -> list[Route]:
         async with aclosing(backend.control().overview()) as messages:
             response = await raw_stream(request, "application/x-ndjson")
             async for message in messages:
-                await response.write(message + b"\n")
+                shown = request[REDACT](message) if REDACT in request else message
+                await response.write(shown + b"\n")
         return response
 
     async def problems(request: web.Request) -> web.StreamResponse:

@@ -1,7 +1,8 @@
-"""Keys of this daemon's web UI (`--ui`): every user of the API may open the web UI."""
+"""Keys of this daemon's web UI (`--ui`): every administrator may open the web UI."""
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Protocol
 
 from aiohttp import web
@@ -9,6 +10,7 @@ from aiohttp import web
 from api.server.authorization import user_of
 from api.server.http import Route, read_json, reply
 from api.server.requestkeys import IDENTITY
+from api.server.tls import REFUSAL
 from api.types.base import Api
 
 
@@ -16,6 +18,8 @@ class UiUser(Api):
     """The key's user, whom the logs name. It counts only from root, and from clients without a name."""
 
     user: str = ""
+    reader: bool = False
+    """The session gets the reader role."""
 
 
 class UiKey(Api):
@@ -23,11 +27,12 @@ class UiKey(Api):
 
     address: str
     key: str
+    reader: bool = False
 
 
 class UiKeyBackend(Protocol):
-    def new_key(self, user: str) -> UiKey:
-        """Raises NotFound if this daemon serves no page."""
+    def new_key(self, user: str, refusal: Callable[[], str], *, is_reader: bool) -> UiKey:
+        """`refusal`: why the caller has lost its access; empty until then. Raises NotFound without a web UI."""
         ...
 
 
@@ -35,9 +40,13 @@ def routes(backend: UiKeyBackend) -> list[Route]:
     """The routes of this area."""
 
     async def new_key(request: web.Request) -> web.StreamResponse:
-        said = (await read_json(request, UiUser, optional=True)).user
-        who = request.get(IDENTITY)
+        # Before the body: the connection may be gone afterwards.
+        if request.transport is None:
+            raise ConnectionResetError("the client is gone")
+        refusal = request.transport.get_extra_info(REFUSAL, str)
+        body = await read_json(request, UiUser, optional=True)
+        said, who = body.user, request.get(IDENTITY)
         known = user_of(request) if who is None else "" if who.names_users and said else who.user
-        return reply(request, backend.new_key(known or said), status=201)
+        return reply(request, backend.new_key(known or said, refusal, is_reader=body.reader), status=201)
 
     return [Route("POST", "/ui/keys", new_key)]

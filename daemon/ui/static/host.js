@@ -13,13 +13,25 @@ const BUILT_IN = ["bridge", "host", "none"]; // networks
 /** A container's own name: those that links gave it have the linking container's before. */
 const named = (container) => container.Names.find((name) => !name.includes("/", 1))?.slice(1) ?? container.Id.slice(0, 12);
 
-export function host({ model, readOnly }) {
+/** The lists of system/df, which a reader may not request. */
+async function withoutSizes() {
+  const [Containers, images, { Volumes }] = await Promise.all([get("containers/json", { all: 1 }), get("images/json"), get("volumes")]);
+  const users = (uses) => Containers.filter(uses).length;
+  return {
+    Containers,
+    Images: images.map((image) => ({ ...image, Containers: users((container) => container.ImageID === image.Id) })),
+    Volumes: (Volumes ?? []).map((volume) => ({ ...volume,
+      UsageData: { RefCount: users((container) => container.Mounts.some((mount) => mount.Name === volume.Name)) } })),
+  };
+}
+
+export function host({ model, readOnly, reader }) {
   const events = new Events(model);
   const [head, containers, images, volumes, networks] = Array.from({ length: 5 }, () => el("div"));
   let [known, due] = [null, null];
 
   async function load() {
-    const [info, disk, nets] = await Promise.all([get("info"), get("system/df"), get("networks")]);
+    const [info, disk, nets] = await Promise.all([get("info"), reader ? withoutSizes() : get("system/df"), get("networks")]);
     known = { ...disk, Networks: nets };
     const running = disk.Containers.filter((each) => each.State === "running").length;
     const failed = disk.Containers.filter(hasFailed);
@@ -36,7 +48,7 @@ export function host({ model, readOnly }) {
         el("span.state", null, mark(hasFailed(each) ? "failed" : STATES[each.State] ?? "leaving"), each.Status),
         image(each.Image),
         [...new Set(each.Ports.filter((port) => port.PublicPort).map((port) => `${port.PublicPort} → ${port.PrivatePort}`))].join(", "),
-        bytes(each.SizeRw ?? 0),
+        reader ? "" : bytes(each.SizeRw ?? 0),
         gone(named(each), `containers/${each.Id}`, true, { values: { force: "true" },
           words: each.State === "running" ? "It is running, and will be killed. Its files will be deleted." : "Its files will be deleted." })]), { empty: "No containers." }));
     fill(images, table("Images", ["Image", "Created", "Size", "Used by", ""], disk.Images.map((each) => [
@@ -44,7 +56,7 @@ export function host({ model, readOnly }) {
       each.Containers > 0 ? plural(each.Containers, "container") : "nobody",
       gone(each.RepoTags?.[0] ?? each.Id.slice(7, 19), `images/${each.Id}`, !(each.Containers > 0), { values: { force: "true" } })]), { empty: "No images." }));
     fill(volumes, table("Volumes", ["Volume", "Driver", "Size", "Used by", ""], disk.Volumes.map((each) => [
-      each.Name, each.Driver, bytes(Math.max(0, each.UsageData?.Size ?? 0)),
+      each.Name, each.Driver, reader ? "" : bytes(Math.max(0, each.UsageData?.Size ?? 0)),
       each.UsageData?.RefCount > 0 ? plural(each.UsageData.RefCount, "container") : "nobody",
       gone(each.Name, `volumes/${each.Name}`, !(each.UsageData?.RefCount > 0), { words: "Its data will be deleted." })]), { empty: "No volumes." }));
     fill(networks, table("Networks", ["Network", "Driver", "Scope", "Subnet", ""], nets.map((each) => [

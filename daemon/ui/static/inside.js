@@ -8,7 +8,7 @@ import { terminal } from "./terminal.js";
 const LOOK_MS = 5000;
 
 /** `place`: what begins the addresses of its API; `shell`: where a terminal is opened. */
-export function inside(place, shell, { readOnly }) {
+export function inside(place, shell, { readOnly, reader }) {
   const [use, processes, screen] = [el("div"), el("div"), el("div")];
   const stop = new AbortController();
   let [term, timer] = [null, null];
@@ -55,9 +55,9 @@ export function inside(place, shell, { readOnly }) {
   }
 
   measure();
-  look();
+  if (!reader) look(); // command lines may hold passwords
   return {
-    element: el("div.inside", null, !readOnly && open, screen, section("Usage", use), section("Processes", processes)),
+    element: el("div.inside", null, !readOnly && open, screen, section("Usage", use), !reader && section("Processes", processes)),
     close: () => {
       clearTimeout(timer);
       stop.abort();

@@ -21,7 +21,7 @@ const VIEWS = { "": overview, host, service, stack, create, payloads, node, task
 const AGAIN_MS = 1500;
 
 const model = new Model();
-const context = { model, readOnly: false };
+const context = { model, readOnly: false, reader: false };
 const [content, nav, link, version, old] = ["content", "nav", "link", "version", "old"].map((id) => document.getElementById(id));
 let [view, due, versionLoaded, pastLoaded] = [null, false, false, false];
 
@@ -32,7 +32,7 @@ function show() {
   view = chosen(context, id);
   content.replaceChildren(view.element);
   document.title = `${view.title} · Shoal`;
-  const links = [...(model.alone === null ? [["#/", "Swarm"], ["#/alerts", "Alerts"], ["#/history", "History"], ["#/volumes", "Volumes"]] : []), ["#/host", "This host"]];
+  const links = [...(model.alone === null ? [["#/", "Swarm"], ...(context.reader ? [] : [["#/alerts", "Alerts"]]), ["#/history", "History"], ["#/volumes", "Volumes"]] : []), ["#/host", "This host"]];
   nav.replaceChildren(...links.map(([href, text]) =>
     el("a", { href, "aria-current": view.title === text.replace("This host", "Host") && "page" }, text)));
   view.update({ ...nothing(), all: true });
@@ -44,7 +44,7 @@ function draw() {
   view?.update(touched);
   const leaderless = model.leaderless();
   link.className = model.lost || leaderless ? "lost" : "live";
-  link.textContent = model.lost ? "The engine does not respond" : leaderless ? "No leader" : context.readOnly ? "Live, read-only" : "Live";
+  link.textContent = model.lost ? "The engine does not respond" : leaderless ? "No leader" : context.reader ? "Live, as a reader" : context.readOnly ? "Live, read-only" : "Live";
   old.hidden = !model.lost && !leaderless;
   old.textContent = model.lost ? "This page gets no news, so the state below is old."
     : leaderless ? `This manager has had no leader since ${dateTime(seconds(leaderless.Since))}. The state of nodes, services and tasks is from then.` : "";
@@ -112,7 +112,8 @@ async function begin() {
     await openSession(key).catch((error) => { refused = error; });
   }
   try {
-    context.readOnly = (await session()).ReadOnly; // there may be one from before
+    const { ReadOnly, Reader } = await session(); // there may be one from before
+    Object.assign(context, { readOnly: ReadOnly, reader: Reader });
   } catch (error) {
     stranger((refused ?? error).message);
     return;

@@ -26,7 +26,7 @@ export function task(context, id) {
     if (container === shown || closed) return;
     shown = container;
     within?.close();
-    within = container ? inside(`containers/task/${id}`, `tasks/${id}`, context) : null;
+    within = container && !context.reader ? inside(`containers/task/${id}`, `tasks/${id}`, context) : null;
     room.replaceChildren(within?.element ?? "");
   }
 

@@ -95,6 +95,20 @@ def test_a_certificate_has_its_role_and_its_name(lab: Lab) -> None:
     assert [(client["Name"], client["Role"]) for client in listed] == [("ann", "admin"), ("grafana", "reader")]
 
 
+def test_a_laptop_serves_the_web_ui_with_its_role(lab: Lab) -> None:
+    script = """
+        shoal=$1; $shoal --context=grafana-m2 open --port=9500 >/run/link & server=$!
+        for _ in $(seq 300); do grep -q key= /run/link && break; sleep 0.1; done
+        ask() { curl -s -m 20 --noproxy '*' -b /run/jar -c /run/jar -H 'X-Shoal-Page: 1' "$@"; }
+        ask -H 'Content-Type: application/json' -d "{\\"Key\\": \\"$(cut -d= -f2 /run/link)\\"}" 127.0.0.1:9500/session
+        ask 127.0.0.1:9500/session 127.0.0.1:9500/api/services/web
+        kill $server; wait $server
+    """
+    done = lab.run(LAPTOP, *ENVIRONMENT, "sh", "-c", script, "-", str(VENV_BIN / "shoal"), timeout_s=90)
+    assert (done.returncode, "Traceback" in done.stderr) == (0, False), done.stderr
+    assert ('"Reader":true' in done.stdout, "PASSWORD=<hidden>" in done.stdout) == (True, True), done
+
+
 @pytest.mark.parametrize(
     ("words", "message"),
     [

@@ -9,10 +9,13 @@ import json
 import re
 import time
 from collections.abc import Iterator
+from pathlib import Path
 from urllib.parse import quote
 
 import pytest
 
+from api.client.client import Client
+from api.client.target import Target
 from api.server.access.routes import READERS
 from lab.paths import VENV_BIN
 from lab.wait import until
@@ -163,6 +166,21 @@ def test_no_response_to_a_reader_on_any_node(drill: Drill) -> None:
             known_to_admins.add((host, re.sub(r"/v1.44|/\w{25,}|\?.*", "", path)))
     quoting = {"/tasks", "/containers/logs", "/swarm/status", "/swarm/troubles", "/swarm/timeline", "/swarm/volumes"}
     assert {("m1", path) for path in quoting} <= known_to_admins
+
+
+def test_no_line_of_the_web_uis_feed(drill: Drill) -> None:
+    def picture(path: Path) -> str:
+        with Client(Target(f"unix://{path}")) as client:
+            received = b""
+            for piece in client.stream("/swarm/picture"):
+                received += piece
+                if b'"Troubles"' in received and received.endswith(b"\n"):
+                    break
+            return received.decode()
+
+    shown = picture(drill.lab.socket("m1").parent / "reader/shoal.sock")
+    assert (excerpts(shown), "failed to mount local volume" in shown) == ([], True)
+    assert excerpts(picture(drill.lab.socket("m1")))
 
 
 def test_no_alert_and_no_audit_entry(drill: Drill) -> None:

@@ -19,6 +19,7 @@ from api.server.access.routes import ADMINS, AUDITED, READERS, Json
 from api.wire import versions
 from lab.paths import base_environment, newer, tool
 from lab.wait import until
+from tests.browser import Browser, shown
 from tests.integration.api.test_tls import PORT, Remote
 from tests.integration.daemon.test_prometheus import ASK, PROMETHEUS, Prometheus
 from tests.integration.shoald import NEWEST, Api, running
@@ -157,7 +158,7 @@ def requests(site: Site) -> Iterator[tuple[str, str, dict[str, Any]]]:
             yield from (
                 (route, f"/containers/{each}/json", {}) for each in ("it", "unstarted", "failed", "quoted", task)
             )
-        elif "transfers" not in path:
+        elif "transfers" not in path and path != "/swarm/picture":  # a stream without an end
             for name in names.get(path.split("/")[1], ["it"]) if "{" in path else [""]:
                 yield route, re.sub(r"\{.*\}", name, path), query
 
@@ -232,6 +233,22 @@ def test_shoal_works_and_so_does_the_swarm_wide_socket(site: Site) -> None:
     listed = wide.ok("GET", "/containers/json")
     assert all("shoal.node" in each["Labels"] for each in listed)
     assert (site.leaks(json.dumps(listed)), wide("POST", "/containers/it/kill").status) == ([], 403)
+
+
+@pytest.mark.parametrize("how", ["socket", "flag"])
+async def test_the_web_ui_shows_a_reader_the_swarm_without_values(site: Site, how: str) -> None:
+    arguments = (site.reader.path,) if how == "socket" else (site.admin.path, "--reader")
+    with shown(*arguments) as link:
+        async with Browser() as browser:
+            tab = await browser.open(link)
+            await tab.until_text("Live, as a reader")
+            pages = {"": "quoted", "host": "unstarted", f"task/{site.task}": "started"}
+            pages[f"service/{site.admin.ok('GET', '/services/quoted')['ID']}"] = "<hidden>"
+            for page, text in pages.items():
+                await tab.run(f"location.hash = '#/{page}'")
+                await tab.until_text(text)
+                body = await tab.run("document.body.innerText")
+                assert (site.leaks(body), "denied" in body) == ([], False), body
 
 
 def test_a_container_that_mounts_the_directory_is_a_reader(site: Site) -> None:

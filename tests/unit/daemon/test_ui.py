@@ -24,7 +24,7 @@ from daemon.ui import wire
 from daemon.ui.allowed import is_allowed
 from daemon.ui.backend import UiBackend
 from daemon.ui.server import HEADER, UiServer, read_files
-from daemon.ui.sessions import IDLE_S, KEY_S, Sessions
+from daemon.ui.sessions import IDLE_S, KEY_S, Grant, Sessions
 from tests.unit.authority import Authority
 
 
@@ -168,6 +168,18 @@ async def world(tmp_path: Path, request: pytest.FixtureRequest) -> AsyncIterator
     await found.api.close()
 
 
+async def test_a_session_and_its_streams_end_with_the_access_of_the_client_that_opened_it(world: World) -> None:
+    refusals = [""]
+    key = world.backend.sessions.new_key("ann", Grant(refusal=lambda: refusals[-1]))
+    assert (await world.ask("POST", "/session", json={"Key": key}))[0] == 204
+    async with world.client.get(f"{world.url}/feed", headers={HEADER: "1"}) as feed, asyncio.timeout(5):
+        assert await feed.content.readline()
+        refusals.append("revoked")
+        with pytest.raises(aiohttp.ClientPayloadError):
+            await feed.read()
+    assert await world.ask("GET", "/api/info") == (401, {"message": "This session has no access: revoked."})
+
+
 async def test_nothing_without_a_session(world: World) -> None:
     assert (await world.ask("GET", "/api/info"))[0] == 401
     assert (await world.ask("GET", "/feed"))[0] == 401
@@ -237,7 +249,7 @@ async def test_the_desk_believes_no_server(world: World, what: wire.What, status
 @pytest.mark.parametrize("world", [True], indirect=True)
 async def test_read_only_changes_nothing(world: World) -> None:
     await world.enter()
-    assert (await world.ask("GET", "/session"))[1] == {"ReadOnly": True}
+    assert (await world.ask("GET", "/session"))[1] == {"ReadOnly": True, "Reader": False}
     assert (await world.ask("GET", "/api/info"))[0] == 200
     assert (await world.ask("POST", "/api/services/web/update", json={}))[0] == 403
     assert (await world.ask("POST", "/api/swarm/alerts/silences", json={}))[0] == 403
