@@ -74,6 +74,8 @@ class AcmeClient:
         self._network.session.auth = lambda request: request  # or requests sends the logins of root's ~/.netrc
         self._network.session.hooks["response"].append(self._record_response)
         self._client: Any = None
+        self._answered: set[str] = set()
+        """The URLs of challenges. Let's Encrypt shows one as `pending` while it validates."""
         self._status = 0
         self._retry_after_s = 0.0
 
@@ -155,14 +157,23 @@ class AcmeClient:
                 rejected[host] = _describe(messages.Error.from_json(error)) if error else f"authorization {status}"
             elif not offered:
                 rejected[host] = "the CA offers no HTTP-01 challenge for this name"
-            elif offered[0]["status"] == "processing":
+            elif offered[0]["status"] == "processing" or offered[0]["url"] in self._answered:
                 validating = True
             elif pending and offered[0]["status"] == "pending":
-                challenge = messages.ChallengeBody.from_json(offered[0])
-                self._client.answer_challenge(challenge, challenge.chall.response(self._key))
+                self._answer(offered[0])
         if (rejected or not pending) and not validating:
             reason = _describe(order.error) if order.error else "the order is invalid"
             raise AcmeError(next(iter(rejected.values()), reason), refused=True, hosts=rejected)
+
+    def _answer(self, offered: Mapping[str, Any]) -> None:
+        """Each further answer could start another validation, and count against the CA's limit of failures."""
+        challenge = messages.ChallengeBody.from_json(offered)
+        try:
+            self._client.answer_challenge(challenge, challenge.chall.response(self._key))
+        except (messages.Error, errors.Error):
+            if self._status != 409:  # an earlier attempt, or an earlier leader, has answered it
+                raise
+        self._answered.add(offered["url"])
 
     def _post(self, url: str, body: object = None) -> Any:
         """Without a body, a POST-as-GET."""

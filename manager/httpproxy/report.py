@@ -240,6 +240,15 @@ def service_problems(view: View, service: Service, now: int) -> Iterator[Problem
         yield replace(problem, about="certificates") if report.state == "valid" else problem
 
 
+_REFUSALS = {
+    "caa": "the domain's CAA records do not allow this CA: add one for it",
+    "rateLimited": "the CA limits orders for this name or account: wait, and order no more meanwhile",
+    "invalidContact": "the CA refuses the contact address: shoal http set --acme-email ADDRESS",
+    "externalAccountRequired": "this CA needs an external account, which Shoal does not support: choose another CA",
+}
+"""By ACME's error type, for refusals that have nothing to do with reaching a node."""
+
+
 def _hint(config: HttpConfig, labels: HttpLabels, host: str, error: str) -> str:
     if labels.secret:
         return f"create a secret with a new certificate, and name it in the label {TLS}"
@@ -247,7 +256,10 @@ def _hint(config: HttpConfig, labels: HttpLabels, host: str, error: str) -> str:
         return "the leader renews it: check that the swarm has one"
     if not config.acme.terms_accepted:
         return f"choose a CA with {_SET_DIRECTORY}, or set the label {TLS}={INTERNAL}"
-    if secret := dns_secret(labels.tls):
+    code = error.partition(":")[0]
+    if code in _REFUSALS:
+        fix = _REFUSALS[code]
+    elif secret := dns_secret(labels.tls):
         fix = f"every manager needs lego, and must reach the CA and the DNS provider of secret {secret}"
     elif not error.startswith(f"cannot reach {config.acme.directory}"):
         fix = f"the CA must reach a node at http://{host}"

@@ -42,6 +42,9 @@ class AcmeServer:
         """By order."""
         self.statuses: dict[str, str] = {}
         """Of the authorizations, by name; `valid` by default."""
+        self.answers = 0
+        """To challenges. As with Boulder, a challenge stays `pending` after the first, and further ones get a 409."""
+        self.polls = 0
         self.forbidden = ""
         self.window: tuple[int, int] | None = None
         """For renewals (RFC 9773). Without it, requests for it get a 404."""
@@ -79,7 +82,14 @@ class AcmeServer:
                 return self._new_order(body)
             case ["order", number]:
                 return web.json_response(self._order(int(number)))
+            case ["challenge"]:
+                self.answers += 1
+                if self.answers > 1:
+                    return web.json_response(_problem("conflict", "it is being validated"), status=409)
+                challenge = {"type": "http-01", "url": f"{self.url}/challenge", "token": "A" * 22, "status": "pending"}
+                return web.json_response(challenge, headers={"Link": f'<{self.url}/authorization>;rel="up"'})
             case ["authorization", name]:
+                self.polls += 1
                 status = self.statuses.get(name, "valid")
                 challenge = {"type": "http-01", "url": f"{self.url}/challenge", "token": "A" * 22, "status": "pending"}
                 if status == "invalid":
@@ -111,8 +121,9 @@ class AcmeServer:
 
     def _order(self, number: int) -> dict[str, Any]:
         authorized = not self.statuses.keys() & self.names(number)
+        unauthorized = "pending" if "pending" in self.statuses.values() else "invalid"
         return {
-            "status": "valid" if number in self.certificates else "ready" if authorized else "invalid",
+            "status": "valid" if number in self.certificates else "ready" if authorized else unauthorized,
             "identifiers": self.orders[number]["identifiers"],
             "authorizations": [f"{self.url}/authorization/{name}" for name in self.names(number)],
             "finalize": f"{self.url}/finalize/{number}",

@@ -282,3 +282,16 @@ def test_an_acme_certificate_outlasts_its_route() -> None:
     assert renewal.due_at(certificate, "https://a.test/") == 60 * DAY_NS
     assert renewal.removed_at(certificate) == 90 * DAY_NS
     assert renewal.removed_at(replace(certificate, source="secret:id")) == 0
+
+
+@pytest.mark.parametrize("answered_before", [0, 1])
+async def test_a_slow_validation_is_answered_once(ca: AcmeServer, answered_before: int, monkeypatch) -> None:
+    monkeypatch.setattr(acmeclient, "POLL_S", 0.01)
+    ca.statuses[HOST], ca.answers = "pending", answered_before
+    async with ordering(ca, HOST) as store, asyncio.timeout(30):
+        while ca.polls < 4:
+            await asyncio.sleep(0.01)
+        assert store.view().get(HttpCertificate, HOST).order.failures == 0
+        ca.statuses.clear()
+        await stored(store, lambda each: each.pem)
+    assert ca.answers == answered_before + 1
