@@ -6,10 +6,12 @@ the installed programs, cannot open devices, and have no network.
 
 from __future__ import annotations
 
+import asyncio
 import ctypes
 import errno
 import os
 import sys
+import tempfile
 from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import ExitStack, asynccontextmanager
 from functools import cache
@@ -18,7 +20,7 @@ from typing import Any
 
 from api.errors import Internal
 from base import libc
-from worker.engine.runtime import seccomp
+from worker.engine.runtime import apparmor, seccomp
 from worker.volumes import programs
 
 PYTHON = (os.path.realpath(sys.executable), "-I", "-S")
@@ -28,6 +30,8 @@ READ = ("DAC_OVERRIDE", "SYS_CHROOT")
 WRITE = ("DAC_OVERRIDE", "CHOWN", "FOWNER", "FSETID")
 """Capabilities."""
 
+_PROFILE = Path(__file__).with_name("shoal-sandbox.apparmor")
+_OTHER_USER = 1000
 _SYSTEM = ("/usr", "/bin", "/lib", "/lib64", "/etc/ld.so.cache")
 _ALLOW, _ERRNO = 0x7FFF0000, 0x00050000  # actions of libseccomp
 
@@ -45,7 +49,9 @@ async def running(
 ) -> AsyncIterator[programs.Child]:
     """As `programs.running`. Directories and the content of files are given by their paths in the sandbox."""
     program = Path(programs.require(argv[0])).resolve()
-    words = ["bwrap", "--die-with-parent", "--unshare-pid", "--unshare-net", "--unshare-ipc", "--cap-drop", "ALL"]
+    programs.require("bwrap")
+    words = await asyncio.to_thread(_with_own_profile) if apparmor.enabled() else []
+    words += ["bwrap", "--die-with-parent", "--unshare-pid", "--unshare-net", "--unshare-ipc", "--cap-drop", "ALL"]
     words += [word for name in capabilities for word in ("--cap-add", f"CAP_{name}")]
     words += [*_programs(program), "--dev-bind", os.devnull, os.devnull]
     for option, directories in (("--ro-bind", readable), ("--bind", writable)):
@@ -63,6 +69,27 @@ async def running(
         words += ["--seccomp", passed(_filter(ioctl="SYS_ADMIN" not in capabilities)), "--remount-ro", "/"]
         async with programs.running([*words, "--", str(program), *argv[1:]], pass_fds=descriptors, **options) as child:
             yield child
+
+
+def _with_own_profile() -> list[str]:
+    """The words before `bwrap`. Ubuntu 25.04 and later confine it with a profile that denies its children every
+    capability, also as root. Blocks. Raises Internal."""
+    loaded = apparmor.loaded_profiles() or set()
+    if "bwrap" not in loaded:
+        return []
+    if _PROFILE.stem not in loaded:
+        apparmor.load(_PROFILE)
+    return ["setpriv", f"--apparmor-profile={_PROFILE.stem}", "--"]
+
+
+async def try_once() -> None:
+    """Write a file as a copy would: as root, into another user's directory. Raises ShoalError or OSError."""
+    with tempfile.TemporaryDirectory(prefix="shoal-sandbox-") as directory:
+        os.chown(directory, _OTHER_USER, _OTHER_USER)
+        async with running(["touch", "/volume/file"], WRITE, writable={"/volume": Path(directory)}) as child:
+            code, errors = await child.result()
+    if code:
+        raise Internal(programs.first_lines(errors) or f"exit status {code}")
 
 
 def _programs(program: Path) -> list[str]:

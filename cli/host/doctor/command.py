@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+import shutil
 import sys
 from collections.abc import Sequence
 from contextlib import suppress
@@ -12,7 +13,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from api.errors import InvalidArgument, Unavailable
+from api.errors import InvalidArgument, ShoalError, Unavailable
 from api.server.routers.background import BackgroundTasks
 from api.types.system import LogRotation, SelfTestResult, StalledPath, SwarmInfo, SystemInfo
 from api.wire.architectures import unsupported
@@ -41,6 +42,7 @@ from daemon.swarm.addresses import SWARM_PORT
 from daemon.swarm.state import read_state
 from worker.engine.networks.kernel import xfrm
 from worker.engine.networks.overlay import vxlan
+from worker.volumes import sandbox
 
 SELF_TEST_S = 45.0
 """More than the daemon's own deadline for the test."""
@@ -131,6 +133,7 @@ async def examine(config: Config, host_given: str) -> list[Finding]:
         *(logs.judge(rotation) if rotation is not None else ()),
         *host.judge(looking.result(), running=about is not None),
         *([await _self_test(client)] if about is not None else ()),
+        *(await _sandbox() if in_swarm and os.geteuid() == 0 else ()),
         *firewall.judge(base_chains, running=about is not None, wanted=reached),
         *(swarm.judge(asking.result()) if asking is not None else ()),
     ]
@@ -142,6 +145,18 @@ async def _self_test(client: swarmfacts.DaemonClient) -> Finding:
     except Unavailable as error:
         hint = "restart shoald if it is older than this command; otherwise see its log (journalctl -u shoald)"
         return warning("containers", f"no test container was run: {error.message}", hint)
+
+
+async def _sandbox() -> list[Finding]:
+    """Nothing without bubblewrap: only services with labels for volumes need it, and their problems name it."""
+    if shutil.which("bwrap") is None:
+        return []
+    try:
+        await sandbox.try_once()
+    except (ShoalError, OSError) as error:
+        what = f"volumes cannot be moved or backed up, because their sandbox fails: {error}"
+        return [warning("volumes", what, "look for denials of AppArmor or seccomp in the kernel's log (dmesg)")]
+    return [ok("volumes", "the sandbox for copies and backups works")]
 
 
 async def _labels(client: swarmfacts.DaemonClient) -> list[Finding]:

@@ -15,6 +15,7 @@ from api.errors import Internal, InvalidArgument
 
 DEFAULT = "docker-default"
 """Docker's name: users and tools know it. A dockerd on the same host uses the profile that it finds."""
+_DEFAULT_FILE = Path(__file__).with_name(f"{DEFAULT}.apparmor")
 UNCONFINED = "unconfined"
 _PARSER = "apparmor_parser"
 _SBIN = "/usr/sbin:/sbin"
@@ -38,24 +39,32 @@ def parser() -> str | None:
     return shutil.which(_PARSER, path=f"{os.environ.get('PATH', '')}:{_SBIN}")
 
 
-def load() -> None:
-    """Load the engine's own profile, in place of an older one. Blocking. Raises Internal."""
+def load(file: Path = _DEFAULT_FILE) -> None:
+    """Load one of Shoal's own profiles, in place of an older one. Blocking. Raises Internal."""
     program = parser()
     if program is None:
         raise Internal(f"AppArmor: {_PARSER} is missing")
     features = [f"--policy-features={_ABI}"] if _ABI.exists() else []
     try:
         done = subprocess.run(
-            [program, *features, "--replace", "--skip-cache", str(Path(__file__).with_name(f"{DEFAULT}.apparmor"))],
+            [program, *features, "--replace", "--skip-cache", str(file)],
             capture_output=True,
             text=True,
             timeout=LOAD_S,
             check=False,
         )
     except (OSError, subprocess.TimeoutExpired) as error:
-        raise Internal(f"AppArmor: the profile {DEFAULT} can't be loaded: {error}") from error
+        raise Internal(f"AppArmor: the profile {file.stem} can't be loaded: {error}") from error
     if done.returncode:
-        raise Internal(f"AppArmor: the profile {DEFAULT} can't be loaded: {done.stderr.strip()}")
+        raise Internal(f"AppArmor: the profile {file.stem} can't be loaded: {done.stderr.strip()}")
+
+
+def loaded_profiles(profiles: Path = PROFILES) -> set[str] | None:
+    """Blocking. None if they cannot be listed."""
+    try:
+        return {line.rpartition(" (")[0] for line in profiles.read_text().splitlines()}
+    except OSError:
+        return None
 
 
 def need(profile: str, profiles: Path = PROFILES) -> None:
@@ -67,11 +76,8 @@ def need(profile: str, profiles: Path = PROFILES) -> None:
     """
     if profile in ("", UNCONFINED):
         return
-    try:
-        loaded = {line.rpartition(" (")[0] for line in profiles.read_text().splitlines()}
-    except OSError:
-        return  # the runtime will report it
-    if profile in loaded:
+    loaded = loaded_profiles(profiles)
+    if loaded is None or profile in loaded:  # if they cannot be listed, the runtime will report it
         return
     if profile != DEFAULT:
         raise InvalidArgument(f'AppArmor: the profile "{profile}" is not loaded on this host')
