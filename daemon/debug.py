@@ -14,6 +14,7 @@ from api.types.debug import (
     ServiceMoves,
     TaskMove,
 )
+from api.types.wireguard import Phase, WireGuardReport
 from daemon.hostchecks.loop import HostChecks
 from daemon.swarm.swarm import Swarm
 from worker.engine.networks.controller import NetworkController
@@ -45,12 +46,8 @@ class Debug:
                 for each in self._host_checks.findings
                 if not each.service_id
             ],
-            peers=[
-                PeerCheck(
-                    addr=peer.node, port=peer.port, state=str(peer.reachability or "unknown"), path_mtu=peer.path_mtu
-                )
-                for peer in self._networks.prober.peers()
-            ],
+            peers=self._peers(),
+            wireguard_error=(self._networks.wireguard.report or WireGuardReport()).error,
         )
         try:
             manager = self._swarm.manager()
@@ -65,6 +62,22 @@ class Debug:
         except ShoalError:
             pass  # a worker, or a manager on its way back
         return found
+
+    def _peers(self) -> list[PeerCheck]:
+        """With WireGuard, a firewall sees neither the tunnel's addresses nor the port of VXLAN."""
+        plan = self._networks.wireguard.plan
+        endpoints = {peer.addresses[0]: peer.endpoint for peer in plan.peers}
+        in_tunnel = plan.phase >= Phase.USED
+        return [
+            PeerCheck(
+                addr=endpoints.get(peer.node) or peer.node,
+                port=plan.port if in_tunnel else peer.port,
+                state=str(peer.reachability or "unknown"),
+                path_mtu=peer.path_mtu,
+                in_tunnel=in_tunnel,
+            )
+            for peer in self._networks.prober.peers()
+        ]
 
     async def network_check(self) -> NetworkCheck:
         report = await self._networks.check_data_plane()

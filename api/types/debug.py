@@ -71,6 +71,8 @@ class PeerCheck(Api, kw_only=True):
     """`responds`, `silent` (has responded before), `no-contact` or `unknown`."""
     path_mtu: int
     """0 while unknown."""
+    in_tunnel: bool = False
+    """`addr` and `port` are then those of WireGuard, outside the tunnel, as far as this node knows them."""
 
 
 class HostCheck(Api, kw_only=True):
@@ -95,3 +97,4 @@ class NodeCheck(Api, kw_only=True):
     peers: list[PeerCheck] = []
     """The nodes that share an overlay network with this one."""
     findings: list[HostCheck] = []
+    wireguard_error: str = ""

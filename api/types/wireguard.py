@@ -41,6 +41,10 @@ class WireGuardReport(Record, frozen=True, kw_only=True):
     applied: str = ""
     """The `version` of the plan that is in force."""
     error: str = ""
+    checking: bool = False
+    """The link is new, and not all peers have had their time to respond."""
+    silent: list[str] = []
+    """The addresses in the tunnel that did not respond to their last check."""
 
 
 class WireGuardPeer(Record, frozen=True, kw_only=True):

@@ -109,6 +109,9 @@ _NODES: Final = (
     "background task {name} has made no progress for {n} s|background task {name} cannot process {name}",
     "no space left on {path}|disk error on {path}|the disk of {path} is read-only",
     "it is down|it runs an older release|it did not respond within {n} s",
+    "no response from {names}|firewalls must allow UDP port {...}|the kernel has no WireGuard|wg {name} failed",
+    "the host's address {...}|the host's route to {...}|UDP port {n} is in use|choose another with shoal {...}",
+    "the program wg is missing|install wireguard-tools",
     "the manager stopped|the manager waits for its disk",
 )
 _ENDINGS: Final = (

@@ -8,6 +8,7 @@ from typing import Final
 
 from api.client.client import Client
 from api.errors import Conflict, InvalidArgument
+from api.types.swarm_views import NodeView
 from api.types.wireguard import PORT, SUBNET, WireGuardChange, WireGuardStatus
 from cli import output
 from cli.parser import Parser
@@ -54,11 +55,16 @@ def status_of(client: Client) -> WireGuardStatus:
 def switch(client: Client, change: WireGuardChange) -> None:
     """Waits for all nodes that are up. Raises Conflict if one fails, after undoing a change from `off`."""
     was_off = status_of(client).state == "off"
+    nodes = retried(lambda: client.get("/nodes", list[NodeView]))
+    were_up = {node.id for node in nodes if node.status.state == "ready"}
     retried(lambda: client.request("POST", PATH, change))
     deadline = time.monotonic() + TIMEOUT_S
     while True:
         status = status_of(client)
         failed = [f"{each.node}: {each.error}" for each in status.nodes if each.state == "failed" and change.enabled]
+        if change.enabled and was_off:  # the change may be what has cut it off
+            lost = [node.node for node in status.nodes if node.state == "down" and node.node_id in were_up]
+            failed += [f"{name}: it went down during the change" for name in lost]
         if not failed and status.state == ("on" if change.enabled else "off"):
             for each in status.nodes:
                 if each.state == "down":

@@ -5,6 +5,7 @@ from __future__ import annotations
 import hashlib
 from collections.abc import Iterable, Sequence
 from ipaddress import IPv4Network, ip_address
+from typing import Final
 
 from msgspec.structs import replace
 
@@ -12,6 +13,7 @@ from api.errors import Conflict
 from api.types.objects import Node, NodeState, WireGuardConfig
 from api.types.wireguard import (
     CONFIG_ID,
+    LINK,
     Phase,
     WireGuardMember,
     WireGuardNode,
@@ -23,6 +25,8 @@ from api.types.wireguard import (
 from api.wire import pools
 from manager.spec.underlay import outer_address
 from manager.store.view import View
+
+NAMED_MAX: Final = 5
 
 
 def config_of(view: View) -> WireGuardConfig | None:
@@ -55,7 +59,9 @@ def as_seen(node: Node | None) -> object:
     """What the other nodes' plans depend on."""
     if node is None or node.wireguard is None:
         return None
-    return node.wireguard, report_of(node).public_key, _is_behind_nat(node), outer_address(node), _roles(node)
+    report, behind_nat = report_of(node), _is_behind_nat(node)
+    for_relay = bool(report.error), report.silent if behind_nat else None
+    return node.wireguard, report.public_key, behind_nat, outer_address(node), _roles(node), for_relay
 
 
 def _roles(node: Node) -> tuple[bool, int | None]:
@@ -77,9 +83,16 @@ def _members(view: View) -> list[Node]:
 
 
 def _relay(members: Sequence[Node]) -> Node | None:
-    """A manager that announces its stop hands over while it still forwards, and does not take over on its return."""
-    managers = [each for each in members if each.manager_status is not None]
-    return min(managers, key=lambda each: (not _is_ready(each), each.away_until, each.id), default=None)
+    """A manager that announces its stop hands over while it still forwards, and does not take over on its return.
+    One whose link has failed, or that nodes behind NAT do not reach, cannot relay."""
+    managers = [member for member in members if member.manager_status is not None]
+    behind_nat = [member for member in members if _is_behind_nat(member) and _is_ready(member)]
+
+    def rank(manager: Node) -> tuple[bool, bool, int, int, str]:
+        cut_off = sum(_address(manager) in report_of(node).silent for node in behind_nat)
+        return not _is_ready(manager), bool(report_of(manager).error), cut_off, manager.away_until, manager.id
+
+    return min(managers, key=rank, default=None)
 
 
 def is_relay(view: View, node_id: str) -> bool:
@@ -163,22 +176,38 @@ def next_phase(view: View, config: WireGuardConfig) -> Phase:
     return config.phase
 
 
+def _silent_peers(view: View, node: Node) -> list[str]:
+    """The names of the nodes that are up, and do not respond to this one through the tunnel."""
+    silent = report_of(node).silent
+    if not silent:
+        return []
+    return sorted(other.shown_name for other in _members(view) if _is_ready(other) and _address(other) in silent)
+
+
+def _node_status(view: View, config: WireGuardConfig, node: Node) -> WireGuardNode:
+    """A node is shown as ready only once its tunnels have carried traffic."""
+    state, error = _state(view, config, node), report_of(node).error
+    if state == "ready" and (silent := _silent_peers(view, node)):
+        hint = f"firewalls must allow UDP port {config.port}, and all packets that arrive on {LINK}"
+        state, error = "failed", f"no response from {', '.join(silent[:NAMED_MAX])}: {hint}"
+    elif state == "ready" and report_of(node).checking:
+        state = "pending"
+    return WireGuardNode(
+        node_id=node.id,
+        node=node.shown_name,
+        address=node.wireguard.address if node.wireguard is not None else "",
+        endpoint=outer_address(node),
+        behind_nat=_is_behind_nat(node),
+        state=state,
+        error=error,
+    )
+
+
 def status_of(view: View) -> WireGuardStatus:
     if (config := config_of(view)) is None:
         return WireGuardStatus()
-    nodes = [
-        WireGuardNode(
-            node_id=each.id,
-            node=each.shown_name,
-            address=each.wireguard.address if each.wireguard is not None else "",
-            endpoint=outer_address(each),
-            behind_nat=_is_behind_nat(each),
-            state=_state(view, config, each),
-            error=report_of(each).error,
-        )
-        for each in sorted(view.all(Node), key=lambda node: node.shown_name)
-    ]
-    is_on = config.phase is Phase.ENFORCED and all(each.state != "pending" for each in nodes)
+    nodes = [_node_status(view, config, node) for node in sorted(view.all(Node), key=lambda node: node.shown_name)]
+    is_on = config.phase is Phase.ENFORCED and all(_state(view, config, node) != "pending" for node in view.all(Node))
     relay = _relay(_members(view)) if any(each.behind_nat for each in nodes) else None
     return WireGuardStatus(
         state="turning off" if not config.enabled else "on" if is_on else "turning on",

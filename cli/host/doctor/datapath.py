@@ -16,7 +16,7 @@ def judge(peers: Sequence[PeerCheck]) -> Iterator[Finding]:
         what = "has stopped responding" if peer.state == "silent" else "has never responded"
         yield fault(
             "overlay",
-            f"the node at {peer.addr} {what} to probes over VXLAN",
+            f"the node at {peer.addr} {what} to probes over {'WireGuard' if peer.in_tunnel else 'VXLAN'}",
             f"check that the host is up, and that firewalls allow UDP port {peer.port} in both directions",
         )
     responding = [peer for peer in peers if peer.state == "responds"]

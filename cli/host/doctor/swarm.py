@@ -21,7 +21,7 @@ BEHIND = 1000
 CLOCK_MS, CLOCK_BAD_MS = 1_000, 60_000
 LATER = frozenset({"disk", "certificates", "raft", "labels", "mtu", "memory"})
 """Problems that harm nobody yet."""
-FROM_DAEMON = frozenset({"volume-disk", "memory"})
+FROM_DAEMON = frozenset({"volume-disk", "memory", "pids", "cpu", "slow-disk"})
 """The daemon's checks of its host that this command does not repeat."""
 
 
@@ -85,6 +85,10 @@ def judge(facts: SwarmFacts) -> Iterator[Finding]:
             "run shoald debug network-check to repair them and list any failures",
         )
     if facts.check is not None:
+        if facts.check.wireguard_error:
+            yield fault(
+                "overlay", f"WireGuard does not work here: {facts.check.wireguard_error}", "see shoal wireguard"
+            )
         yield from datapath.judge(facts.check.peers)
         for each in facts.check.findings:
             if each.check in FROM_DAEMON:

@@ -150,3 +150,38 @@ async def test_a_relay_hands_over_before_its_reboot():
     assert swarm.routes("n1")["n2"] == swarm.routes("n2")["n1"] == "m2"
     await fill(swarm.store, absences.announced(swarm.node("m1"), 0, 10**18))
     assert swarm.routes("n1")["n2"] == "m2"
+
+
+async def turned_on(addresses):
+    swarm = Swarm()
+    await swarm.switch(ON, *(host(*each) for each in addresses.items()))
+    for _ in range(5):
+        await swarm.report(*addresses)
+    return swarm
+
+
+async def test_the_relay_is_a_manager_whose_link_works_and_that_nodes_behind_nat_reach():
+    swarm = await turned_on({"m1": "10.0.0.1", "m2": "10.0.0.2", "n1": "5.5.5.5", "n2": "5.5.5.5"})
+    for name, fields in (("m1", {"error": "no link"}), ("n2", {"silent": [swarm.node("m1").wireguard.address]})):
+        before = swarm.node(name)
+        assert swarm.routes("n1")["n2"] == "m1"
+        await swarm.report(name, **fields)
+        assert plans.as_seen(swarm.node(name)) != plans.as_seen(before)
+        assert swarm.routes("n1")["n2"] == swarm.routes("n2")["n1"] == "m2"
+        await swarm.report(name)
+
+
+async def test_a_node_is_ready_only_if_the_nodes_that_are_up_respond_to_it():
+    swarm = await turned_on({"m1": "10.0.0.1", "w1": "10.0.0.2", "w2": "10.0.0.3"})
+
+    def shown():
+        status = plans.status_of(swarm.store.view())
+        assert status.state == "on"
+        return status.nodes[1].state, status.nodes[1].error.partition(", and")[0]
+
+    await swarm.report("w1", checking=True)
+    assert shown() == ("pending", "")
+    await swarm.report("w1", silent=[swarm.node("w2").wireguard.address])
+    assert shown() == ("failed", "no response from w2: firewalls must allow UDP port 51820")
+    await fill(swarm.store, replace(swarm.node("w2"), status=replace(swarm.node("w2").status, state=NodeState.DOWN)))
+    assert shown() == ("ready", "")

@@ -18,6 +18,10 @@ REMOVE_RULES: Final = f"add table inet {TABLE}\ndelete table inet {TABLE}"
 CHECK_PORT: Final = 1
 """Nothing listens there. The kernel's refusal shows that the host's firewall accepts the link's packets."""
 KEEPALIVE_S: Final = 20
+SEGMENT_BYTES: Final = 1160
+"""For copies between nodes. It fits a path of 1,280 bytes. A router that drops larger packets in silence can lower the
+segment size of plain TCP, but not of TCP in the tunnel."""
+_CLAMP: Final = f"tcp flags syn tcp option maxseg size set {SEGMENT_BYTES}"
 _KEY: Final = re.compile(r"[A-Za-z0-9+/]{42}[AEIMQUYcgkosw048]=")
 
 
@@ -41,9 +45,17 @@ def _is_ipv4(text: str) -> bool:
     return True
 
 
-def rules(plan: WireGuardPlan, peer_port: int) -> str:
-    """One transaction that replaces the table."""
-    chains = {"input": _input(plan, peer_port), "forward": _forward(plan), "output": _output(plan)}
+def rules(plan: WireGuardPlan, peer_port: int, *, subnet_in_use: bool = False) -> str:
+    """One transaction that replaces the table.
+
+    Args:
+        subnet_in_use: the host has addresses or routes of its own in the tunnel's subnet. Dropping that traffic would
+            cut the host off from its managers or its administrator. Plain VXLAN is dropped all the same.
+    """
+    outside = [] if subnet_in_use else [f"ip daddr {IPv4Interface(plan.address).network} drop"]
+    if plan.phase is Phase.ENFORCED:
+        outside.append(f"{_vxlan(plan)} drop")
+    chains = {"input": [*_input(plan, peer_port), *outside], "forward": _forward(), "output": [*_output(), *outside]}
     lines = [REMOVE_RULES, f"table inet {TABLE} {{"]
     for name, found in chains.items():
         lines += [f"chain {name} {{", f"type filter hook {name} priority -10; policy accept;", *found, "}"]
@@ -56,25 +68,21 @@ def _vxlan(plan: WireGuardPlan) -> str:
 
 def _input(plan: WireGuardPlan, peer_port: int) -> Iterator[str]:
     """Other nodes reach only Shoal's ports, so a firewall can accept everything on the link."""
+    yield f'iifname "{LINK}" {_CLAMP}'
     tcp = ", ".join(str(each) for each in sorted({CHECK_PORT, peer_port} - {0}))
     for allowed in (_vxlan(plan), f"tcp dport {{ {tcp} }}", "meta l4proto { esp, icmp }", "ct state established"):
         yield f'iifname "{LINK}" {allowed} accept'
     yield f'iifname "{LINK}" drop'
     yield 'iifname "lo" accept'
-    yield f"ip daddr {IPv4Interface(plan.address).network} drop"
-    if plan.phase is Phase.ENFORCED:
-        yield f"{_vxlan(plan)} drop"
 
 
-def _forward(plan: WireGuardPlan) -> Iterator[str]:
+def _forward() -> Iterator[str]:
     """A manager relays. Containers must not send with their host's address in the tunnel."""
     yield f'iifname "{LINK}" oifname != "{LINK}" drop'
     yield f'oifname "{LINK}" iifname != "{LINK}" drop'
 
 
-def _output(plan: WireGuardPlan) -> Iterator[str]:
-    """Without the link, its subnet would follow the default route."""
+def _output() -> Iterator[str]:
+    """Without the link, its subnet would follow the default route, so the rules after these drop it."""
+    yield f'oifname "{LINK}" {_CLAMP}'
     yield f'oifname {{ "lo", "{LINK}" }} accept'
-    yield f"ip daddr {IPv4Interface(plan.address).network} drop"
-    if plan.phase is Phase.ENFORCED:
-        yield f"{_vxlan(plan)} drop"

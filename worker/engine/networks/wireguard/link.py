@@ -8,12 +8,13 @@ import errno
 import socket
 import subprocess
 from collections.abc import Iterable
-from ipaddress import IPv4Interface
+from ipaddress import IPv4Interface, IPv4Network
 from pathlib import Path
 from typing import Final
 
-from api.errors import Conflict, Internal, NotSupported
+from api.errors import Internal, NotSupported
 from api.types.wireguard import LINK
+from api.wire.ipam import parse_routes
 from base.atomicfile import write_durably
 from worker.engine.networks.kernel.links import index_of
 from worker.engine.networks.kernel.rtnl import RouteSocket
@@ -52,6 +53,20 @@ def wg(*words: str, text: str = "") -> str:
     return done.stdout
 
 
+def addresses_in(subnet: IPv4Network) -> list[str]:
+    """Those of the host's other links."""
+    own = index_of(LINK)
+    with RouteSocket() as route:
+        others = [address for index, address in route.addresses() if index != own and ":" not in address]
+    return [address for address in others if IPv4Interface(address).ip in subnet]
+
+
+def routes_into(subnet: IPv4Network) -> list[str]:
+    """Those over other links. A wider route, such as the default, does not show that anybody uses the subnet."""
+    routes = parse_routes(Path("/proc/thread-self/net/route").read_text())
+    return [str(destination) for name, destination in routes if name != LINK and destination.subnet_of(subnet)]
+
+
 def ensure(address: IPv4Interface, mtu: int, owner: str) -> None:
     """A link of that name from a program in user space is used too."""
     with RouteSocket() as route:
@@ -65,9 +80,6 @@ def ensure(address: IPv4Interface, mtu: int, owner: str) -> None:
             index = socket.if_nametoindex(LINK)
         present = [each for each in route.subnets(index) if isinstance(each, IPv4Interface)]
         if present != [address]:
-            for on, other in route.addresses():
-                if on != index and ":" not in other and IPv4Interface(other).ip in address.network:
-                    raise Conflict(f"the host's address {other} is in WireGuard's subnet {address.network}")
             route.name_owner(index, owner)
             for each in present:
                 route.remove_address(index, each)

@@ -16,7 +16,7 @@ from typing import Final
 import msgspec
 from msgspec.structs import replace
 
-from api.errors import Internal, ShoalError
+from api.errors import Conflict, Internal, ShoalError
 from api.types.wireguard import LINK, Phase, WireGuardPlan, WireGuardReport
 from base.atomicfile import write_durably
 from base.offload import Pool
@@ -25,14 +25,12 @@ from base.taskhealth import busy
 from worker.engine.networks.firewall.hostrules import HostRules
 from worker.engine.networks.kernel.nft import Nft
 from worker.engine.networks.wireguard import config, link
+from worker.engine.networks.wireguard.peers import PATIENCE_S, PeerChecks, responds
 
 log = logging.getLogger(__name__)
 
 CHECK_S: Final = 10.0
 RETRY_S: Final = 1.0
-CONNECT_S: Final = 2.0
-PATIENCE_S: Final = 20.0
-"""Before a node that does not respond is reported. A lost handshake is repeated after 5 s."""
 
 
 class WireGuard:
@@ -53,6 +51,7 @@ class WireGuard:
         self._since_s = 0.0
         self._written: dict[str, tuple[str, str]] = {}
         """For the rules and the peers: our text, and how it was listed afterwards."""
+        self._peers = PeerChecks()
         self._wake = asyncio.Event()
         self._lock = asyncio.Lock()
         self._owner, self._pool, self._nft = TaskOwner("wireguard"), Pool("wireguard", 1), Nft()
@@ -80,10 +79,19 @@ class WireGuard:
             return
         if plan.version != self._plan.version:
             self._in_force, self._since_s = False, asyncio.get_running_loop().time()
+        if plan.address and self._plan.address not in ("", plan.address):
+            # This host has joined again as a new node. Peers would give the old key to its former entry.
+            async with self._lock:
+                self._key_file.unlink(missing_ok=True)
+                self._keys, self._peers = ("", ""), PeerChecks()
         if plan.phase is not Phase.OFF:
             await to_its_end(self._pool.run(write_durably, self._plan_file, msgspec.json.encode(plan)))
         self._plan = plan
         await to_its_end(self._check(new=True))
+
+    @property
+    def plan(self) -> WireGuardPlan:
+        return self._plan
 
     def confirm(self) -> None:
         """The overlays have applied the managers' last message."""
@@ -98,6 +106,7 @@ class WireGuard:
         while True:
             report = self.report
             settled = report is None or (report.applied == self._plan.version and not report.error)
+            settled = settled and not self._peers.undecided
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(None if report is None else CHECK_S if settled else RETRY_S):
                     await self._wake.wait()
@@ -106,6 +115,7 @@ class WireGuard:
                 with busy():
                     await self._check(new=False)
                 await self._confirm_peers()
+                await self._check_peers()
 
     async def _check(self, *, new: bool) -> None:
         async with self._lock:
@@ -122,7 +132,9 @@ class WireGuard:
                 if new:
                     self._wake.set()
                 return
-            report = replace(report, public_key=self._keys[1], behind_nat=behind_nat)
+            is_new_link = report.public_key != self._keys[1]
+            checking = report.checking or (is_new_link and bool(plan.peers))
+            report = replace(report, public_key=self._keys[1], behind_nat=behind_nat, checking=checking)
             if not plan.check:
                 report = replace(report, applied=plan.version if self._in_force else report.applied, error="")
             self._set(report)
@@ -131,10 +143,18 @@ class WireGuard:
 
     async def _write(self, plan: WireGuardPlan, *, new: bool) -> bool:
         """The rules come first, so that a failure leaves no way for plain text. Returns whether this is behind NAT."""
-        rules = config.rules(plan, self._peer_port)
+        subnet = IPv4Interface(plan.address).network
+        addresses = await self._pool.run(link.addresses_in, subnet)
+        routes = await self._pool.run(link.routes_into, subnet)
+        rules = config.rules(plan, self._peer_port, subnet_in_use=bool(addresses or routes))
         if self._written.get("rules") != (rules, await self._listed_rules()):
             await self._nft.run(rules)
             self._written["rules"] = rules, await self._listed_rules()
+        if addresses:
+            raise Conflict(f"the host's address {addresses[0]} is in WireGuard's subnet {subnet}")
+        # Later, a route only keeps its traffic. It may have been there for as long as the swarm has worked.
+        if routes and plan.phase is Phase.PREPARED:
+            raise Conflict(f"the host's route to {routes[0]} leads into WireGuard's subnet {subnet}")
         if not self._keys[0]:
             self._keys = await self._pool.run(link.keys, self._key_file)
         mtu = self.mtu
@@ -144,7 +164,12 @@ class WireGuard:
         self.mtu = mtu
         await self._host_rules.set_relayed_links([LINK])
         behind_nat = not await self._pool.run(link.is_own, plan.endpoint)
-        await self._pool.run(self._write_peers, config.settings(plan, self._keys[0], behind_nat=behind_nat))
+        try:
+            await self._pool.run(self._write_peers, config.settings(plan, self._keys[0], behind_nat=behind_nat))
+        except Internal as error:
+            if "Address already in use" not in error.message:
+                raise
+            raise Conflict(f"UDP port {plan.port} is in use: choose another with shoal wireguard on --port") from None
         return behind_nat
 
     def _write_peers(self, settings: str) -> None:
@@ -169,13 +194,14 @@ class WireGuard:
         for path in (self._key_file, self._plan_file):
             path.unlink(missing_ok=True)
         self._keys, self._written, self.mtu = ("", ""), {}, 0
+        self._peers = PeerChecks()
 
     async def _confirm_peers(self) -> None:
         plan, report = self._plan, self.report
         if not plan.check or report is None or report.applied == plan.version or "peers" not in self._written:
             return
-        responses = await asyncio.gather(*map(_responds, plan.check))
-        silent = sorted(name for name, responds in zip(plan.check.values(), responses, strict=True) if not responds)
+        responses = await asyncio.gather(*map(responds, plan.check))
+        silent = sorted(name for name, response in zip(plan.check.values(), responses, strict=True) if not response)
         if plan is not self._plan or self.report is None:
             return
         if not silent:
@@ -184,19 +210,18 @@ class WireGuard:
             hint = f"firewalls must allow UDP port {plan.port}, and all packets that arrive on {LINK}"
             self._set(replace(self.report, error=f"no response from {', '.join(silent[:5])}: {hint}"))
 
+    async def _check_peers(self) -> None:
+        """In every phase, so also for a node that joins later, and for a firewall that is closed later."""
+        if "peers" not in self._written:
+            return
+        checks = self._peers
+        await checks.run([address for peer in self._plan.peers for address in peer.addresses])
+        if checks is self._peers and self.report is not None:
+            self._set(replace(self.report, silent=checks.silent, checking=self.report.checking and checks.undecided))
+
     def _set(self, report: WireGuardReport | None) -> None:
         if report != self.report:
             if report is not None and report.error and (self.report is None or report.error != self.report.error):
                 log.error("WireGuard does not work error=%r", report.error)
             self.report = report
             self.announce()
-
-
-async def _responds(address: str) -> bool:
-    try:
-        async with asyncio.timeout(CONNECT_S):
-            _, writer = await asyncio.open_connection(address, config.CHECK_PORT)
-    except OSError as error:
-        return isinstance(error, ConnectionRefusedError)
-    writer.close()
-    return True
