@@ -10,6 +10,7 @@ from typing import Any
 
 import msgspec
 
+from api.wire.iptables import WEB_PORTS
 from cli.host.doctor.findings import Finding, fault, ok, warning
 from worker.engine.networks.firewall.firewalld import ZONE
 from worker.engine.networks.firewall.foreignrules import FOREIGN_CHAINS, OWN, Chain, ForeignChain
@@ -125,14 +126,27 @@ def _hint(foreign_chain: ForeignChain) -> str:
 
 
 def _input(base_chain: BaseChain, wanted: Collection[str]) -> Iterator[Finding]:
-    if base_chain.named is None or not base_chain.chain.refuses_all():
+    if not base_chain.chain.refuses_all():
         return
-    closed = [port for port in wanted if int(port.partition("/")[0]) not in base_chain.named]
-    if closed:
+    refuses = f"{base_chain.foreign_chain.address}, chain {base_chain.foreign_chain.chain}, drops incoming packets"
+    if base_chain.named is None:
+        if wanted:
+            needed = ", ".join([*wanted, *WEB_PORTS])
+            yield warning("firewall", f"{refuses}, and its rules cannot be read", f"check that they allow {needed}")
+        return
+    if closed := _closed(wanted, base_chain.named):
         yield warning(
             "firewall",
-            f"{base_chain.foreign_chain.address}, chain {base_chain.foreign_chain.chain}, "
-            "drops incoming packets, and no rule allows "
-            f"{', '.join(closed)}: other nodes may not reach this one",
+            f"{refuses}, and no rule allows {', '.join(closed)}: other nodes may not reach this one",
             "open these ports to the other nodes",
         )
+    if wanted and (closed := _closed(WEB_PORTS, base_chain.named)):
+        yield warning(
+            "firewall",
+            f"{refuses}, and no rule allows {', '.join(closed)}: this node cannot serve sites",
+            "open these ports, if clients should reach this node",
+        )
+
+
+def _closed(ports: Collection[str], named: Collection[int]) -> list[str]:
+    return [port for port in ports if int(port.partition("/")[0]) not in named]

@@ -17,6 +17,7 @@ from cryptography import x509
 
 from api.errors import Internal, ShoalError
 from api.types.wireguard import LINK as WIREGUARD_LINK
+from api.wire.iptables import read_input
 from base import openfiles
 from base.clock import NS
 from ca.identity import CERTIFICATE
@@ -211,6 +212,9 @@ def _nftables() -> str:
     return ""
 
 
+_INPUT = foreignrules.ForeignChain("ip", "filter", "INPUT")
+
+
 def read_base_chains(kernel: Kernel) -> list[BaseChain]:
     """The foreign chains in the way of containers and other nodes."""
     found: list[BaseChain] = []
@@ -219,10 +223,20 @@ def read_base_chains(kernel: Kernel) -> list[BaseChain]:
             found += _by_nft()
     for foreign_chain in filter(legacy.present, foreignrules.FOREIGN_CHAINS[:1]):
         with suppress(Internal):
-            found.append(
-                BaseChain(foreign_chain, "forward", legacy.read(legacy.listed(foreign_chain), foreign_chain.chain))
-            )
+            listing = legacy.listed(foreign_chain)
+            found.append(BaseChain(foreign_chain, "forward", legacy.read(listing, foreign_chain.chain)))
+            found.append(BaseChain(_INPUT, "input", legacy.read(listing, "INPUT"), read_input(listing).ports))
     return found
+
+
+def _ports_named(foreign_chain: foreignrules.ForeignChain, table: str) -> frozenset[int] | None:
+    """Only iptables itself can read all rules that it has written. None if they cannot be read."""
+    program = shutil.which("iptables-nft") if foreign_chain == _INPUT else None
+    if program is not None:
+        with suppress(OSError, subprocess.SubprocessError):
+            done = subprocess.run([program, "-w", "-S"], capture_output=True, text=True, timeout=10, check=True)
+            return read_input(done.stdout).ports
+    return firewall.ports_named(table)
 
 
 def _by_nft() -> list[BaseChain]:
@@ -234,7 +248,7 @@ def _by_nft() -> list[BaseChain]:
                 foreign_chain,
                 hook,
                 foreignrules.read(ask(f"list chain {foreign_chain.address} {foreign_chain.chain}")),
-                firewall.ports_named(ask(f"list table {foreign_chain.address}")) if hook == "input" else None,
+                _ports_named(foreign_chain, ask(f"list table {foreign_chain.address}")) if hook == "input" else None,
                 zoned=foreign_chain.table == "firewalld" and firewall.uses_zone(ask("list table inet firewalld")),
             )
             for foreign_chain, hook in firewall.ingress_endpoints(ask("list chains"))

@@ -5,8 +5,9 @@ from __future__ import annotations
 import argparse
 import contextlib
 import os
+import socket
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from ipaddress import ip_address
 from typing import Any, Final
 
@@ -15,7 +16,8 @@ from api.client.target import resolve
 from api.errors import Conflict, InvalidArgument, NotFound, NotInSwarm, NotSupported, ShoalError, Unavailable
 from api.types.swarm_views import ManagerStatusView, NodeView, SwarmView
 from api.types.system import SwarmInfo, SystemInfo
-from api.types.wireguard import PORT, WireGuardChange, WireGuardStatus
+from api.types.wireguard import LINK, PORT, WireGuardChange, WireGuardStatus
+from api.wire.iptables import WEB_PORTS, accept_command
 from cli import output
 from cli.swarm import wireguard
 from cli.swarm.connection import connect
@@ -24,6 +26,7 @@ from cli.swarm.nodes.host import SOCKET, Host
 from cli.swarm.nodes.state import FIREWALL, SSH, address_of, is_healthy, is_manager, name_of
 
 CLOCK_S: Final = 30
+CONNECT_S: Final = 3.0
 _DOCTOR: Final = "if command -v shoal >/dev/null; then exec shoal doctor; else exec shoald doctor; fi"
 
 Step = tuple[str, Callable[[], object]]
@@ -71,6 +74,16 @@ def _wireguard_of(client: Client) -> WireGuardStatus | None:
         return None
 
 
+def _port_state(hostname: str, port: int) -> str:
+    try:
+        socket.create_connection((hostname, port), timeout=CONNECT_S).close()
+    except ConnectionRefusedError:
+        return "reachable, unless a firewall rejects it; nothing listens there yet"
+    except OSError as error:
+        return f"not reachable from here ({error.strerror or 'no response'}). To serve sites, open it at the provider"
+    return "open"
+
+
 class _Addition:
     """Its constructor and `steps` change nothing, and raise ShoalError for a host that cannot be added."""
 
@@ -86,13 +99,24 @@ class _Addition:
         self._node = next((each for each in self._nodes if each.id == self._node_id), None)
         self._others = [each for each in self._nodes if each.id != self._node_id and address_of(each)]
         known = address_of(self._node) if self._node is not None else ""
-        self._address = known or given.advertise_addr or self.facts.source or host.ssh_address
+        if known and given.advertise_addr not in (None, "", known):
+            raise Conflict(
+                f"{host.name} is already in the swarm with the address {known}. To change that, run this there first: "
+                f"docker -H unix://{SOCKET} swarm leave --force"
+            )
+        self._address = known or given.advertise_addr or self.facts.source or self._own_address()
         try:
             ip_address(self._address)
         except ValueError:
             raise InvalidArgument(f"{self._address} is not an IP address: pass --advertise-addr ADDRESS") from None
         is_one = client is None or given.manager or (self._node is not None and self._node.spec["Role"] == "manager")
         self.role = "manager" if is_one else "worker"
+
+    def _own_address(self) -> str:
+        """For the first node. SSH prefers IPv6, but WireGuard needs IPv4."""
+        if ":" in self._host.ssh_address and self._encrypts:
+            return self.facts.ipv4 or self._host.ssh_address
+        return self._host.ssh_address
 
     def _membership(self) -> str:
         """The host's node ID; empty if it is in no swarm."""
@@ -117,6 +141,26 @@ class _Addition:
                 f"{self._address} is public, and neither ufw nor firewalld is on. Overlay traffic is not "
                 "authenticated: run shoal wireguard on, or allow UDP port 4789 only between the nodes"
             )
+        ports = [*WEB_PORTS, *self._swarm_ports()] if self._client is None else WEB_PORTS
+        if refusal := self._refusal(ports):
+            yield f"{self._host.name}: {refusal}"
+
+    def _swarm_ports(self) -> list[str]:
+        """Those without which this node cannot work."""
+        ports = [f"{self._wireguard.port or PORT if self._encrypts else swarm.data_port(self._client)}/udp"]
+        return [*ports, "2377/tcp"] if self.role == "manager" else ports
+
+    def _refusal(self, ports: Sequence[str]) -> str:
+        """Empty unless the host's own iptables rules refuse some of these ports. Shoal does not know how the host
+        saves its rules, so it leaves them to the user."""
+        closed = facts.refused_ports(self.facts, ports)
+        if not closed:
+            return ""
+        commands = [accept_command(port) for port in closed]
+        if self._encrypts:
+            commands.append(f"iptables -I INPUT -i {LINK} -j ACCEPT")
+        advice = "Run this there, and save the rules, for example with netfilter-persistent save:"
+        return "\n  ".join([f"its iptables rules refuse {', '.join(closed)}. {advice}", *commands])
 
     def steps(self) -> Iterator[Step]:
         host, found = self._host, self.facts
@@ -128,6 +172,14 @@ class _Addition:
         if self._encrypts and not found.has_wireguard:
             advice = "Pass --no-wireguard" if self._client is None else "This swarm needs it"
             raise NotSupported(f"cannot add {host.name}: its kernel {found.kernel} has no WireGuard. {advice}")
+        if self._encrypts and ":" in self._address and not self._node_id:
+            advice = "Pass an IPv4 address with --advertise-addr"
+            if self._client is None:
+                advice += ", or --no-wireguard"
+            raise NotSupported(f"cannot add {host.name}: WireGuard needs IPv4, not {self._address}. {advice}")
+        # A swarm of one needs none of these ports yet, and gets a warning instead.
+        if self._client is not None and not self._node_id and (refusal := self._refusal(self._swarm_ports())):
+            raise Conflict(f"cannot add {host.name}, and nothing was changed: {refusal}")
         yield from self._installation()
         if found.firewall:
             public = f"80, 443 and {self._wireguard.port or PORT}/udp"
@@ -146,6 +198,7 @@ class _Addition:
         if self._client is None:
             text = f"make the docker context {self._given.name} for it your current one"
             yield text, lambda: contexts.use(self._given.name, host.url)
+        yield "try ports 80 and 443 from here", self._try_web_ports
         yield "run shoal doctor", self._doctor
 
     def _installation(self) -> Iterator[Step]:
@@ -197,7 +250,11 @@ class _Addition:
             try:
                 self._host.daemon.request("POST", "/swarm/join", body)
             except ShoalError as error:
-                hint = "Check that your provider's firewall allows TCP port 2377 between the nodes"
+                hint = (
+                    "Check that the firewalls of the hosts and of your provider allow TCP port 2377 between the nodes"
+                )
+                if self.role == "manager":
+                    hint += f". If the managers cannot reach {self._address}, pass --advertise-addr"
                 raise Unavailable(f"{self._host.name} failed to join: {error.message}. {hint}") from None
         self._node_id = _info(self._host.daemon).node_id
 
@@ -229,6 +286,11 @@ class _Addition:
             output.warn("this release has no WireGuard. After shoal node upgrade, run shoal wireguard on")
         else:
             wireguard.switch(self._manager, WireGuardChange(enabled=True))
+
+    def _try_web_ports(self) -> None:
+        """No fault: a node behind a load balancer or a jump host cannot be reached from here."""
+        for port in firewall.WEB_PORTS:
+            output.say(f"  port {port} of {self._host.hostname}: {_port_state(self._host.hostname, port)}")
 
     def _doctor(self) -> None:
         done = self._host.attempt(_DOCTOR)

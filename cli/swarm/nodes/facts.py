@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from typing import Final
 
 import msgspec
+
+from api.wire.iptables import read_input
 
 OLDEST: Final = {"debian": (12,), "ubuntu": (24, 4)}
 OLDEST_KERNEL: Final = (5, 15)
@@ -23,7 +25,7 @@ echo "hostname=$(uname -n)"
 echo "kernel=$(uname -r)"
 echo "time=$(date +%s)"
 echo "architecture=$(dpkg --print-architecture)"
-echo "free_mb=$(df -Pm /var/lib | awk 'NR == 2 { print $4 }')"
+echo "free_mb=$(df -Pk /var/lib | awk 'NR == 2 { print int($4 / 1024) }')"
 echo "has_apt=$(has apt-get)"
 echo "has_docker=$(has docker)"
 [ -d /run/systemd/system ] && echo has_systemd=true
@@ -33,6 +35,8 @@ echo "has_docker=$(has docker)"
 dpkg-query -W -f '${db:Status-Status} ${Version}\n' shoal | sed -n 's/^installed /package=/p'
 grep -qs '^ *[0-9]*: [0-9A-F]*:0949 [0-9A-F:]* 0A ' /proc/net/tcp /proc/net/tcp6 && echo has_swarm_port=true
 [ -n "$2" ] && ip -o route get "$2" | sed -n 's/.* src \([^ ]*\).*/source=\1/p'
+ip -4 -o route get 192.0.2.1 | sed -n 's/.* src \([^ ]*\).*/ipv4=\1/p'
+echo "iptables=$(iptables -w -S | tr '\n' '\t')"
 ufw status | grep -q '^Status: active' && echo firewall=ufw
 firewall-cmd --state >/dev/null && echo firewall=firewalld
 exit 0
@@ -60,7 +64,11 @@ class Facts(msgspec.Struct, frozen=True, kw_only=True):
     """The version of Shoal's package, if it is completely installed."""
     source: str = ""
     """Its address on the route to the manager."""
+    ipv4: str = ""
+    """Its address on the default route."""
     firewall: str = ""
+    iptables: str = ""
+    """The filter table, with tabs between the rules."""
 
 
 def parse(output: str) -> Facts:
@@ -83,6 +91,15 @@ def obstacles(facts: Facts) -> Iterator[str]:
         yield "systemd is not running"
     if facts.free_mb < FREE_MB_MIN:
         yield f"/var/lib has {facts.free_mb} MiB free, but the installation needs {FREE_MB_MIN}"
+
+
+def refused_ports(facts: Facts, ports: Iterable[str]) -> list[str]:
+    """Those that plain iptables rules certainly refuse, as the images of some providers have them. `ports`: such as
+    `443/tcp`."""
+    rules = read_input(facts.iptables.replace("\t", "\n"))
+    if facts.firewall or not rules.refuses or not rules.is_simple:
+        return []
+    return [port for port in ports if int(port.partition("/")[0]) not in rules.ports]
 
 
 def _numbers(version: str) -> tuple[int, ...]:

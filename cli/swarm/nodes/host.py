@@ -13,6 +13,7 @@ import tempfile
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Final, Self
+from urllib.parse import urlsplit
 
 from api.client.client import Client
 from api.client.ssh import SshTransport
@@ -69,6 +70,7 @@ class Host:
     def __init__(self, address: str) -> None:
         self.name = destination(address)
         self.url = f"ssh://{self.name}{SOCKET}"
+        self.hostname = urlsplit(self.url).hostname or ""
         self.user = ""
         self.ssh_address = ""
         """The host's end of the SSH connection."""
@@ -89,7 +91,13 @@ class Host:
 
     def _become_root(self) -> None:
         script = 'echo "$(id -u) $(id -un) ${SSH_CONNECTION:-- - - -}"'
-        uid, self.user, _, _, self.ssh_address, _ = self.run(script, what="log in").splitlines()[-1].split()
+        *greeting, line = self.run(script, what="log in").splitlines()
+        if greeting:  # it would also precede each response of the daemon
+            raise Unavailable(
+                f"the shell of {self.name} prints text at each login ({greeting[0]!r}). Make its start-up file, such "
+                "as .bashrc, print nothing for commands without a terminal"
+            )
+        uid, self.user, _, _, self.ssh_address, _ = line.split()
         if uid == "0":
             return
         self._sudo = ["sudo", "-n"]

@@ -20,30 +20,40 @@ echo "$1  {_FILE}" | sha256sum --check --quiet >&2
 dpkg-deb --show --showformat '${{Package}} ${{Version}} ${{Architecture}} ' {_FILE}
 dpkg --print-architecture
 """
-# It goes on if the connection ends. A new host often runs its own upgrade, so apt waits for the lock. Ubuntu's
-# needrestart would restart unrelated services.
+# It goes on if the connection ends. A new host often runs its own upgrade, so apt waits for the lock. That
+# option does not cover the lock of the lists, so their update is repeated. Ubuntu's needrestart would restart unrelated
+# services.
 _APT: Final = f"""
 trap '' HUP
 export DEBIAN_FRONTEND=noninteractive NEEDRESTART_SUSPEND=1
 exec 3>&1 4>&2 </dev/null >{LOG} 2>&1
 trap '[ $? = 0 ] || tail -n 12 {LOG} >&4' EXIT
 add() {{ apt-get install -y --no-remove --no-install-recommends -o DPkg::Lock::Timeout=600 "$@"; }}
+update() {{
+    for _ in $(seq 120); do
+        if errors=$(apt-get update 2>&1); then return 0; fi
+        echo "$errors"
+        case $errors in *"Could not get lock"*) sleep 5 ;; *) return 1 ;; esac
+    done
+    return 1
+}}
+if command -v cloud-init; then timeout 300 cloud-init status --wait || true; fi
 candidate() {{ apt-cache policy "$1" | sed -n 's/^ *Candidate: \\([0-9]\\)/\\1/p'; }}
 """
 _CANDIDATE: Final = f"""{_APT}
-apt-get update
+update
 candidate shoal >&3
 """
 _INSTALL: Final = f"""{_APT}
 dpkg --configure -a || true
-apt-get update || true
+update || true
 if grep -qs Y /sys/module/apparmor/parameters/enabled; then set -- "$@" apparmor; fi
 add "$@" haproxy rsync bubblewrap restic openssh-client wireguard-tools
 rm -f {_FILE}
 """
 _DOCKER_CLI: Final = f"""{_APT}
 dpkg --configure -a || true
-apt-get update || true
+update || true
 if [ -n "$(candidate docker-cli)" ]; then add docker-cli; else
     systemctl mask docker.service docker.socket
     add docker.io

@@ -1,13 +1,14 @@
-"""`shoal node remove`: moves a node's tasks and volumes away, and takes it out of the swarm. Its disk is unchanged."""
+"""`shoal node remove`: moves a node's tasks and volumes away, and takes it out of the swarm. Its data stays."""
 
 from __future__ import annotations
 
 import argparse
 import contextlib
-from collections.abc import Iterator
+import posixpath
+from collections.abc import Collection, Iterator
 
 from api.client.client import Client
-from api.errors import Conflict
+from api.errors import Conflict, Unavailable
 from api.types.swarm_views import NodeView
 from api.types.system import SystemInfo
 from cli import output
@@ -25,13 +26,14 @@ def remove(given: argparse.Namespace) -> str:
         node = state.node(given.node)
         name, is_up = name_of(node), node.status.state == "ready"
         _check(state, node, client.get("/info", SystemInfo).swarm.node_id, force=given.force)
-        host = stack.enter_context(Host(ssh_of(node))) if is_up else None
+        host = _log_in(stack, node) if is_up else None
         if host is not None and host.daemon.get("/info", SystemInfo).swarm.node_id not in (node.id, ""):
             raise Conflict(f"{host.name} is not the node {name}. Correct its address: shoal node add USER@HOST")
         others = [each for each in state.nodes if each.id != node.id]
         guarded = [] if address_of(node) in ("", *map(address_of, others)) else swarm.with_firewalls(others)
         if not swarm.confirm(_plan(state, node, guarded), given):
             return "dry run: nothing was changed"
+        earlier_logs = _unused_logs(host) if host is not None else set()
         if is_up:
             _drain(client, state, node, given)
         if is_manager(node) or node.spec["Role"] == "manager":
@@ -41,12 +43,48 @@ def remove(given: argparse.Namespace) -> str:
             host.daemon.request("POST", "/swarm/leave")
         swarm.change_firewalls(guarded, address_of(node), swarm.data_port(client), remove=True)
         client.request("DELETE", f"/nodes/{node.id}", force=True)
-        if is_manager(node):
+        if host is not None:
+            _delete_raft_logs(host, name, earlier_logs)
+        elif is_manager(node):
             output.warn(
-                f"the Raft log on {name} (/var/lib/shoal/raft.db*) still holds the swarm's secrets and root key. "
-                "Delete it before you give the host away: see docs/recovery.md"
+                f"{name} is down, so it keeps the swarm's secrets and root key. Before you give the host away, delete "
+                "swarm/ and raft.db.unused-* in its data root, /var/lib/shoal by default"
             )
         return f"removed {name}. Its images and volumes are still on the host"
+
+
+def _log_in(stack: contextlib.ExitStack, node: NodeView) -> Host:
+    try:
+        return stack.enter_context(Host(ssh_of(node)))
+    except Unavailable as error:
+        name = name_of(node)
+        raise Unavailable(
+            f"{error.message}\nWithout SSH: docker node update --availability drain {name}, and once its tasks and "
+            f"volumes have moved, docker node rm --force {name}"
+        ) from None
+
+
+def _unused_logs(host: Host) -> set[str]:
+    """The paths of the Raft logs that its daemon has set aside, and of their keys."""
+    data_root = host.daemon.get("/info", SystemInfo).docker_root_dir
+    script = 'for path in "$1"/raft.db.unused-* "$1"/swarm/raft.db.unused-*; do [ ! -e "$path" ] || echo "$path"; done'
+    return set(host.run(script, data_root, what="list old Raft logs").splitlines())
+
+
+def _delete_raft_logs(host: Host, name: str, earlier: Collection[str]) -> None:
+    """The remaining managers have all that this manager's log had. An earlier log may be of another swarm, and its
+    only copy, so that one stays."""
+    earlier_names = {posixpath.basename(path) for path in earlier}  # leaving the swarm has moved them
+    present = _unused_logs(host)
+    kept = sorted(path for path in present if posixpath.basename(path) in earlier_names)
+    if own := sorted(present.difference(kept)):
+        host.run('rm -f -- "$@"', *own, what="delete the Raft log")
+        output.note(f"{name}: deleted its Raft log, with the swarm's secrets and root key")
+    if kept:
+        output.warn(
+            f"{name} was a manager before, and these files may hold secrets and a root key. Delete them before you "
+            f"give the host away: {', '.join(kept)}"
+        )
 
 
 def _drain(client: Client, before: State, node: NodeView, given: argparse.Namespace) -> None:
@@ -96,6 +134,8 @@ def _plan(state: State, node: NodeView, guarded: list[NodeView]) -> Iterator[str
     if is_manager(node):
         two_left = sum(map(is_manager, state.nodes)) == 3
         yield f"demote {name}" + "; a swarm with two managers needs both, so add a third one" * two_left
+        if node.status.state == "ready":
+            yield f"delete the Raft log of {name}, which has the swarm's secrets"
     if guarded:
         yield f"close the swarm's ports for {address_of(node)} on {', '.join(map(name_of, guarded))}"
     yield f"remove {name} from the swarm"

@@ -97,7 +97,7 @@ class _Turn:
                 "Shoal's package is not completely installed. Run dpkg --configure -a, or upgrade by hand"
             )
         version = packages.offer(self._host, self._given.package)
-        if version == installed and version.startswith(self._info().shoal_version):
+        if version == installed and is_build_of(version, self._info().shoal_version):
             output.say(f"{self._name}: already has {version}")
             return False
         if self._host.attempt('dpkg --compare-versions "$1" lt "$2"', version, installed).returncode == 0:
@@ -107,7 +107,8 @@ class _Turn:
         if version == installed:
             self._host.run("systemctl restart shoald.service", what="restart shoald")
         self._await_health()
-        if self._package() != version or not version.startswith(running := self._info().shoal_version):
+        running = self._info().shoal_version
+        if self._package() != version or not is_build_of(version, running):
             raise Conflict(f"it does not run {version} after the installation")
         output.say(f"{self._name}: runs {running}")
         return True
@@ -175,3 +176,8 @@ class _Turn:
 
     def _package(self) -> str:
         return facts.parse(self._host.run(facts.SCRIPT, SOCKET, "", what="check the host")).package
+
+
+def is_build_of(package_version: str, release: str) -> bool:
+    """The package's version may go on after the release, but 0.3.10 is no build of 0.3.1."""
+    return package_version.startswith(release) and not package_version[len(release) :][:1].isdigit()

@@ -93,6 +93,8 @@ def test_hosts_are_added_and_removed_without_losing_data(lab, laptop):
     assert "pinned will be down unless another node meets its constraints" in given_up
     assert laptop.run("docker", "node", "inspect", "-f", "{{.Spec.Availability}}", "w1") == "active\n"
     laptop.run("docker", "service", "rm", "pinned")
-    assert "still holds the swarm's secrets" in node("remove", "w1", "--yes")
+    (other := hosts.host_lib(lab.name, "w1") / "shoal/raft.db.unused-of-another-swarm").touch()
+    assert other.name in node("remove", "w1", "--yes")
+    assert list(hosts.host_lib(lab.name, "w1").rglob("raft.db*")) == [other]
     assert (nodes(), read()) == (["m1:Leader"], "kept")
     assert lab.docker("w1", "info", "-f", "{{.Swarm.LocalNodeState}}") == "inactive\n"

@@ -10,8 +10,9 @@ import pytest
 from api.errors import Conflict, InvalidArgument
 from api.types.servicestatus import HomeReport, ServiceReport, VolumesReport
 from api.types.swarm_views import NodeView, TaskView
-from cli.swarm.nodes import facts, firewall
+from cli.swarm.nodes import facts, firewall, packages
 from cli.swarm.nodes.host import destination
+from cli.swarm.nodes.rolling import is_build_of
 from cli.swarm.nodes.state import State, name_of
 
 OBJECT = {"Version": {}, "CreatedAt": "", "UpdatedAt": ""}
@@ -126,3 +127,51 @@ def test_vxlan_opens_only_for_nodes(kind):
     assert all("10.0.0.2" in each for each in rules)
     with pytest.raises(ValueError, match="address"):
         firewall.script(kind, ["any"], 4789)
+
+
+ORACLE = [
+    "-P INPUT ACCEPT",
+    "-A INPUT -m state --state RELATED,ESTABLISHED -j ACCEPT",
+    "-A INPUT -p icmp -j ACCEPT",
+    "-A INPUT -i lo -j ACCEPT",
+    "-A INPUT -p tcp -m state --state NEW -m tcp --dport 22 -j ACCEPT",
+    "-A INPUT -j REJECT --reject-with icmp-host-prohibited",
+    "-A OUTPUT -p tcp -m tcp --dport 80 -j ACCEPT",
+]
+WEB = "-A INPUT -p tcp -m multiport --dports 80,440:450 -j ACCEPT"
+
+
+@pytest.mark.parametrize(
+    ("rules", "refused"),
+    [
+        (ORACLE, ["80/tcp", "443/tcp", "2377/tcp"]),
+        ([*ORACLE, WEB], ["80/tcp", "443/tcp", "2377/tcp"]),
+        ([WEB, *ORACLE], ["2377/tcp"]),
+        (["-P INPUT DROP", WEB], ["2377/tcp"]),
+        (["-A INPUT -s 10.0.0.0/8 -j ACCEPT", *ORACLE], []),
+        (["-P INPUT ACCEPT"], []),
+    ],
+)
+def test_ports_that_iptables_certainly_refuses(rules, refused):
+    found = facts.parse(GOOD + "iptables=" + "\t".join(rules))
+    assert facts.refused_ports(found, ["80/tcp", "443/tcp", "2377/tcp"]) == refused
+
+
+def test_a_longer_release_number_is_another_release():
+    assert [is_build_of(version, "0.3.1") for version in ("0.3.1", "0.3.1+1", "0.3.10")] == [True, True, False]
+
+
+def test_the_update_of_apt_s_lists_waits_for_their_lock(tmp_path):
+    busy = "E: Could not get lock /var/lib/apt/lists/lock"
+    programs = {
+        "apt-get": f'[ -e {tmp_path}/tried ] && exit; : >{tmp_path}/tried; echo "{busy}" >&2; exit 100',
+        "apt-cache": "echo '  Candidate: 1.2'",
+        "sleep": ":",
+        "cloud-init": ":",
+    }
+    for name, text in programs.items():
+        (tmp_path / name).write_text(f"#!/bin/sh\n{text}\n")
+        (tmp_path / name).chmod(0o755)
+    script = packages._CANDIDATE.replace(packages.LOG, str(tmp_path / "log"))
+    done = subprocess.run(["sh", "-euc", script], env={"PATH": f"{tmp_path}:/usr/bin:/bin"}, capture_output=True)
+    assert (done.returncode, done.stdout) == (0, b"1.2\n")

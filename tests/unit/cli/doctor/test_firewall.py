@@ -56,9 +56,10 @@ def test_the_daemon_makes_its_way_through_those_it_knows() -> None:
 
 
 def test_ports_that_nodes_need_have_to_be_named_where_all_is_refused() -> None:
-    level, what = told(BaseChain(THEIRS, "input", Chain(True, ()), frozenset({22, 2377})))
+    level, what = told(BaseChain(THEIRS, "input", Chain(True, ()), frozenset({22, 80, 443, 2377})))
     assert (level, "4789/udp" in what, "2377" in what) == (Level.WARNING, True, False)
-    assert told(BaseChain(THEIRS, "input", Chain(True, ()), None))[0] is Level.OK
+    assert "cannot be read" in told(BaseChain(THEIRS, "input", Chain(True, ()), None))[1]
+    assert "80/tcp, 443/tcp" in told(BaseChain(THEIRS, "input", Chain(True, ()), frozenset({2377, 4789})))[1]
     assert told(BaseChain(THEIRS, "input", Chain(False, ()), frozenset()))[0] is Level.OK
 
 

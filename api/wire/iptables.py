@@ -1,0 +1,44 @@
+"""Reads what a host's filter table lets in, from the output of `iptables -S`. Pure."""
+
+from __future__ import annotations
+
+import re
+from typing import Final, NamedTuple
+
+WEB_PORTS: Final = ("80/tcp", "443/tcp")
+_PORTS: Final = re.compile(r"--dports? ([0-9:,]+)")
+_REFUSAL: Final = re.compile(r"-P INPUT DROP|-A INPUT -j (DROP|REJECT)\b.*")
+_HARMLESS: Final = re.compile(r"--dports? |-i lo |-p icmp |ESTABLISHED|--sport ")
+"""Marks of a rule that accepts no new connection to a port that it does not name."""
+
+
+class Input(NamedTuple):
+    refuses: bool
+    """The chain INPUT refuses what no rule has accepted."""
+    ports: frozenset[int]
+    """Named by rules that do not refuse them."""
+    is_simple: bool
+    """No other port can be open: no rule accepts by address or link, or calls another chain."""
+
+
+def read_input(listing: str) -> Input:
+    lines = listing.splitlines()
+    # A rule after the refusal of everything has no effect. Appending one is the usual mistake.
+    end = next((at for at, line in enumerate(lines) if line.startswith("-A") and _REFUSAL.fullmatch(line)), len(lines))
+    effective = [line for at, line in enumerate(lines) if at < end or not line.startswith("-A INPUT ")]
+    passing = [line for line in effective if line.startswith("-A ") and not re.search(r"-j (DROP|REJECT|LOG)\b", line)]
+    incoming = [line for line in passing if not line.startswith(("-A OUTPUT ", "-A FORWARD "))]
+    ports: set[int] = set()
+    for line in incoming:
+        for item in ",".join(_PORTS.findall(line)).split(","):
+            first, _, last = item.partition(":")
+            if first:
+                ports.update(range(int(first), int(last or first) + 1))
+    is_simple = all(_HARMLESS.search(line) for line in incoming if line.startswith("-A INPUT "))
+    return Input(any(map(_REFUSAL.fullmatch, lines)), frozenset(ports), is_simple)
+
+
+def accept_command(port: str) -> str:
+    """`port`: such as `443/tcp`."""
+    number, _, protocol = port.partition("/")
+    return f"iptables -I INPUT -p {protocol} --dport {number} -j ACCEPT"
