@@ -110,6 +110,8 @@ class NodeDescription(Record, frozen=True, kw_only=True):
     container_memory_bytes: int = 0
     """What the host's reserve leaves to containers; 0 without a reserve."""
     disk_full: bool = False
+    routes: list[str] = []
+    """The private IPv4 subnets that the host reaches by routes of their own. Automatic subnets avoid them."""
 
     @property
     def offered_memory_bytes(self) -> int:
@@ -140,6 +142,8 @@ class ManagerStatus(Record, frozen=True, kw_only=True):
     """`unknown`, `unreachable` or `reachable`."""
     rejoined_at: int = 0
     """When the manager gave up its log and its former Raft id to join again, ns; 0 if it never did."""
+    joined_level: int = 0
+    """The feature level that it named in its request to join. It counts until the node has described itself."""
 
 
 class Certificate(Record, frozen=True, kw_only=True):

@@ -8,6 +8,7 @@ holder's end, and none can leak. `reuse.py` says when a free address may be give
 from __future__ import annotations
 
 from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from ipaddress import IPv4Address, IPv4Network
 from itertools import chain
 
@@ -72,19 +73,19 @@ def allocate_network(
     """The network with its VXLAN id and its pools, or the reason for a failure.
 
     Args:
-        nodes: automatic pools keep clear of the nodes' own addresses.
+        nodes: automatic pools keep clear of the nodes' own addresses and routes.
         last_vni: the last given id. The next id is higher while there are any: hosts may still be taking down the
             network
             of a lower id.
         pools_from: the source for networks without a subnet.
     """
-    others = list(others)
+    others, nodes = list(others), list(nodes)
     taken = [IPv4Network(pool.subnet) for other in others for pool in other.pools]
     reserved = [IPv4Network(f"{node.status.addr}/24", strict=False) for node in nodes if _is_ipv4(node.status.addr)]
     pools: list[IPAMPool] = []
     try:
         for requested_pool in networks6.four(network.spec) or [IPAMPool()]:
-            chosen = requested_pool.subnet or str(choose_subnet(pools_from, [*taken, *reserved]))
+            chosen = requested_pool.subnet or str(_free_subnet(pools_from, [*taken, *reserved], nodes))
             subnet = make_subnet(chosen, requested_pool.gateway, requested_pool.range, requested_pool.auxiliary)
             taken.append(IPv4Network(chosen))
             pools.append(
@@ -98,6 +99,19 @@ def allocate_network(
     numbers = chain([requested], range(max(VNI_MIN, last_vni + 1), VNI_MAX), range(VNI_MIN, last_vni + 1))
     vni = next(number for number in numbers if number not in used)
     return msgspec.structs.replace(network, vni=vni, pools=pools, pool6=pool6)
+
+
+def _free_subnet(pools: AddressPools, taken: list[IPv4Network], nodes: Iterable[Node]) -> IPv4Network:
+    """A network that overlaps a route hides what is behind it from its tasks. But a route may cover all pools, such as
+    one to 10.0.0.0/8, and networks must still be possible then."""
+    routes = []
+    for route in {route for node in nodes if node.description is not None for route in node.description.routes}:
+        with suppress(ValueError):  # it comes from another node
+            routes.append(IPv4Network(route))
+    narrow = [route for route in routes if not any(base.subnet_of(route) for base, _ in pools.bases)]
+    with suppress(Unavailable):
+        return choose_subnet(pools, [*taken, *narrow])
+    return choose_subnet(pools, taken)
 
 
 def _is_ipv4(text: str) -> bool:

@@ -11,6 +11,7 @@ import logging
 import secrets
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
+from functools import partial
 
 import msgspec
 
@@ -29,6 +30,8 @@ from raft.node import RaftNode
 log = logging.getLogger(__name__)
 
 KEEP_S = 1.0
+ABANDONED_S = 60.0
+"""Longer than a manager waits for the leader before it gives up its join."""
 TURNS, TURN_S = 100, 0.1
 
 
@@ -50,6 +53,8 @@ class Membership:
         self._changing = asyncio.Lock()
         """Held between the removal of a rejoining node's old Raft id and the record of its new id: the node would be
         taken for a former manager."""
+        self._unheard_since: dict[str, float] = {}
+        """By node, for the managers that have asked to join, and were never reached."""
 
     def handlers(self) -> ops.Handlers:
         return {
@@ -73,12 +78,29 @@ class Membership:
         for node in self._store.view().all(Node):
             if node.manager_status is not None and node.spec.role == "worker":
                 await self._step("demotion", self._demote(node, node.manager_status))
+        await self._step("clean-up", self._remove_abandoned_joins())
         named = {node.manager_status.raft_id for node in self._store.view().all(Node) if node.manager_status}
         for raft_id, member in self._raft.status().members.items():
             if raft_id not in named:
                 await self._step("removal", self.remove(raft_id))
             elif member.learner and member.recent_active:
                 await self._step("promotion", self._promote(raft_id))
+
+    async def _remove_abandoned_joins(self) -> None:
+        """A host that the leader cannot reach gives up its join, and forgets its identity. Its entry would stay for
+        ever. Such a node has never described itself, run a task or had a vote."""
+        members, now = self._raft.status().members, self._store.clock.monotonic()
+        unheard = set()
+        for node in self._store.view().all(Node):
+            member = members.get(node.manager_status.raft_id) if node.manager_status is not None else None
+            if node.description is None and member is not None and member.learner and not member.recent_active:
+                unheard.add(node.id)
+        self._unheard_since = {node_id: self._unheard_since.get(node_id, now) for node_id in unheard}
+        for node_id, since in self._unheard_since.items():
+            if now - since > ABANDONED_S:
+                # Its Raft member then has no node, so the next step removes it.
+                await self._store.update(Component.MANAGER, partial(_remove_node, node_id))
+                log.warning("removed a manager that never completed its join node=%s", node_id)
 
     async def _promote(self, raft_id: int) -> None:
         """Give a learner its vote. The wait ends with the next look, because the learner may have died, and the others
@@ -152,7 +174,9 @@ class Membership:
                 voted = before is not None and not before.learner
                 rejoined_at = self._store.clock.now_ns() if voted else node.manager_status.rejoined_at
                 await self.remove(node.manager_status.raft_id)
-            status = ManagerStatus(raft_id=raft_id, addr=operation.addr, rejoined_at=rejoined_at)
+            status = ManagerStatus(
+                raft_id=raft_id, addr=operation.addr, rejoined_at=rejoined_at, joined_level=operation.level
+            )
             await self._set_manager_status(operation.node_id, status)
             await self._in_turn(lambda: self._raft.add_learner(raft_id, operation.addr))
         log.info("manager joins node=%s raft_id=%x addr=%s", operation.node_id, raft_id, operation.addr)
@@ -253,3 +277,10 @@ class Membership:
             RaftPeer(raft_id=raft_id, node_id=nodes.get(raft_id, ""), addr=member.addr)
             for raft_id, member in self._raft.status().members.items()
         ]
+
+
+def _remove_node(node_id: str, batch: Batch) -> None:
+    node, cluster = batch.view.get(Node, node_id), batch.view.cluster()
+    if node is not None and node.description is None and cluster is not None:
+        batch.put(msgspec.structs.replace(cluster, removed_nodes=[*cluster.removed_nodes, node.id]))
+        batch.delete(node)

@@ -18,8 +18,10 @@ def check_level(view: View, needed: Need, node_id: str) -> None:
     if not needed.level:
         return
     for node in view.all(Node):
-        known = node.description.level if node.description is not None else 0
-        if node.manager_status is not None and node.id != node_id and known < needed.level:
+        if node.manager_status is None or node.id == node_id:
+            continue
+        known = node.description.level if node.description is not None else node.manager_status.joined_level
+        if known < needed.level:
             name = hostname(node) or node.id
             raise NotSupported(f"{needed.field}: manager {name} runs a release without it: upgrade all managers first")
 

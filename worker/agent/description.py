@@ -6,14 +6,17 @@ from __future__ import annotations
 import platform
 import socket
 from collections.abc import Iterable, Mapping
+from ipaddress import IPv4Network, collapse_addresses
 from pathlib import Path
 
 from api.types.levels import LEVEL
 from api.types.objects import EngineDescription, NodeDescription
+from api.wire.ipam import parse_routes
 from base import cpus
 from base.clock import NS
 
-MEMINFO = Path("/proc/meminfo")
+MEMINFO, ROUTES = Path("/proc/meminfo"), Path("/proc/thread-self/net/route")
+ROUTES_MAX = 32
 
 
 def memory_bytes(meminfo: str) -> int:
@@ -22,6 +25,15 @@ def memory_bytes(meminfo: str) -> int:
         if line.startswith("MemTotal:"):
             return int(line.split()[1]) * 1024
     return 0
+
+
+def private_routes(routes: Iterable[tuple[str, IPv4Network]]) -> list[str]:
+    """Of (link, destination). Bridges of local networks come and go, and each change of a description is a write to the
+    Raft log, so they are left out."""
+    lasting = (
+        subnet for link, subnet in routes if subnet.is_private and subnet.prefixlen and not link.startswith("br-")
+    )
+    return [str(subnet) for subnet in collapse_addresses(lasting)][:ROUTES_MAX]
 
 
 def describe(
@@ -41,4 +53,5 @@ def describe(
         memory_bytes=memory_bytes(MEMINFO.read_text()),
         engine=EngineDescription(engine_version=engine_version, labels=dict(labels), plugins=sorted(plugins)),
         level=LEVEL,
+        routes=private_routes(parse_routes(ROUTES.read_text())),
     )
