@@ -239,6 +239,9 @@ def _read(settings: dict[str, Any], refusals: ConfigErrors) -> Config:
         if isinstance(value, list):
             values[key] = tuple(str(item) for item in value)
     values["open_by_choice"] = False in (settings.get("tls"), settings.get("tlsverify"))
+    # As with dockerd. Whoever names a certificate does not want plain HTTP.
+    if settings.get("tlsverify") is False and "tlscert" in settings:
+        values.setdefault("tls", True)
     return Config(
         **values,
         containers=containers,

@@ -100,3 +100,8 @@ def test_a_reload_takes_what_it_can_and_names_the_rest(tmp_path: Path) -> None:
     assert daemon_config.reloaded(after, load(tmp_path, {"mtu": 1400}))[0].labels == (), (
         "what is gone from the file is gone"
     )
+
+
+def test_a_certificate_turns_tls_on_also_if_clients_are_not_verified(tmp_path: Path) -> None:
+    assert load(tmp_path, None, "--tlsverify=false", "--tlscert=c.pem", "--tlskey=k.pem").tls
+    assert not load(tmp_path, None, "--tlsverify=false").tls
