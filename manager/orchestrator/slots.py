@@ -345,7 +345,7 @@ def _awaiting_image(context: Context, slot: Slot, task: Task | None) -> Task | N
         return old
     if TaskState.READY <= task.status.state <= TaskState.RUNNING:
         return None
-    # The successor may need what the old task holds, such as a port of the host, reserved memory or a lease.
+    # The successor may need what the old task holds, such as reserved memory or a lease.
     is_held_up = task.status.state is TaskState.PENDING and bool(task.status.err)
     if is_held_up and context.nodes[old.node_id].spec.availability == "active":
         return None

@@ -71,9 +71,12 @@ def decide(
     """
     infos = {node.id: _info(node, (totals or {}).get(node.id)) for node in nodes}
     failures: Counter[tuple[str, int, str]] = Counter()
+    followed = {(task.service_id, task.slot) for task in pending if task.slot and task.stop_first and follows(task)}
     for task in placed:
         if task.node_id in infos and occupies(task):
             infos[task.node_id].add(task)
+            if followed and (task.service_id, task.slot) in followed:
+                infos[task.node_id].lend_ports(task)
         elif task.node_id in infos and TaskState.ASSIGNED <= task.status.state <= TaskState.RUNNING:
             infos[task.node_id].leave(task)
         elif task.status.state in FAILED and now - task.status.timestamp < FAILURES_WITHIN_NS:

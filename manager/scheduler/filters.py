@@ -68,6 +68,11 @@ class NodeInfo(msgspec.Struct):
         if task.endpoint is not None and task.endpoint.ports:  # hardly any task has ports; there may be 100,000 tasks
             self.ports |= dict.fromkeys(host_ports(task), "")
 
+    def lend_ports(self, task: Task) -> None:
+        """After `add`. The slot's next task is held back until this one has stopped, so it may ask for the same ports,
+        and fetch its image meanwhile."""
+        self.ports |= dict.fromkeys(host_ports(task), slot_key(task.service_id, task.slot, task.node_id))
+
     def leave(self, task: Task) -> None:
         """Count a stopping task. Ports and generic resources stay taken until the task has ended. The slot's next task
         may ask for the same ports if no other task holds these ports."""

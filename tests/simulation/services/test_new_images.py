@@ -65,10 +65,14 @@ def test_a_task_runs_for_as_long_as_the_download_takes(swarm):
     assert (swarm.images(), swarm.service("web").update_status.state) == (["v2"], "completed")
 
 
-def test_a_successor_that_needs_the_port_of_the_old_task_gets_it(swarm):
+def test_a_successor_that_needs_the_port_of_the_old_task_gets_it_once_it_has_its_image(swarm):
     port = PortConfig(protocol="tcp", target_port=5432, published_port=5432, publish_mode="host")
-    start(swarm, endpoint_spec=EndpointSpec(ports=[port]))
-    swarm.update(with_image, "v2")
+    before, unavailable = start(swarm, endpoint_spec=EndpointSpec(ports=[port]))
+    unavailable["v2"] = ""
+    swarm.update(with_image, "v2", wait_s=60)
+    assert swarm.ids() == before
+    unavailable.clear()
+    swarm.wait(15)
     assert swarm.images() == ["v2"]
 
 
