@@ -26,6 +26,7 @@ _PLACEHOLDERS: Final = {
     "{name}": r"[\w.-]*\w",
     "{names}": r"[\w.-]*\w(?:, [\w.-]*\w)*",
     "{image}": r"[\w.-]+(?::\d+(?=/))?[\w./-]*(?::[\w.-]+)?(?:@sha256:[0-9a-f]+)?",
+    "{task}": r"[\w./-]+",
     "{path}": r"/[\w./-]*",
     "{...}": r"[^:;]*",
 }
@@ -105,8 +106,8 @@ _HTTP: Final = (
 _NODES: Final = (
     "WARNING|No {name} limit support|No cpu cfs {name} support|No cpu shares support|No cpuset support",
     "internal error|see the node's log|see the log of node {name}",
-    "background task {name} has failed once|background task {name} has failed {n} times",
-    "background task {name} has made no progress for {n} s|background task {name} cannot process {name}",
+    "background task {task} has failed once|background task {task} has failed {n} times",
+    "background task {task} has made no progress for {n} s|background task {task} cannot process {name}",
     "no space left on {path}|disk error on {path}|the disk of {path} is read-only",
     "it is down|it runs an older release|it did not respond within {n} s",
     "no response from {names}|firewalls must allow UDP port {...}|the kernel has no WireGuard|wg {name} failed",

@@ -31,6 +31,7 @@ QUOTING = {
     'lego: Post "http://host/hunter2/present": connection refused': "lego: <hidden> (connection refused)",
     "No such image: shop:1 (pull access denied for shop)": "No such image: shop:1 (<hidden> (pull access denied))",
     "restic backup failed: hunter2; there is no copy yet": "restic backup failed: <hidden>; there is no copy yet",
+    "background task prober/probes has failed once: hunter2": "background task prober/probes has failed once: <hidden>",
     "hunter2: node w1 is down": "<hidden>",
 }
 
