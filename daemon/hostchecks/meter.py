@@ -76,4 +76,6 @@ class Meter:
             if (sample := read_counters(groups)) is not None:
                 self._cpu_ns[record.id] = sample.cpu_ns
                 shares.append((record, (sample.cpu_ns - before.get(record.id, sample.cpu_ns)) / elapsed_ns))
-        yield from shortages.cpu(count, shortages.summed(shares))
+        competing = [groups for record, groups in running if shortages.competes_for_cpus(record)]
+        runnable = sum(map(usage.runnable_threads, competing))
+        yield from shortages.cpu(count, runnable, shortages.summed(shares))

@@ -13,8 +13,6 @@ from worker.engine.reserve.usage import Usage
 
 MEMORY: Final = 0.95
 PIDS: Final = 0.9
-CPU: Final = 0.7
-"""The containers' part of all CPUs. Below this, they are not why threads wait."""
 WAITING_PER_CPU: Final = 3
 """Runnable threads. A busy host with fewer still serves each of them soon."""
 NAMED: Final = 3
@@ -111,9 +109,20 @@ def is_contended(runnable: int, cpus: int) -> bool:
     return runnable > WAITING_PER_CPU * cpus
 
 
-def cpu(cpus: int, users: Amounts) -> Iterator[HostFinding]:
-    """For a contended host. `users`: in CPUs. Builds are ordinary work, and give way to other containers."""
-    if sum(amount for user, amount in users.items() if user != BUILDS) >= CPU * cpus:
+def competes_for_cpus(record: ContainerRecord) -> bool:
+    """Builds are ordinary work, and give way to other containers. The threads of a container with a limit wait for that
+    limit."""
+    return user_of(record) != BUILDS and not record.host_config.nano_cpus and record.host_config.cpu_quota <= 0
+
+
+def cpu(cpus: int, runnable: int, users: Amounts) -> Iterator[HostFinding]:
+    """Waiting threads decide, and not the time that they get, which a provider may cut.
+
+    Args:
+        runnable: the threads of competing containers that run or wait for a CPU.
+        users: in CPUs.
+    """
+    if is_contended(runnable, cpus) and largest(users):
         yield HostFinding(
             check="cpu",
             what="all CPUs are in use, and containers wait for them",

@@ -2,22 +2,35 @@
 
 from __future__ import annotations
 
+from types import SimpleNamespace
+
 import pytest
 
+from api.types.container import HostConfig
 from api.types.swarm import ContainerSpec, Mount, ResourceRequirements, Resources, TaskSpec
 from api.types.victims import BUILD_STEP, HOST_OUT_OF_MEMORY, oom_score_of
 from api.wire.descriptions import description, problem_reason
 from daemon.hostchecks import shortages
+from worker.engine.containers.model import BUILD_LABEL
 
 
 def test_busy_cpus_name_the_largest_users():
-    (finding,) = shortages.cpu(2, {"web": 0.1, "miner": 1.8, "idle": 0.0})
+    (finding,) = shortages.cpu(2, 30, {"web": 0.1, "miner": 1.8, "idle": 0.0})
     assert finding.why == "the largest users are miner (90%), web (5%)"
 
 
-@pytest.mark.parametrize("users", [{shortages.BUILDS: 1.9, "web": 0.1}, {"web": 0.5}])
-def test_a_build_or_another_program_that_uses_the_cpus_is_no_fault(users):
-    assert list(shortages.cpu(2, users)) == []
+def test_busy_cpus_are_no_fault_while_few_threads_wait():
+    assert list(shortages.cpu(2, 4, {"batch": 2.0})) == []
+
+
+@pytest.mark.parametrize(
+    ("labels", "nano_cpus", "competes"), [({}, 0, True), ({BUILD_LABEL: "temporary"}, 0, False), ({}, 10**9, False)]
+)
+def test_builds_and_containers_with_a_limit_do_not_count_as_waiting(labels, nano_cpus, competes):
+    record = SimpleNamespace(
+        name="a", config=SimpleNamespace(labels=labels), host_config=HostConfig(nano_cpus=nano_cpus)
+    )
+    assert shortages.competes_for_cpus(record) == competes
 
 
 def test_a_killed_service_is_listed_with_its_peak():
@@ -45,7 +58,7 @@ def test_alerts_and_readers_get_the_culprit_and_the_kind_of_shortage():
     users = {"bomb": 600.0}
     for finding in (
         *shortages.pids(None, users, ["bomb"]),
-        *shortages.cpu(1, users),
+        *shortages.cpu(1, 30, users),
         *shortages.disk(users, {}),
         *shortages.memory(None, users, [("bomb", 1)]),
     ):

@@ -60,6 +60,12 @@ def host_threads() -> tuple[int, int]:
     return int(runnable), int(existing)
 
 
+def runnable_threads(groups: Groups) -> int:
+    """Those of a cgroup that run or wait for a CPU."""
+    threads = text(groups.directory("cpu") / ("cgroup.threads" if groups.version == 2 else "tasks")).split()
+    return sum(text(f"/proc/{thread}/stat").rpartition(") ")[2].startswith("R") for thread in threads)
+
+
 def host_capacity() -> Capacity:
     return Capacity(host_memory().limit, host_pids().limit)
 
