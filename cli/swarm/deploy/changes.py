@@ -55,13 +55,18 @@ class Changes:
         found = {each.name: each for each in self._client.get("/networks", list[Network])}
         for name in [*self.stack.external_networks, *(each.name for each in self.stack.networks)]:
             if name in found and found[name].scope != "swarm":
+                if name in self.stack.external_networks:
+                    raise InvalidArgument(
+                        f"cannot use the external network {name}: it exists on this host only. Remove it, and create "
+                        f"it again with docker network create -d overlay --attachable {name}"
+                    )
                 raise InvalidArgument(
                     f"cannot use the network {name}: it exists on this host only. If `docker compose up` created it, "
                     "run `docker compose down`, or choose another name for the stack"
                 )
         for name in self.stack.external_networks:
             if name not in found:
-                raise self._missing("network", name, " -d overlay")
+                raise self._missing("network", name, " -d overlay --attachable")
         for network in self.stack.networks:
             if network.name in found and _differs(network, found[network.name]):
                 self.notes.append(f"network {network.name}: keeps its settings, which cannot change; rename it")

@@ -11,13 +11,28 @@ from typing import Final
 
 from api.types.swarm import DIRECTORY, HOST_NETWORK, ServiceSpec
 from api.wire import httplabels, publishing
+from base.clock import NS
 from cli.swarm.deploy.model import STACK, Stack
 from cli.swarm.deploy.swarm import Deployed
 
 HEALTH: Final = (
-    "takes no connections until its health check passes, and is replaced when the check fails, unlike under Compose. "
-    "If it starts slowly, set start_period"
+    "takes no connections until its health check passes, and is stopped and replaced whenever it becomes unhealthy, "
+    "unlike under Compose. Let the check test only the service itself, and give a slow start a start_period"
 )
+COPIED: Final = (
+    "gets copies of its secrets, configs and :ro project files, so it does not see an edit, unlike under Compose. "
+    "Deploy again after one"
+)
+LISTEN: Final = (
+    "must listen on 0.0.0.0, unlike under Compose: ports and routes do not lead to the address of its host name, and "
+    "its service name is a virtual address"
+)
+DOCKER_RANGE: Final = (
+    "names addresses in 172.16.0.0/12, which Compose's networks have, but a swarm's are in 10.0.0.0/8 by default. "
+    "If it should trust other services, add that range, or give the network a subnet"
+)
+LATE_CHECK_S: Final = 30
+"""The default interval. A first check that comes later gets a warning."""
 WAITS: Final = (
     "starts only when its dependencies are healthy, unlike under Compose, so their health checks must not need it"
 )
@@ -37,6 +52,7 @@ NOT_INTERNAL: Final = (
     "has only internal networks, but its port or route is served, and gives it outbound access, unlike under Compose"
 )
 ANY_NODE: Final = "uses the host's network, so its ports answer only on the node that runs it. Constrain it to one"
+_DOCKER_RANGE: Final = re.compile(r"(?<![\d.])172\.(1[6-9]|2\d|3[01])\.(\d+\.\d+/\d|\*|0\.\*)")
 _PROXY_LABEL: Final = re.compile(r"traefik\.(enable|http\.|tcp\.|udp\.|frontend\.)|caddy(_\d+)?(\.|$)")
 
 
@@ -46,6 +62,8 @@ def notes(stack: Stack, current: Mapping[str, Deployed], nodes: int) -> Iterator
     checked = {service.spec.name for service in stack.services if _has_health_check(service.spec)}
     readers = [service.spec for service in stack.services if _reads_socket(service.spec)]
     has_new_reader = any(spec.name not in current or not _reads_socket(current[spec.name].spec) for spec in readers)
+    own_files = {file.spec.name for file in stack.files if not file.external}
+    with_subnet = {network.name for network in stack.networks if network.ipam and network.ipam.config}
     for service in stack.services:
         spec, before = service.spec, current.get(service.spec.name)
         known = set(_of_spec(before.spec, nodes)) if before is not None else set()
@@ -53,6 +71,14 @@ def notes(stack: Stack, current: Mapping[str, Deployed], nodes: int) -> Iterator
         if before is None and checked & set(service.started_after):
             found.append(WAITS)
         targets = {attachment.target for attachment in spec.task_template.networks}
+        had_files = _files(before.spec) if before is not None else {}
+        if any(name in own_files and path not in had_files for path, name in _files(spec).items()):
+            found.append(COPIED)
+        is_in_pool = bool(targets - with_subnet - {HOST_NETWORK})
+        if is_in_pool and _names_docker_range(spec) and not (before and _names_docker_range(before.spec)):
+            found.append(DOCKER_RANGE)
+        if _must_listen_everywhere(spec) and not (before and _must_listen_everywhere(before.spec)):
+            found.append(LISTEN)
         if targets and targets <= internal and _is_served(spec) and not (before and _is_served(before.spec)):
             found.append(NOT_INTERNAL)
         is_new = has_new_reader or before is None or not _is_proxied(before.spec)
@@ -75,9 +101,14 @@ def unchanged_jobs(stack: Stack, changed: Collection[str]) -> Iterator[str]:
 
 
 def _of_spec(spec: ServiceSpec, nodes: int) -> Iterator[str]:
-    container = spec.task_template.container_spec
-    if _has_health_check(spec) and container.healthcheck is not None and not container.healthcheck.start_period:
+    check = spec.task_template.container_spec.healthcheck
+    if check is not None and _has_health_check(spec):
         yield HEALTH
+        if not check.start_period and check.interval > LATE_CHECK_S * NS:
+            yield (
+                f"a new task takes no connections for {check.interval // NS} s, until its first health check. "
+                "With a start_period, that check comes after 5 s"
+            )
     yield from _unreadable_files(spec)
     if nodes < 2:
         return
@@ -94,6 +125,41 @@ def _of_spec(spec: ServiceSpec, nodes: int) -> Iterator[str]:
             yield CLIENT_ADDRESS
     if uses_host_network(spec) and not spec.mode.on_each_node and not constraints_of(spec):
         yield ANY_NODE
+
+
+def _files(spec: ServiceSpec) -> dict[str, str]:
+    """The names of secrets and configs, by path in the container. A copied directory has a warning of its own."""
+    container = spec.task_template.container_spec
+    files = [(secret.file, secret.secret_name) for secret in container.secrets]
+    files += [(config.file, config.config_name) for config in container.configs]
+    return {file.name: name for file, name in files if file is not None and file.mode != DIRECTORY}
+
+
+def _settings(spec: ServiceSpec) -> list[str]:
+    container = spec.task_template.container_spec
+    return [*container.env, " ".join([*container.command, *container.args])]
+
+
+def _names_docker_range(spec: ServiceSpec) -> bool:
+    texts = [*_settings(spec), *spec.task_template.container_spec.labels.values()]
+    return any(_DOCKER_RANGE.search(text) and "10.0.0.0/8" not in text for text in texts)
+
+
+def _must_listen_everywhere(spec: ServiceSpec) -> bool:
+    """Whether the mesh or the proxy connects to it, or a setting has it listen on one of its names."""
+    if _is_served(spec):
+        return True
+    if spec.endpoint_spec is not None and spec.endpoint_spec.mode == "dnsrr":
+        return False
+    # A container's host name is its own address, as under Compose.
+    names = {alias for attachment in spec.task_template.networks for alias in attachment.aliases}
+    names.discard(spec.task_template.container_spec.hostname)
+    return any(
+        re.search(rf"(?i)(listen|bind)\S*?[= ](\S*[/,])?{re.escape(name)}(?![\w.-])", text)
+        for name in names
+        for text in _settings(spec)
+        if "advertise" not in text.partition("=")[0].lower()
+    )
 
 
 def _unreadable_files(spec: ServiceSpec) -> Iterator[str]:

@@ -8,6 +8,7 @@ from msgspec.structs import replace
 from api.types.network import IPAM, IPAMConfig
 from api.types.swarm import Placement, ResourceRequirements, Resources
 from cli.swarm.deploy import differences, hostnetworks
+from cli.swarm.deploy.notes import grouped
 from cli.swarm.deploy.swarm import Deployed
 from manager.spec.runnable import why_no_node
 from tests.unit.cli.deploy.test_translation import bind, spec_of, stack_of
@@ -38,7 +39,8 @@ def notes(services: dict, nodes: int = 3, **top) -> list[str]:
     ],
 )
 def test_what_differs_only_with_several_nodes(keys: dict, text: str) -> None:
-    assert (notes({"a": keys}), notes({"a": keys}, nodes=1)) == ([f"s_a: {text}"], [])
+    everywhere = [f"s_a: {differences.LISTEN}"] if "ports" in keys else []
+    assert (notes({"a": keys}), notes({"a": keys}, nodes=1)) == ([f"s_a: {text}", *everywhere], everywhere)
 
 
 def test_a_service_on_the_node_of_its_proxy_is_found() -> None:
@@ -52,12 +54,39 @@ def test_health_checks() -> None:
     assert notes(services) == [f"s_db: {differences.HEALTH}", f"s_a: {differences.WAITS}"]
     services["db"] = {"healthcheck": CHECK | {"start_period": "1m"}}
     services["a"] = {"depends_on": {"db": {"condition": "service_healthy"}}}
-    assert notes(services) == []
+    assert notes(services) == [f"s_db: {differences.HEALTH}"]
+
+
+def test_a_late_first_health_check_is_named_with_its_time() -> None:
+    assert "no connections for 300 s" in notes({"a": {"healthcheck": CHECK | {"interval": "5m"}}})[1]
+    assert len(notes({"a": {"healthcheck": CHECK | {"interval": "5m", "start_period": "1m"}}})) == 1
+
+
+def test_a_common_warning_is_one_line_for_the_stack() -> None:
+    keys = {"healthcheck": CHECK, "volumes": [bind("/p/public", read_only=True)]}
+    assert grouped(notes({"a": keys, "b": keys})) == [
+        f"s_a, s_b: {differences.HEALTH}",
+        f"s_a, s_b: {differences.COPIED}",
+    ]
+
+
+@pytest.mark.parametrize(
+    ("variables", "text"),
+    [
+        ({"TRUSTED_PROXY": "172.16.0.1/12 192.168.0.1/16"}, differences.DOCKER_RANGE),
+        ({"TRUSTED_PROXY": "172.16.0.0/12,10.0.0.0/8"}, ""),
+        ({"KAFKA_LISTENERS": "PLAINTEXT://a:9092"}, differences.LISTEN),
+        ({"KAFKA_ADVERTISED_LISTENERS": "PLAINTEXT://a:9092", "BIND": "all"}, ""),
+    ],
+)
+def test_settings_that_rely_on_the_addresses_of_compose(variables: dict, text: str) -> None:
+    found = notes({"a": {"environment": variables, "networks": {"n": None}}}, networks={"n": {}})
+    assert found == ([f"s_a: {text}"] if text else [])
 
 
 def test_a_port_of_a_service_on_internal_networks() -> None:
     found = notes({"a": {"ports": [PORT], "networks": {"n": None}}}, nodes=1, networks={"n": {"internal": True}})
-    assert found == [f"s_a: {differences.NOT_INTERNAL}"]
+    assert found == [f"s_a: {differences.LISTEN}", f"s_a: {differences.NOT_INTERNAL}"]
 
 
 @pytest.mark.parametrize(
