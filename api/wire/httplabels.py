@@ -105,6 +105,15 @@ def of(labels: Mapping[str, str]) -> HttpLabels | None:
     return next(iter(routes(labels)), None)
 
 
+def match(routes: Sequence[HttpLabels], host: str, path: str) -> HttpLabels | None:
+    """As the proxy chooses: an exact host name before a wildcard, and then the longest prefix."""
+    for name in (host, f"*.{host.partition('.')[2]}"):
+        prefixes = [(own, route) for route in routes if name in route.hosts for own in route.paths]
+        if found := [(own, route) for own, route in prefixes if path.startswith(own)]:
+            return max(found, key=lambda pair: len(pair[0]))[1]
+    return None
+
+
 def needs_options(found: Sequence[HttpLabels]) -> bool:
     """Whether a proxy of release 0.2.0 cannot serve these routes of a service."""
     return len(found) > 1 or any(each.policy != NO_POLICY for each in found)

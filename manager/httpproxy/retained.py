@@ -47,7 +47,7 @@ def _with_earlier(routes: Sequence[HttpLabels], earlier: Sequence[HttpLabels]) -
     main = next(route for route in routes if not route.name)
     for host in hosts:
         for path in paths:
-            if (route := _match(routes, host, path)) is not None:
+            if (route := httplabels.match(routes, host, path)) is not None:
                 policy = route.policy
                 for old in _earlier_routes(earlier, route, main, host, path):
                     policy = _merged(policy, old.policy)
@@ -57,7 +57,7 @@ def _with_earlier(routes: Sequence[HttpLabels], earlier: Sequence[HttpLabels]) -
     kept = [_for_whole_route(route, wanted) for route in routes]
     added: list[HttpLabels] = []
     for (host, path), (_, policy) in sorted(wanted.items(), key=lambda entry: len(entry[0][1])):
-        route = _match([*added, *kept], host, path)
+        route = httplabels.match([*added, *kept], host, path)
         if route is not None and _protection(route.policy) != _protection(policy):
             added.insert(0, _added(wanted[host, path][0], host, path, policy, len(routes) + len(added)))
     # The tasks trust these headers, so no route may pass them on from a client.
@@ -85,15 +85,6 @@ def _added(route: HttpLabels, host: str, path: str, policy: HttpPolicy, number: 
     return route._replace(name=name, hosts=(host,), paths=(path,), policy=policy, priority=priority)
 
 
-def _match(routes: Sequence[HttpLabels], host: str, path: str) -> HttpLabels | None:
-    """As the proxy chooses: an exact host name before a wildcard, and then the longest prefix."""
-    for name in (host, f"*.{host.partition('.')[2]}"):
-        prefixes = [(own, route) for route in routes if name in route.hosts for own in route.paths]
-        if found := [(own, route) for own, route in prefixes if path.startswith(own)]:
-            return max(found, key=lambda pair: len(pair[0]))[1]
-    return None
-
-
 def _prefixes(route: HttpLabels) -> tuple[str, ...]:
     """Those that the route replaces by a slash."""
     return (route.policy.stripped or route.paths) if route.policy.strip_prefix else ("/",)
@@ -117,7 +108,7 @@ def _earlier_routes(
     same_port = [old for old in earlier if old.backend.port == backend.port]
     # A host name that was added to a route is an alias of those that the route had.
     known = [alias for alias in (host, *route.hosts) if any(_serves(old, alias) for old in earlier)]
-    direct = _match(earlier, known[0], path) if known else None
+    direct = httplabels.match(earlier, known[0], path) if known else None
     found = [direct] if direct is not None else []
     if direct is not None and direct in same_port and _task_path(direct, path) == seen:
         if not direct.policy.strip_prefix:
@@ -138,7 +129,7 @@ def _serves(route: HttpLabels, host: str) -> bool:
 
 def _has_sent(routes: Sequence[HttpLabels], route: HttpLabels, host: str, seen: str) -> bool:
     """Whether a request for the host reaches a task as the path `seen`, through this one of `routes`."""
-    return any(_match(routes, host, prefix + seen[1:]) is route for prefix in _prefixes(route))
+    return any(httplabels.match(routes, host, prefix + seen[1:]) is route for prefix in _prefixes(route))
 
 
 def _depth(route: HttpLabels, seen: str) -> int:

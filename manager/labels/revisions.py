@@ -13,11 +13,12 @@ from api.errors import Conflict, InvalidArgument
 from api.types.lease import is_exclusive
 from api.types.objects import Node, Service, Task, TaskState, UpdateStatus
 from api.types.swarm import PinnedImage, Placement, ServiceSpec
-from api.wire import constraints, httplabels
+from api.wire import accesscontrol, constraints, httplabels, publishing, runoptions
+from api.wire.references import VERSION_OF
 from manager.cron import runs
 from manager.cron import schedule as cron
 from manager.cron.jobiteration import next_iteration
-from manager.labels import canary
+from manager.labels import canary, validate
 from manager.spec import protection, updatestatus
 from manager.spec.specequal import specs_equal
 from manager.store.view import View
@@ -51,7 +52,7 @@ def updated(view: View, service: Service, spec: ServiceSpec, now: int) -> Servic
     )
     after = replace(after, schedule=runs.after_update(view, service, after, now))
     after = replace(after, newest_build=newest_build(service, spec))
-    return protection.recorded(service, _with_rollback_target(service, after), tasks)
+    return protection.recorded(service, _with_rollback_target(service, after, tasks), tasks)
 
 
 def newest_build(service: Service, *later: ServiceSpec) -> PinnedImage | None:
@@ -71,8 +72,9 @@ def _keeps_state(service: Service) -> bool:
     return labelled and not service.spec.mode.is_job
 
 
-def _with_rollback_target(before: Service, after: Service) -> Service:
-    """`after` with a previous spec that was promoted, and with the status of an update that it does not interrupt."""
+def _with_rollback_target(before: Service, after: Service, tasks: Sequence[Task]) -> Service:
+    """`after` with a previous spec that has proved itself, and with the status of an update that it does not
+    interrupt."""
     same_tasks = specs_equal(before.spec.task_template, after.spec.task_template)
     was, now = canary.promoted_spec(before), canary.promoted_spec(after)
     if now is not None:
@@ -83,12 +85,57 @@ def _with_rollback_target(before: Service, after: Service) -> Service:
         return replace(after, previous_spec=previous, update_status=before.update_status if goes_on else None)
     if was is not None:
         return replace(after, previous_spec=was, update_status=_resumed(before) if same_tasks else None)
+    if same_tasks and before.previous_spec is not None and _is_unfinished(before, tasks):
+        # The present template may still fail, so it must not become the target of a rollback.
+        previous = _with_same_change(before.previous_spec, before.spec, after.spec)
+        goes_on = updatestatus.under_way(before) and canary.applies(after.spec)
+        return replace(after, previous_spec=previous, update_status=before.update_status if goes_on else None)
     if after.canary is not None and same_tasks:
         if updatestatus.under_way(before):
             return replace(after, previous_spec=before.previous_spec, update_status=before.update_status)
         if _without_token(before.spec) == _without_token(after.spec):
             return replace(after, previous_spec=before.previous_spec)
+    if same_tasks and updatestatus.under_way(before) and canary.applies(after.spec):
+        return replace(after, update_status=before.update_status)  # a rollback goes on under its own rules
     return after
+
+
+def _is_unfinished(service: Service, tasks: Sequence[Task]) -> bool:
+    """Whether a rolling update is under way, is paused, or is about to be begun by the orchestrator."""
+    if not canary.applies(service.spec):
+        return False
+    if service.update_status is not None:
+        return service.update_status.state in (updatestatus.UPDATING, updatestatus.PAUSED)
+    return any(task.desired_state <= TaskState.RUNNING and not canary.has_template(task, service) for task in tasks)
+
+
+def _with_same_change(previous: ServiceSpec, before: ServiceSpec, after: ServiceSpec) -> ServiceSpec:
+    """`previous` with the count and the labels that have changed from `before` to `after`. They are not part of the
+    update that is under way, so its rollback does not undo them."""
+    changed = {name for name in {*before.labels, *after.labels} if before.labels.get(name) != after.labels.get(name)}
+    # Container options may be what fails. A port that was private for the earlier tasks stays so.
+    changed = {name for name in changed if not name.startswith(runoptions.PREFIX)}
+    changed -= {name for name in previous.labels if name.startswith(publishing.PREFIX)}
+    mode = previous.mode if after.mode == before.mode else after.mode
+    # The labels of one feature depend on each other, and `previous` may lack those that the update has added.
+    for names in (changed, {name for name in changed if not name.startswith("shoal.")}):
+        labels = {name: value for name, value in previous.labels.items() if name not in names}
+        labels |= {name: value for name, value in after.labels.items() if name in names}
+        spec = replace(previous, labels=labels, mode=mode)
+        if _fits_tasks(spec, previous):
+            return spec
+    return replace(previous, mode=mode)
+
+
+def _fits_tasks(spec: ServiceSpec, previous: ServiceSpec) -> bool:
+    """Whether the labels of `spec` are valid, and work with the tasks of `previous`."""
+    try:
+        validate.check_labels(spec)
+    except InvalidArgument:
+        return False
+    if any(not loss.is_other_file for loss in accesscontrol.losses(previous.labels, spec.labels)):
+        return False  # that program may rely on the protection
+    return canary.applies(spec) and not httplabels.replaces_task(previous.labels, spec)
 
 
 def _resumed(service: Service) -> UpdateStatus | None:
@@ -159,6 +206,10 @@ def rolled_back(view: View, service: Service, now: int) -> Service:
     spec = promoted_spec or service.previous_spec
     if spec is None:
         raise InvalidArgument(f"service {service.id} does not have a previous spec")
+    # A user who was removed from an htpasswd file must not regain access.
+    sources = {secret.spec.name: secret.spec.labels.get(VERSION_OF, "") for secret in view.dependencies("secret")}
+    in_use = [reference.name for reference in accesscontrol.password_files(service.spec)]
+    spec = accesscontrol.with_versions(spec, in_use, sources)
     if service.schedule is not None and cron.is_labelled(spec.labels):
         spec = runs.with_force_update(spec, service.spec.task_template.force_update)
     after = replace(
@@ -176,21 +227,10 @@ def rolled_back(view: View, service: Service, now: int) -> Service:
 
 
 def spec_after_failure(service: Service) -> ServiceSpec:
-    """What an automatic rollback restores.
-
-    A change of a route's options during an update makes the failing version the previous spec. Those options cannot
-    have caused the failure, and may protect the tasks, so they stay.
-    """
-    if (promoted_spec := canary.promoted_spec(service)) is not None:
-        return promoted_spec
-    present, previous = service.spec, service.previous_spec or service.spec
-    have_routes = httplabels.routes(present.labels) and httplabels.routes(previous.labels)
-    same_tasks = specs_equal(previous.task_template, present.task_template)
-    if not have_routes or not same_tasks or httplabels.replaces_task(previous.labels, present):
-        return previous
-    labels = {name: value for name, value in previous.labels.items() if not name.startswith(httplabels.PREFIX)}
-    labels |= {name: value for name, value in present.labels.items() if name.startswith(httplabels.PREFIX)}
-    return replace(previous, labels=labels)
+    """What an automatic rollback restores. Passwords and protections cannot have caused the failure, and nobody has
+    asked to remove them, so they stay."""
+    earlier = canary.promoted_spec(service) or service.previous_spec or service.spec
+    return accesscontrol.kept(earlier, service.spec)
 
 
 def rollback_spec(view: View, service: Service) -> ServiceSpec | None:

@@ -192,8 +192,9 @@ def _busy_until(context: Context, slot: Slot, status: UpdateStatus, delay: int) 
 
 
 def _made_now(context: Context, task: Task, status: UpdateStatus) -> bool:
-    """Whether this update has made the task."""
-    return task.spec_version == context.service.spec_version and task.meta.created_at >= status.started_at
+    """Whether this update has made the task. The version alone does not tell: a client that only scales the service
+    sends the same template in another form."""
+    return task.meta.created_at >= status.started_at and canary.has_template(task, context.service)
 
 
 def _counts(ended: Task, monitor: int) -> bool:

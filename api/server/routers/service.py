@@ -17,8 +17,10 @@ from api.server.http import Route, body_of, empty, filters, flag, is_first, read
 from api.server.queries import boolean, required_version
 from api.types.auth import decode_auth
 from api.types.mountsharing import start_first_warning
+from api.types.objects import Service
 from api.types.swarm import ServiceSpec
 from api.types.swarm_views import ServiceCreated, ServiceUpdated
+from api.wire import accesscontrol
 
 log = logging.getLogger(__name__)
 
@@ -43,6 +45,14 @@ def _auth(request: web.Request) -> str:
 
 def warnings_of(control: ControlBackend, spec: ServiceSpec, more: Sequence[str] = ()) -> list[str] | None:
     return [*filter(None, [start_first_warning(spec)]), *control.warnings(spec), *more] or None
+
+
+def _rollback_warnings(before: Service, restored: ServiceSpec) -> list[str] | None:
+    notes = accesscontrol.notes(before.spec, restored)
+    files = accesscontrol.password_files(before.previous_spec or restored)
+    if any(restored.labels.get(file.label) != file.value_with(file.name) for file in files):
+        notes.append("keeps its present passwords. To restore the earlier ones, deploy that file")
+    return [f"{restored.name}: {note}" for note in notes] or None
 
 
 async def _was_read_back(request: web.Request) -> bool:
@@ -124,7 +134,10 @@ def routes(backend: ClusterBackend, images: ImagePinner) -> list[Route]:
         if not back:
             await images.stored(spec)
         if not is_first(request) or request.headers.get("User-Agent", "").startswith(DECODING_CLIENTS):
-            return reply(request, ServiceUpdated(warnings=None if back else warnings_of(control, spec, warnings)))
+            if back:
+                restored = await control.get_service(before.id)
+                return reply(request, ServiceUpdated(warnings=_rollback_warnings(before, restored.spec)))
+            return reply(request, ServiceUpdated(warnings=warnings_of(control, spec, warnings)))
         return empty(200)
 
     async def promote(request: web.Request) -> web.StreamResponse:

@@ -29,7 +29,7 @@ from cli.swarm.deploy.notes import grouped
 from cli.swarm.deploy.placement import Placer
 from cli.swarm.deploy.readback import changes_by_others
 from cli.swarm.deploy.retry import retried
-from cli.swarm.deploy.revert import Present, Revert, is_migration
+from cli.swarm.deploy.revert import Present, Revert, is_migration, with_present_protection
 from cli.swarm.deploy.rollout import CONTINUES, Rollout
 from cli.swarm.deploy.selection import with_dependencies
 from cli.swarm.deploy.swarm import Deployed, services_of
@@ -166,6 +166,8 @@ class Deployment:
         )
         specs = [spec for spec in specs if spec.name not in kept]
         specs += [spec for name, spec in present.specs.items() if name in kept]
+        if is_restore:
+            specs = with_present_protection(specs, present.specs)
         revert = Revert(self._name, specs, present)
         self.notes += revert.notes
         self._require_builds(revert.new_builds)

@@ -5,53 +5,35 @@ A user who was removed from the file must not regain access because a release is
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
-
-from msgspec.structs import replace
+from collections.abc import Iterable, Mapping, Sequence
 
 from api.types.swarm import ServiceSpec
-from api.wire import references
-from api.wire.references import Reference
+from api.wire import accesscontrol
+from api.wire.accesscontrol import password_files
 
 
 def kept(
-    earlier: Sequence[ServiceSpec], present: Iterable[ServiceSpec], sources: Mapping[str, str]
+    earlier: Sequence[ServiceSpec],
+    present: Iterable[ServiceSpec],
+    sources: Mapping[str, str],
+    recorded: Iterable[ServiceSpec] = (),
 ) -> tuple[list[ServiceSpec], list[str]]:
-    """The earlier specs with the present version of each file, and notes.
+    """The earlier specs with the last deployed version of each file, and notes.
 
-    `sources`: for each secret that `shoal deploy` has created, its name without the version.
+    `sources`: for each secret that `shoal deploy` has created, its name without the version. `recorded`: the specs of
+    the revisions, the newest first. They have the version of a file that no route uses now.
     """
-    in_use = {spec.name: [reference.name for reference in _password_files(spec)] for spec in present}
+    in_use = {spec.name: [reference.name for reference in password_files(spec)] for spec in present}
+    past = [reference.name for spec in recorded for reference in password_files(spec)]
     specs, notes = [], []
     for spec in earlier:
         # After a deployment of only some services, the others have an older version. So its own comes first.
-        names = [*in_use.get(spec.name, []), *(name for names in in_use.values() for name in names)]
-        labels = dict(spec.labels)
-        for reference in _password_files(spec):
-            if reference.name not in sources:
-                continue
-            source = sources[reference.name]
-            version = next((name for name in names if sources.get(name) == source), reference.name)
-            if version != reference.name:
-                labels[reference.label] = reference.value_with(version)
+        names = [*in_use.get(spec.name, []), *(name for names in in_use.values() for name in names), *past]
+        specs.append(accesscontrol.with_versions(spec, names, sources))
+        for reference in password_files(spec):
+            if specs[-1].labels[reference.label] != spec.labels[reference.label]:
                 notes.append(
-                    f"{spec.name}: keeps the present passwords of {source}, so that no revoked one becomes valid. "
-                    "To restore the earlier ones, deploy that file"
+                    f"{spec.name}: keeps the present passwords of {sources[reference.name]}, so that no revoked one "
+                    "becomes valid. To restore the earlier ones, deploy that file"
                 )
-        specs.append(replace(spec, labels=labels))
     return specs, list(dict.fromkeys(notes))
-
-
-def restored(spec: ServiceSpec, now: ServiceSpec) -> Iterator[str]:
-    """Notes on the routes that return to another file."""
-    present = {reference.label: reference.name for reference in _password_files(now)}
-    for reference in _password_files(spec):
-        if present.get(reference.label, reference.name) != reference.name:
-            yield (
-                f"{spec.name}: returns from the passwords of {present[reference.label]} to those of {reference.name}. "
-                "Any that were revoked since are valid again"
-            )
-
-
-def _password_files(spec: ServiceSpec) -> list[Reference]:
-    return [reference for reference in references.in_labels(spec.labels) if reference.label.endswith(".basic-auth")]

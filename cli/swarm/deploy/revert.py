@@ -19,8 +19,8 @@ from api.types.secret import DependencySpec
 from api.types.stacks import Result, RevisionView, StackHistory
 from api.types.swarm import NODE_NETWORKS, PinnedImage, Placement, ServiceSpec
 from api.types.volumelocations import LOCATION_LABEL, NODE_IS
-from api.wire import httplabels
-from cli.swarm.deploy import passwords
+from api.wire import accesscontrol, httplabels
+from api.wire.specform import normal_task
 from cli.swarm.deploy.locations import constraints_of
 from cli.swarm.deploy.model import AFTER, IMAGE_ID, SCHEDULE, VOLUMES, File, Stack, StackService, holds_data
 from cli.swarm.deploy.selection import only
@@ -102,7 +102,8 @@ class Revert:
                 self.notes.append(f"{job}: is not rolled back, because that would run it again")
         wanted = [self._adapted(spec) for spec in specs if spec.name not in self._jobs]
         for spec in wanted:
-            self.notes += passwords.restored(spec, present.specs.get(spec.name, spec))
+            now = present.specs.get(spec.name) or _with_same_route(spec, present.specs.values())
+            self.notes += [f"{spec.name}: {note}" for note in accesscontrol.notes(now, spec)]
         whole = self._stack([*wanted, *(earlier[job] for job in sorted(self._jobs))], earlier)
         self.stack = only(whole, [spec.name for spec in wanted if spec != present.specs.get(spec.name)])
         """Only the services that differ."""
@@ -180,6 +181,21 @@ class Revert:
         )
 
 
+def with_present_protection(specs: Sequence[ServiceSpec], present: Mapping[str, ServiceSpec]) -> list[ServiceSpec]:
+    """For `--atomic`, which must not open a route or bring a password back. A `forward-auth` cannot stay if its service
+    may be one of those that are removed."""
+    options = set(accesscontrol.OPTIONS)
+    if present.keys() - {spec.name for spec in specs}:
+        options.remove(accesscontrol.FORWARD_AUTH)
+    return [accesscontrol.kept(spec, present.get(spec.name, spec), options) for spec in specs]
+
+
+def _with_same_route(spec: ServiceSpec, present: Collection[ServiceSpec]) -> ServiceSpec:
+    """The service that has taken the place of a renamed one; else one without labels."""
+    heirs = (other for other in present if next(accesscontrol.losses(other.labels, spec.labels), None))
+    return next(heirs, ServiceSpec())
+
+
 def is_migration(spec: ServiceSpec) -> bool:
     """A job that runs when it is deployed."""
     return spec.mode.is_job and SCHEDULE not in spec.labels
@@ -236,7 +252,8 @@ def _after(spec: ServiceSpec) -> list[str]:
 
 
 def _template(spec: ServiceSpec) -> object:
-    return replace(spec.task_template, force_update=0)
+    """In the normal form, because the docker CLI sends an unchanged template back in another one."""
+    return replace(normal_task(spec.task_template), force_update=0)
 
 
 def _entrances(spec: ServiceSpec) -> set[object]:

@@ -42,7 +42,8 @@ def main(words: Sequence[str]) -> str:
                 f"revision {target.number}: {target.result}, {output.moment(target.time)} {target.user}".rstrip()
             )
             deployment = Deployment(client, given.name, lock, node_id, given)
-            specs, notes = passwords.kept(target.services, history.present, _sources(client, given.name))
+            recorded = [spec for revision in reversed(history.revisions) for spec in revision.services]
+            specs, notes = passwords.kept(target.services, history.present, _sources(client, given.name), recorded)
             deployment.notes += notes
             if given.revision is None:
                 deployment.notes += updated_by_hand(given.name, history, target)

@@ -19,6 +19,7 @@ from api.types.servicestatus import PlannedChange, PlannedResult, PlanRequest, S
 from api.types.swarm import MONITOR_NS, ServiceSpec
 from api.types.swarm_views import Iteration, NodeView, ServiceCreated, ServiceView, TaskView
 from api.types.victims import HOST_OUT_OF_MEMORY
+from api.wire import accesscontrol
 from api.wire.stdcopy import Deframer
 from base.clock import NS
 from cli.output import printable
@@ -307,9 +308,23 @@ class Rollout:
         for name in names:
             progress = self._watches[name].progress
             lines.append(f"{name}: {progress.text}")
+            lines += [f"  {line}" for line in self._protection_after_failure(name)]
             if progress.task is not None:
                 lines += [f"  {line}" for line in self._explain(progress.task)]
         return InvalidArgument("\n".join(map(printable, [*lines, *self._skipped()])))
+
+    def _protection_after_failure(self, name: str) -> list[str]:
+        """Managers of earlier releases roll passwords and protections back too."""
+        watch, before = self._watches[name], self._changes.current.get(name)
+        if before is None or next(accesscontrol.losses(watch.planned.labels, before.spec.labels), None) is None:
+            return []
+        try:
+            stored = deployed(self._view(watch.id)).spec
+        except ShoalError:
+            return []
+        if next(accesscontrol.losses(watch.planned.labels, stored.labels), None) is None:
+            return ["its routes keep the new passwords and protection"]
+        return accesscontrol.notes(watch.planned, stored)
 
     def _skipped(self) -> list[str]:
         names = [each.spec.name for each in self._waiting if each.spec.name in self._changes.changed]

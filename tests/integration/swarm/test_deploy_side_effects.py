@@ -205,6 +205,8 @@ def test_labels_follow_the_secrets_of_their_own_stack(api: Api, project: Project
     newest = option("shop", "basic-auth")
     assert "keeps the present passwords of shop_admins" in project.command("rollback", "shop", "1")
     assert option("shop", "basic-auth") == newest
+    status, warning = project.docker.told("service", "rollback", "-d", "shop_app")
+    assert (status, "keeps its present passwords" in warning, option("shop", "basic-auth")) == (0, True, newest)
 
     project.replace("compose.yaml", "secret:admins", "secret:shop_admins")
     assert "For this stack's own, write secret:admins" in project.deploy("staging", status=1)
@@ -294,3 +296,10 @@ def test_a_local_image_whose_name_is_in_a_registry_is_deployed_once(api: Api, pr
     build("pushed-later")
     project.docker("push", name)
     assert "its tasks will be replaced" in project.deploy("s")
+
+
+def test_an_external_bridge_network_gets_advice_that_fits(project: Project) -> None:
+    assert project.docker.told("network", "create", "proxy")[0] == 0
+    services = "services: {app: {image: busybox, networks: [proxy]}}"
+    project.write({"compose.yaml": f"{services}\nnetworks: {{proxy: {{external: true}}}}"})
+    assert "docker network create -d overlay --attachable proxy" in project.deploy("s", "--dry-run", status=1)

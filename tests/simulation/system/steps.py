@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 from dataclasses import replace
 
 from tests.simulation.system import accidents
+from tests.simulation.system.convergence import IMAGE_ID_LABEL
 from tests.simulation.system.project import ANONYMOUS, EXTERNAL, STACK, Project, Service
 
 PLAIN_IMAGE = "plain:1"
@@ -84,6 +86,38 @@ async def new_build(user, rng):
 async def bad_build(user, rng):
     user.had_trouble = True
     await _edit(user, rng, _pick(user, rng, "web", "worker", "db", "job"), build=rng.randrange(2, 1000), broken=True)
+
+
+@step(2, later=True)
+async def change_during_bad_update(user, rng):
+    """Another command scales or labels a service while its update to a crashing build is under way."""
+    world, service = user.world, _pick(user, rng, "web", "worker")
+    if user.deployed != world.project or service.broken or service.canary or not user.is_calm():
+        return
+    if not await world.until_quiet():
+        return
+    user.deployed, user.had_trouble, name = None, True, service.full_name
+    world.project = world.project.with_changed(service, build=rng.randrange(1000, 2000), broken=True)
+    world.note(f"# edit {service.name}: a build that crashes")
+    async with asyncio.TaskGroup() as group:
+        deployment = group.create_task(world.shoal("deploy", "--detach"))
+        while not deployment.done() and not await _has_broken_build(world, name):
+            await asyncio.sleep(0.1)
+        await world.sleep(rng.choice([0, 0.1, 0.2]))
+        if rng.random() < 0.5:
+            await world.docker("service", "scale", "--detach", f"{name}={rng.randint(2, 6)}")
+        else:
+            await world.docker("service", "update", "--detach", "--label-add", f"team={rng.randrange(1000)}", name)
+    await world.sleep(60)
+    text = f"after its failed update, {name} still has the build that crashes"
+    user.require(not user.is_calm() or not await _has_broken_build(world, name), "no side effects", text)
+
+
+async def _has_broken_build(world, name):
+    stored = await world.inspect(f"/services/{name}")
+    if stored is None:
+        return False
+    return world.images[stored["Spec"]["TaskTemplate"]["ContainerSpec"]["Labels"][IMAGE_ID_LABEL]].broken
 
 
 @step(3)

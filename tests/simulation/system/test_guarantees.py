@@ -30,6 +30,8 @@ FOUND_BY_SEARCH = {
     "failover to a drained node": "--seed 2076",
     "rename of a service and its volume": "--seed 17 --steps rename_service_and_volume:1 deploy:1",
     "rollback across the rename of an anonymous volume": "--seed 17 --steps rename_with_anonymous_volume:1",
+    "scaling during a failing update": "--seed 6 --steps change_during_bad_update:1",
+    "a new label during a failing update": "--seed 6 --steps change_during_bad_update:5",
 }
 
 

@@ -272,7 +272,8 @@ async def test_the_same_spec_again_leaves_an_update_as_it_is() -> None:
     await store.update(Component.ORCHESTRATOR, lambda batch: batch.put(began))
     again = await update(began.spec)
     assert (again.update_status, again.previous_spec) == (began.update_status, began.previous_spec)
-    assert (await update(replace(changed, labels={"a": "1"}))).update_status is None
+    assert (await update(replace(changed, labels={"a": "1"}))).update_status == began.update_status
+    assert (await update(replace(changed, task_template=make.template("busybox:3")))).update_status is None
 
 
 async def test_a_service_cannot_publish_the_ports_of_the_swarm_itself() -> None:

@@ -329,11 +329,11 @@ def test_an_exit_with_0_fails_the_update_only_of_a_service_that_kept_running(bef
     assert plan(new, tasks).service.update_status.state == state
 
 
-@pytest.mark.parametrize(
-    ("change", "is_kept"),
-    [({"shoal.http.allow": "10.0.0.0/8"}, True), ({"shoal.http.allow": "10.0.0.0/8", "shoal.http.port": "81"}, False)],
-)
-def test_a_failure_keeps_a_protection_that_was_added_during_the_update(change: dict[str, str], is_kept: bool) -> None:
+ALLOW = {"shoal.http.allow": "10.0.0.0/8"}
+
+
+@pytest.mark.parametrize("change", [ALLOW, ALLOW | {"shoal.http.port": "81"}])
+def test_a_failure_keeps_a_protection_that_was_added_during_the_update(change: dict[str, str]) -> None:
     route = {"shoal.http.host": "shop.test", "shoal.http.port": "80"}
     status = UpdateStatus(state="updating", started_at=1 * NS)
     service, tasks = updated(2, UpdateConfig(parallelism=1, failure_action="rollback"), update_status=status)
@@ -342,9 +342,17 @@ def test_a_failure_keeps_a_protection_that_was_added_during_the_update(change: d
     service = msgspec.structs.replace(service, spec=present, previous_spec=previous)
     failed = make.task(service, 1, state=S.FAILED, created=50, at=51)
     back = plan(service, [tasks[1], failed]).service
-    assert (back.spec, back.update_status.state) == (present if is_kept else previous, "rollback_started")
+    assert (back.spec.labels, back.update_status.state) == (route | ALLOW, "rollback_started")
     # The rollback ends, and is not judged by the failure that began it.
     retry = msgspec.structs.replace(make.task(back, 1, created=10_001), labels=back.spec.labels)
     other = msgspec.structs.replace(make.task(back, 2, created=10_001), labels=back.spec.labels)
     failed = msgspec.structs.replace(failed, desired_state=S.SHUTDOWN)
     assert plan(back, [failed, retry, other], now=10_006).service.update_status.state == "rollback_completed"
+
+
+def test_a_failure_counts_after_the_template_was_sent_again_in_another_form() -> None:
+    status, config = UpdateStatus(state="updating", started_at=1 * NS), UpdateConfig(failure_action="rollback")
+    service, tasks = updated(2, config, update_status=status, previous_spec=make.service(2).spec)
+    failed = make.task(service, 1, state=S.FAILED, created=50, at=51)
+    back = plan(msgspec.structs.replace(service, spec_version=3), [tasks[1], failed]).service
+    assert back.update_status.state == "rollback_started"

@@ -13,7 +13,7 @@ from api.types.swarm import ServiceSpec
 from api.types.volumelocations import LOCATION_LABEL
 from cli.swarm.deploy import passwords
 from cli.swarm.deploy.model import ANONYMOUS, IMAGE_ID
-from cli.swarm.deploy.revert import Present, Revert, scaled_since, target_of, updated_by_hand
+from cli.swarm.deploy.revert import Present, Revert, scaled_since, target_of, updated_by_hand, with_present_protection
 
 JOB = {"Mode": {"ReplicatedJob": {}}}
 DATA = {"Type": "volume", "Source": "data", "Target": "/data"}
@@ -124,7 +124,29 @@ def test_another_password_file_returns_with_a_warning(sources: dict[str, str]) -
     earlier, now = [protected("web", "old", "u-1")], [protected("web", "new", "u-2")]
     assert passwords.kept(earlier, now, sources) == (earlier, [])
     (note,) = revert(earlier, now).notes
-    assert "revoked since are valid again" in note
+    assert "revoked since that version are valid" in note
+
+
+def test_a_revoked_password_does_not_return_to_a_route_that_is_open_now() -> None:
+    first, second = protected("web", "old", "u-1"), protected("web", "old", "u-2")
+    specs, _ = passwords.kept([first], [spec("web")], {"u-1": "u", "u-2": "u"}, [spec("web"), second, first])
+    assert specs == [second]
+
+
+@pytest.mark.parametrize("name", ["web", "renamed"])
+def test_a_rollback_says_that_it_drops_a_protection_and_a_restore_keeps_it(name: str) -> None:
+    route = {"shoal.http.host": "shop.test", "shoal.http.port": "80"}
+    earlier, now = spec("web", Labels=route), spec(name, "new", Labels=route | {"shoal.http.allow": "10.0.0.0/8"})
+    (note,) = revert([earlier], [now]).notes
+    assert "shop.test loses its present allow protection" in note
+    (restored,) = with_present_protection([earlier], {earlier.name: now})
+    assert (restored.labels, restored.task_template) == (now.labels, earlier.task_template)
+
+
+def test_scaling_with_the_docker_cli_is_no_manual_update() -> None:
+    history = history_with(("succeeded", spec("web", "old")), ("succeeded", spec("web", "new")))
+    history.present = [spec("web", "new:latest", task={"Resources": {}, "Placement": {}})]
+    assert updated_by_hand("s", history, history.revisions[0]) == []
 
 
 def history_with(*revisions: tuple[str, ServiceSpec]) -> StackHistory:

@@ -1,0 +1,142 @@
+"""What a return to an earlier spec does to the access control of a service's routes. Pure.
+
+A rollback that nobody has asked for keeps the present protection. One that a user asks for may undo it, and says so.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from ipaddress import ip_network
+from typing import Final, NamedTuple
+
+from msgspec.structs import replace
+
+from api.types.swarm import ServiceSpec
+from api.wire import httplabels, references
+from api.wire.httplabels import HttpLabels
+from api.wire.references import Reference
+
+ALLOW: Final = "allow"
+BASIC_AUTH: Final = "basic-auth"
+FORWARD_AUTH: Final = "forward-auth"
+OPTIONS: Final = (ALLOW, BASIC_AUTH, FORWARD_AUTH)
+
+
+class Loss(NamedTuple):
+    """An option that protects a host and path now, and would not do so in the same way afterwards."""
+
+    option: str
+    host: str
+    path: str
+    present: HttpLabels
+    other: HttpLabels
+
+    @property
+    def is_other_file(self) -> bool:
+        return self.option == BASIC_AUTH and bool(self.other.policy.users_secret)
+
+
+def losses(present: Mapping[str, str], other: Mapping[str, str]) -> Iterator[Loss]:
+    """Between two versions of a service's labels, the shortest path first. A path that is not served needs no
+    protection."""
+    now, then = httplabels.routes(present), httplabels.routes(other)
+    hosts = dict.fromkeys(host for route in (*now, *then) for host in route.hosts)
+    for path in sorted({path for route in (*now, *then) for path in route.paths}):
+        for host in hosts:
+            own, theirs = httplabels.match(now, host, path), httplabels.match(then, host, path)
+            if own is None or theirs is None:
+                continue
+            if own.policy.allow and not _is_within(theirs.policy.allow, own.policy.allow):
+                yield Loss(ALLOW, host, path, own, theirs)
+            if own.policy.users_secret not in ("", theirs.policy.users_secret):
+                yield Loss(BASIC_AUTH, host, path, own, theirs)
+            if own.policy.forward_auth is not None and theirs.policy.forward_auth is None:
+                yield Loss(FORWARD_AUTH, host, path, own, theirs)
+
+
+def _is_within(allowed: Sequence[str], limit: Sequence[str]) -> bool:
+    """An empty list admits all clients."""
+    limits = [ip_network(text) for text in limit]
+    return bool(allowed) and all(
+        any(subnet.overlaps(other) and other.prefixlen <= subnet.prefixlen for other in limits)
+        for subnet in map(ip_network, allowed)
+    )
+
+
+def kept(earlier: ServiceSpec, present: ServiceSpec, options: Collection[str] = OPTIONS) -> ServiceSpec:
+    """`earlier` with the present protection of each path that it serves, as far as labels can express that. `notes`
+    reports the rest."""
+    labels = earlier.labels
+    tried: set[tuple[str, str, str]] = set()
+    while True:
+        # An option of a route also covers the paths below it, so each step may settle several losses.
+        found = (loss for loss in losses(present.labels, labels) if loss.option in options)
+        loss = next((loss for loss in found if (loss.option, loss.host, loss.path) not in tried), None)
+        if loss is None:
+            return replace(earlier, labels=labels)
+        tried.add((loss.option, loss.host, loss.path))
+        repaired = _repaired(labels, present.labels, loss)
+        if httplabels.routes(repaired):
+            labels = repaired
+
+
+def _repaired(labels: Mapping[str, str], present: Mapping[str, str], loss: Loss) -> dict[str, str]:
+    route, found = loss.other, dict(labels)
+    prefix = _prefix(route.name)
+    hosts = [host for host in route.hosts if host in loss.present.hosts] or [loss.host]
+    is_part = not set(route.paths) <= set(loss.present.paths) and loss.path not in route.paths
+    # A further route would strip its own path, so a route that strips is protected as a whole.
+    if is_part and not route.policy.strip_prefix:
+        name = loss.present.name or "protected"
+        while any(label.startswith(_prefix(name)) for label in labels):
+            name += "-2"
+        if route.name:
+            own = {label.removeprefix(prefix): value for label, value in labels.items() if label.startswith(prefix)}
+            found |= {_prefix(name) + option: value for option, value in own.items()}
+        prefix = _prefix(name)
+        found[f"{prefix}path"] = loss.path.rstrip("/")
+        if tuple(hosts) != route.hosts:
+            found[f"{prefix}host"] = ",".join(hosts)
+    options = [loss.option, f"{FORWARD_AUTH}-headers"] if loss.option == FORWARD_AUTH else [loss.option]
+    for option in options:
+        if value := present.get(_prefix(loss.present.name) + option, present.get(httplabels.PREFIX + option)):
+            found[prefix + option] = value
+    return found
+
+
+def _prefix(route_name: str) -> str:
+    return f"{httplabels.ROUTE}{route_name}." if route_name else httplabels.PREFIX
+
+
+def with_versions(spec: ServiceSpec, names: Sequence[str], sources: Mapping[str, str]) -> ServiceSpec:
+    """With the first of the secrets `names` that is a version of the same htpasswd file, for each such file.
+
+    `sources`: for each secret that `shoal deploy` has created, its name without the version.
+    """
+    labels = dict(spec.labels)
+    for reference in password_files(spec):
+        if source := sources.get(reference.name):
+            version = next((name for name in names if sources.get(name) == source), reference.name)
+            labels[reference.label] = reference.value_with(version)
+    return replace(spec, labels=labels)
+
+
+def password_files(spec: ServiceSpec) -> list[Reference]:
+    return [reference for reference in references.in_labels(spec.labels) if reference.label.endswith(f".{BASIC_AUTH}")]
+
+
+def notes(present: ServiceSpec, restored: ServiceSpec) -> list[str]:
+    """For the user: what protects the service less after a rollback from `present` to `restored`."""
+    found = []
+    for loss in losses(present.labels, restored.labels):
+        if not loss.is_other_file:
+            place = loss.host + loss.path.rstrip("/")
+            found.append(f"{place} loses its present {loss.option} protection. To keep it, deploy or set it again")
+    in_use = {reference.name for reference in password_files(present)}
+    replaced = {
+        loss.other.policy.users_secret for loss in losses(present.labels, restored.labels) if loss.is_other_file
+    }
+    for reference in password_files(restored):
+        if reference.name not in in_use or reference.name in replaced:
+            found.append(f"gets the passwords of {reference.name}. Any that were revoked since that version are valid")
+    return list(dict.fromkeys(found))
