@@ -28,7 +28,7 @@ def user_of(record: ContainerRecord) -> str:
     labels = record.config.labels or {}
     if BUILD_LABEL in labels:
         return BUILDS
-    return labels.get(SERVICE_NAME_LABEL) or f"container {record.name}"
+    return labels.get(SERVICE_NAME_LABEL, record.name) if record.is_task else f"container {record.name}"
 
 
 def summed(amounts: Iterable[tuple[ContainerRecord, float]]) -> dict[str, float]:

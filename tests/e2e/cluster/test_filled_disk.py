@@ -27,7 +27,9 @@ def free_kb(host):
 
 
 def test_an_ended_task_gives_its_layer_back_and_keeps_its_log(host):
-    host.docker.ok("run", "--name=plain", "busybox", "dd", "if=/dev/zero", "of=/kept", "bs=1M", "count=20")
+    host.create("web", "sleep 1d")
+    host.docker.ok("commit", host.wait_for_task("web", "running")["ContainerStatus"]["ContainerID"], "rescue")
+    host.docker.ok("run", "--name=plain", "rescue", "dd", "if=/dev/zero", "of=/kept", "bs=1M", "count=20")
     host.create("fill", FILL, "--restart-condition=none")
     problem = host.wait_for_problem("disk", "ended tasks of fill")
     assert problem["Why"].startswith("the largest users are fill (")

@@ -28,7 +28,7 @@ def test_busy_cpus_are_no_fault_while_few_threads_wait():
 )
 def test_builds_and_containers_with_a_limit_do_not_count_as_waiting(labels, nano_cpus, competes):
     record = SimpleNamespace(
-        name="a", config=SimpleNamespace(labels=labels), host_config=HostConfig(nano_cpus=nano_cpus)
+        name="a", is_task=False, config=SimpleNamespace(labels=labels), host_config=HostConfig(nano_cpus=nano_cpus)
     )
     assert shortages.competes_for_cpus(record) == competes
 

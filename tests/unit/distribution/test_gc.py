@@ -116,7 +116,35 @@ async def test_young_images_go_only_under_disk_pressure_and_the_longest_unused_f
     assert await left_after(collector, w1) == [1, 2]
 
 
-async def test_builds_of_deployments_go_unless_they_are_needed_new_or_a_user_s(cluster: Cluster, monkeypatch) -> None:
+@pytest.mark.parametrize(
+    ("builds", "is_managed"),
+    [
+        (["deployment"], True),
+        (["deployment", "deployment"], True),
+        (["untagged", "deployment"], False),
+        (["deployment", "untagged", "deployment"], False),
+        (["earlier release", "deployment"], False),
+    ],
+)
+async def test_an_image_that_a_user_has_also_built_is_not_managed(cluster: Cluster, builds, is_managed) -> None:
+    (m1,) = await cluster.add("m1")
+    async with m1.store.ingest() as ingestion:
+        await ingestion.add_layer(await ingestion.put(IMAGES[0].layers[0]))
+        image = await ingestion.register(IMAGES[0].config, built=True)
+    for build in builds:
+        if build == "earlier release":
+            await m1.store.amend(image, cache_only=False)
+            continue
+        await m1.store.count_result(image)
+        if build == "deployment":
+            await m1.store.tag(image, "app", "latest", by_hand=False)
+            await m1.store.tag(image, BUILD_REPOSITORY, "token", by_hand=False)
+    assert m1.store.index.images[image].is_managed == is_managed
+
+
+async def test_builds_of_deployments_go_unless_they_are_needed_new_or_tagged_by_hand(
+    cluster: Cluster, monkeypatch
+) -> None:
     (m1,) = await cluster.add("m1")
     for number, image in enumerate(IMAGES):
         pin = await m1.build(f"{BUILD_REPOSITORY}:{number}", image)

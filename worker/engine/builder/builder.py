@@ -112,9 +112,7 @@ class Builder:
     async def build(self, request: BuildRequest, body: AsyncIterator[bytes], report: Report) -> str:
         """See `classic_build`. Raises Cancelled after `cancel`."""
         with self.builds.timed(), self._running.named(request.build_id):
-            image = await classic_build(self._tools, request, body, report)
-        await self._store.amend(image, cache_only=False)
-        return image
+            return await classic_build(self._tools, request, body, report)
 
     def cancel(self, build_id: str) -> None:
         """See `RunningBuilds.cancel`."""
@@ -167,7 +165,7 @@ class Builder:
         with self.builds.timed():
             built = await solve(self._tools, request, client)
         for image in {built.image, *built.platforms.values()}:
-            await self._store.amend(image, cache_only=False)
+            await self._store.count_result(image)
         self._store.publish("create", built.image, built.image)
         return built
 

@@ -83,6 +83,7 @@ async def classic_build(tools: Tools, request: BuildRequest, body: AsyncIterator
             request.locations.get(CONTEXT, ""), body, request.dockerfile, tools.workspace, tools.disk
         ) as context, tools.store.ingest() as pins:  # fmt: skip
             image = await (_solve if request.buildkit else _build)(tools, request, context, pins, progress)
+            await tools.store.count_result(image)
             for tag in tags:
                 await tools.store.tag(image, tag.repository, tag.tag, by_hand=not is_deployment(tags))
                 progress({"stream": f"Successfully tagged {tag.familiar()}\n"})

@@ -14,6 +14,7 @@ from api.types.endpoint import EndpointSettings
 from worker.engine.containers.states import Status
 from worker.engine.database.records import Damaged
 
+TASK_NAME_LABEL = "com.docker.swarm.task.name"
 BUILD_LABEL = "io.shoal.build"
 """Label of build containers: `temporary`, or `kept` for users who want to look at the container."""
 TABLE = "containers"
@@ -101,6 +102,11 @@ class ContainerRecord(Record, frozen=True, kw_only=True):
     """Paths of secrets and configs, laid out at each start and kept nowhere (containers/rootfs/secrets.py)."""
     secret_env: bool = False
     """It has variables from secrets (containers/lifecycle/secretenv.py)."""
+
+    @property
+    def is_task(self) -> bool:
+        """The labels alone do not show that: an image that was committed from a task passes them on."""
+        return (self.config.labels or {}).get(TASK_NAME_LABEL) == self.name
 
     @property
     def fleeting(self) -> bool:

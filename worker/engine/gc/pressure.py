@@ -14,7 +14,6 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from api.errors import NotFound
-from api.types.container import TASK_ID_LABEL
 from api.types.usage import is_tight
 from base.clock import Clock
 from base.offload import Pool
@@ -78,4 +77,4 @@ class DiskPressure:
 
 
 def _is_ended_task(record: ContainerRecord) -> bool:
-    return record.status is Status.EXITED and TASK_ID_LABEL in (record.config.labels or {})
+    return record.status is Status.EXITED and record.is_task

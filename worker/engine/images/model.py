@@ -59,11 +59,14 @@ class ImageRecord(Record, kw_only=True, frozen=True, omit_defaults=True):
     """`shoal deploy` has built the image. An ordinary update of a deployed service does not take such a build."""
     named_by_hand: dict[str, int] = {}
     """When a user's own build, load or tag last gave the image each name. A cached build has an earlier one's ID."""
+    own_builds: int = 0
+    """How many builds other than deployments' have had the image as their result, also without giving it a name."""
 
     @property
     def is_managed(self) -> bool:
         """Whether only tasks or deployments have asked for the image, so that garbage collection may remove it."""
-        return self.for_tasks or (self.for_deployment and not self.named_by_hand and not self.brought_ns)
+        belongs_to_user = self.named_by_hand or self.own_builds or self.brought_ns
+        return self.for_tasks or (self.for_deployment and not belongs_to_user)
 
 
 class LayerRecord(Record, kw_only=True, frozen=True, omit_defaults=True):

@@ -387,7 +387,11 @@ class ImageStore:
             for record in map(self.index.images.__getitem__, sorted(images))
         ]
         if is_deployment([target]):
-            records = [msgspec.structs.replace(record, for_deployment=True) for record in records]
+            # The build that has just counted itself (`count_result`) was a deployment's.
+            records = [
+                msgspec.structs.replace(record, for_deployment=True, own_builds=max(record.own_builds - 1, 0))
+                for record in records
+            ]
         elif by_hand:
             records = [_named_by_hand(record, [target], now) for record in records]
         changes = [Put(IMAGES, record.id, record) for record in records]
@@ -405,6 +409,14 @@ class ImageStore:
             record = self.index.images.get(image)
             if record is not None and record.for_tasks and all(each.for_tasks and each.id != image for each in holders):
                 await self._point(target, ReferenceRecord(image=image), for_tasks=True)
+
+    async def count_result(self, image: str) -> None:
+        """The image is the result of a build. Call before it gets that build's names."""
+        if (record := self.index.images.get(image)) is None:
+            return
+        # Earlier releases did not count. There, a result or a name has ended `cache_only`.
+        belonged_to_user = not (record.cache_only or record.for_tasks or record.for_deployment)
+        await self.amend(image, cache_only=False, own_builds=max(record.own_builds, int(belonged_to_user)) + 1)
 
     async def amend(self, image: str, **fields: Any) -> None:
         """Change fields of an image's record, if the image exists."""
