@@ -62,6 +62,9 @@ class Engine:
         self.lacks_reserve = config.host_reserve is None and RESERVE_HOST not in self.new_defaults
         """The installation is older than the reserve, and its administrator has not decided yet."""
         self.reserve = HostReserve(0 if self.lacks_reserve else config.host_reserve, _parent_of_containers(config), run)
+        defaults = replace(config.containers, rotate_logs=rotate_logs, task_pids_limit=self.reserve.task_pids_limit)
+        if self.reserve.containers is not None and self.reserve.cgroup and _uses_system_slice(config):
+            defaults = replace(defaults, task_cgroup_parent=scopes.SHARED.slice)
         unlimited = config.log_driver == "json-file" and not config.log_opts.get("max-size") and not rotate_logs
         self.log_rotation = LogRotation(unlimited_by_default=unlimited)
         self.remap = Remap(config.ids, data, run / "remap") if config.ids.uids else NOT_REMAPPED
@@ -103,7 +106,7 @@ class Engine:
             clock=clock,
             log_default=LogConfig(type=config.log_driver, config=config.log_opts),
             cgroup_parent=config.cgroup_parent,
-            defaults=replace(config.containers, rotate_logs=rotate_logs, task_pids_limit=self.reserve.task_pids_limit),
+            defaults=defaults,
             remap=self.remap,
             api_socket=api_socket,
             own_sockets=own_sockets,
@@ -175,14 +178,20 @@ class Engine:
 
 
 def _parent_of_containers(config: Config) -> str:
-    """The cgroup that only this daemon's containers are in. Empty if the administrator has chosen another, and if each
-    container is a unit of `system.slice`."""
+    """The cgroup that only this daemon's containers are in. Empty if the administrator has chosen another."""
     parent = config.cgroup_parent.strip("/") or DEFAULT_CGROUP_PARENT
     if config.containers.replace_docker and parent == replacedocker.CGROUP_PARENT:
         return f"/{parent}"
-    if parent != DEFAULT_CGROUP_PARENT or (scopes.systemd_runs() and config.cgroup_driver == "systemd"):
+    if parent != DEFAULT_CGROUP_PARENT:
         return ""
-    return f"/{scopes.SHARED.slice}" if scopes.systemd_runs() and scopes.unified() else f"/{parent}"
+    if scopes.systemd_runs() and scopes.unified():
+        return f"/{scopes.SHARED.slice}"
+    return "" if _uses_system_slice(config) else f"/{parent}"
+
+
+def _uses_system_slice(config: Config) -> bool:
+    """As dockerd does. Monitoring tools look for plain containers there, but it cannot be limited."""
+    return scopes.systemd_runs() and config.cgroup_driver == "systemd"
 
 
 def _installed(default: str) -> dict[str, tuple[str, ...]]:

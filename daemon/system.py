@@ -220,6 +220,8 @@ class System:
                 'containers can use up the memory and process IDs of this host: set "host-reserve": "256MB" in '
                 '/etc/shoal/daemon.json and restart shoald, or set it to "0" to accept that'
             ]
+        if self._config.host_reserve and not self._engine.reserve.cgroup:
+            return ["host-reserve does not limit all containers together, because their cgroup is not Shoal's own"]
         return [self._engine.reserve.problem] if self._engine.reserve.problem else []
 
     def reload(self) -> None:

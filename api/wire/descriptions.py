@@ -105,6 +105,7 @@ _HTTP: Final = (
 )
 _NODES: Final = (
     "WARNING|No {name} limit support|No cpu cfs {name} support|No cpu shares support|No cpuset support",
+    "containers can use up the memory and process IDs of this host|host-reserve {...}|containers already use {...}",
     "internal error|see the node's log|see the log of node {name}",
     "background task {task} has failed once|background task {task} has failed {n} times",
     "background task {task} has made no progress for {n} s|background task {task} cannot process {name}",

@@ -56,3 +56,14 @@ def test_the_database_and_the_daemon_stay_and_the_alert_names_the_culprit(vm, dr
     daemon = vm.run("systemctl show -P MainPID shoald")
     getattr(drill, incident)()
     assert vm.run("systemctl show -P MainPID shoald") == daemon
+
+
+def test_with_the_systemd_cgroup_driver_tasks_and_builds_are_within_the_reserve(vm):
+    vm.write("/etc/shoal/daemon.json", '{"exec-opts": ["native.cgroupdriver=systemd"]}')
+    vm.run("systemctl restart shoald; docker node ls || docker swarm init --advertise-addr 127.0.0.1")
+    vm.run("docker service create -q --name scoped --stop-signal KILL busybox sleep 1d")
+    pid = vm.run("docker inspect -f '{{.State.Pid}}' $(docker ps -q -f name=scoped)")
+    assert vm.run(f"cat /proc/{pid}/cgroup").startswith("0::/shoal.slice/docker-")
+    assert vm.run("cat /sys/fs/cgroup/shoal.slice/memory.max") != "max"
+    vm.run("docker build -", stdin=b"FROM busybox\nRUN true\n")
+    assert vm.run("docker run --rm --cgroupns=host busybox cat /proc/self/cgroup").startswith("0::/system.slice/")

@@ -39,6 +39,8 @@ class Defaults(msgspec.Struct, frozen=True):
     """json-file logs without `max-size` are rotated too. This is no setting; see daemon/newdefaults.py."""
     task_pids_limit: int = 0
     """For tasks and build steps without a limit of their own. It follows from the setting `host-reserve`."""
+    task_cgroup_parent: str = ""
+    """Likewise, where the parent of plain containers is outside the reserve's limits."""
 
     def fill_in(self, host: HostConfig) -> HostConfig:
         """The same configuration, with the defaults in all open fields but the runtime."""

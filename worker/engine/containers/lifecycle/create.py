@@ -117,6 +117,8 @@ class Creator:
         is_managed = not {TASK_ID_LABEL, BUILD_LABEL}.isdisjoint(body.labels or ())
         if is_managed and not host.pids_limit and deps.defaults.task_pids_limit and deps.host.pids:
             host.pids_limit = deps.defaults.task_pids_limit
+        if is_managed and not host.cgroup_parent:
+            host.cgroup_parent = deps.defaults.task_cgroup_parent
         host.cgroupns_mode = host.cgroupns_mode or ("private" if deps.host.cgroup_version == 2 else "host")
         if deps.remap.home is not None and host.userns_mode != "host":
             _check_remapped(host)
