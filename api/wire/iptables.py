@@ -8,15 +8,16 @@ from typing import Final, NamedTuple
 WEB_PORTS: Final = ("80/tcp", "443/tcp")
 _PORTS: Final = re.compile(r"--dports? ([0-9:,]+)")
 _REFUSAL: Final = re.compile(r"-P INPUT DROP|-A INPUT -j (DROP|REJECT)\b.*")
-_HARMLESS: Final = re.compile(r"--dports? |-i lo |-p icmp |ESTABLISHED|--sport ")
-"""Marks of a rule that accepts no new connection to a port that it does not name."""
+_PROTOCOL: Final = re.compile(r"-p (tcp|udp) ")
+_HARMLESS: Final = re.compile(r"--dports? |-i lo |-p icmp |state (RELATED,)?ESTABLISHED |--sport ")
+"""Marks of a rule that accepts no new connection to a port that it does not name, unless it has a negation."""
 
 
 class Input(NamedTuple):
     refuses: bool
     """The chain INPUT refuses what no rule has accepted."""
-    ports: frozenset[int]
-    """Named by rules that do not refuse them."""
+    ports: frozenset[str]
+    """Named by rules that do not refuse them, as `443/tcp`."""
     is_simple: bool
     """No other port can be open: no rule accepts by address or link, or calls another chain."""
 
@@ -28,13 +29,14 @@ def read_input(listing: str) -> Input:
     effective = [line for at, line in enumerate(lines) if at < end or not line.startswith("-A INPUT ")]
     passing = [line for line in effective if line.startswith("-A ") and not re.search(r"-j (DROP|REJECT|LOG)\b", line)]
     incoming = [line for line in passing if not line.startswith(("-A OUTPUT ", "-A FORWARD "))]
-    ports: set[int] = set()
+    ports: set[str] = set()
     for line in incoming:
+        protocol = _PROTOCOL.search(line)
         for item in ",".join(_PORTS.findall(line)).split(","):
             first, _, last = item.partition(":")
-            if first:
-                ports.update(range(int(first), int(last or first) + 1))
-    is_simple = all(_HARMLESS.search(line) for line in incoming if line.startswith("-A INPUT "))
+            if first and protocol:
+                ports.update(f"{number}/{protocol[1]}" for number in range(int(first), int(last or first) + 1))
+    is_simple = all(_HARMLESS.search(line) and " ! " not in line for line in incoming if line.startswith("-A INPUT "))
     return Input(any(map(_REFUSAL.fullmatch, lines)), frozenset(ports), is_simple)
 
 

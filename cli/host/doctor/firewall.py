@@ -28,8 +28,8 @@ class BaseChain(msgspec.Struct, frozen=True):
     hook: str
     """`forward` or `input`."""
     chain: Chain
-    named: frozenset[int] | None = None
-    """Ports named in rules of its table; None: some rules can't be read."""
+    named: frozenset[int] | frozenset[str] | None = None
+    """Ports named in rules of its table, with their protocol if it is known; None: some rules can't be read."""
     zoned: bool = False
     """Its table sends packets to the daemon's firewalld zone."""
 
@@ -148,5 +148,5 @@ def _input(base_chain: BaseChain, wanted: Collection[str]) -> Iterator[Finding]:
         )
 
 
-def _closed(ports: Collection[str], named: Collection[int]) -> list[str]:
-    return [port for port in ports if int(port.partition("/")[0]) not in named]
+def _closed(ports: Collection[str], named: Collection[int | str]) -> list[str]:
+    return [port for port in ports if port not in named and int(port.partition("/")[0]) not in named]

@@ -229,7 +229,7 @@ def read_base_chains(kernel: Kernel) -> list[BaseChain]:
     return found
 
 
-def _ports_named(foreign_chain: foreignrules.ForeignChain, table: str) -> frozenset[int] | None:
+def _ports_named(foreign_chain: foreignrules.ForeignChain, table: str) -> frozenset[int] | frozenset[str] | None:
     """Only iptables itself can read all rules that it has written. None if they cannot be read."""
     program = shutil.which("iptables-nft") if foreign_chain == _INPUT else None
     if program is not None:

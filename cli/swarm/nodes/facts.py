@@ -99,7 +99,7 @@ def refused_ports(facts: Facts, ports: Iterable[str]) -> list[str]:
     rules = read_input(facts.iptables.replace("\t", "\n"))
     if facts.firewall or not rules.refuses or not rules.is_simple:
         return []
-    return [port for port in ports if int(port.partition("/")[0]) not in rules.ports]
+    return [port for port in ports if port not in rules.ports]
 
 
 def _numbers(version: str) -> tuple[int, ...]:

@@ -149,6 +149,9 @@ WEB = "-A INPUT -p tcp -m multiport --dports 80,440:450 -j ACCEPT"
         ([WEB, *ORACLE], ["2377/tcp"]),
         (["-P INPUT DROP", WEB], ["2377/tcp"]),
         (["-A INPUT -s 10.0.0.0/8 -j ACCEPT", *ORACLE], []),
+        (["-P INPUT DROP", "-A INPUT -s 10.0.0.0/8 -m state --state NEW,ESTABLISHED -j ACCEPT"], []),
+        (["-P INPUT DROP", "-A INPUT -p tcp -m tcp ! --dport 25 -j ACCEPT"], []),
+        (["-P INPUT DROP", WEB, "-A INPUT -p udp -m udp --dport 2377 -j ACCEPT"], ["2377/tcp"]),
         (["-P INPUT ACCEPT"], []),
     ],
 )
