@@ -1,8 +1,7 @@
 """`shoal open`: a web UI of an engine and its swarm, in a browser.
 
-The web UI is served from here, on loopback, until Ctrl-C; the daemon may be remote, and needs no setting.
- `--key` asks a daemon with a
-page of its own (`--ui`) for a link instead.
+The web UI is served from here, on loopback, until Ctrl-C; the daemon may be remote, and needs no setting. `--key` asks
+a daemon with a page of its own (`--ui`) for a link instead.
 """
 
 from __future__ import annotations
@@ -22,7 +21,9 @@ from api.client.client import Client
 from api.client.relay import relayed
 from api.errors import Conflict, NotSupported
 from api.types.access import READER, ROLE_HEADER, ROLE_LABEL
+from api.wire.hosts import DEFAULT_HOST
 from base import logsetup
+from cli import output
 from cli.parser import Parser
 from cli.swarm.connection import connect
 from daemon.ui.sessions import Grant
@@ -47,6 +48,8 @@ def main(words: Sequence[str]) -> str:
     parser.add_argument("--key", action="store_true", help="only print a login link for the daemon's own web UI (--ui)")
     given = parser.parse(words)
     user = os.environ.get("SUDO_USER") or getpass.getuser()
+    if not given.host and not given.context:
+        given.host = _own_daemon()
     with connect(given, changes=True) as client:
         client.version, client.timeout_s = "", ASK_S
         if given.key:
@@ -56,6 +59,19 @@ def main(words: Sequence[str]) -> str:
         client.disconnect()
         _open(client, given.port, user, Grant(is_reader=is_reader), read_only=given.read_only)
     return ""
+
+
+def _own_daemon() -> str:
+    """A host with a daemon opens that one's web UI, whatever docker's context is: a login link must not lead to another
+    swarm by surprise. Empty on any other computer."""
+    named = os.environ.get("DOCKER_HOST", "")
+    if named.startswith("unix://"):
+        return named
+    if not os.path.exists(DEFAULT_HOST.removeprefix("unix://")):
+        return ""
+    if named:
+        output.warn("DOCKER_HOST is not a unix socket, so this is the web UI of this host's daemon")
+    return DEFAULT_HOST
 
 
 def _link_of_daemon(client: Client, user: str, *, is_reader: bool) -> str:

@@ -35,7 +35,7 @@ sooner. With `LOOK_S`, it keeps the promise of five seconds."""
 REVOKED: Final = "the client certificate has been revoked"
 EXPIRED: Final = "the client certificate has expired"
 NO_LEADER: Final = (
-    "this manager has no contact with a leader, so it cannot check the client certificate. "
+    "this manager has no contact with a leader, or its disk is too slow, so it cannot check the client certificate. "
     "Use another manager, or this host's own socket"
 )
 

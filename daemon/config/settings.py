@@ -239,9 +239,9 @@ def _read(settings: dict[str, Any], refusals: ConfigErrors) -> Config:
         if isinstance(value, list):
             values[key] = tuple(str(item) for item in value)
     values["open_by_choice"] = False in (settings.get("tls"), settings.get("tlsverify"))
-    # As with dockerd. Whoever names a certificate does not want plain HTTP.
-    if settings.get("tlsverify") is False and "tlscert" in settings:
-        values.setdefault("tls", True)
+    # dockerd would serve TLS. Here that would lock out the clients that work with earlier releases.
+    if settings.get("tlsverify") is False and "tlscert" in settings and "tls" not in settings:
+        idle.append("tlscert: with tlsverify=false the API is plain HTTP; set tls to use the certificate")
     return Config(
         **values,
         containers=containers,

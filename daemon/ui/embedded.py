@@ -81,7 +81,7 @@ class EmbeddedUi:
 
     def new_key(self, user: str, refusal: Callable[[], str], *, is_reader: bool) -> UiKey:
         if self._backend is None:
-            raise NotFound("this daemon serves no web UI: start it with --ui ADDRESS:PORT, or use `shoald open`")
+            raise NotFound("this daemon serves no web UI: start it with --ui ADDRESS:PORT, or use `shoal open`")
         key = self._backend.sessions.new_key(user, Grant(is_reader, refusal))
         return UiKey(address=self._address(), key=key, reader=is_reader)
 

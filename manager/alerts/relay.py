@@ -48,8 +48,11 @@ class Relay:
 
     def _senders(self, receiver: AlertReceiver) -> list[Node]:
         """The last sender first, so that not every message waits for a manager without a path. Then the leader."""
-        managers = [node for node in self._store.view().all(Node) if node.manager_status is not None]
-        ready = [node for node in managers if node.id == self._node_id or node.status.state is NodeState.READY]
+        view = self._store.view()
+        ready = [view.get(Node, self._node_id) or Node(id=self._node_id)]
+        for node in view.all(Node):
+            if node.id != self._node_id and node.manager_status is not None and node.status.state is NodeState.READY:
+                ready.append(node)
         last = self._last_senders.get(receiver.id)
         return sorted(ready, key=lambda node: (node.id != last, node.id != self._node_id, node.shown_name))
 

@@ -102,6 +102,8 @@ def test_a_reload_takes_what_it_can_and_names_the_rest(tmp_path: Path) -> None:
     )
 
 
-def test_a_certificate_turns_tls_on_also_if_clients_are_not_verified(tmp_path: Path) -> None:
-    assert load(tmp_path, None, "--tlsverify=false", "--tlscert=c.pem", "--tlskey=k.pem").tls
-    assert not load(tmp_path, None, "--tlsverify=false").tls
+def test_a_certificate_that_is_not_used_is_reported(tmp_path: Path) -> None:
+    flags = ("--tlsverify=false", "--tlscert=c.pem", "--tlskey=k.pem")
+    (warning,) = load(tmp_path, None, *flags).without_effect
+    assert "the API is plain HTTP" in warning
+    assert load(tmp_path, None, "--tls", *flags).without_effect == ()
