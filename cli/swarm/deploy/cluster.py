@@ -94,7 +94,10 @@ def _with_other_data(
     services = [deployed(view) for view in client.get("/services", list[ServiceView])]
     services = [service for service in services if ONE_OFF not in service.spec.labels]
     all_specs = [*specs, *(service.spec for service in services)]
-    names = (name for spec in all_specs for data in written_data(spec, 1, cluster) for name in sorted(data.names))
+    written = [data for spec in all_specs for data in written_data(spec, replicas_of(spec, None), cluster)]
+    for service in stack.services:  # the file may leave the number of replicas to the swarm
+        written += written_data(service.spec, replicas_of(service.spec, current.get(service.spec.name)), cluster)
+    names = (name for data in written for name in sorted(data.names))
     paths = [path for path in dict.fromkeys(filter(is_path, names)) if path not in searched]
     directories = [*cluster.directories, *_directories(client, paths[:PATHS_MAX]).volumes]
     cluster = replace(cluster, directories=directories, links=_links([*cluster.volumes, *directories]))

@@ -12,8 +12,21 @@ from typing import NamedTuple
 from api.types.mountsharing import is_anonymous, overlap, repository_of
 from api.types.swarm import ServiceSpec
 from cli.swarm.deploy.model import IMAGE_ID, Stack, StackService
-from cli.swarm.deploy.sources import Cluster, Data, copies_of, has_data, is_path, names_of, shown, written_data
-from cli.swarm.deploy.swarm import Deployed
+from cli.swarm.deploy.sources import (
+    Cluster,
+    Data,
+    copies_of,
+    data_of_slots,
+    has_data,
+    is_path,
+    is_per_slot,
+    names_of,
+    shown,
+    slots_of,
+    source_for_all_slots,
+    written_data,
+)
+from cli.swarm.deploy.swarm import Deployed, replicas_of
 
 
 class Findings(NamedTuple):
@@ -32,44 +45,87 @@ def check(stack: Stack, current: Mapping[str, Deployed], cluster: Cluster, leavi
     """`leaving`: the present services that are no longer part of the stack."""
     planned = {service.spec.name: service.spec for service in stack.services}
     staying = {name: service.spec for name, service in current.items() if name not in leaving} | planned
-    still_used = names_of(data for spec in staying.values() for data in _data(spec, cluster))
-    used_now = names_of(data for service in current.values() for data in _data(service.spec, cluster))
-    # After `docker stack rm`, the services of the last deployment are the ones that have the data.
-    gone = [current[name].spec for name in leaving]
-    gone += [spec for name, spec in cluster.removed.items() if name in cluster.last_deployed and name not in planned]
-    of_others = [
-        _Left(spec, data)
-        for spec in gone
-        for data in _data(spec, cluster)
-        if data.names.isdisjoint(still_used) and has_data(cluster, data.place)
-    ]
+    still_used = names_of(
+        data
+        for name, spec in staying.items()
+        for data in written_data(spec, replicas_of(spec, current.get(name)), cluster)
+    )
+    used_now = names_of(data for service in current.values() for data in _of_all_slots(service.spec, cluster))
+    gone = predecessors(stack, current, cluster, leaving)
     found = Findings([], [])
     for service in stack.services:
         spec, before = service.spec, current.get(service.spec.name)
         earlier = before.spec if before is not None else cluster.removed.get(spec.name)
-        old, new = _data(earlier, cluster) if earlier is not None else [], _data(spec, cluster)
-        begun = _without(new, old)
-        own = [_Left(earlier or spec, data) for data in _without(old, new) if has_data(cluster, data.place)]
-        for left in own:
-            successor = _own_successor(left.data, begun, only_data=len(old) == len(new) == 1)
-            if successor is not None:
-                _judge(stack, service, left, successor, cluster, found)
-            elif left.data.names.isdisjoint(still_used):
-                text = f"no longer writes to {shown(left.data.source)}, which keeps the data of {left.data.target}"
-                found.warnings.append(f"{spec.name}: {text}")
-        for left in of_others:
-            # A service that returns to its earlier data may replace a present one that has newer data.
-            for successor in new if before is None and left.owner.name in current else begun:
-                if successor.names.isdisjoint(used_now) and _may_replace(
-                    service, successor, left, only_data=len(new) == 1
-                ):
-                    _judge(stack, service, left, successor, cluster, found)
+        of_service = Findings([], [])
+        for slot in slots_of(replicas_of(spec, before) or replicas_of(earlier or spec, None)):
+            of_slot = Findings([], [])
+            old = _earlier_data(earlier, slot, cluster) if earlier is not None else []
+            new = _data(spec, slot, cluster)
+            begun = _without(new, old)
+            own = [_Left(earlier or spec, data) for data in _without(old, new) if has_data(cluster, data.place)]
+            for left in own:
+                successor = _own_successor(left.data, begun, only_data=len(old) == len(new) == 1)
+                if successor is not None:
+                    _judge(stack, service, left, successor, cluster, of_slot)
+                elif left.data.names.isdisjoint(still_used):
+                    text = f"no longer writes to {shown(left.data.source)}, which keeps the data of {left.data.target}"
+                    of_slot.warnings.append(f"{spec.name}: {text}")
+            for left in _left_by(gone, slot, still_used, cluster):
+                # A service that returns to its earlier data may replace a present one that has newer data.
+                for successor in new if before is None and left.owner.name in current else begun:
+                    is_free = successor.names.isdisjoint(used_now) or _is_of_other_slot(left, successor, cluster)
+                    if is_free and _may_replace(service, successor, left, only_data=len(new) == 1):
+                        _judge(stack, service, left, successor, cluster, of_slot)
+            # The remedy covers all slots, so the reasons of one are enough.
+            if not of_service.risks:
+                of_service.risks.extend(of_slot.risks)
+            of_service.warnings.extend(of_slot.warnings)
+        found.risks.extend(of_service.risks)
+        found.warnings.extend(dict.fromkeys(of_service.warnings))
     return found
 
 
-def _data(spec: ServiceSpec, cluster: Cluster) -> list[Data]:
-    """Of the first replica. Only the nodes' own disks can be asked whether they have data."""
-    return [data for data in written_data(spec, 1, cluster) if data.is_local]
+def predecessors(
+    stack: Stack, current: Mapping[str, Deployed], cluster: Cluster, leaving: Collection[str]
+) -> list[ServiceSpec]:
+    """The services that are no longer part of the stack, and whose data another one may take over."""
+    planned = {service.spec.name for service in stack.services}
+    gone = [current[name].spec for name in leaving]
+    # After `docker stack rm`, the services of the last deployment are the ones that have the data.
+    gone += [spec for name, spec in cluster.removed.items() if name in cluster.last_deployed and name not in planned]
+    return gone
+
+
+def _left_by(gone: Sequence[ServiceSpec], slot: int, still_used: set[str], cluster: Cluster) -> list[_Left]:
+    return [
+        _Left(spec, data)
+        for spec in gone
+        for data in _earlier_data(spec, slot, cluster)
+        if data.names.isdisjoint(still_used) and has_data(cluster, data.place)
+    ]
+
+
+def _data(spec: ServiceSpec, slot: int, cluster: Cluster) -> list[Data]:
+    """Only the nodes' own disks can be asked whether they have data."""
+    return [data for data in data_of_slots(spec, [slot], cluster) if data.is_local]
+
+
+def _earlier_data(spec: ServiceSpec, slot: int, cluster: Cluster) -> list[Data]:
+    """A slot that the service does not have now may have left data, but only under a name of its own."""
+    exists = slot in slots_of(replicas_of(spec, None))
+    return [data for data in _data(spec, slot, cluster) if exists or is_per_slot(spec, data.mount)]
+
+
+def _of_all_slots(spec: ServiceSpec, cluster: Cluster) -> list[Data]:
+    return written_data(spec, replicas_of(spec, None), cluster)
+
+
+def _is_of_other_slot(left: _Left, new: Data, cluster: Cluster) -> bool:
+    """Whether `new` is what another replica of the owner has at the same mount."""
+    if not is_per_slot(left.owner, left.data.mount):
+        return False
+    siblings = (data for data in _of_all_slots(left.owner, cluster) if data.mount == left.data.mount)
+    return not new.names.isdisjoint(names_of(siblings))
 
 
 def _without(candidates: Sequence[Data], others: Sequence[Data]) -> list[Data]:
@@ -104,24 +160,31 @@ def _judge(stack: Stack, service: StackService, left: _Left, new: Data, cluster:
     text = f"{name}: {whose} is in {shown(old.source)}, but it would mount {shown(new.source)}"
     if not copies_of(cluster, new.place):
         if is_same_program:
-            found.risks.append(f"{text}, which is empty. {_remedy(stack, old, new)}")
+            found.risks.append(f"{text}, which is empty. {_remedy(stack, left, new)}")
         else:
             found.warnings.append(f"{text}, which is empty")
     elif not has_data(cluster, new.place):
         # To create the new volume beforehand is the choice to start empty.
         found.warnings.append(f"{text}, which is empty")
+    elif is_same_program and _is_of_other_slot(left, new, cluster):
+        found.risks.append(f"{text}, which belongs to another replica. {_remedy(stack, left, new)}")
     elif stack.is_rollback and is_same_program and not is_path(new.place):
         # Directories often hold a release's files, to which a rollback is meant to return.
-        found.risks.append(f"{text}, which lacks what was written since. {_remedy(stack, old, new)}")
+        found.risks.append(f"{text}, which lacks what was written since. {_remedy(stack, left, new)}")
     else:
         found.warnings.append(f"{text}, which has other files. Whatever you have not copied there stays behind")
 
 
-def _remedy(stack: Stack, old: Data, new: Data) -> str:
+def _remedy(stack: Stack, left: _Left, new: Data) -> str:
+    old = left.data
+    source = source_for_all_slots(left.owner, old.mount)
     if stack.is_rollback:
-        return f"To keep the data, deploy the earlier version from a Compose file that mounts {shown(old.source)}"
+        return f"To keep the data, deploy the earlier version from a Compose file that mounts {shown(source)}"
     if is_anonymous(old.mount):
+        if source != old.source and replicas_of(left.owner, None) > 1:
+            return f'To keep the data, mount an external volume with name: "{source}"'
         return "To keep the data, mount that volume as an external one"
     if is_path(old.place) or is_path(new.place):
-        return f"To keep the data, mount {shown(old.source)} again, or stop the service and move the files"
-    return f"To keep the data, give the volume name: {old.source} in the file"
+        return f"To keep the data, mount {shown(source)} again, or stop the service and move the files"
+    name = source if source == old.source else f'"{source}"'  # YAML needs quotes around a template
+    return f"To keep the data, give the volume name: {name} in the file"

@@ -8,7 +8,16 @@ from api.types.mountsharing import is_anonymous, repository_of
 from api.types.swarm import ServiceSpec
 from cli.swarm.deploy import datachanges
 from cli.swarm.deploy.model import Stack, StackService
-from cli.swarm.deploy.sources import Cluster, has_data, mounts_of, source_of, volume_names, written
+from cli.swarm.deploy.sources import (
+    Cluster,
+    has_data,
+    mounts_of,
+    slots_of,
+    source_for_all_slots,
+    source_of,
+    volume_names,
+    written_data,
+)
 from cli.swarm.deploy.swarm import Deployed, replicas_of
 
 
@@ -25,7 +34,9 @@ def check(
     names = {service.spec.name for service in stack.services}
     others = [current[name].spec for name in leaving]
     others += [spec for name, spec in cluster.removed.items() if name not in names]
-    mounted = {name for service in stack.services for name in volume_names(service.spec, 1)}
+    mounted: set[str] = set()
+    for service in stack.services:
+        mounted |= volume_names(service.spec, replicas_of(service.spec, current.get(service.spec.name)))
     found = []
     for service in stack.services:
         before = current.get(service.spec.name)
@@ -48,7 +59,7 @@ def check(
 def _new_volumes(stack: Stack, service: StackService, before: Deployed | None, cluster: Cluster) -> Iterator[str]:
     spec, replicas = service.spec, replicas_of(service.spec, before)
     used = volume_names(before.spec, replicas_of(before.spec, before)) if before is not None else set()
-    writable = written(spec).values()
+    writable = {data.source for data in written_data(spec, replicas, cluster)}
     # For a service that exists, `datachanges` compares the volume with the one that it replaces.
     returns = stack.is_rollback and before is None and replicas > 0 and not spec.mode.is_job
     for name in sorted(volume_names(spec, replicas) - used):
@@ -97,9 +108,16 @@ def _renamed(
         if not service.build and repository_of(other.task_template) != repository_of(spec.task_template):
             continue  # another program
         for mount in filter(is_anonymous, mounts_of(other)):
-            name = source_of(other, mount)
-            if mount.target in empty and name not in mounted and has_data(cluster, name):
-                yield (
-                    f"{other.name} has {mount.target} in the volume {name}, and this service would get an empty one. "
-                    "To keep the data, mount that volume there as an external one"
-                )
+            names = dict.fromkeys(source_of(other, mount, slot) for slot in slots_of(replicas_of(other, None)))
+            # Replicas that the new service does not have leave their data behind, as when it is scaled down.
+            needed = list(names)[: max(replicas_of(spec, None), 1)]
+            left = [name for name in needed if name not in mounted and has_data(cluster, name)]
+            if mount.target not in empty or not left:
+                continue
+            remedy = "mount that volume there as an external one"
+            if len(names) > 1:
+                remedy = f'mount an external volume with name: "{source_for_all_slots(other, mount)}" there'
+            yield (
+                f"{other.name} has {mount.target} in the volume {left[0]}, and this service would get an empty one. "
+                f"To keep the data, {remedy}"
+            )

@@ -109,11 +109,14 @@ class Deployment:
             removed, removed_last = [*removed, *early], [name for name in removed_last if name not in early]
             found = writers.second_writers(stack, current, cluster, set(orphans) - set(removed))
             self._refuse_writers(found, writers.order_handovers(stack, current, cluster))
+            leaving = sorted({*orphans, *removed, *removed_last})
+            gone = datachanges.predecessors(stack, current, cluster, leaving)
+            if shared := writers.replicas_on_one_volume(stack, current, cluster, gone):
+                raise refusal(", because several replicas would write to the same data", shared)
             placer = Placer(stack, current, cluster, removed)
             self._locations = placer.place()
             self.notes += placer.notes
             self._refuse_writers(writers.other_writers(stack, current, cluster, placer.nodes(), inactive))
-            leaving = sorted({*orphans, *removed, *removed_last})
             self._check_data(placer, datachecks.check(stack, current, cluster, leaving, is_restore=is_restore))
             self._taken_over = writers.taken_over(stack, current, cluster)
             changes = Changes(self._client, stack, current, removed, removed_last)

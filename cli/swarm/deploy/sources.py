@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Final, NamedTuple
 
 import msgspec
@@ -20,6 +20,8 @@ from cli.swarm.deploy.model import StackService, holds_data
 from cli.swarm.deploy.swarm import Deployed, replicas_of
 
 SLOTS_MAX: Final = 1000
+_ANY_SLOT: Final = 918273645
+"""Stands for the slot while the rest of a template is expanded."""
 
 
 class Data(NamedTuple):
@@ -81,8 +83,7 @@ def mounts_of(spec: ServiceSpec) -> list[Mount]:
 
 def volume_names(spec: ServiceSpec, replicas: int) -> set[str]:
     volumes = [mount for mount in mounts_of(spec) if is_local_volume(mount)]
-    slots = range(1, min(max(replicas, 1), SLOTS_MAX) + 1)
-    return {name for slot in slots for mount in volumes if (name := source_of(spec, mount, slot))}
+    return {name for slot in slots_of(replicas) for mount in volumes if (name := source_of(spec, mount, slot))}
 
 
 def source_of(spec: ServiceSpec, mount: Mount, slot: int = 1) -> str:
@@ -91,6 +92,20 @@ def source_of(spec: ServiceSpec, mount: Mount, slot: int = 1) -> str:
         known = templates.names(service_name=spec.name, labels=spec.labels, slot=slot)
         return templates.expand(mount.source, known, "volume")
     return ""
+
+
+def source_for_all_slots(spec: ServiceSpec, mount: Mount) -> str:
+    """What a file must say to give each replica of any service the data that it has in this one."""
+    return source_of(spec, mount, _ANY_SLOT).replace(str(_ANY_SLOT), "{{.Task.Slot}}")
+
+
+def is_per_slot(spec: ServiceSpec, mount: Mount) -> bool:
+    return source_of(spec, mount, 1) != source_of(spec, mount, 2)
+
+
+def slots_of(replicas: int) -> range:
+    """A service at scale 0 keeps the data of its first slot."""
+    return range(1, min(max(replicas, 1), SLOTS_MAX) + 1)
 
 
 def bound_paths(spec: ServiceSpec) -> set[str]:
@@ -109,12 +124,16 @@ def written(spec: ServiceSpec) -> dict[str, str]:
 
 def written_data(spec: ServiceSpec, replicas: int, cluster: Cluster) -> list[Data]:
     """What this many replicas write to, also on shared storage."""
+    return data_of_slots(spec, slots_of(replicas), cluster)
+
+
+def data_of_slots(spec: ServiceSpec, slots: Sequence[int], cluster: Cluster) -> list[Data]:
     found = []
     for mount in mounts_of(spec):
         if not is_persistent(mount) or mount.read_only or (mount.type == "bind" and not holds_data(mount.source)):
             continue
-        slots = range(1, min(max(replicas, 1), SLOTS_MAX) + 1) if "{{" in mount.source else [1]
-        for source in dict.fromkeys(source_of(spec, mount, slot) for slot in slots):
+        distinct = slots if "{{" in mount.source else [1]
+        for source in dict.fromkeys(source_of(spec, mount, slot) for slot in distinct):
             if source:
                 place = place_of(replace(mount, source=source))
                 names = {source, place, *cluster.links.get(source, ()), *cluster.links.get(place, ())}

@@ -2,16 +2,29 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from graphlib import CycleError, TopologicalSorter
 from typing import NamedTuple
 
+from api.types.lease import is_exclusive
 from api.types.mountsharing import is_same_program, overlap
 from api.types.swarm import ServiceSpec
 from api.types.volumelocations import SHARE_LABEL
 from api.wire import httplabels
-from cli.swarm.deploy.model import STACK, Stack, StackService
-from cli.swarm.deploy.sources import Cluster, Data, gained, in_use, names_of, shown, written_data
+from cli.swarm.deploy.model import STACK, VOLUMES, Stack, StackService
+from cli.swarm.deploy.sources import (
+    Cluster,
+    Data,
+    gained,
+    has_data,
+    in_use,
+    is_path,
+    is_per_slot,
+    names_of,
+    shown,
+    source_for_all_slots,
+    written_data,
+)
 from cli.swarm.deploy.swarm import Deployed, replicas_of
 
 
@@ -40,6 +53,44 @@ def second_writers(
                     f"writes to {shown(nested[0].source)}"
                 )
     return found
+
+
+def replicas_on_one_volume(
+    stack: Stack, current: Mapping[str, Deployed], cluster: Cluster, gone: Sequence[ServiceSpec]
+) -> list[str]:
+    """Why several replicas of a protected service would get the data that one replica has had to itself. `gone`: see
+    `datachanges.predecessors`."""
+    refusals = []
+    for service in stack.services:
+        spec, before = service.spec, current.get(service.spec.name)
+        moves = spec.labels.get(VOLUMES) == "move"
+        is_protected = moves or "shoal.backup" in spec.labels or is_exclusive(spec.labels)
+        # A rollback returns to sharing that has run before.
+        if stack.is_rollback or not is_protected or spec.labels.get(SHARE_LABEL) == "true":
+            continue
+        if replicas_of(spec, before) < 2:
+            continue
+        common = [data for data in written_data(spec, 1, cluster) if not is_per_slot(spec, data.mount)]
+        earlier = before.spec if before is not None else cluster.removed.get(spec.name)
+        for owner in gone if earlier is None else [earlier, *gone]:
+            replicas = replicas_of(owner, None)
+            taken = _among(written_data(owner, replicas, cluster), common)
+            per_slot = [data for data in taken if is_per_slot(owner, data.mount)]
+            volumes = [data for data in taken if not is_path(data.place) and has_data(cluster, data.place)]
+            if per_slot and replicas > 1:
+                data = per_slot[0]
+                remedy = f'For data per replica, write "{source_for_all_slots(owner, data.mount)}" in the file'
+            elif volumes and moves and replicas == 1 and before is None:
+                # The scheduler keeps replicas apart that are added later, but not those that are created together.
+                data, remedy = volumes[0], "Deploy it with one replica first"
+            else:
+                continue
+            refusals.append(
+                f"{spec.name}: all its replicas would mount {shown(data.source)}, which has the data of one replica of "
+                f'{owner.name}. {remedy}. If they may write at once, set the label {SHARE_LABEL}: "true"'
+            )
+            break
+    return refusals
 
 
 def other_writers(

@@ -81,3 +81,33 @@ def test_a_dropped_mount_gets_a_warning() -> None:
 @pytest.mark.parametrize("source", ["bound", "/srv/link"])
 def test_another_name_of_a_directory_is_no_change(source) -> None:
     assert check({"db": at(source)}, before={"db": at("/p/dir")}, directories=[copy("/p/dir", "m1")]) == ([], [])
+
+
+PER_SLOT = "d{{.Task.Slot}}"
+SLOTS = [copy("d1", "w1", "s_db.1"), copy("d2", "w2", "s_db.2")]
+
+
+@pytest.mark.parametrize("key", ["db", "pg"])
+@pytest.mark.parametrize("source", ["new{{.Task.Slot}}", "d1", "d2"])
+def test_every_slot_keeps_its_volume_and_the_hint_names_the_template(key, source) -> None:
+    before = {"db": at(PER_SLOT, replicas=2)}
+    (risk,) = check({key: at(source, replicas=2)}, *SLOTS, before=before).risks
+    assert f'give the volume name: "{PER_SLOT}" in the file' in risk
+    assert check({key: at(PER_SLOT, replicas=2)}, *SLOTS, before=before) == ([], [])
+
+
+def test_the_hint_has_the_earlier_name_of_a_renamed_service() -> None:
+    service = at("{{.Service.Name}}-{{.Task.Slot}}", replicas=2)
+    (risk,) = check({"pg": service}, copy("s_db-2", "w1"), before={"db": service}).risks
+    assert 'name: "s_db-{{.Task.Slot}}"' in risk
+
+
+def test_a_rollback_does_not_return_the_second_slot_to_an_outdated_volume() -> None:
+    before = {"db": at("d1", replicas=2)}
+    (risk,) = check({"db": at(PER_SLOT, replicas=2)}, *SLOTS, before=before, rollback=True).risks
+    assert "volume d2, which lacks what was written since" in risk
+
+
+def test_slots_that_come_or_go_lose_no_data() -> None:
+    assert check({"db": at(PER_SLOT, replicas=2)}, SLOTS[0], before={"db": at("d1")}) == ([], [])
+    assert check({"db": at("d1")}, *SLOTS, before={"db": at(PER_SLOT, replicas=2)}) == ([], [])

@@ -11,7 +11,7 @@ from api.types.volumelocations import SHARE_LABEL
 from cli.swarm.deploy import writers
 from cli.swarm.deploy.model import STACK
 from cli.swarm.deploy.sources import Cluster, Writer
-from tests.unit.cli.deploy.test_placement import NODES, mounting, present, stack_of
+from tests.unit.cli.deploy.test_placement import NODES, copy, mounting, present, stack_of
 
 LINKS = {"/srv/link": {"/p/dir"}, "external": {"/p/dir"}}
 SAME_DATA = pytest.mark.parametrize(
@@ -100,3 +100,18 @@ def test_a_service_of_a_profile_that_is_not_enabled_counts_as_another_writer() -
     cluster, nodes = cluster_with(others=[Writer(current["s_db"].spec, {"m1"})]), {"s_pg": {"m1"}}
     assert "docker service rm s_db" in writers.other_writers(stack, current, cluster, nodes, ["s_db"]).refusals[0]
     assert writers.other_writers(stack, current, cluster, nodes) == ([], []), "the file has both"
+
+
+def on_one_volume(key, before, labels) -> list[str]:
+    stack, current = stack_of({key: mounting("d1", replicas=2, labels=labels)}), present({"db": before})
+    gone = [] if key == "db" else [current["s_db"].spec]
+    return writers.replicas_on_one_volume(stack, current, cluster_with(volumes=[copy("d1", "w1")]), gone)
+
+
+@pytest.mark.parametrize("key", ["db", "pg"])
+def test_replicas_of_a_protected_service_do_not_get_the_volume_of_one_slot(key) -> None:
+    per_slot, move = mounting("d{{.Task.Slot}}", replicas=2), {"shoal.volumes": "move"}
+    assert 'write "d{{.Task.Slot}}" in the file' in on_one_volume(key, per_slot, move)[0]
+    assert not on_one_volume(key, per_slot, move | {SHARE_LABEL: "true"})
+    assert not on_one_volume(key, mounting("d1", replicas=2), move)
+    assert bool(on_one_volume(key, mounting("d1"), move)) == (key == "pg")
