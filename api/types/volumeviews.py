@@ -22,6 +22,7 @@ class TransferView(Api, kw_only=True):
     message: str = ""
     """Why it waits, or why it failed."""
     source: str = ""
+    source_has_left: bool = False
     lost_since: str = ""
     """For a failover: writes after this time are not in the standby copy."""
     old_copies: list[str] = []
@@ -98,7 +99,7 @@ class PathsBody(Api, kw_only=True):
 
 class Images(Api, kw_only=True):
     images: list[str] = []
-    """Their IDs."""
+    """Their IDs or names."""
 
 
 class TransferBody(Api, kw_only=True):
@@ -109,6 +110,8 @@ class TransferBody(Api, kw_only=True):
     dry_run: bool = False
     copies: list[str] = []
     """For an adoption: volumes on the node that take the place of the service's own, as `COPY` or `VOLUME=COPY`."""
+    allow_empty_volumes: bool = False
+    """Go on although the target lacks the files of a directory to which the service writes."""
 
 
 class BackupBody(Api, kw_only=True):
@@ -128,6 +131,8 @@ class BackupBody(Api, kw_only=True):
     """The name of the one restored volume."""
     replace: bool = False
     new_repository: bool = False
+    allow_empty_volumes: bool = False
+    """As in `TransferBody`."""
 
 
 class SnapshotView(Api, kw_only=True):

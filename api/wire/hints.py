@@ -36,6 +36,19 @@ def _or_add_node(task: Task) -> str:
     return "" if _local_volumes(task) else ", or add a node"
 
 
+def _unavailable(task: Task) -> str:
+    text = "start a down node, or run docker node update --availability active on a drained one (see docker node ls)"
+    service = task.service_name if task.slot <= 1 else f"{task.service_name} --slot {task.slot}"
+    commands = []
+    if "shoal.volumes.standby" in task.labels:
+        commands.append(f"shoal volume failover {service}")
+    if "shoal.backup" in task.labels:
+        commands.append(f"shoal volume restore --replace {service}")
+    if commands and _local_volumes(task):
+        text += f". If the node with its data does not come back, run {' or '.join(commands)}"
+    return text
+
+
 def _reserved(task: Task) -> str:
     wanted = (task.spec.resources.reservations if task.spec.resources is not None else None) or Resources()
     parts = [f"{wanted.nano_cpus / 1e9:g} CPUs"] if wanted.nano_cpus else []
@@ -106,12 +119,7 @@ def _always(text: str) -> Callable[[Task], str]:
 
 _HINTS: Final[tuple[tuple[str, Callable[[Task], str]], ...]] = (
     # from the scheduler
-    (
-        "not available for new tasks",
-        _always(
-            "start a down node, or run docker node update --availability active on a drained one (see docker node ls)"
-        ),
-    ),
+    ("not available for new tasks", _unavailable),
     ("insufficient resources", _reserved),
     ("an older release", _always("upgrade shoald on these nodes")),
     ("waiting for service", _always("run docker service ps on that service to see why its tasks are not running")),

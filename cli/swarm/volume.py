@@ -98,7 +98,9 @@ def _parser() -> Parser:
         each.add_argument(
             "--node", default="", metavar=NODE, help="the node to use; by default the node with the service's volumes"
         )
-        each.set_defaults(volume=[], keep="", snapshot="", to="", replace=False, new_repository=False)
+        each.set_defaults(
+            volume=[], keep="", snapshot="", to="", replace=False, new_repository=False, allow_empty_volumes=False
+        )
     for each in (backup, restore):
         each.add_argument("--volume", action="append", help="only this volume; can be repeated")
     backup.add_argument("--keep", default="", help="with --repository: a retention rule such as daily=7,weekly=4")
@@ -113,6 +115,10 @@ def _parser() -> Parser:
     )
     for each in (move, failover, adopt, backup, backups, restore):
         each.add_argument("--slot", type=int, default=0, help="the replica, for a service with several")
+    for recovery in (failover, adopt, restore):
+        recovery.add_argument(
+            "--allow-empty-volumes", action="store_true", help="also if the node lacks a directory of the service"
+        )
     for each in (move, failover, backup):
         each.add_argument("-d", "--detach", action="store_true", help="do not wait for completion")
     return parser
@@ -159,7 +165,13 @@ def _move(client: Client, given: argparse.Namespace) -> str:
 
 
 def _failover(client: Client, given: argparse.Namespace) -> str:
-    body = TransferBody(service=given.service, slot=given.slot, force=given.force, dry_run=given.dry_run)
+    body = TransferBody(
+        service=given.service,
+        slot=given.slot,
+        force=given.force,
+        dry_run=given.dry_run,
+        allow_empty_volumes=given.allow_empty_volumes,
+    )
     started = _post(client, "/failover", TransferView, body)
     loss = text.loss(started, time.time_ns())
     if given.dry_run or given.detach:
@@ -169,6 +181,8 @@ def _failover(client: Client, given: argparse.Namespace) -> str:
     if failure := start_failure(client, given.service, started):
         raise Unavailable(f"the standby copy on {started.target} is now the current copy, but {failure}")
     kept = f"{started.source} keeps its data as {', '.join(started.old_copies)} until you remove it"
+    if started.source_has_left:
+        kept = "The node that had the data has left the swarm, and its copy is not used if it joins again"
     onward = onward_move(client, given.service, started)
     if onward:
         return f"the standby copy on {started.target} became the current copy. {kept}\n{onward}"
@@ -177,7 +191,12 @@ def _failover(client: Client, given: argparse.Namespace) -> str:
 
 def _adopt(client: Client, given: argparse.Namespace) -> str:
     body = TransferBody(
-        service=given.service, slot=given.slot, node=given.node, copies=given.copy or [], dry_run=given.dry_run
+        service=given.service,
+        slot=given.slot,
+        node=given.node,
+        copies=given.copy or [],
+        dry_run=given.dry_run,
+        allow_empty_volumes=given.allow_empty_volumes,
     )
     started = _post(client, "/adopt", TransferView, body)
     output.warn(started.warning)
@@ -237,6 +256,7 @@ def _backup_body(given: argparse.Namespace) -> BackupBody:
         target=given.to,
         replace=given.replace,
         new_repository=given.new_repository,
+        allow_empty_volumes=given.allow_empty_volumes,
     )
 
 

@@ -71,6 +71,12 @@ def onward_move(client: Client, service: str, transfer: TransferView) -> str:
 
 def _tasks_on_volumes(client: Client, service: ServiceView, transfer: TransferView) -> list[TaskView]:
     tasks = [task for task in retried(lambda: tasks_of(client, service.id)) if task.desired_state != "remove"]
+    replicas = (service.spec.get("Mode", {}).get("Replicated") or {}).get("Replicas")
+    if replicas is not None:
+        # A slot that was scaled away may keep the task of a lost node, and gets no other one.
+        wanted = {task.slot for task in tasks if task.desired_state in ("ready", "running")}
+        if len(wanted) >= replicas:
+            tasks = [task for task in tasks if task.slot in wanted]
     if not transfer.slots:  # a manager of an earlier release does not name them
         return tasks
     return [task for task in tasks if f"{service.spec['Name']}.{task.slot}" in transfer.slots]

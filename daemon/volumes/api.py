@@ -32,6 +32,7 @@ from api.wire.volumenames import is_bind_name, old_copy_name
 from base.ids import swarm_id
 from daemon.swarm.node import SwarmMember
 from daemon.volumes import adoption, listing
+from daemon.volumes.directories import require_files
 from manager import operations as ops
 from manager.controlapi.lookup import find_node, find_service
 from manager.labels.volumelabels import MAX_FREEZE, duration_of, volume_names
@@ -39,6 +40,7 @@ from manager.manager import Manager
 from manager.spec.peers import address_of, has_peer_channel
 from manager.store.view import View
 from manager.volumes import backups
+from manager.volumes.locations import directories_left_behind
 from manager.volumes.membership import node_name
 from manager.volumes.requests import chosen_slot
 from manager.volumes.targets import is_ready, serving_nodes
@@ -172,7 +174,9 @@ class VolumeApi:
         return await self._start(_request(TransferKind.MOVE, body), dry_run=body.dry_run)
 
     async def failover(self, body: TransferBody) -> TransferView:
-        return await self._start(_request(TransferKind.FAILOVER, body), dry_run=body.dry_run)
+        return await self._start(
+            _request(TransferKind.FAILOVER, body), dry_run=body.dry_run, allow_empty=body.allow_empty_volumes
+        )
 
     async def adopt(self, body: TransferBody) -> TransferView:
         request, manager = _request(TransferKind.RESTORE, body), self._manager()
@@ -185,13 +189,45 @@ class VolumeApi:
         present = (await self._ask(view, node.id, Query())).volumes
         restored = adoption.replacements(volume_names(service, slot), body.copies, present, node_name(view, node.id))
         request = replace(request, service=service.spec.name, slot=slot, restored=restored, adopts=True)
-        return await self._start(request, dry_run=body.dry_run)
+        return await self._start(request, dry_run=body.dry_run, allow_empty=body.allow_empty_volumes)
 
-    async def _start(self, request: TransferRequest, *, dry_run: bool) -> TransferView:
+    async def _start(self, request: TransferRequest, *, dry_run: bool, allow_empty: bool = False) -> TransferView:
         manager = self._manager()
         manager.control.require_level(3, f"a {request.kind.value} of volumes")
+        # A move is allowed only for a service whose label says that other nodes have its directories too.
+        if request.kind is not TransferKind.MOVE and not allow_empty:
+            planned: VolumeSet = await manager.execute(ops.TransferVolumes(request=request, dry_run=True))
+            await self._require_directories(await manager.current_view(), planned)
         started: VolumeSet = await manager.execute(ops.TransferVolumes(request=request, dry_run=dry_run))
         return listing.transfer_view(manager.store.view(), started)
+
+    async def _require_directories(self, view: View, planned: VolumeSet) -> None:
+        assert planned.transfer is not None
+        target = planned.transfer.target
+        needed = directories_left_behind(view, planned, target)
+        node = view.get(Node, target)
+        if not needed or node is None or (node.description is not None and node.description.level < HISTORY_LEVEL):
+            return  # a node of release 0.2.0 cannot be asked
+        require_files(view, target, needed, await self._filled(view, needed))
+
+    async def _filled(self, view: View, paths: Collection[str]) -> dict[str, list[VolumeInfo]]:
+        node_ids = [node.id for node in view.all(Node) if is_ready(node)]
+        found, _ = await self._inventories(view, node_ids, Query(paths=sorted(paths)))
+        return found
+
+    async def _node_with_directories(self, view: View, body: BackupBody, chosen: str) -> str:
+        """For a restore after the loss of a node: one to which the user has copied the service's directories."""
+        sets = [found for found, slot in _sets_of(view, body.name) if body.slot in (0, slot)]
+        if len(sets) != 1 or is_ready(view.get(Node, sets[0].node_id)):
+            return chosen
+        needed = directories_left_behind(view, sets[0], chosen)
+        if not needed:
+            return chosen
+        filled = await self._filled(view, needed)
+        complete = [
+            node_id for node_id in serving_nodes(view, sets[0])[0] if len(filled.get(node_id, ())) == len(needed)
+        ]
+        return complete[0] if len(complete) == 1 else chosen
 
     async def transfer(self, transfer_id: str) -> TransferView:
         if (found := listing.find_transfer(await self._manager().current_view(), transfer_id)) is None:
@@ -261,6 +297,8 @@ class VolumeApi:
         _required_name(body)
         view = await self._view()
         node_id = self._chosen_node(view, body)
+        if view is not None and body.replace and not body.node:
+            node_id = await self._node_with_directories(view, body, node_id)
         node = node_name(view, node_id) if view is not None else socket.gethostname()
         snapshots = await self._snapshots(view, node_id, body)
         if not body.snapshot and not body.slot:
@@ -275,7 +313,8 @@ class VolumeApi:
             kind=TransferKind.RESTORE, service=body.name, slot=slot or 0, node=node_id, restored=replaced
         )
         if by_leader:
-            await self._start(request, dry_run=True)  # a refusal comes before the download
+            # A refusal comes before the download.
+            await self._start(request, dry_run=True, allow_empty=body.allow_empty_volumes)
         order = RestoreOrder(snapshot=snapshot.id, names=names, replace=body.replace and not by_leader)
         result = await self._ask(view, node_id, Query(repository=_repository(view, body), restore=order))
         return Restored(
@@ -283,7 +322,9 @@ class VolumeApi:
             node=node,
             volumes=[name if name in replaced else new for name, new in names.items()],
             set_aside=result.set_aside,
-            transfer=await self._start(request, dry_run=False) if by_leader else None,
+            transfer=await self._start(request, dry_run=False, allow_empty=body.allow_empty_volumes)
+            if by_leader
+            else None,
         )
 
 

@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping, Sequence
 
 from msgspec.structs import replace
 
-from api.types.objects import BackupStatus, Service
+from api.types.objects import BackupStatus, Node, Service
 from api.types.volumelocations import NODE_IS
 from api.types.volumepeers import VolumeInfo
 from api.types.volumesets import OldCopy, OldCopyKind, Progress, Standby, Transfer, TransferKind, VolumeSet
@@ -167,6 +167,7 @@ def transfer_view(view: View, volume_set: VolumeSet) -> TransferView:
         kind=transfer.kind.value,
         state=transfer.phase.value,
         source=node_name(view, volume_set.node_id),
+        source_has_left=view.get(Node, volume_set.node_id) is None,
         target=node_name(view, transfer.target),
         volumes=volume_set.volumes,
         slots=_names(volume_set),

@@ -49,7 +49,7 @@ class SwarmVolumes:
         await self._owner.close()
 
     def _loaded(self) -> NodeVolumes:
-        from worker.distribution.local import has_image
+        from worker.distribution.local import has_image_or_name
         from worker.volumes.local import LocalVolumes
         from worker.volumes.node import NodeVolumes
 
@@ -57,7 +57,7 @@ class SwarmVolumes:
             engine = self._engine
             local = LocalVolumes(engine.volumes, engine.containers, engine.runtime, self._frozen)
             self._node = NodeVolumes(
-                local, self._config.data_root / "restic", lambda image: has_image(engine.store.index, image)
+                local, self._config.data_root / "restic", lambda image: has_image_or_name(engine.store.index, image)
             )
         return self._node
 

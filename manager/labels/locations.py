@@ -74,6 +74,8 @@ def _at_location(view: View, task: Task, location: DataLocation) -> NodeLimit | 
             return None
     if node is None:
         reason = f"its data {location.name} is on node {location.node_id}, which has left the swarm"
+        if location.name.startswith("/"):
+            reason += ". Copy the directory to another node, and run shoal deploy"
     else:
         reason = f"its data {location.name} is on node {node.shown_name}"
     return NodeLimit(only=location.node_id, reason=reason)

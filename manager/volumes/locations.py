@@ -8,12 +8,13 @@ from typing import Final
 from msgspec.structs import replace
 
 from api.errors import InvalidArgument
-from api.types.mountsharing import is_system_path
+from api.types.mountsharing import is_system_path, place_of, written_directories
 from api.types.objects import Node, Service, Task, TaskState
 from api.types.stacks import STACK_LABEL, StackRevision
-from api.types.swarm import ServiceSpec, TaskSpec
+from api.types.swarm import Mount, ServiceSpec, TaskSpec
 from api.types.volumelocations import LOCATION_LABEL, NODE_IS, DataLocation, Locations, location_id
 from api.types.volumesets import VolumeSet
+from api.wire import templates
 from base.clock import NS
 from manager.labels import revisions
 from manager.labels.definitions import is_pinned
@@ -121,6 +122,39 @@ def _constrained_to(spec: ServiceSpec, source: str, target: str) -> ServiceSpec:
     constraints = [NODE_IS + target if text == NODE_IS + source else text for text in placement.constraints]
     template = replace(spec.task_template, placement=replace(placement, constraints=constraints))
     return replace(spec, task_template=template)
+
+
+def directories_left_behind(view: View, volume_set: VolumeSet, target: str) -> dict[str, tuple[str, str]]:
+    """The directories of the services that go with the set's volumes to the node `target`. By path: the service that
+    writes to it, and the node on which it has done so."""
+    stored = view.get(VolumeSet, volume_set.id)
+    source = stored.node_id if stored is not None else ""
+    changes = following(view, source, replace(volume_set, node_id=target), 0)
+    moved = {change.id for change in changes if isinstance(change, DataLocation)}
+    members = {service.id for service, _ in services_of(view, volume_set)}
+    found = {}
+    for service in view.all(Service):
+        location = location_of(view, service.spec.labels)
+        if location is not None and location.id in moved:
+            origin = location.node_id
+        elif service.id in members and source not in ("", target):
+            origin = source
+        else:
+            continue
+        slots = [member.slot for member in volume_set.members if member.service == service.spec.name]
+        for mount in _data_directories(service.spec, is_located=location is not None):
+            for slot in slots or [1]:
+                known = templates.names(service_name=service.spec.name, labels=service.spec.labels, slot=slot)
+                found[templates.expand(place_of(mount), known, "volume")] = (service.spec.name, origin)
+    return found
+
+
+def _data_directories(spec: ServiceSpec, *, is_located: bool) -> Iterator[Mount]:
+    for mount in written_directories(spec.task_template.container_spec.mounts):
+        is_created = mount.bind_options is not None and mount.bind_options.create_mountpoint
+        # Otherwise a node rejects the task until a user has created the directory, which is the choice to use it.
+        if (is_created or is_located) and mount.source.startswith("/"):
+            yield mount
 
 
 def needed_directory(view: View, volume_set: VolumeSet) -> str:

@@ -18,6 +18,7 @@ from manager.labels.volumesets import arguments_for, loss, ways_back
 from manager.spec.checks import key, service_problem
 from manager.store.view import View
 from manager.volumes import backups, standby
+from manager.volumes.locations import needed_directory
 from manager.volumes.membership import node_name, services_of
 from manager.volumes.targets import is_intact, is_ready
 
@@ -210,6 +211,11 @@ def _standby(view: View, volume_set: VolumeSet, now: int) -> Iterator[Finding]:
 
 
 def _refresh_hint(view: View, volume_set: VolumeSet, state: Standby) -> str:
+    if not state.target and needed_directory(view, volume_set):
+        return (
+            "a standby copy has only volumes: keep the directory's files in a volume, or remove the label "
+            f"{labels.STANDBY}"
+        )
     if not state.target:
         return (
             "provide another node that can run the service: docker node update --availability active NODE ends a "

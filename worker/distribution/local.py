@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 
-from api.errors import InvalidArgument
+from api.errors import InvalidArgument, ShoalError
 from api.types.swarm import PinnedImage
 from worker.engine.images import reference as references
 from worker.engine.images.model import BUILT_IN, Index
@@ -74,6 +74,13 @@ def own_copy(index: Index, pin: PinnedImage, node_id: str) -> str | None:
 
 def has_image(index: Index, image: str) -> bool:
     return image in index.images and not index.images[image].removed
+
+
+def has_image_or_name(index: Index, text: str) -> bool:
+    try:
+        return has_image(index, text) or index.find(text) is not None
+    except ShoalError:  # an invalid or ambiguous name
+        return False
 
 
 def from_registry(index: Index, name: Reference, image: str) -> tuple[str, str] | None:

@@ -101,7 +101,8 @@ class Copies:
             if (record := self._store.find(name)) is not None and record.generation != generation:
                 raise Conflict(
                     f"node {socket.gethostname()} has another volume named {name}, which is never overwritten. "
-                    "Look at its content: shoal volume adopt makes it the service's data"
+                    f"Look at its content. If it is outdated, run docker volume rm {name} on that node, and try again. "
+                    "If it is the right data, shoal volume adopt makes it the service's"
                 )
 
     async def install(self, copy_id: str, complete: Complete, generation: int, *, as_old: bool = False) -> None:

@@ -19,12 +19,12 @@ from api.types.volumeviews import Images
 from cli import output
 from cli.parser import Parser
 from cli.progress import Progress
-from cli.swarm.deploy import datachanges, datachecks, writers
+from cli.swarm.deploy import datachanges, datachecks, images, writers
 from cli.swarm.deploy.changes import Changes, remove_old_versions
 from cli.swarm.deploy.cluster import survey
-from cli.swarm.deploy.handover import wait_for_removed_writers
+from cli.swarm.deploy.handover import has_started, wait_for_removed_writers
 from cli.swarm.deploy.lock import Lock, history_of
-from cli.swarm.deploy.model import Stack
+from cli.swarm.deploy.model import IMAGE_ID, Stack, StackService
 from cli.swarm.deploy.notes import grouped
 from cli.swarm.deploy.placement import Placer
 from cli.swarm.deploy.readback import changes_by_others
@@ -86,6 +86,8 @@ class Deployment:
         """Those to which the services of the last plan refer."""
         self._taken_over: set[str] = set()
         """The data to which the services of the last plan begin to write."""
+        self._successors: dict[str, list[StackService]] = {}
+        """For each service that the last plan removes, those that take over its data."""
 
     def plan(
         self,
@@ -119,6 +121,9 @@ class Deployment:
             self._refuse_writers(writers.other_writers(stack, current, cluster, placer.nodes(), inactive))
             self._check_data(placer, datachecks.check(stack, current, cluster, leaving, is_restore=is_restore))
             self._taken_over = writers.taken_over(stack, current, cluster)
+            self._successors = writers.successors(stack, current, cluster, removed)
+            if not is_restore:
+                self._require_successor_images(current)
             changes = Changes(self._client, stack, current, removed, removed_last)
             refusals = changes.check(show_values=self._given.show_values)
             self.notes += changes.notes
@@ -130,6 +135,31 @@ class Deployment:
         if refusals:
             raise refusal("", refusals)
         return changes
+
+    def _require_successor_images(self, current: Mapping[str, Deployed]) -> None:
+        """A service is removed before its successor exists, so its node cannot get the new image beforehand."""
+        reasons = []
+        for name, successors in self._successors.items():
+            present = current[name].spec.task_template.container_spec.image
+            for service in successors:
+                container = service.spec.task_template.container_spec
+                if service.build or IMAGE_ID in container.labels or container.image == present:
+                    continue
+                if reason := images.why_unavailable(self._client, container.image):
+                    reasons.append(
+                        f"{service.spec.name}: replaces {name}, but no node can get {container.image}: {reason}"
+                    )
+        if reasons:
+            raise refusal("", reasons, "Check the image's name. If its registry needs a login, run docker login")
+
+    def _has_unused_data(self) -> bool:
+        """After a failure: whether a service was removed for successors that have not started. Its data is then as it
+        has left it, so it can return."""
+        for successors in self._successors.values():
+            names = [service.spec.name for service in successors]
+            if not any(has_started(self._client, name, self._name, self._taken_over) for name in names):
+                return True
+        return False
 
     def _refuse_writers(self, found: writers.Findings, more: Sequence[str] = ()) -> None:
         self.notes += found.warnings
@@ -198,6 +228,10 @@ class Deployment:
         if self._given.dry_run:
             return "dry run: nothing was deployed" if changes.lines else "nothing would change"
         before = history_of(self._client, self._name).present if atomic else None
+        before_handover = None
+        if self._successors and not atomic:
+            with contextlib.suppress(NotSupported):
+                before_handover = history_of(self._client, self._name).present
         self._wait_for_jobs(changes)
         revision.services, revision.removed = changes.changed_specs(), changes.removed_names
         self._lock.begin(revision)
@@ -206,6 +240,9 @@ class Deployment:
         except Cancelled:
             raise
         except ShoalError as error:
+            with contextlib.suppress(ShoalError):
+                if before_handover is not None and self._has_unused_data():
+                    before = before_handover
             raise self._failed(error, changes, before) from None
         self._lock.finish(Result.SUBMITTED if self._given.detach else Result.SUCCEEDED)
         self._clean_up()

@@ -15,6 +15,8 @@ from api.errors import Conflict
 from api.types.swarm_views import NodeView, ServiceView, TaskView
 from cli import output
 from cli.swarm.deploy.retry import retried
+from cli.swarm.deploy.swarm import services_of
+from cli.swarm.services import tasks_of
 
 POLL_S: Final = 0.2
 _ACTIVE: Final = ("assigned", "accepted", "preparing", "ready", "starting", "running")
@@ -33,6 +35,17 @@ def wait_for_removed_writers(client: Client, sources: Collection[str], timeout_s
             output.note(f"waiting for {what} to end")
         told = True
         time.sleep(POLL_S)
+
+
+def has_started(client: Client, successor: str, stack: str, sources: Collection[str]) -> bool:
+    """Whether a task of this service has had a container on the data, or may still get one."""
+    service = services_of(client, stack).get(successor)
+    if service is None:
+        return False
+    tasks = [task for task in tasks_of(client, service.id) if _writes(task, sources)]
+    if any(task.status.container_status and task.status.container_status.container_id for task in tasks):
+        return True
+    return bool(tasks) and not any(task.status.state == "rejected" for task in tasks)
 
 
 def _removed_writers(client: Client, sources: Collection[str]) -> list[TaskView]:

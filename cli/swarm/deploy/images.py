@@ -3,19 +3,24 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from typing import Final
 from urllib.parse import quote
 
 from msgspec.structs import replace
 
 from api.client.client import Client
-from api.errors import InvalidArgument, NotFound, ShoalError
+from api.errors import InvalidArgument, NotFound, NotSupported, ShoalError
+from api.types.auth import LOGIN_REFUSED
 from api.types.distribution import Distribution, ImageVolumes
 from api.types.image import ImageBrief
 from api.types.swarm import ServiceSpec
+from api.types.volumeviews import Images
 from base.clock import rfc3339nano
 from cli.swarm.deploy.model import IMAGE, IMAGE_ID, StackService, tagged
 from cli.swarm.deploy.swarm import Deployed
 from cli.swarm.logins import auth_header
+
+_DENIED: Final = ("manifest unknown", "unauthorized", "denied", LOGIN_REFUSED)
 
 
 def pin(
@@ -54,6 +59,21 @@ def pin(
             raise InvalidArgument(f"cannot look up {name} for {service.spec.name}: {error.message}") from None
         return f"{service.spec.name}: cannot look up {name}, so each node uses its own copy or pulls: {error.message}"
     _set(service, f"{name}@{found.descriptor.digest}")
+    return ""
+
+
+def why_unavailable(client: Client, image: str) -> str:
+    """Why no node can get this image of a registry; empty if one has it, or may get it."""
+    try:
+        client.get(f"/distribution/{quote(image, safe='/:@')}/json", Distribution, auth_header(image))
+    except ShoalError as error:
+        try:
+            missing = client.post("/swarm/missing-images", Images, Images(images=[image])).images
+        except NotSupported:  # a manager of an earlier release cannot tell
+            return ""
+        # A registry that the manager cannot reach may still be open to other nodes.
+        is_denied = isinstance(error, NotFound) or any(text in error.message for text in _DENIED)
+        return error.message if missing and is_denied else ""
     return ""
 
 

@@ -184,6 +184,7 @@ class Placer:
         together = (len(group) > 1 and not all(map(_moves, group))) or any(each.needs_project for each in group)
         if all(self._is_settled(each, copies) and (not together or constraints_of(each.spec)) for each in group):
             for each in group:
+                self._check_lost_directories(each, self._new_directories(each))
                 if together and not self._pinned(each):
                     self._note(each, f"each node has its own copy of {_need(each)}; check that its placement fits")
                 # A location follows a volume that moves, which the constraint of an earlier release does not.
@@ -219,6 +220,8 @@ class Placer:
         if not node:
             return
         for each in group:
+            if reasons:
+                self._check_silent_directories(each, node)
             if self._eligible([each]) != {node} or (together and not constraints_of(each.spec)):
                 self._tie(each, node)
                 self._note(each, f"runs only on node {self._names([node])}, for {next(iter(reasons), _need(each))}")
@@ -264,17 +267,41 @@ class Placer:
                     if self._cluster.locations is not None:
                         self._tie(service, row.node_id)
                 return True
-        filled = {row.name for row in self._cluster.directories}
         for service in group:
-            node = present_node(self._cluster, service, self._current.get(service.spec.name))
-            paths = [path for path in (*service.directories, *_written_project_paths(service)) if path not in filled]
-            if node and node not in nodes and paths:
+            self._check_lost_directories(service, [*service.directories, *_written_project_paths(service)])
+        return False
+
+    def _check_lost_directories(self, service: StackService, paths: Sequence[str]) -> None:
+        filled = {row.name for row in self._cluster.directories}
+        for path in paths:
+            recorded = self._recorded_nodes(service, path)
+            if path not in filled and recorded and recorded.isdisjoint(self._cluster.nodes):
                 self._risk(
                     [service],
-                    f"the directory {paths[0]} was on a node that has left the swarm",
+                    f"the directory {path} was on a node that has left the swarm",
                     "Copy the directory to the same path on another node",
                 )
-        return False
+                return
+
+    def _check_silent_directories(self, service: StackService, node: str) -> None:
+        """Its volumes may have been restored on `node`, while the node with its directory is down."""
+        filled = {row.name for row in self._cluster.directories}
+        for path in self._new_directories(service):
+            recorded = self._recorded_nodes(service, path) & self._cluster.nodes.keys()
+            if self._cluster.unsearched and path not in filled and recorded and node not in recorded:
+                text = f"the directory {path} was on {self._names(recorded)}, and no node that responded has it"
+                self._risk([service], text, f"Start that node, or copy the directory to {self._names([node])}")
+
+    def _recorded_nodes(self, service: StackService, path: str) -> set[str]:
+        """Where deployments have put the directory, also for a service that has been renamed or removed since."""
+        cluster = self._cluster
+        node = present_node(cluster, service, self._current.get(service.spec.name))
+        if node and node not in cluster.nodes:
+            return {node}
+        earlier = [*(present.spec for present in self._current.values()), *cluster.last_deployed.values()]
+        locations = [stored_location(cluster, spec) for spec in earlier if path in _written_sources(spec)]
+        locations.append((cluster.locations or {}).get(path))
+        return {location.node_id for location in locations if location is not None}
 
     def _new_directories(self, service: StackService) -> list[str]:
         """Those that it has not run with. With `prefer`, the user says that they are shared storage."""

@@ -194,6 +194,19 @@ def handing_over(stack: Stack, current: Mapping[str, Deployed], cluster: Cluster
     return [name for name in names if _overlapping(in_use(current[name].spec, cluster), new)]
 
 
+def successors(
+    stack: Stack, current: Mapping[str, Deployed], cluster: Cluster, removed: Iterable[str]
+) -> dict[str, list[StackService]]:
+    """For each of these present services that gives data up, the services that get it."""
+    found = {}
+    for name in removed:
+        old = in_use(current[name].spec, cluster)
+        heirs = [service for service in stack.services if _overlapping(old, gained(service, current, cluster))]
+        if heirs:
+            found[name] = heirs
+    return found
+
+
 def taken_over(stack: Stack, current: Mapping[str, Deployed], cluster: Cluster) -> set[str]:
     """The volumes and paths to which services begin to write, under each name that a spec has for them."""
     new = _all_gained(stack.services, current, cluster)

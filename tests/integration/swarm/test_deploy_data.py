@@ -181,3 +181,22 @@ def test_a_daemon_of_the_last_release_gets_constraints(tmp_path):
             project.deploy("old")
         project.command("rollback", "old")
         assert "node.id==" in json.dumps(old.ok("GET", "/services/old_web")["Spec"])
+
+
+def test_a_renamed_service_returns_if_its_successor_cannot_get_its_image(project):
+    write_file(project, db={"volumes": ["data:/data"]})
+    project.deploy("pull")
+    project.run("pull_db", "--", "touch", "/data/row")
+    write_file(project, pg={"volumes": ["data:/data"], "image": "127.0.0.1:1/unreachable"})
+    assert "pull was restored" in project.deploy("--prune", "pull", status=1)
+    assert containers(project, "pull_db")
+    project.run("pull_db", "--", "test", "-e", "/data/row")
+
+
+def test_a_rename_to_an_image_that_does_not_exist_removes_nothing(project):
+    write_file(project, db={"volumes": ["data:/data"]})
+    project.deploy("absent")
+    before = containers(project, "absent_db")
+    write_file(project, pg={"volumes": ["data:/data"], "image": "busybox:typo"})
+    assert "replaces absent_db, but no node can get busybox:typo" in project.deploy("--prune", "absent", status=1)
+    assert containers(project, "absent_db") == before

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from types import SimpleNamespace
 
 import pytest
 from msgspec.structs import replace
@@ -14,11 +15,17 @@ from api.types.secret import DependencySpec
 from api.types.stacks import StackRevision
 from api.types.swarm import Mount, VolumeOptions
 from api.types.volumelocations import LOCATION_LABEL, DataLocation, Location, Locations
-from api.types.volumeviews import BackupView
+from api.types.volumeorders import TransferRequest
+from api.types.volumepeers import VolumeInfo
+from api.types.volumesets import TransferKind
+from api.types.volumeviews import BackupBody, BackupView
 from api.wire import httplabels
+from api.wire.descriptions import description
+from api.wire.hints import hint
 from base.clock import NS
 from cli.swarm import volumetext
 from daemon.volumes import listing
+from daemon.volumes.api import VolumeApi
 from manager import operations as ops
 from manager.configrollout import ConfigRollout
 from manager.controlapi.featurelevel import check_joiner
@@ -332,3 +339,60 @@ def test_a_slot_gets_no_host_name_that_an_earlier_release_would_take_away(swarm)
     set_level(swarm, "n2", 4)
     swarm.create(spec_of(MOVE, mount=LOCAL, constraint="node.id==n1"))
     assert hostnames(swarm) == [""]
+
+
+class Nodes(VolumeApi):
+    """The API of a manager of this world, whose nodes have files in the directories `filled`."""
+
+    def __init__(self, swarm, filled):
+        async def current_view():
+            return swarm.store.view()
+
+        manager = SimpleNamespace(
+            control=swarm.control, store=swarm.store, execute=swarm.execute, current_view=current_view
+        )
+        super().__init__(None, None, lambda: manager)
+        self.filled = filled
+
+    async def _inventories(self, view, node_ids, query):
+        found = {node: [path for path in query.paths if (node, path) in self.filled] for node in node_ids}
+        return {node: [VolumeInfo(name=path, driver="bind") for path in paths] for node, paths in found.items()}, []
+
+
+@pytest.mark.parametrize("removed", [False, True], ids=["down", "removed"])
+@pytest.mark.parametrize("way_out", ["copy", "option"])
+def test_a_recovery_does_not_start_a_service_on_an_empty_directory(swarm, removed, way_out):
+    locate(swarm, "n3", "/srv/app", shared=True)
+    spec = spec_of(BACKUP | STACK | {LOCATION_LABEL: "/srv/app"}, mount=LOCAL)
+    container = replace(spec.task_template.container_spec, mounts=[LOCAL, DIRECTORY])
+    swarm.create(replace(spec, task_template=replace(spec.task_template, container_spec=container)))
+    swarm.lose_node("n3", power=True)
+    if removed:
+        swarm.remove_node("n3")
+    swarm.wait(30)
+    swarm.disks["n2"].volumes["data"] = swarm.disks["n3"].volumes["data"].copy(0)
+    request = TransferRequest(kind=TransferKind.RESTORE, service="web", slot=1, node="n2", adopts=True)
+    api = Nodes(swarm, {("n1", "/srv/app")})
+    with pytest.raises(Conflict, match=r"directory /srv/app .* on host-n2 \(it has files on host-n1\)"):
+        swarm.run(api._start(request, dry_run=False))
+    assert located(swarm) == ["n3"]
+    assert swarm.run(api._node_with_directories(swarm.store.view(), BackupBody(name="web"), "n2")) == "n1"
+    if way_out == "copy":
+        api.filled.add(("n2", "/srv/app"))
+    started = swarm.run(api._start(request, dry_run=False, allow_empty=way_out == "option"))
+    swarm.wait(30)
+    assert (swarm.nodes(), located(swarm), started.source_has_left) == (["n2"], ["n2"], removed)
+
+
+def test_the_hints_for_lost_data_name_the_way_back(swarm):
+    locate(swarm, "n3", "/srv/app", shared=True)
+    swarm.create(spec_of(STACK | {LOCATION_LABEL: "/srv/app"}, name="files", mount=DIRECTORY))
+    swarm.create(spec_of(BACKUP, mount=LOCAL, constraint="node.id==n3"))
+    swarm.lose_node("n3", power=True)
+    swarm.wait(60)
+    task = swarm.tasks("web")[-1]
+    task = replace(task, status=replace(task.status, err="no suitable node (1 node not available for new tasks)"))
+    assert "shoal volume restore --replace web" in hint(task)
+    swarm.remove_node("n3")
+    swarm.wait(15)
+    assert "Copy the directory to another node" in description(reasons(swarm, "files"))

@@ -8,7 +8,7 @@ import msgspec
 import pytest
 
 from api.errors import Conflict, Unavailable
-from cli.swarm import volume
+from cli.swarm import volume, volumestart
 from cli.swarm.deploy import handover, writers
 from tests.unit.cli.deploy.test_placement import mounting, present, stack_of
 from tests.unit.cli.deploy.test_writers import cluster_with
@@ -54,3 +54,12 @@ def test_only_a_missing_build_excuses_a_task_that_does_not_start_on_restored_dat
         volume._require_start(None, "db", None, "restored data")
     volume._require_start(None, "db", None, "restored data")
     assert unbuilt in capsys.readouterr().err
+
+
+def test_a_service_at_scale_0_is_not_expected_to_run_on_restored_data(monkeypatch) -> None:
+    status = argparse.Namespace(state="orphaned", err="")
+    orphan = argparse.Namespace(id="t1", slot=1, desired_state="shutdown", status=status)
+    monkeypatch.setattr(volumestart, "tasks_of", lambda *_: [orphan])
+    for replicas, awaited in ((0, []), (1, [orphan])):
+        service = argparse.Namespace(id="db", spec={"Name": "db", "Mode": {"Replicated": {"Replicas": replicas}}})
+        assert volumestart._tasks_on_volumes(None, service, argparse.Namespace(slots=["db.1"])) == awaited

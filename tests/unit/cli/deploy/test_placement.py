@@ -343,3 +343,12 @@ def test_the_advice_fits_the_refusal() -> None:
     assert remedies({"db": mounting("v")}, copy("v", "w1"), copy("v", "w2")).startswith("Among several copies")
     lost = remedies({"app": mounting("/srv/app")}, before={"app": mounting("/srv/app", on="node.id==gone")})
     assert lost == "Copy the directory to the same path on another node"
+
+
+def test_a_lost_directory_is_missed_after_a_rename_or_the_removal_of_the_stack() -> None:
+    lost = {"/srv/up": Location(name="/srv/up", node_id="gone")}
+    db, restored = {"pg": mounting("v", "/srv/up")}, copy("v", "w1")
+    assert placed(db, restored, locations=lost) == ["s_pg: the directory /srv/up was on a node that has left the swarm"]
+    assert placed(db, restored, locations=lost, directories=[copy("/srv/up", "w1")]) == {"s_pg": "w1"}
+    down = {"/srv/up": Location(name="/srv/up", node_id="w2")}
+    assert "/srv/up was on w2" in placed(db, restored, locations=down, unsearched=["w2 is down"])[0]
