@@ -370,10 +370,13 @@ FIELDS: Final[dict[str, Fields]] = {
     "volumeviews.CopyProgress": Fields("CopiedBytes TotalBytes"),
     "volumeviews.StandbyView": Fields("Node Time FreezeSeconds Progress", Error=error),
     "volumeviews.SwarmVolume": Fields(
-        "Name NodeID Node Driver Size Empty Slots Writers Backup Backups Current Standby Transfer", Status=error
+        "Name NodeID Node Driver Size Empty Slots Writers Backup Backups Current Owners Path Standby Transfer",
+        Status=error,
     ),
     "volumeviews.SwarmVolumes": Fields("Volumes", Warnings=error),
     "volumeviews.TransferView": Fields(
-        "ID Kind State Target Volumes Progress Source LostSince OldCopies Slots", Message=error, Warning=error
+        "ID Kind State Target Volumes Progress Source SourceHasLeft LostSince OldCopies Slots",
+        Message=error,
+        Warning=error,
     ),
 }

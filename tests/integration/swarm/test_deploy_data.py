@@ -183,20 +183,31 @@ def test_a_daemon_of_the_last_release_gets_constraints(tmp_path):
         assert "node.id==" in json.dumps(old.ok("GET", "/services/old_web")["Spec"])
 
 
-def test_a_renamed_service_returns_if_its_successor_cannot_get_its_image(project):
+@pytest.fixture
+def empty_registry(project):
+    """Its address, in the network namespace of the test's daemon."""
+    script = "mkdir -p /www/v2; touch /www/v2/index.html; httpd -p 127.0.0.1:5077 -h /www; touch /up; exec sleep 1d"
+    project.docker("run", "-d", "--name", "registry", "--network", "host", "busybox", "sh", "-c", script)
+    project.docker("exec", "registry", "sh", "-c", "until [ -e /up ]; do sleep 0.1; done")
+    yield "127.0.0.1:5077"
+    project.docker("rm", "-f", "registry")
+
+
+def test_a_renamed_service_returns_if_its_successor_cannot_get_its_image(project, empty_registry):
+    project.docker("kill", "registry")  # so the plan cannot know
     write_file(project, db={"volumes": ["data:/data"]})
     project.deploy("pull")
     project.run("pull_db", "--", "touch", "/data/row")
-    write_file(project, pg={"volumes": ["data:/data"], "image": "127.0.0.1:1/unreachable"})
+    write_file(project, pg={"volumes": ["data:/data"], "image": f"{empty_registry}/app"})
     assert "pull was restored" in project.deploy("--prune", "pull", status=1)
     assert containers(project, "pull_db")
     project.run("pull_db", "--", "test", "-e", "/data/row")
 
 
-def test_a_rename_to_an_image_that_does_not_exist_removes_nothing(project):
+def test_a_rename_to_an_image_that_does_not_exist_removes_nothing(project, empty_registry):
     write_file(project, db={"volumes": ["data:/data"]})
     project.deploy("absent")
     before = containers(project, "absent_db")
-    write_file(project, pg={"volumes": ["data:/data"], "image": "busybox:typo"})
-    assert "replaces absent_db, but no node can get busybox:typo" in project.deploy("--prune", "absent", status=1)
+    write_file(project, pg={"volumes": ["data:/data"], "image": f"{empty_registry}/app:typo"})
+    assert "replaces absent_db, but no node can get" in project.deploy("--prune", "absent", status=1)
     assert containers(project, "absent_db") == before
