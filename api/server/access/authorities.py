@@ -5,26 +5,29 @@ OpenSSL's own check of these lists would refuse every client of a CA without a l
 
 from __future__ import annotations
 
+import re
 import ssl
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 from cryptography import x509
 
 from base import pem
 
+_DER_HEADER = re.compile(rb"\x30(?:\x81.|\x82..|\x83...|\x84....)(?=\x30)", re.DOTALL)
+"""The tag and length of a sequence that begins with a sequence. No text in UTF-8 has these bytes."""
+
 
 class Authorities:
     def __init__(self, path: Path) -> None:
         """Raises OSError, ValueError naming the file."""
         self._trusted = {ssl.PEM_cert_to_DER_cert(block.decode()) for block in pem.each_block(path, pem.CERTIFICATE)}
-        self._revoked: set[tuple[x509.Name, int]] = set()
-        for block in pem.each_block(path, pem.REVOCATION_LIST):
-            try:
-                revocations = x509.load_pem_x509_crl(block)
-            except ValueError as error:
-                raise ValueError(f"{path}: a revocation list is damaged: {error}") from None
-            self._revoked |= {(revocations.issuer, entry.serial_number) for entry in revocations}
+        blocks = pem.each_block(path, pem.REVOCATION_LIST)
+        try:
+            lists = [*map(x509.load_pem_x509_crl, blocks), *_lists_in_der(path.read_bytes())]
+        except ValueError as error:
+            raise ValueError(f"{path}: a revocation list is damaged: {error}") from None
+        self._revoked = {(revocations.issuer, entry.serial_number) for revocations in lists for entry in revocations}
 
     def refusal(self, chain: Sequence[bytes]) -> str:
         """A `tls.Refusal`."""
@@ -38,3 +41,24 @@ class Authorities:
         except (ValueError, x509.InvalidVersion):
             return "the client certificate cannot be checked against the revocation list"
         return "the client certificate has been revoked" if identifiers & self._revoked else ""
+
+
+def _lists_in_der(content: bytes) -> Iterator[x509.CertificateRevocationList]:
+    """CAs publish their lists in DER form. Ignoring one that is appended as it is would keep its clients' access.
+
+    Raises ValueError.
+    """
+    position = 0
+    while header := _DER_HEADER.search(content, position):
+        position = header.end() + int.from_bytes(header[0][2:])
+        der = content[header.start() : position]
+        if not _is_certificate(der):
+            yield x509.load_der_x509_crl(der)
+
+
+def _is_certificate(der: bytes) -> bool:
+    try:
+        x509.load_der_x509_certificate(der)
+    except (ValueError, x509.InvalidVersion):
+        return False
+    return True
