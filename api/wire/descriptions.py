@@ -54,6 +54,7 @@ _TASKS: Final = (
     'invalid mount config for type "bind"|bind source path does not exist: {path} (on {name})',
     "secret {name}|config {name}|secret {name} not found|config {name} not found",
     "no manager has sent the secrets {...}|syslog-address",
+    "unable to find user {name}|unable to find group {name}|no matching entries in {name} file",
     HOST_OUT_OF_MEMORY,
     MISPLACED,
 )
@@ -89,6 +90,7 @@ _VOLUMES: Final = (
     "the copy of {names} on node {...}|the two nodes have different userns-remap ranges{...}",
     "the source did not measure its volumes {...}|container {name} on node {name} uses the volume. Stop it",
     "secret {name} with the backup credentials does not exist|failed to open backup repository",
+    "line {n} of the backup credentials is not NAME=value with one of these names",
     "failed to open backup repository {path}|backup directory {path} does not exist on node {name}",
     "restic {name} failed|restic did not report a snapshot|restic stored {n} of {n} files",
     "{name} is not installed on node {name} (apt install {name})|{name} uses the repository",
@@ -117,6 +119,9 @@ _NODES: Final = (
     "the host's address {...}|the host's route to {...}|UDP port {n} is in use|choose another with shoal {...}",
     "the program wg is missing|install wireguard-tools",
     "the manager stopped|the manager waits for its disk",
+    "Running Swarm with {n} managers, which tolerate no more failures than {n}.",
+    "Running Swarm in a two-manager configuration|If one is lost, the swarm loses its quorum",
+    "use one manager, or three.",
 )
 _ENDINGS: Final = (
     "restarted {n} times in {span}|{n} times in {span}|it stops within {span}|the wait ends in {span}",
@@ -134,6 +139,7 @@ _LOOPS: Final = (
 _CAUSES: Final = (
     "out of memory",
     "executable file not found",
+    "not found",
     LOGIN_REFUSED,
     "manifest unknown",
     "no matching manifest",

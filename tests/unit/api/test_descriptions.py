@@ -8,6 +8,7 @@ import pytest
 
 from api.wire import descriptions
 from api.wire.descriptions import description, problem_reason
+from daemon.swarm.info import risks
 from manager.spec.checks import CHECKS
 
 OWN = [
@@ -23,6 +24,9 @@ OWN = [
     'invalid mount config for type "bind": bind source path does not exist: /srv/data (on w1)',
     "the last backup is 90 min old; node w1 is down",
     "waiting for service shop_db, which does not exist",
+    "starting container failed: unable to find user nobody2: no matching entries in passwd file",
+    *risks(2),
+    *risks(4),
 ]
 QUOTING = {
     "starting container failed: error while mounting volume '/v/_data': failed to mount local volume: mount //h/s:/v, "
