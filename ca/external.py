@@ -21,6 +21,7 @@ from cryptography.x509.oid import NameOID
 
 from api.errors import Unavailable
 from api.types.swarm import ExternalCA
+from api.wire.logins import origin
 from base.tlsclient import system_context
 from ca.certificates import ROLE_PREFIX
 
@@ -61,9 +62,17 @@ async def sign(
             _check(pem, csr_pem, [node_id, unit, cluster_id], root_pem)
             return pem
         except (aiohttp.ClientError, TimeoutError, msgspec.MsgspecError, ValueError) as error:
-            last = f"{authority.url}: {str(error) or type(error).__name__}"
+            # The text goes to the node that asked, and to its log. The URL can hold a login or a token.
+            last = f"{origin(authority.url)}: {_reason(error)}"
             log.warning("external CA failed %s", last)
     raise Unavailable(f"no external CA signed the node's certificate: {last}")
+
+
+def _reason(error: Exception) -> str:
+    """Most of aiohttp's errors quote the URL; a failed connection names only host and port."""
+    if isinstance(error, aiohttp.ClientError) and not isinstance(error, aiohttp.ClientConnectorError):
+        return type(error).__name__
+    return str(error) or type(error).__name__
 
 
 async def _ask(url: str, request: dict[str, Any]) -> bytes:

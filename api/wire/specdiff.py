@@ -13,6 +13,7 @@ import msgspec
 
 from api.types.base import fields_of
 from api.types.swarm import DIRECTORY, Mount, NodeSpec, PinnedImage, ServiceSpec, SwarmSpec
+from api.wire.logins import HIDDEN, origin, variable_name
 from api.wire.specform import normal_service
 
 Spec = ServiceSpec | NodeSpec | SwarmSpec
@@ -113,12 +114,21 @@ def _entries(spec: Spec) -> dict[str, Any]:
         if name == "ContainerLabels" and pin is not None:
             value = {key: each for key, each in value.items() if each != pin.id}  # shown as PinnedImage
         elif name == "Env":
-            value = dict(each.partition("=")[::2] for each in value)
+            value = _variables(value)
         elif name in ("Secrets", "Configs"):
             value = {
                 each["File"]["Name"]: _reference(each, name) for each in msgspec.to_builtins(value) if each.get("File")
             }
         found |= {f"{name}.{key}": each for key, each in value.items()} if isinstance(value, dict) else {name: value}
+    return found
+
+
+def _variables(entries: list[str]) -> dict[str, str]:
+    """Malformed entries are one value under a name that reveals nothing."""
+    found: dict[str, str] = {}
+    for entry in entries:
+        name = variable_name(entry)
+        found[name] = found.get(name, "") + entry if name == HIDDEN else entry.partition("=")[2]
     return found
 
 
@@ -139,11 +149,12 @@ def _text(value: Any, show_values: bool) -> str:
 
 
 def _masked(value: Any) -> Any:
-    """The options of volume drivers have the passwords of network shares."""
+    """The options of volume drivers have the passwords of network shares, and an external CA's URL may have a token."""
     if isinstance(value, list | tuple):
         return [_masked(each) for each in value]
     if isinstance(value, dict):
-        return {key: "***" if key == "Options" else _masked(each) for key, each in value.items()}
+        masked = {key: "***" if key == "Options" else _masked(each) for key, each in value.items()}
+        return masked | {"URL": origin(value["URL"])} if "URL" in value else masked
     return value
 
 

@@ -10,6 +10,7 @@ from api.types.history import EVENT, PROBLEM
 from api.wire import descriptions, logins
 
 HIDDEN: Final = logins.HIDDEN
+_PROGRAM: Final = re.compile(r"(?!-)[\w./+\[-]+")
 
 
 def public(value: Any) -> Any:
@@ -28,7 +29,12 @@ def text(value: Any) -> Any:
 
 def variables(value: list[str]) -> list[str]:
     """`NAME=VALUE`: the names."""
-    return [f"{each.partition('=')[0]}={HIDDEN}" if "=" in each else each for each in value]
+    return [_variable(entry) for entry in value]
+
+
+def _variable(entry: str) -> str:
+    name = logins.variable_name(entry)
+    return f"{name}={HIDDEN}" if name != HIDDEN and "=" in entry else name
 
 
 def options(value: dict[str, Any]) -> dict[str, str]:
@@ -44,8 +50,15 @@ def arguments(value: list[str] | str) -> list[str]:
 def command(value: list[str] | str) -> list[str] | str:
     """The program without its arguments."""
     words = (value if isinstance(value, str) else " ".join(value)).split(None, 1)
-    shown = [*variables(words[:1]), *arguments(words[1:])]
+    shown = [*map(_program, words[:1]), *arguments(words[1:])]
     return " ".join(shown) if isinstance(value, str) else shown
+
+
+def _program(word: str) -> str:
+    """A flag or URL comes first if the image has an entrypoint, or the user thinks so."""
+    if "=" in word and not word.startswith("-"):
+        return _variable(word)
+    return word if _PROGRAM.fullmatch(word) else HIDDEN
 
 
 def action(value: str) -> str:
@@ -66,6 +79,11 @@ def own_text(value: Any) -> Any:
     if isinstance(value, list):
         return [own_text(each) for each in value]
     return logins.without_logins(value)
+
+
+def origin(value: str) -> str:
+    """For a URL whose path or query can hold a token."""
+    return logins.origin(value)
 
 
 def problem_reason(problem: dict[str, Any]) -> str:
@@ -92,11 +110,13 @@ def _repository(value: str) -> str:
 _SECRET_LABELS: Final[dict[str, Callable[[str], object]]] = {
     "shoal.backup.command": command,
     "shoal.backup.repository": _repository,
+    # A hash over a container's variables and command, which would test guesses of them.
+    "com.docker.compose.config-hash": text,
 }
 
 
 def labels(value: dict[str, str]) -> dict[str, str]:
-    """Tools such as Traefik need labels unchanged. Only two of Shoal's own can hold a password."""
+    """Tools such as Traefik need labels unchanged. Only a few are known to reveal a password."""
     return value | {name: str(mask(value[name])) for name, mask in _SECRET_LABELS.items() if name in value}
 
 

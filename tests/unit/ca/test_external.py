@@ -86,3 +86,13 @@ async def test_another_root_and_a_refusal_are_said() -> None:
         ca.says = {"success": False, "result": None, "errors": [{"code": 1, "message": "no such profile"}]}
         with pytest.raises(Unavailable, match="no such profile"):
             await join(addr, token, CLOCK)
+
+
+@pytest.mark.parametrize("url", ["http://u:hunter2@127.0.0.1:1/hunter2?t=hunter2", "http://u:hunter2@127.0.0.1:x/"])
+async def test_neither_the_node_nor_the_log_gets_the_login_of_the_ca(url, caplog):
+    manager = Manager()
+    async with manager.serving() as addr:
+        configured(manager, url)
+        with pytest.raises(Unavailable, match=r"http://127\.0\.0\.1") as refusal:
+            await join(addr, manager.cluster().join_tokens.worker, CLOCK)
+    assert "hunter2" not in str(refusal.value) + caplog.text
