@@ -17,6 +17,7 @@ nav:
       - images.md
       - https.md
       - https-options.md
+      - site-address.md
       - volumes.md
       - availability.md
       - draining.md

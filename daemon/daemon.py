@@ -312,4 +312,7 @@ class Daemon:
 
     async def close(self) -> None:
         """Stop serving and let go; containers run on, unless the host ends."""
+        if self.host_ends:
+            # First, because the proxy needs current routes for as long as it gets requests.
+            await self._engine.networks.announce_departure()
         await self._open.aclose()

@@ -297,8 +297,12 @@ class Membership:
         async with self._lock:
             self._require(Event.LEAVE)
             if self._member is not None:
-                if self._member.identity.role == "manager":
-                    await self._leave_as_manager(self._member, force=force)
+                is_manager = self._member.identity.role == "manager"
+                if is_manager and not force:
+                    raise Unavailable(IS_MANAGER + (ONE_OF_MANAGERS if _other_managers(self._member) else LAST_MANAGER))
+                await self._engine.announce_departure()
+                if is_manager:
+                    await self._leave_as_manager(self._member)
                 await self._member.stop()
                 self._member = None
             elif not force:
@@ -378,10 +382,8 @@ class Membership:
                 last = error
         raise last
 
-    async def _leave_as_manager(self, member: SwarmMember, *, force: bool) -> None:
-        others = [addr for _, addr in member.remote_managers() if addr != member.state.advertise_addr]
-        if not force:
-            raise Unavailable(IS_MANAGER + (ONE_OF_MANAGERS if others else LAST_MANAGER))
+    async def _leave_as_manager(self, member: SwarmMember) -> None:
+        others = _other_managers(member)
         if others and member.manager is not None and not member.agent.identity_holder:  # a clone leaves only itself
             try:
                 async with asyncio.timeout(LEAVE_S):
@@ -394,6 +396,10 @@ class Membership:
     def _wipe(self, *, keep_logs: bool = True) -> None:
         files.remove(self._directory, logarchive.move_out if keep_logs else None)
         self._sealer.remove()
+
+
+def _other_managers(member: SwarmMember) -> list[str]:
+    return [addr for _, addr in member.remote_managers() if addr != member.state.advertise_addr]
 
 
 def _availability(given: str) -> str:

@@ -107,6 +107,8 @@ class NetworkApi(Protocol):
 
     def http_proxy_usage(self) -> ProxyUsage | None: ...
 
+    async def announce_departure(self) -> None: ...
+
     def unreachable_nodes(self) -> list[str]: ...
 
     def network_usage(self) -> NetworkUsage: ...
@@ -182,6 +184,9 @@ class EngineAdapter:
 
     def http_proxy_usage(self) -> ProxyUsage | None:
         return self._networks.http_proxy_usage()
+
+    async def announce_departure(self) -> None:
+        await self._networks.announce_departure()
 
     def unreachable_nodes(self) -> list[str]:
         return self._networks.unreachable_nodes()

@@ -58,6 +58,9 @@ class TaskEngine(Protocol):
         """None on a node that should run no HTTP proxy."""
         ...
 
+    async def announce_departure(self) -> None:
+        """Returns when outside load balancers have had time to stop sending requests to this node."""
+
     async def observe(self, task: Task) -> Observation:
         """The task's container, found by its label."""
         ...

@@ -20,7 +20,7 @@ from base.unprivileged import User
 from lab.paths import HTTP_TOOLS, NEWER_HTTP_TOOLS
 from manager.httpproxy import x509
 from tests.support.proxynode import CA, Node, Run, certificate, runner, service, until
-from worker.engine.networks.httpproxy import config, runtimeapi
+from worker.engine.networks.httpproxy import config, runtimeapi, supervisor
 from worker.engine.networks.httpproxy.supervisor import HttpProxy
 
 pytestmark = pytest.mark.root
@@ -295,6 +295,40 @@ def test_a_node_without_its_keys_leaves_the_https_port_closed(run: Run, caplog: 
         assert not await node.apply(shop)
         assert (await node.task_of("https://shop.test/"), await node.status(health)) == (2, 200)
         assert "replacing the HTTP proxy" not in caplog.text
+
+    run(test)
+
+
+def test_a_departing_node_fails_its_health_path_and_serves_until_the_load_balancer_has_noticed(run, monkeypatch):
+    health = "http://192.0.2.1/.well-known/shoal/health"
+    monkeypatch.setattr(supervisor, "NOTICE_S", 600)
+    monkeypatch.setattr(supervisor, "SWITCH_S", 0)
+
+    async def test(node: Node) -> None:
+        shop = service("shop", "shop.test", 2)
+        assert not await node.apply(shop)
+        await node.proxy.announce_departure()  # nobody checks, so nothing changes
+        assert await node.status(health) == 200
+
+        before = node.pid
+        async with alongside(node.proxy.announce_departure()) as departure:
+            await until(lambda: node.pid != before)
+            await node.apply(shop)  # returns when the old process accepts no more connections
+            for _ in range(supervisor.FAILED_CHECKS):
+                assert await node.task_of("http://shop.test/") == 2
+                assert not departure.done()
+                assert await node.status(health) == 503
+            await until(departure.done)
+
+        await node.proxy.apply(None)  # it has left, and joins again
+        assert not await node.apply(shop)
+        assert await node.status(health) == 200
+
+        before = node.pid
+        async with alongside(node.proxy.announce_departure()):
+            await until(lambda: node.pid != before)
+        assert not await node.apply(shop)  # the departure was cancelled
+        assert await node.status(health) == 200
 
     run(test)
 

@@ -48,6 +48,9 @@ class Networks:
         """The services that this node's HTTP proxy serves."""
         return [service for service in self.services.values() if service.http is not None]
 
+    async def announce_departure(self):
+        """No load balancer is simulated."""
+
     def http_proxy_usage(self):
         """Clients send one request a second to each node."""
         now_s = self._host.network.loop.time()

@@ -90,6 +90,9 @@ class FakeEngine:
     def network_usage(self) -> NetworkUsage:
         return NetworkUsage()
 
+    async def announce_departure(self) -> None:
+        pass
+
     def http_proxy_usage(self) -> None:
         return None
 

@@ -110,6 +110,7 @@ class NetworkController:
         self.access_log = logfiles.LogFiles(data_root / logfiles.DIRECTORY)
         http_proxy = HttpProxy(exec_root / "http", self.access_log)
         self.http_proxy_usage = http_proxy.usage
+        self.announce_departure = http_proxy.announce_departure
         self.drain_http_proxy = http_proxy.drain
         self._mesh = Ingress(
             self._kernel.table,

@@ -26,6 +26,8 @@ from api.wire.httplabels import HEALTH_PATH
 from worker.engine.networks.httpproxy import forwardauth, logformat, policy
 from worker.engine.networks.httpproxy.desired import Desired
 
+CHECKER_S: Final = 20
+"""For this long after a request of the health path, its client counts as a load balancer."""
 CONFIG: Final = "haproxy.cfg"
 ROUTES: Final = "routes.map"
 CERTIFICATES: Final = "certificates.list"
@@ -113,6 +115,8 @@ frontend web
 
   acl health path -m str {health_path}
 
+  stick-table type ipv6 size 1k expire {checker_s}s store http_req_cnt
+  http-request track-sc0 src if health
   http-request set-log-level silent if health || challenge
   http-request return status {health} if health
   http-request return status 200 content-type text/plain lf-string {key_authorization} if challenge token
@@ -266,15 +270,16 @@ def files(
     description: str,
     user: int,
     connections: int,
+    departing: bool = False,
 ) -> dict[str, bytes]:
     """The files of a new process, by name. `description` is returned by the process's `show info`. `connections`
-    includes those to the frontend `once`."""
+    includes those to the frontend `once`. `departing`: the health path fails."""
     plain = [pool for pool in desired.servers if pool not in desired.rules]
     names = backend_names(len(plain))
     backends = dict(zip(plain, names, strict=False)) | {pool: backend_with_rules(pool) for pool in desired.rules}
     rules = desired.rules.values()
     lua = any(each.forward_auth for each in rules)
-    parts = [_frontend(listeners, http_fds, https_fds, description, user, connections, lua=lua)]
+    parts = [_frontend(listeners, http_fds, https_fds, description, user, connections, lua=lua, departing=departing)]
     if lua:
         parts.append(forwardauth.FRONTEND.format(chroot=CHROOT, socket=forwardauth.SOCKET, user=user, routes=ROUTES))
     if userlists := sorted({each.userlist for each in rules if each.userlist}):
@@ -305,6 +310,7 @@ def _frontend(
     connections: int,
     *,
     lua: bool = False,
+    departing: bool = False,
 ) -> str:
     binds = [f"  bind fd@{fd}" for fd in http_fds]
     binds += [f"  bind fd@{fd} ssl strict-sni crt-list {CERTIFICATES} alpn h2,http/1.1" for fd in https_fds]
@@ -331,7 +337,8 @@ def _frontend(
         find_route=find_route,
         use_route=_USE_ROUTE,
         parent_segment=policy.PARENT_SEGMENT,
-        health=200 if https_fds else 503,
+        health=200 if https_fds and not departing else 503,
+        checker_s=CHECKER_S,
         health_path=HEALTH_PATH,
         real_ip="\n".join(_real_ip(trusted)) if trusted else "",
         key_authorization="%[path,field(4,/)].%[var(txn.route),field(2,|)]",

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import csv
 import os
+import re
 from pathlib import Path
 from typing import NamedTuple
 
@@ -115,6 +116,11 @@ class RuntimeApi:
         if not lines or not lines[0].startswith("#"):
             return None
         return {Path(line.split()[0]).stem for line in lines if line.startswith(config.CERTIFICATE_DIRECTORY + "/")}
+
+    async def health_checks(self) -> dict[str, int]:
+        """The numbers of requests for the health path, by the address of each recent client."""
+        entries = re.findall(r"key=(\S+) .*http_req_cnt=(\d+)", await self.request("show table web"))
+        return {address: int(count) for address, count in entries}
 
     async def counters(self) -> dict[str, Counters]:
         """By backend."""

@@ -17,7 +17,7 @@ import resource
 import shutil
 import socket
 import time
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from pathlib import Path
 
 import msgspec
@@ -46,6 +46,12 @@ RESTART_S = 0.2
 """The least time between two checks, for a process that keeps crashing."""
 DRAIN_S = 5.0
 """How long a shutdown of the host waits for open requests."""
+NOTICE_S = 15.0
+"""The longest wait for load balancers. Cloud providers give a host as little as 30 s to shut down."""
+FAILED_CHECKS = 3
+"""After this many, load balancers with the usual settings take a node out."""
+SWITCH_S = 2.0
+"""For a load balancer to act on its last check, and for a floating address to move."""
 BACKLOG = 4096
 CONNECTIONS_MAX = 75_000
 """Two thirds of them are for clients."""
@@ -77,6 +83,7 @@ class HttpProxy:
         self._users = UserFiles(self._directory)
         self._desired = Desired()
         self._adopted = False
+        self._departing = False
         self._draining = False
         self._sockets: dict[tuple[int, int], socket.socket] = {}
         """By address family and port."""
@@ -114,6 +121,40 @@ class HttpProxy:
             return
         # In a task of its own: the caller is cancelled when its session ends, and that must not interrupt a command.
         await asyncio.shield(self._owner.spawn(self._reconcile(), name="reconcile"))
+
+    async def announce_departure(self) -> None:
+        """Before the host shuts down or leaves the swarm: fail the health path, and keep serving until the load
+        balancers have noticed. Returns at once if none checks this node."""
+        checkers = await self._health_checks()
+        if not checkers:
+            return
+        log.info("failing the HTTP proxy's health path, and waiting for load balancers count=%d", len(checkers))
+        self._departing = True
+        try:
+            # The new process counts from zero, so it has only the checks that failed.
+            await asyncio.shield(self._owner.spawn(self._reconcile(), name="reconcile"))
+            await self._await_failed_checks(checkers.keys())
+        except asyncio.CancelledError:
+            self._departing = False  # the node stays
+            raise
+
+    async def _await_failed_checks(self, checkers: Collection[str]) -> None:
+        deadline_s = time.monotonic() + NOTICE_S - SWITCH_S
+        while time.monotonic() < deadline_s:
+            checks = await self._health_checks()
+            if all(checks.get(address, 0) >= FAILED_CHECKS for address in checkers):
+                break
+            await asyncio.sleep(RESTART_S)
+        await asyncio.sleep(SWITCH_S)
+
+    async def _health_checks(self) -> dict[str, int]:
+        async with self._lock:
+            if self._current is None:
+                return {}
+            try:
+                return await self._current.api.health_checks()
+            except OSError:  # the monitor replaces a process that does not respond
+                return {}
 
     async def drain(self) -> None:
         """Before the host shuts down: refuse new connections, so that clients try another node, and wait for the open
@@ -240,7 +281,7 @@ class HttpProxy:
         # After a reboot the stored routes name certificates whose keys only a leader can send. Clients try another node
         # if the connection is refused, but not if the handshake fails.
         https = bool(self._desired.certificates) or all(each.pem for each in certificates)
-        facts = (os.stat(program).st_mtime_ns, assignment.namespace.stat().st_ino, https)
+        facts = (os.stat(program).st_mtime_ns, assignment.namespace.stat().st_ino, https, self._departing)
         signature = config.signature(assignment.listeners, *facts)
         if outdated or self._current is None or self._current.signature != signature:
             if time.monotonic() < self._retry_s:
@@ -307,6 +348,7 @@ class HttpProxy:
             description=" ".join([signature, *map(str, fds)]),
             user=User.HTTP_PROXY,
             connections=min(CONNECTIONS_MAX, open_files * 2 // 5),
+            departing=self._departing,
         )
         await asyncio.to_thread(launch, program, self._directory, files, fds, assignment.namespace)
         if previous is not None:
@@ -334,6 +376,7 @@ class HttpProxy:
         for process in [*self._replaced, *filter(None, [self._current])]:
             process.close()
         self._current, self._replaced = None, {}
+        self._departing = False
         self._close_sockets(keep=())
         await self._close_receiver()
         if self._directory.exists():

@@ -1,0 +1,105 @@
+"""The recipes of docs/site-address.md, while each node shuts down in turn and one leaves the swarm."""
+
+import contextlib
+import re
+import subprocess
+import threading
+from http.client import HTTPException
+
+import pytest
+
+from lab import swarm
+from lab.lab import running
+from lab.paths import HTTP_TOOLS, KEEPALIVED, ROOT
+from lab.wait import until
+from tests.e2e.client import Today
+from tests.e2e.conftest import RUN
+from tests.e2e.network_load import app
+from tests.support.https import OUTSIDE, connect, labels, outside, send, wait_served
+from tests.support.swarm_cli import wait_running
+
+pytestmark = [pytest.mark.thorough, pytest.mark.timeout(600)]
+NODES = ("m1", "m2", "m3")
+FLOATING = "10.99.0.200"
+LOAD_BALANCER, FLOATING_ADDRESS = re.findall(r"```\n(.*?)```", (ROOT / "docs/site-address.md").read_text(), re.DOTALL)
+
+
+def start(lab, host, *argv):
+    """It ends with its host."""
+    quiet = {"stdout": subprocess.DEVNULL, "stderr": subprocess.DEVNULL}
+    return subprocess.Popen(lab.command(host, list(map(str, argv))), env=lab.environment(), **quiet)
+
+
+def post(address):
+    """The status, or the error. No proxy repeats a POST."""
+    try:
+        with contextlib.closing(connect(address, 80, "shop.test", "", 30)) as connection:
+            return send(connection, method="POST").status
+    except (OSError, HTTPException) as error:
+        return error
+
+
+@contextlib.contextmanager
+def requests(lab, address):
+    """Yields the results of one request after the other."""
+    until(lambda: outside(lab, lambda: post(address)) == 200, timeout_s=60, what=f"a response from {address}")
+    stop, results = threading.Event(), []
+
+    def client():
+        while not stop.wait(0.05):
+            results.append(post(address))
+
+    thread = threading.Thread(target=outside, args=(lab, client))
+    thread.start()
+    try:
+        yield results
+    finally:
+        stop.set()
+        thread.join()
+
+
+def test_clients_of_both_recipes_are_served_throughout(tmp_path):
+    (tmp_path / "haproxy.cfg").write_text(LOAD_BALANCER.replace("192.0.2.", "10.99.0."))
+    (tmp_path / "keepalived.conf").write_text(FLOATING_ADDRESS.replace("192.0.2.10", FLOATING))
+    keepalived = (KEEPALIVED, "--dont-fork", "--vrrp", "--use-file", tmp_path / "keepalived.conf")
+    with running(f"{RUN}-address", managers=3, workers=0) as lab:
+        swarm.form(lab)
+        app(lab, "shop", *labels("shop.test", tls="off"), replicas=3)
+        processes = [start(lab, OUTSIDE, HTTP_TOOLS / "haproxy", "-f", tmp_path / "haproxy.cfg")]
+        for node in NODES:
+            wait_served(lab, node, "shop.test")
+            processes.append(start(lab, node, *keepalived))
+
+        def holder():
+            return next(node for node in NODES if FLOATING in lab.run(node, "ip", "address").stdout)
+
+        with requests(lab, lab.host(OUTSIDE).address) as balanced, requests(lab, FLOATING) as floating:
+            moves = 0
+            for node in sorted(NODES, key=lambda name: name != holder()):
+                moves += holder() == node
+                lab.shut_down(node)
+                lab.start(node)
+                swarm.wait_ready(lab, len(NODES))
+                wait_running(lab, "shop", 3)
+                wait_served(lab, node, "shop.test")
+                processes.append(start(lab, node, *keepalived))
+
+            leaving = holder()
+            staying = next(node for node in NODES if node != leaving)
+            Today(lab.socket(staying)).ok("service", "update", "--detach", "--update-order=start-first", "shop")
+            lab.docker(staying, "node", "update", "--availability=drain", leaving)
+            until(lambda: not lab.docker(leaving, "ps", "-q"), timeout_s=90, what="the end of the drain")
+            lab.docker(leaving, "swarm", "leave", "--force")
+            moves += 1
+            assert holder() != leaving
+            count = len(balanced)
+            until(lambda: len(balanced) > count + 20, timeout_s=60, what="requests after the departure")
+    for process in processes:
+        process.wait(30)
+
+    assert [result for result in balanced if result != 200] == []
+    # A connection that is open when the address moves is reset, and this client has one at a time.
+    failed = [result for result in floating if result != 200]
+    assert len(failed) <= moves, failed
+    assert all(isinstance(result, ConnectionResetError) for result in failed), failed
+    print(f"load balancer: {len(balanced)} requests; floating address: {len(floating)}, {len(failed)} reset")
