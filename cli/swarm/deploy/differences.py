@@ -52,6 +52,11 @@ NOT_INTERNAL: Final = (
     "has only internal networks, but its port or route is served, and gives it outbound access, unlike under Compose"
 )
 ANY_NODE: Final = "uses the host's network, so its ports answer only on the node that runs it. Constrain it to one"
+OWN_NODE: Final = (
+    "host-gateway is the node that runs the task, which may not be this one. Constrain the service to the node that "
+    "has the program"
+)
+UDP_OVER_IPV4: Final = "its UDP ports get nothing over IPv6, unlike under Compose. A port with mode: host does"
 _DOCKER_RANGE: Final = re.compile(r"(?<![\d.])172\.(1[6-9]|2\d|3[01])\.(\d+\.\d+/\d|\*|0\.\*)")
 _PROXY_LABEL: Final = re.compile(r"traefik\.(enable|http\.|tcp\.|udp\.|frontend\.)|caddy(_\d+)?(\.|$)")
 
@@ -110,12 +115,14 @@ def _of_spec(spec: ServiceSpec, nodes: int) -> Iterator[str]:
                 "With a start_period, that check comes after 5 s"
             )
     yield from _unreadable_files(spec)
+    addresses = publishing.wanted(spec.labels)
+    ports = spec.endpoint_spec.ports if spec.endpoint_spec is not None else []
+    if any(port.protocol == "udp" and not port.on_host and port.published_port not in addresses for port in ports):
+        yield UDP_OVER_IPV4
     if nodes < 2:
         return
     if _reads_socket(spec) and not spec.mode.on_each_node:
         yield SOCKET
-    addresses = publishing.wanted(spec.labels)
-    ports = spec.endpoint_spec.ports if spec.endpoint_spec is not None else []
     for port in ports:
         if port.on_host:
             continue
@@ -125,6 +132,9 @@ def _of_spec(spec: ServiceSpec, nodes: int) -> Iterator[str]:
             yield CLIENT_ADDRESS
     if uses_host_network(spec) and not spec.mode.on_each_node and not constraints_of(spec):
         yield ANY_NODE
+    names_gateway = any("host-gateway" in entry for entry in spec.task_template.container_spec.hosts)
+    if names_gateway and not spec.mode.on_each_node and not constraints_of(spec):
+        yield OWN_NODE
 
 
 def _files(spec: ServiceSpec) -> dict[str, str]:

@@ -34,6 +34,7 @@ def notes(services: dict, nodes: int = 3, **top) -> list[str]:
         ({"ports": [PORT | {"host_ip": "127.0.0.1"}]}, differences.LOOPBACK),
         ({"volumes": [SOCKET]}, differences.SOCKET),
         ({"network_mode": "host"}, differences.ANY_NODE),
+        ({"extra_hosts": ["host.docker.internal=host-gateway"]}, differences.OWN_NODE),
         ({"labels": {"traefik.http.routers.a.rule": "Host(`a`)"}}, differences.UNSEEN),
         ({"environment": {"VIRTUAL_HOST": "a"}}, differences.UNSEEN),
     ],
@@ -41,6 +42,12 @@ def notes(services: dict, nodes: int = 3, **top) -> list[str]:
 def test_what_differs_only_with_several_nodes(keys: dict, text: str) -> None:
     everywhere = [f"s_a: {differences.LISTEN}"] if "ports" in keys else []
     assert (notes({"a": keys}), notes({"a": keys}, nodes=1)) == ([f"s_a: {text}", *everywhere], everywhere)
+
+
+@pytest.mark.parametrize(("port", "warns"), [({}, True), ({"mode": "host"}, False), ({"host_ip": "192.0.2.1"}, False)])
+def test_a_udp_port_in_the_mesh_is_only_for_ipv4(port: dict, warns: bool) -> None:
+    found = notes({"a": {"ports": [PORT | {"protocol": "udp"} | port]}}, nodes=1)
+    assert (f"s_a: {differences.UDP_OVER_IPV4}" in found) == warns
 
 
 def test_a_service_on_the_node_of_its_proxy_is_found() -> None:
