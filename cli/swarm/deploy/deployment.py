@@ -13,6 +13,7 @@ from api.client.client import Client
 from api.errors import Cancelled, Conflict, InvalidArgument, NotInSwarm, NotSupported, ShoalError
 from api.types.stacks import Result, RevisionBody
 from api.types.swarm import PinnedImage, ServiceSpec
+from api.types.swarm_views import TaskView
 from api.types.system import SystemInfo
 from api.types.volumelocations import Location, Locations
 from api.types.volumeviews import Images
@@ -188,12 +189,12 @@ class Deployment:
         is_restore: bool = False,
     ) -> Changes:
         """`kept`: the services that keep their present specs."""
-        states = {
-            name: [task.status.state for task in tasks_of(self._client, each.id)] for name, each in current.items()
-        }
+        tasks = {name: tasks_of(self._client, service.id) for name, service in current.items()}
+        states = {name: [task.status.state for task in found] for name, found in tasks.items()}
         present = Present(
             specs={spec.name: spec for spec in history_of(self._client, self._name).present},
             running={name for name, each in states.items() if "running" in each},
+            down={name for name, found in tasks.items() if _is_down(found)},
             completed={name for name, each in states.items() if each[-1:] == ["complete"]},
             scaled=scaled,
         )
@@ -338,3 +339,8 @@ class Deployment:
             with contextlib.suppress(NotSupported):
                 kept = [spec for each in history_of(self._client, self._name).revisions for spec in each.services]
             remove_old_versions(self._client, self._name, kept)
+
+
+def _is_down(tasks: Sequence[TaskView]) -> bool:
+    states = [task.status.state for task in tasks if task.desired_state in ("ready", "running")]
+    return bool(states) and "running" not in states

@@ -85,6 +85,8 @@ class Present(msgspec.Struct, frozen=True, kw_only=True):
     """As a revision has them: with pinned images, and networks by name."""
     running: Collection[str] = ()
     """Those with a running task."""
+    down: Collection[str] = ()
+    """Those that have a task that should run, and none that does."""
     completed: Collection[str] = ()
     """Those whose newest task has exited with 0."""
     scaled: Collection[str] = ()
@@ -107,6 +109,10 @@ class Revert:
         whole = self._stack([*wanted, *(earlier[job] for job in sorted(self._jobs))], earlier)
         self.stack = only(whole, [spec.name for spec in wanted if spec != present.specs.get(spec.name)])
         """Only the services that differ."""
+        for spec in wanted:
+            # A rollback does not wait for the other services, because their faults must not block it.
+            if spec == present.specs.get(spec.name) and spec.name in present.down:
+                self.notes.append(f"{spec.name}: has no running task, and the rollback does not change it")
         self.new_builds = {spec.name: build for spec in wanted if (build := self._new_build(spec)) is not None}
         """By service, the build to which it returns."""
         added = [spec for name, spec in sorted(present.specs.items()) if name not in earlier]

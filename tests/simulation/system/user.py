@@ -119,6 +119,8 @@ class User:
             return  # a host may have failed just after the command has seen its tasks run
         for service in project.with_role("web", "worker", "db"):
             running = [found for found in self.world.containers(service.full_name) if not found.stopping]
+            if not running and re.search(rf"\b{service.full_name}\b.*: has no running task", command.output):
+                continue  # a rollback has said that it leaves this service as it is
             planned = [found for found in running if is_as_planned(found, service)]
             complete = bool(planned) and (service.canary or planned == running)
             text = f"the command succeeded with build {service.build} and setting {service.setting} planned, but"

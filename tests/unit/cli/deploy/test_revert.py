@@ -179,3 +179,8 @@ def test_a_rollback_past_a_manual_update_says_so() -> None:
     history.present = [spec("web", "by-hand")]
     (note,) = updated_by_hand("s", history, history.revisions[0])
     assert note.endswith("run shoal rollback s 2")
+
+
+def test_a_rollback_names_an_unchanged_service_that_is_down() -> None:
+    found = revert([spec("db"), spec("web")], [spec("db"), spec("web", "new")], down={"s_db", "s_web"})
+    assert found.notes == ["s_db: has no running task, and the rollback does not change it"]
