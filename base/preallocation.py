@@ -16,6 +16,27 @@ DISK_SHARE: Final = 1 / 32
 """The most that one file reserves, so that a tiny disk remains usable."""
 _KEEP_SIZE: Final = 1
 _STAT_BLOCK: Final = 512
+_PART_BYTES_MIN: Final = 256 << 10
+_FULL_BYTES: Final = 1 << 20
+
+
+def spare_bytes(file: Path | int) -> int:
+    """The size of a file's reserve. 0 if the file is missing."""
+    try:
+        status = os.stat(file)
+    except FileNotFoundError:
+        return 0
+    return max(status.st_blocks * _STAT_BLOCK - status.st_size, 0)
+
+
+def release_on_full_disk(path: Path) -> int:
+    """Frees the file's reserve if the disk has no room for a new file, and returns its size. The caller must take the
+    space again at once. Drops the process's POSIX locks on the file, and nobody may write to it meanwhile."""
+    disk, spare = os.statvfs(path), spare_bytes(path)
+    if disk.f_bavail * disk.f_frsize >= _FULL_BYTES or spare < _FULL_BYTES:
+        return 0
+    os.truncate(path, path.stat().st_size)
+    return spare
 
 
 class Preallocation:
@@ -26,13 +47,18 @@ class Preallocation:
         disk = os.fstatvfs(self._descriptor)
         self._reserve_bytes = min(reserve_bytes, int(DISK_SHARE * disk.f_blocks * disk.f_frsize))
 
-    def refill(self) -> None:
+    def refill(self, at_most: int | None = None) -> None:
         """Call after the file has grown. A truncation also frees the reserve, even if the size stays."""
-        status = os.fstat(self._descriptor)
-        spare_bytes = status.st_blocks * _STAT_BLOCK - status.st_size
-        if spare_bytes < 0.9 * self._reserve_bytes:
-            offset, length = ctypes.c_int64(status.st_size), ctypes.c_int64(self._reserve_bytes)
-            libc.fallocate64(self._descriptor, _KEEP_SIZE, offset, length)  # fails on a full disk
+        wanted = self._reserve_bytes if at_most is None else min(self._reserve_bytes, at_most)
+        spare = spare_bytes(self._descriptor)
+        if spare >= 0.9 * wanted:
+            return
+        offset = ctypes.c_int64(os.fstat(self._descriptor).st_size)
+        # A nearly full disk refuses the whole reserve, but may have a part of it.
+        while wanted > max(spare, _PART_BYTES_MIN):
+            if libc.fallocate64(self._descriptor, _KEEP_SIZE, offset, ctypes.c_int64(wanted)) == 0:
+                return
+            wanted //= 2
 
     def close(self) -> None:
         """This drops the POSIX locks that the process has on the file."""

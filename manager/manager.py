@@ -338,7 +338,7 @@ class Manager:
     def _open_log(self) -> SqliteStorage:
         path = self._config.state_dir / LOG_FILE
         self._keys = raft_keys(self._config.state_dir, self._clock, self._sealer)
-        storage = SqliteStorage(path, self._keys.ring)
+        storage = SqliteStorage(path, self._keys.ring, use_reserve=True)
         storage.reserve_space()
         return storage
 

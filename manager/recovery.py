@@ -43,7 +43,7 @@ def fault_of_log(state_dir: Path, clock: Clock, sealer: KeySealer | None = None)
         return f"{path} is missing or empty"
     try:
         raft_keys(state_dir, clock, sealer)
-        storage = SqliteStorage(path)
+        storage = SqliteStorage(path, use_reserve=True)
     except (StorageCorrupt, Internal, Unavailable, Unauthorized) as error:
         return error.message
     except sqlite3.OperationalError:

@@ -28,6 +28,7 @@ from api.types.usage import HostFinding
 from base import diskerrors, taskhealth
 from base.clock import Clock
 from base.hostport import split
+from base.preallocation import spare_bytes
 from base.supervise import OnFailure, TaskOwner, cancel_and_wait
 from ca import client
 from ca.autolock import KeySealer
@@ -42,6 +43,7 @@ from daemon.swarm.splitbrain import SessionGuard
 from daemon.swarm.state import NodeState, settle, write_state
 from daemon.swarm.step import Action, RaftLog, RoleEvent, manager_steps, rejoins
 from manager.cluster.bootstrap import Bootstrap
+from manager.cluster.logfiles import LOG_FILE
 from manager.events import Emit, emit_changes, emit_leader_changes, emit_reachability
 from manager.manager import Manager, ManagerConfig
 from manager.recovery import fault_of_log, lay_log_aside, retire_log
@@ -59,6 +61,8 @@ CLONE_CHECK_S = 1.0
 NO_SESSION_S = 10.0
 FREE_BYTES = 16 << 20
 """Free space without which no manager starts: it would take part in elections, and end at its first write."""
+RESERVE_BYTES_MIN = 2 << 20
+"""On a full disk, the log needs this much of its own reserve: enough for some dozens of changes."""
 START_S = 60.0
 """The limit for a manager's start, until the manager knows the swarm."""
 READY_S = 30.0
@@ -220,6 +224,10 @@ class SwarmMember:
         """Whether the disk refuses what a manager writes. The manager starts once the disk takes that again; until then
         this node is a worker."""
         problem = await asyncio.to_thread(diskerrors.refuses, self._directory, FREE_BYTES)
+        # Without this manager there may be no quorum to remove the service that has filled the disk.
+        if diskerrors.NO_SPACE in problem and spare_bytes(self._directory / LOG_FILE) >= RESERVE_BYTES_MIN:
+            log.warning("the manager starts on the space that its log has reserved: %s", problem)
+            return False
         if problem:
             self._without_disk(problem)
         return bool(problem)

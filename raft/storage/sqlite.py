@@ -19,7 +19,7 @@ from typing import TypeVar
 
 import msgspec
 
-from base.preallocation import Preallocation
+from base.preallocation import Preallocation, release_on_full_disk
 from raft.core.messages import Entry, EntryKind, HardState, Snapshot, Stored
 from raft.errors import StorageCorrupt
 from raft.storage.encryption import Plain, Sealer
@@ -74,10 +74,11 @@ class SqliteStorage:
     """A member's log in a single file. Satisfies `raft.storage.interfaces.Storage`; used by a single thread at a
     time."""
 
-    def __init__(self, path: Path, sealer: Sealer | None = None) -> None:
+    def __init__(self, path: Path, sealer: Sealer | None = None, *, use_reserve: bool = False) -> None:
         """Open or make the file (its folder must exist). Raises StorageCorrupt for any other kind of file.
 
-        `sealer` encrypts entries and snapshots; without a sealer they are plain.
+        `sealer` encrypts entries and snapshots; without a sealer they are plain. With `use_reserve`, a full disk
+        gets the files that SQLite creates at each start from the log's reserve; nobody else may have the log open.
         """
         self.path = path
         self._sealer = sealer or Plain()
@@ -85,22 +86,29 @@ class SqliteStorage:
         self._mark_file = HighWaterFile(path)
         self._mark = self._mark_file.read()
         os.close(os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600))
+        released = release_on_full_disk(path) if use_reserve else 0
         self._db = sqlite3.connect(path, isolation_level=None, check_same_thread=False)
         try:
             with self._reading():
                 self._db.execute("PRAGMA journal_mode=WAL").close()
                 self._db.execute("PRAGMA synchronous=FULL").close()
                 self._db.executescript(_SCHEMA).close()
+                if released:  # at once, before the program that fills the disk takes it
+                    self.reserve_space(wal_bytes=released // 2)
                 self._state = self._load_state()
         except BaseException:
-            self._db.close()
+            self.close()
             raise
 
-    def reserve_space(self) -> None:
-        """From now on."""
-        self._reserves.append(Preallocation(self.path, RESERVE_BYTES))
-        self._reserves.append(Preallocation(Path(f"{self.path}-wal"), RESERVE_BYTES // 2))
-        self._refill_reserves()
+    def reserve_space(self, wal_bytes: int | None = None) -> None:
+        """From now on. `wal_bytes`: the most that the WAL gets of the space that is free now."""
+        if self._reserves:
+            return
+        log = Preallocation(self.path, RESERVE_BYTES)
+        wal = Preallocation(Path(f"{self.path}-wal"), RESERVE_BYTES // 2)
+        self._reserves = [log, wal]
+        wal.refill(at_most=wal_bytes)
+        log.refill()
 
     def _refill_reserves(self) -> None:
         for reserve in self._reserves:
@@ -162,7 +170,10 @@ class SqliteStorage:
     def close(self) -> None:
         self._db.close()
         while self._reserves:  # only now, or SQLite would lose its locks
-            self._reserves.pop().close()
+            reserve = self._reserves.pop()
+            if not self._reserves:
+                reserve.refill()  # the log takes the space of its WAL, which SQLite has deleted
+            reserve.close()
         self._mark_file.close()
 
     def _save(

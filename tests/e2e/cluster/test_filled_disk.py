@@ -6,6 +6,7 @@ import pytest
 
 from lab import swarm
 from lab.lab import running
+from lab.state import alive
 from lab.wait import until
 from tests.e2e.conftest import RUN
 from tests.support.smallhosts import DATA_ROOT, DEADLINE_S, Host, shrink_disk
@@ -58,9 +59,29 @@ def test_a_task_that_takes_all_free_space_can_be_removed(host):
     host.wait_for_task("web", "running")
 
 
+@pytest.mark.parametrize("how", ["stop", "kill"])
+def test_a_manager_that_restarts_on_a_full_disk_can_remove_the_task(host, how):
+    host.docker.ok("run", "--name=plain", "busybox", "true")
+    export = "docker export plain | docker import - own"
+    assert host.lab.run("m1", "sh", "-c", export).returncode == 0
+    host.docker.ok("rm", "plain")
+    host.docker.ok("rmi", "busybox")  # the next start would write it again
+    filler = "while :; do cat /dev/zero >>/tmp/big; sleep 0.2; done 2>/dev/null"
+    options = ("--detach", "--no-resolve-image", "--stop-grace-period=1s", "--name=fill")
+    host.docker.ok("service", "create", *options, "own", "sh", "-c", filler)
+    until(lambda: free_kb(host) == 0, timeout_s=DEADLINE_S, what="a full disk")
+    getattr(host.lab, how)("m1")
+    until(lambda: not alive(host.lab.host("m1").daemon) and free_kb(host) == 0, timeout_s=DEADLINE_S, what="its end")
+    host.lab.start("m1")
+    until(lambda: host.docker.run("service", "rm", "fill").code == 0, timeout_s=DEADLINE_S, what="the removal")
+    until(lambda: free_kb(host) > 100_000, timeout_s=DEADLINE_S, what="free space")
+
+
 def test_a_manager_that_waits_for_its_disk_can_prune(host):
     host.docker.ok("run", "--name=plain", "busybox", "dd", "if=/dev/zero", "of=/big", "bs=1M", "count=50")
     host.lab.stop("m1")
+    without_reserve = f"cd {DATA_ROOT}/swarm && cp --sparse=always raft.db copy && mv copy raft.db"
+    assert host.lab.run("m1", "sh", "-c", without_reserve).returncode == 0
     host.lab.run("m1", "sh", "-c", f"cat /dev/zero >{DATA_ROOT}/filler")
     host.lab.start("m1")
     until(lambda: "waits for its disk" in host.docker.run("node", "ls").err, timeout_s=DEADLINE_S, what="the error")

@@ -8,11 +8,12 @@ from __future__ import annotations
 import asyncio
 import io
 import logging
+import sqlite3
 import tarfile
 from collections.abc import Mapping
 from pathlib import Path
 
-from api.errors import Unavailable
+from api.errors import ShoalError, Unavailable
 from worker.engine.images import reference as references
 from worker.engine.images.model import BUILT_IN, minimal_config
 from worker.engine.images.platforms import HOST
@@ -78,7 +79,7 @@ async def _applets(binary: Path) -> list[str]:
 
 
 async def ensure_busybox(store: ImageStore, binary: Path) -> str | None:
-    """Register `busybox:latest`, unless the name is taken. Returns the image id, or None without the binary."""
+    """Register `busybox:latest`, unless the name is taken. Returns the image id, or None if it cannot be added."""
     found = store.index.find(REFERENCE)
     if found is not None:
         return found
@@ -86,6 +87,10 @@ async def ensure_busybox(store: ImageStore, binary: Path) -> str | None:
         return await add_busybox(store, binary, REFERENCE)
     except FileNotFoundError:
         log.warning("no built-in busybox image: binary is missing path=%s", binary)
+        return None
+    except (OSError, sqlite3.Error, ShoalError) as error:
+        # The daemon must start, or nobody could free the disk. The next start tries again.
+        log.warning("no built-in busybox image error=%s", error)
         return None
 
 
