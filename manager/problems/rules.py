@@ -197,7 +197,8 @@ def _nodes(view: View, observations: Observations, now: int) -> Iterator[Problem
                 node,
                 f"The disk of {_name(node)} is {usage.disk_bytes / usage.disk_size:.0%} full",
                 "",
-                "run docker system prune -a on that node to remove unused data",
+                "remove the largest user with docker service rm, or with docker volume rm on that node. "
+                "There, docker system prune -a removes unused images and containers",
             )
         yield from _certificate(node, now)
         yield from _identity(node, now)

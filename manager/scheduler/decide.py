@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import heapq
 from collections import Counter
-from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Hashable, Iterable, Mapping, Sequence
 
 import msgspec
 
@@ -24,7 +24,7 @@ from base.clock import NS
 from base.diskerrors import NO_SPACE
 from manager.labels.definitions import BACKUP, VOLUMES, is_pinned
 from manager.labels.locations import NodeLimit
-from manager.scheduler.filters import PIPELINE, NodeInfo, follows, host_ports
+from manager.scheduler.filters import DISK, PIPELINE, NodeInfo, follows, host_ports
 from manager.scheduler.load import FAILED, Totals
 from manager.spec.genericresources import GenericResourcePool
 from manager.spec.reservations import occupies, reservations
@@ -57,6 +57,7 @@ def decide(
     totals: Mapping[str, Totals] | None = None,
     limits: Mapping[str, NodeLimit] | None = None,
     replaced: Iterable[Task] = (),
+    successors: Collection[str] = (),
 ) -> list[Decision]:
     """Schedule the pending tasks.
 
@@ -68,6 +69,7 @@ def decide(
         totals: by node, the sum of further tasks that are not in `placed`.
         limits: by task ID, the nodes that its data allows.
         replaced: tasks that still take their space, and will stop once the successor in their slot runs.
+        successors: the IDs of the pending tasks that may go to a node with a full disk, if no other one fits.
     """
     infos = {node.id: _info(node, (totals or {}).get(node.id)) for node in nodes}
     failures: Counter[tuple[str, int, str]] = Counter()
@@ -89,7 +91,13 @@ def decide(
     decisions: list[Decision] = []
     limits = limits or {}
     for group in _groups(pending, limits):
-        decisions.extend(_place(group, infos, failures, limits.get(group[0].id) or NodeLimit()))
+        limit = limits.get(group[0].id) or NodeLimit()
+        found = {decision.task.id: decision for decision in _place(group, infos, failures, limit)}
+        # A restart or an update must not leave a service down on a node that has a little space left.
+        if unplaced := [task for task in group if task.id in successors and not found[task.id].node_id]:
+            second = _place(unplaced, infos, failures, limit, on_full_disks=True)
+            found |= {decision.task.id: decision for decision in second}
+        decisions.extend(found.values())
     return decisions
 
 
@@ -133,7 +141,9 @@ def _groups(pending: Sequence[Task], limits: Mapping[str, NodeLimit]) -> list[li
     return list(groups.values())
 
 
-def _place(group: list[Task], infos: dict[str, NodeInfo], failures: Failures, limit: NodeLimit) -> list[Decision]:
+def _place(
+    group: list[Task], infos: dict[str, NodeInfo], failures: Failures, limit: NodeLimit, *, on_full_disks: bool = False
+) -> list[Decision]:
     """Schedule equal tasks."""
     first = group[0]
     candidates = list(infos.values())
@@ -145,7 +155,7 @@ def _place(group: list[Task], infos: dict[str, NodeInfo], failures: Failures, li
     elif (home := infos.get(first.home)) is not None and (_stays(first) or _Checks(first).passed(home)):
         candidates = [home]
         pinned = _pinned_reason(first, home.node) if _stays(first) else ""
-    checks = _Checks(first)
+    checks = _Checks(first, on_full_disks=on_full_disks)
 
     def fits(info: NodeInfo) -> bool:
         # New replicas must not share a volume with each other either.
@@ -185,9 +195,10 @@ def _pinned_reason(task: Task, node: Node) -> str:
 class _Checks:
     """The filters for one group of tasks, with the number of nodes that each filter has refused."""
 
-    def __init__(self, task: Task) -> None:
-        self._checks = [stage.make(task) for stage in PIPELINE]
-        self._refused = [0] * len(PIPELINE)
+    def __init__(self, task: Task, *, on_full_disks: bool = False) -> None:
+        self._stages = [stage for stage in PIPELINE if not (on_full_disks and stage is DISK)]
+        self._checks = [stage.make(task) for stage in self._stages]
+        self._refused = [0] * len(self._stages)
         self._chosen = bool(task.node_id)
 
     def passed(self, info: NodeInfo) -> bool:
@@ -199,7 +210,7 @@ class _Checks:
 
     def reason(self) -> str:
         """For a task that can't run. A global service's task has a node: only what that node lacks is reported."""
-        most_first = sorted(zip(PIPELINE, self._refused, strict=True), key=lambda each: -each[1])
+        most_first = sorted(zip(self._stages, self._refused, strict=True), key=lambda each: -each[1])
         parts = "; ".join(stage.explain(count) for stage, count in most_first if count)
         if self._chosen:
             return parts or NO_SUITABLE_NODE

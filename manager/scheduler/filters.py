@@ -210,6 +210,7 @@ def _max_replicas(task: Task) -> Callable[[NodeInfo], bool]:
     return lambda info: not limit or info.service_tasks.get(task.service_id, 0) < limit
 
 
+DISK: Final = Filter(_disk, lambda count: f"{NO_SPACE} {_nodes(count)}")
 PIPELINE: Final = (
     Filter(_ready, lambda count: f"{_nodes(count)} not available for new tasks"),
     Filter(_resources, lambda count: f"insufficient resources on {_nodes(count)}"),
@@ -223,6 +224,6 @@ PIPELINE: Final = (
     Filter(_platforms, lambda count: f"unsupported platform on {_nodes(count)}"),
     Filter(_ports, lambda count: f"host-mode port already in use on {_nodes(count)}"),
     Filter(_max_replicas, lambda _count: "max replicas per node limit exceed"),
-    Filter(_disk, lambda count: f"{NO_SPACE} {_nodes(count)}"),
+    DISK,
 )
 """A node counts for the first filter that refuses it. The filters that dockerd has, too, are in dockerd's order."""

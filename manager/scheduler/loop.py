@@ -87,7 +87,12 @@ class Scheduler:
                     free.append(task)
         self._held, self._fencing = bool(held), any(is_exclusive(each.task.labels) for each in held)
         self._load.update(view.by_id(Task))
-        return held + _decide(free, nodes, self._load, now, limits, _replaced(view, free))
+        return held + _decide(free, nodes, self._load, now, limits, _replaced(view, free), _successors(view, free))
+
+
+def _successors(view: View, pending: list[Task]) -> set[str]:
+    """The IDs of those that replace an earlier task of their slot."""
+    return {task.id for task in pending if task.slot and len(view.tasks_of_slot(task.service_id, task.slot)) > 1}
 
 
 def _replaced(view: View, pending: list[Task]) -> list[Task]:
@@ -110,10 +115,11 @@ def _decide(
     now: int,
     limits: Mapping[str, locations.NodeLimit],
     replaced: list[Task],
+    successors: set[str],
 ) -> list[Decision]:
     """All tasks are decided together. If that fails, the services that fail on their own are left out."""
     with suppress(Exception):  # raised again below, unless a service is the cause
-        return decide(tasks, nodes.values(), load.others.values(), now, load.totals, limits, replaced)
+        return decide(tasks, nodes.values(), load.others.values(), now, load.totals, limits, replaced, successors)
     by_service: dict[str, list[Task]] = {}
     for task in tasks:
         by_service.setdefault(task.service_id, []).append(task)
@@ -122,7 +128,7 @@ def _decide(
         with isolated(service_id):
             decide(own, nodes.values(), (), now)
             sound += own
-    return decide(sound, nodes.values(), load.others.values(), now, load.totals, limits, replaced)
+    return decide(sound, nodes.values(), load.others.values(), now, load.totals, limits, replaced, successors)
 
 
 def _current(view: View, task: Task) -> Task:

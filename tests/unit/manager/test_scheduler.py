@@ -58,6 +58,15 @@ def test_a_node_with_a_full_disk_comes_last_at_once() -> None:
     assert decide(waiting, nodes, [replace(failed, status=status), *busy], 101 * NS)[0].node_id == "n2"
 
 
+def test_only_a_successor_that_no_other_node_takes_goes_to_a_full_disk() -> None:
+    full = make.node("n1")
+    full = replace(full, description=replace(full.description, disk_full=True))
+    task = make.task(make.service(), 1, state=TaskState.PENDING, on="")
+    assert decide([task], [full], [])[0].reason == "no suitable node (no space left on 1 node)"
+    assert decide([task], [full], [], successors={task.id})[0].node_id == "n1"
+    assert decide([task], [full, make.node("n2")], [], successors={task.id})[0].node_id == "n2"
+
+
 def test_a_node_with_fewer_tasks_of_the_service_comes_first() -> None:
     service = make.service()
     other = make.service()
