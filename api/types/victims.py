@@ -16,16 +16,22 @@ UNRESERVED_TASK: Final = 600
 RESERVED_TASK: Final = 300
 """Above that of data, because a task that leaks soon exceeds what it has reserved."""
 TASK_WITH_DATA: Final = 0
+RESERVED_SHARE_MAX: Final = 900
 
 HOST_OUT_OF_MEMORY: Final = "out of memory on the host"
 """The error of a container that was killed although it had not reached a limit of its own."""
 
 
-def oom_score_of(spec: TaskSpec) -> int:
+def oom_score_of(spec: TaskSpec, host_bytes: int = 0) -> int:
+    """`host_bytes`: the memory of the task's node, if it is known."""
     if spec.container_spec.oom_score_adj:
         return spec.container_spec.oom_score_adj
+    reservations = spec.resources.reservations if spec.resources is not None else None
+    reserved_bytes = reservations.memory_bytes if reservations is not None else 0
     for mount in spec.container_spec.mounts:
         if is_persistent(mount) and not mount.read_only and not is_system_path(mount.source):
-            return TASK_WITH_DATA
-    reservations = spec.resources.reservations if spec.resources is not None else None
-    return RESERVED_TASK if reservations is not None and reservations.memory_bytes else UNRESERVED_TASK
+            # What it has reserved does not count against it, or a database with most of the memory would still be
+            # killed before each small process of a leak. It must not become unkillable, in case it leaks itself.
+            share = 1000 * reserved_bytes // host_bytes if host_bytes else 0
+            return TASK_WITH_DATA - min(share, RESERVED_SHARE_MAX)
+    return RESERVED_TASK if reserved_bytes else UNRESERVED_TASK

@@ -48,6 +48,7 @@ from worker.engine.containers.dockerpaths import of_dockerd
 from worker.engine.containers.rootfs.secrets import SecretFile
 from worker.engine.files import pathcalls
 from worker.engine.interfaces import Volumes
+from worker.engine.reserve import usage
 from worker.exec.containerconfig import create_body, endpoints, named_volumes
 from worker.exec.dependencies import DependencyStore, filled, target_path, used
 from worker.exec.images import ImageApi, TaskImages
@@ -249,6 +250,7 @@ class EngineAdapter:
         body = create_body(
             task,
             len(cpus.for_containers()),
+            memory_bytes=usage.host_memory().limit,
             options=self._options,
             of_interface=lambda name: interfaces.get(name, ()),
         )

@@ -39,10 +39,11 @@ def create_body(
     task: Task,
     cpus: int = 1,
     *,
+    memory_bytes: int = 0,
     options: bool = False,
     of_interface: Callable[[str], Sequence[str]] = lambda name: (),
 ) -> CreateBody:
-    """The container of a task on a node with so many CPUs.
+    """The container of a task on a node with so many CPUs and so much memory.
 
     Args:
         options: the node allows those of `runoptions`.
@@ -54,6 +55,7 @@ def create_body(
     if not spec.image:
         raise InvalidArgument("ContainerSpec: image reference must be provided")
     host = _host(task, cpus, of_interface)
+    host.oom_score_adj = oom_score_of(task.spec, memory_bytes)
     if runoptions.wanted(task.labels):
         if not options:
             raise Forbidden(f"this node allows no labels {runoptions.PREFIX}*: --allow-service-options")
@@ -154,7 +156,6 @@ def _host(task: Task, cpus: int, of_interface: Callable[[str], Sequence[str]]) -
         sysctls=dict(spec.sysctls) or None,
         cap_add=list(spec.capability_add) or None,
         cap_drop=list(spec.capability_drop) or None,
-        oom_score_adj=oom_score_of(task.spec),
         ulimits=[Ulimit(name=each.name, soft=each.soft, hard=each.hard) for each in spec.ulimits],
         port_bindings=_bindings(task, of_interface) or None,
     )

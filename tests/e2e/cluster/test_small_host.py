@@ -70,8 +70,8 @@ def test_the_scheduler_offers_only_what_the_reserve_leaves(host):
 
 
 def test_a_fork_bomb_stops_at_its_own_limit_and_is_named(host):
-    host.create("bomb", FORK_BOMB)
-    assert host.wait_for_problem("pids", "bomb")["Why"].startswith("the largest users are bomb (")
+    host.create("bomb", FORK_BOMB, "--replicas=3")
+    host.wait_for_problem("pids", "bomb has used up its process IDs", why="the largest users are bomb (7")
 
 
 def test_health_checks_that_cannot_start_give_no_verdict(host):

@@ -42,7 +42,7 @@ def test_a_killed_service_is_listed_with_its_peak():
 def score(*mounts, reserved=0, explicit=0):
     container = ContainerSpec(image="app", mounts=list(mounts), oom_score_adj=explicit)
     resources = ResourceRequirements(reservations=Resources(memory_bytes=reserved))
-    return oom_score_of(TaskSpec(container_spec=container, resources=resources))
+    return oom_score_of(TaskSpec(container_spec=container, resources=resources), host_bytes=1 << 30)
 
 
 def test_the_order_of_victims():
@@ -51,6 +51,7 @@ def test_the_order_of_victims():
     assert score(Mount(type="bind", source="/srv/db", target="/data")) == 0
     assert score(Mount(type="volume", source="data", target="/data", read_only=True)) == score()
     assert score(Mount(type="bind", source="/var/run/docker.sock", target="/docker.sock")) == score()
+    assert (score(data, reserved=1 << 29), score(data, reserved=1 << 30)) == (-500, -900)
     assert (score(explicit=-100), score(data, explicit=900)) == (-100, 900)
 
 

@@ -10,6 +10,8 @@ DEFAULT_BYTES: Final = 256 * MIB
 DEFAULT_SHARE: Final = 0.04
 """A large host runs more monitors, and its kernel has larger tables."""
 RESERVED_PIDS_MAX: Final = 4096
+TASK_PIDS_MIN: Final = 256
+"""Enough for the usual thread pool of an application server."""
 
 
 class Capacity(NamedTuple):
@@ -32,5 +34,6 @@ def for_containers(host: Capacity, reserve_bytes: int) -> Capacity:
 
 
 def task_pids_limit(containers: Capacity) -> int:
-    """A task that took all process IDs of the containers would keep a database from accepting connections."""
-    return containers.pids // 2
+    """Tasks that took all process IDs of the containers would keep a database from accepting connections. The replicas
+    of a service have the same faults, so the share lets seven of them reach it. systemd gives a service 15 %."""
+    return max(containers.pids // 8, min(containers.pids // 2, TASK_PIDS_MIN))
