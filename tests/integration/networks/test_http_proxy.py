@@ -301,7 +301,7 @@ def test_a_node_without_its_keys_leaves_the_https_port_closed(run: Run, caplog: 
 
 def test_a_departing_node_fails_its_health_path_and_serves_until_the_load_balancer_has_noticed(run, monkeypatch):
     health = "http://192.0.2.1/.well-known/shoal/health"
-    monkeypatch.setattr(supervisor, "NOTICE_S", 600)
+    monkeypatch.setattr(supervisor, "NOTICE_S", 100)
     monkeypatch.setattr(supervisor, "SWITCH_S", 0)
 
     async def test(node: Node) -> None:

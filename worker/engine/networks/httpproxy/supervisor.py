@@ -52,6 +52,8 @@ FAILED_CHECKS = 3
 """After this many, load balancers with the usual settings take a node out."""
 SWITCH_S = 2.0
 """For a load balancer to act on its last check, and for a floating address to move."""
+DEPARTURE_S = 120.0
+"""A node that is still here this long after its announcement has failed to leave, and takes requests again."""
 BACKLOG = 4096
 CONNECTIONS_MAX = 75_000
 """Two thirds of them are for clients."""
@@ -83,7 +85,7 @@ class HttpProxy:
         self._users = UserFiles(self._directory)
         self._desired = Desired()
         self._adopted = False
-        self._departing = False
+        self._departing_until_s = 0.0
         self._draining = False
         self._sockets: dict[tuple[int, int], socket.socket] = {}
         """By address family and port."""
@@ -95,6 +97,10 @@ class HttpProxy:
         self._counters: dict[str, Counters] = {}
         self._unreachable: set[str] = set()
         """Pools that have accepted no connection since a request failed. New tasks or another port prove nothing."""
+
+    @property
+    def _departing(self) -> bool:
+        return time.monotonic() < self._departing_until_s
 
     def usage(self) -> ProxyUsage | None:
         """None on a node that should run no proxy."""
@@ -129,13 +135,13 @@ class HttpProxy:
         if not checkers:
             return
         log.info("failing the HTTP proxy's health path, and waiting for load balancers count=%d", len(checkers))
-        self._departing = True
+        self._departing_until_s = time.monotonic() + DEPARTURE_S
         try:
             # The new process counts from zero, so it has only the checks that failed.
             await asyncio.shield(self._owner.spawn(self._reconcile(), name="reconcile"))
             await self._await_failed_checks(checkers.keys())
         except asyncio.CancelledError:
-            self._departing = False  # the node stays
+            self._departing_until_s = 0.0  # the node stays
             raise
 
     async def _await_failed_checks(self, checkers: Collection[str]) -> None:
@@ -376,7 +382,7 @@ class HttpProxy:
         for process in [*self._replaced, *filter(None, [self._current])]:
             process.close()
         self._current, self._replaced = None, {}
-        self._departing = False
+        self._departing_until_s = 0.0
         self._close_sockets(keep=())
         await self._close_receiver()
         if self._directory.exists():
