@@ -27,7 +27,7 @@ _HIDDEN: Final = re.compile(
 )
 _FOREIGN_LABEL: Final = re.compile(r"\w*Labels\.(?!shoal\.(?!.*header)|com\.docker\.stack\.)", re.DOTALL)
 """The name of another program's label does not say whether its value is a password."""
-_URL_LOGIN: Final = re.compile(r"(?<=://)[^/\s]*(?=@)")
+_URL_LOGIN: Final = re.compile(r"(?<=://)[^/\s]*(?=@)|(?<=sftp:)[^/\s:@]+:\S*(?=@)")
 
 
 def differences(before: Spec, after: Spec, *, show_values: bool = False) -> Iterator[str]:

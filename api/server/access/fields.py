@@ -22,6 +22,7 @@ from api.server.access.masks import (
     text,
     timeline_reason,
     variables,
+    whole_seconds,
 )
 from api.types.container import ContainerConfig
 from api.types.secret import DependencySpec
@@ -146,13 +147,14 @@ FIELDS: Final[dict[str, Fields]] = {
     ),
     "image.GraphDriver": Fields("Name Data"),
     "image.ImageInspect": Fields(
-        "Id RepoTags RepoDigests Parent Created Container DockerVersion Author Architecture Variant Os OsVersion Size "
+        "Id RepoTags RepoDigests Parent Container DockerVersion Author Architecture Variant Os OsVersion Size "
         "VirtualSize GraphDriver RootFS Metadata",
         Config=ContainerConfig,
         ContainerConfig=ContainerConfig,
         Manifests=public,
         Identity=public,
         Comment=own_text,
+        Created=whole_seconds,
     ),
     "image.ImageMetadata": Fields("LastTagTime"),
     "image.ImageSummary": Fields(

@@ -81,6 +81,12 @@ def own_text(value: Any) -> Any:
     return logins.without_logins(value)
 
 
+def whole_seconds(value: str) -> str:
+    """An image's ID is a hash over its variables, its build arguments and this time. With the exact time, one hash
+    would test a guess."""
+    return re.sub(r"\.\d+", "", value)
+
+
 def origin(value: str) -> str:
     """For a URL whose path or query can hold a token."""
     return logins.origin(value)

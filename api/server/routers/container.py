@@ -11,6 +11,7 @@ import msgspec
 from aiohttp import web
 
 from api.errors import InvalidArgument, ShoalError
+from api.server.access import runlogs
 from api.server.http import (
     RawStream,
     Route,
@@ -19,6 +20,7 @@ from api.server.http import (
     flag,
     hijack,
     integer,
+    is_admin,
     json_stream,
     raw_stream,
     read_json,
@@ -301,10 +303,12 @@ def routes(backend: ContainerBackend) -> list[Route]:
         return connection.response
 
     async def logs(request: web.Request) -> web.StreamResponse:
-        if media_type := _json_log_type(request):
-            objects = backend.json_logs(_name(request), log_options(request), record_separator(media_type))
+        media_type, options = _json_log_type(request), log_options(request)
+        if not is_admin(request):
+            options = runlogs.options_for_reader(options, (await backend.inspect(_name(request))).config.labels)
+        if media_type:
+            objects = backend.json_logs(_name(request), options, record_separator(media_type))
             return await send_all(request, objects, media_type)
-        options = log_options(request)
         pieces = backend.logs(_name(request), options)
         framed = not backend.has_terminal(_name(request))
         if UPGRADE_HEADER in request.headers and version_of(request) < (1, 40):

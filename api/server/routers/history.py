@@ -11,8 +11,9 @@ import msgspec
 from aiohttp import web
 
 from api.errors import InvalidArgument
+from api.server.access import runlogs
 from api.server.backends import ClusterBackend
-from api.server.http import Route, flag, integer, reply, text
+from api.server.http import Route, flag, integer, is_admin, reply, text
 from api.server.queries import moment
 from api.server.streams import send_all
 from api.types.history import ENTRIES_MAX, KINDS, Rates, Timeline, TimelineQuery
@@ -37,7 +38,8 @@ def routes(backend: ClusterBackend, logs: LogSearchBackend, history: HistoryBack
     async def search_logs(request: web.Request) -> web.StreamResponse:
         backend.control()
         async with aclosing(logs.search(_search(request), text(request, "node"))) as messages:
-            lines = (msgspec.json.encode(each) + b"\n" async for each in messages)
+            shown = (message async for message in messages if is_admin(request) or not runlogs.is_run(message.task))
+            lines = (msgspec.json.encode(message) + b"\n" async for message in shown)
             return await send_all(request, lines, "application/x-ndjson")
 
     async def timeline(request: web.Request) -> web.StreamResponse:

@@ -10,12 +10,14 @@ import msgspec
 from aiohttp import web
 
 from api.errors import InvalidArgument, ShoalError
+from api.server.access import runlogs
 from api.server.backends import ClusterBackend
 from api.server.http import Route, flag, is_admin, stream_type, text
 from api.server.queries import log_options
 from api.server.streams import send_all
 from api.types.logs import INCOMPLETE, LogBatchView, LogLineView, LogPiece, LogsMessage, LogsWanted
 from api.types.stream import LogOptions
+from api.types.swarm import TaskSpec
 from api.wire.loglines import details_of, dressed
 from api.wire.stdcopy import frame
 from base.supervise import TaskOwner
@@ -33,13 +35,13 @@ def routes(backend: ClusterBackend) -> list[Route]:
     async def of_service(request: web.Request) -> web.StreamResponse:
         options = _options(request)
         service = await backend.control().get_service(request.match_info["id"])
-        wanted = _wanted(options, service_id=service.id)
+        wanted = _wanted(request, options, service.spec.task_template, service_id=service.id)
         return await respond(request, options, wanted, tty=service.spec.task_template.container_spec.tty)
 
     async def of_task(request: web.Request) -> web.StreamResponse:
         options = _options(request)
         task = await backend.control().get_task(request.match_info["id"])
-        wanted = _wanted(options, service_id=task.service_id, task_id=task.id)
+        wanted = _wanted(request, options, task.spec, service_id=task.service_id, task_id=task.id)
         return await respond(request, options, wanted, tty=task.spec.container_spec.tty)
 
     async def of_services(request: web.Request) -> web.StreamResponse:
@@ -51,7 +53,7 @@ def routes(backend: ClusterBackend) -> list[Route]:
                 if not ref:
                     raise InvalidArgument("services must be names or IDs, separated by commas")
                 service = await control.get_service(ref)
-                messages = control.logs(_wanted(options, service_id=service.id))
+                messages = control.logs(_wanted(request, options, service.spec.task_template, service_id=service.id))
                 sources[service.id] = await stack.enter_async_context(aclosing(messages))
                 await anext(messages)
             return await send_all(request, await stack.enter_async_context(aclosing(_merged(sources))), JSON_LINES)
@@ -89,7 +91,11 @@ async def _without_attributes(messages: AsyncIterator[LogsMessage]) -> AsyncIter
         yield replace(message, pieces=[replace(piece, attributes={}) for piece in message.pieces])
 
 
-def _wanted(options: LogOptions, *, service_id: str, task_id: str = "") -> LogsWanted:
+def _wanted(
+    request: web.Request, options: LogOptions, spec: TaskSpec, *, service_id: str, task_id: str = ""
+) -> LogsWanted:
+    if not is_admin(request):
+        options = runlogs.options_for_reader(options, spec.container_spec.labels)
     return LogsWanted(
         service_id=service_id,
         task_id=task_id,

@@ -13,10 +13,13 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
+import msgspec
 import pytest
 
 from api.server.access.routes import ADMINS, AUDITED, READERS, Json
+from api.types.swarm import ContainerSpec, ServiceSpec, TaskSpec
 from api.wire import versions
+from cli.swarm.oneoff.spec import Overrides, one_off
 from lab.paths import base_environment, newer, tool
 from lab.wait import until
 from tests.browser import Browser, shown
@@ -249,6 +252,32 @@ async def test_the_web_ui_shows_a_reader_the_swarm_without_values(site: Site, ho
                 await tab.until_text(text)
                 body = await tab.run("document.body.innerText")
                 assert (site.leaks(body), "denied" in body) == ([], False), body
+
+
+def test_the_output_of_shoal_run_is_only_for_administrators(site: Site) -> None:
+    def shows_output(api, path):
+        response = api("GET", f"{path}stdout=1&stderr=1")
+        assert response.status == 200, response
+        return b"a row of the dump" in response.body
+
+    container = ContainerSpec(image="busybox", args=["sh", "-c", "echo a row of the dump; exec sleep 1d"], init=True)
+    spec = one_off(ServiceSpec(name="db", task_template=TaskSpec(container_spec=container)), Overrides(), "0a1b2c", "")
+    body = msgspec.to_builtins(spec)
+    del body["TaskTemplate"]["ContainerSpec"]["WaitForAttach"]
+    site.admin.ok("POST", "/services/create", body)
+    try:
+        until(lambda: shows_output(site.admin, f"/services/{spec.name}/logs?"), timeout_s=60, what="the output")
+        (task,) = [found for found in site.admin.ok("GET", "/tasks") if found["Spec"]["ContainerSpec"].get("OpenStdin")]
+        for path in (
+            f"/services/{spec.name}/logs?",
+            f"/tasks/{task['ID']}/logs?",
+            f"/containers/{spec.name}.1.{task['ID']}/logs?",
+            f"/swarm/logs/search?services={spec.name}&",
+        ):
+            assert (shows_output(site.admin, path), shows_output(site.reader, path)) == (True, False), path
+        assert not site.reader("GET", f"/swarm/logs?services={spec.name}&stdout=1").body
+    finally:
+        site.admin.ok("DELETE", f"/services/{spec.name}")
 
 
 def test_a_container_that_mounts_the_directory_is_a_reader(site: Site) -> None:

@@ -12,7 +12,9 @@ from api.server.access import masks
 from api.server.access.redact import redacted, unclassified
 from api.server.access.routes import ADMINS, AUDITED, READERS, Unfiltered
 from api.types.base import Api
+from api.types.swarm import ContainerSpec, ServiceSpec, TaskSpec
 from api.types.swarm_views import ServiceView
+from api.wire.specdiff import logged_differences
 from daemon.config.settings import Config
 from daemon.daemon import Daemon
 from manager.labels.volumelabels import REPOSITORY
@@ -86,6 +88,7 @@ def test_what_the_table_does_not_name_is_reported_and_dropped() -> None:
         (masks.origin, "https://u:x@ca:8888/x/sign?token=x", "https://ca:8888"),
         (masks.origin, "https://ca?token=x", "https://ca"),
         (masks.origin, "https://u:x/y@ca/sign", "https://<hidden>"),
+        (masks.whole_seconds, "2026-05-04T09:30:12.482113005Z", "2026-05-04T09:30:12Z"),
         (masks.origin, "u:x@ca", "<hidden>"),
         (masks.action, "exec_start: mysql -px", "exec_start: mysql <hidden>"),
         (masks.action, "health_status: healthy", "health_status: healthy"),
@@ -109,3 +112,12 @@ def test_what_the_table_does_not_name_is_reported_and_dropped() -> None:
 )
 def test_masks(mask: Any, value: Any, shown: Any) -> None:
     assert mask(value) == shown
+
+
+def test_the_audit_log_gets_no_password_of_a_refused_value() -> None:
+    container = ContainerSpec(env=["PASSWORD: hunter2"])
+    spec = ServiceSpec(labels={REPOSITORY: "sftp:ann:hunter2@nas:/b"}, task_template=TaskSpec(container_spec=container))
+    assert list(logged_differences(ServiceSpec(), spec)) == [
+        "Env.<hidden>: added",
+        f"Labels.{REPOSITORY}: none -> sftp:***@nas:/b",
+    ]
