@@ -50,7 +50,8 @@ def losses(present: Mapping[str, str], other: Mapping[str, str]) -> Iterator[Los
                 yield Loss(ALLOW, host, path, own, theirs)
             if own.policy.users_secret not in ("", theirs.policy.users_secret):
                 yield Loss(BASIC_AUTH, host, path, own, theirs)
-            if own.policy.forward_auth is not None and theirs.policy.forward_auth is None:
+            # Another service or path may admit more clients.
+            if own.policy.forward_auth not in (None, theirs.policy.forward_auth):
                 yield Loss(FORWARD_AUTH, host, path, own, theirs)
 
 

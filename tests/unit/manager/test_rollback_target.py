@@ -7,6 +7,7 @@ from msgspec.structs import replace
 
 from api.types.objects import UpdateStatus
 from api.types.secret import DependencySpec, Secret
+from api.types.swarm import ServiceSpec
 from api.wire import accesscontrol, httplabels
 from api.wire.references import VERSION_OF
 from manager.labels import revisions
@@ -87,3 +88,11 @@ async def test_a_manual_rollback_keeps_the_present_version_of_a_password_file():
 def test_a_rollback_that_opens_a_path_is_reported():
     (note,) = accesscontrol.notes(release("2", ADMIN), release("1", {}))
     assert note.startswith("shop.test/admin loses its present basic-auth protection")
+
+
+def test_another_forward_auth_service_counts_as_a_loss():
+    route = {"shoal.http.host": "shop.test", "shoal.http.port": "80"}
+    earlier = ServiceSpec(name="web", labels=route | {"shoal.http.forward-auth": "service:weak/verify"})
+    present = ServiceSpec(name="web", labels=route | {"shoal.http.forward-auth": "service:strict/verify"})
+    assert accesscontrol.kept(earlier, present) == present
+    assert "loses its present forward-auth" in accesscontrol.notes(present, earlier)[0]
