@@ -153,14 +153,25 @@ class Deployment:
         if reasons:
             raise refusal("", reasons, "Check the image's name. If its registry needs a login, run docker login")
 
-    def _has_unused_data(self) -> bool:
-        """After a failure: whether a service was removed for successors that have not started. Its data is then as it
-        has left it, so it can return."""
-        for successors in self._successors.values():
+    def _undo_handovers(self, before: Sequence[ServiceSpec]) -> list[str]:
+        """After a failure: a service that was removed for successors that have not started returns, because its data is
+        as it has left it. All others stay as they are: a database may have upgraded its files. Returns a report."""
+        current = services_of(self._client, self._name)
+        returning, unstarted = set(), set()
+        for removed, successors in self._successors.items():
             names = [service.spec.name for service in successors]
-            if not any(has_started(self._client, name, self._name, self._taken_over) for name in names):
-                return True
-        return False
+            started = any(has_started(self._client, name, self._name, self._taken_over) for name in names)
+            if removed not in current and not started:
+                returning.add(removed)
+                unstarted.update(names)
+        if not returning:
+            return []
+        listed = ", ".join(sorted(returning))
+        output.note(f"the deployment failed: restoring {listed}")
+        self._lock.confirm()
+        specs = [spec for spec in before if spec.name in returning | unstarted]
+        self._roll_out(self._plan_return(specs, current, (), current.keys() - unstarted, is_restore=True))
+        return [f"{name} was restored, because its successor has not started" for name in sorted(returning)]
 
     def _refuse_writers(self, found: writers.Findings, more: Sequence[str] = ()) -> None:
         self.notes += found.warnings
@@ -241,10 +252,7 @@ class Deployment:
         except Cancelled:
             raise
         except ShoalError as error:
-            with contextlib.suppress(ShoalError):
-                if before_handover is not None and self._has_unused_data():
-                    before = before_handover
-            raise self._failed(error, changes, before) from None
+            raise self._failed(error, changes, before, before_handover) from None
         self._lock.finish(Result.SUBMITTED if self._given.detach else Result.SUCCEEDED)
         self._clean_up()
         if self._given.detach:
@@ -269,9 +277,21 @@ class Deployment:
             self._lock.confirm()
             changes.remove(changes.removed_last)
 
-    def _failed(self, error: ShoalError, failed: Changes, before: Sequence[ServiceSpec] | None) -> ShoalError:
-        """Restores `before`, and records the result. Returns the error for the user."""
+    def _failed(
+        self,
+        error: ShoalError,
+        failed: Changes,
+        before: Sequence[ServiceSpec] | None,
+        before_handover: Sequence[ServiceSpec] | None,
+    ) -> ShoalError:
+        """Restores `before`, or the removed services of `before_handover`, and records the result. Returns the error
+        for the user."""
         result, message = Result.FAILED, error.message
+        if before_handover is not None:
+            try:
+                message = "\n".join([message, *self._undo_handovers(before_handover)])
+            except ShoalError as again:
+                message += f"\nfailed to restore the removed services of {self._name}: {again.message}"
         if before is not None:
             message = message.replace(CONTINUES, "")
             output.note(f"the deployment failed: restoring {self._name}")

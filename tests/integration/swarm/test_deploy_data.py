@@ -195,11 +195,14 @@ def empty_registry(project):
 
 def test_a_renamed_service_returns_if_its_successor_cannot_get_its_image(project, empty_registry):
     project.docker("kill", "registry")  # so the plan cannot know
-    write_file(project, db={"volumes": ["data:/data"]})
+    write_file(project, db={"volumes": ["data:/data"]}, other={})
     project.deploy("pull")
     project.run("pull_db", "--", "touch", "/data/row")
-    write_file(project, pg={"volumes": ["data:/data"], "image": f"{empty_registry}/app"})
-    assert "pull was restored" in project.deploy("--prune", "pull", status=1)
+    successor = {"volumes": ["data:/data"], "image": f"{empty_registry}/app"}
+    write_file(project, other={"environment": {"VERSION": "2"}}, pg=successor)
+    assert "pull_db was restored" in project.deploy("--prune", "pull", status=1)
+    assert project.docker("service", "ls", "-q", "--filter=name=pull_pg") == ""
+    assert "VERSION=2" in project.docker("service", "inspect", "--format={{json .Spec}}", "pull_other")
     assert containers(project, "pull_db")
     project.run("pull_db", "--", "test", "-e", "/data/row")
 
