@@ -12,6 +12,8 @@ from api.errors import InvalidArgument
 from api.types.lease import is_exclusive
 from api.types.mountsharing import is_local_volume, is_same_program, place_of, written_data, written_directories
 from api.types.objects import Service, Task, TaskState
+from api.types.stacks import STACK_LABEL, Result, StackRevision
+from api.types.swarm import ServiceSpec
 from api.types.volumelocations import SHARE_LABEL
 from api.wire import templates
 from manager.store.view import View
@@ -42,6 +44,11 @@ def uses_of(task: Task) -> set[Use]:
     return found
 
 
+def have_own_data(one: set[Use], other: set[Use]) -> bool:
+    """Whether each also has data that the other lacks. Then they are two servers that share a further directory."""
+    return bool(one - other) and bool(other - one)
+
+
 def may_share(service: Service) -> bool:
     return service.spec.labels.get(SHARE_LABEL) == "true"
 
@@ -57,22 +64,41 @@ def exclusive_rivals(view: View, service: Service, task: Task) -> list[tuple[Tas
         known.add(task.home)  # its volumes may have moved, together with those of their other users
     rivals = []
     for other_service in view.all(Service):
-        if other_service.id != service.id and not _is_other_name(service, other_service):
+        if other_service.id != service.id and not _is_other_name(view, service, other_service):
             continue
         for other in view.tasks_of_service(other_service.id):
             is_predecessor = (other.service_id, other.slot) == (task.service_id, task.slot)
             # Tasks that were created together, and got no node yet, may share one as in Docker.
             if is_predecessor or not other.node_id or other.node_id in known or other.desired_state > TaskState.RUNNING:
                 continue
-            if shared := uses & uses_of(other):
-                rivals.append((other, min(shared)))
+            theirs = uses_of(other)
+            if uses & theirs and (other.service_id == service.id or not have_own_data(uses, theirs)):
+                rivals.append((other, min(uses & theirs)))
     replicas = {(other.node_id, other.slot) for other, _ in rivals if other.service_id == service.id}
     if len({node_id for node_id, _ in replicas}) < len(replicas):  # its replicas share their data already
         return [(other, use) for other, use in rivals if other.service_id != service.id]
     return rivals
 
 
-def _is_other_name(service: Service, other: Service) -> bool:
+def _is_other_name(view: View, service: Service, other: Service) -> bool:
     if not is_exclusive(other.spec.labels) or may_share(other):
         return False
-    return is_same_program(service.spec.task_template, other.spec.task_template)
+    if not is_same_program(service.spec.task_template, other.spec.task_template):
+        return False
+    return not were_deployed_together(view, service, other)
+
+
+def were_deployed_together(view: View, service: Service, other: Service) -> bool:
+    """`shoal deploy` leaves no second writer that the file does not ask for."""
+    return {service.spec.name, other.spec.name} <= {spec.name for spec in last_deployed(view, service)}
+
+
+def last_deployed(view: View, service: Service) -> list[ServiceSpec]:
+    """The specs of the last `shoal deploy` of its stack."""
+    stack = service.spec.labels.get(STACK_LABEL)
+    revisions = [
+        revision
+        for revision in view.all(StackRevision)
+        if revision.stack == stack and revision.result not in (Result.FOUND, Result.REVERTED)
+    ]
+    return max(revisions, key=lambda revision: revision.number).services if revisions else []

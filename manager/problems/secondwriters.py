@@ -7,18 +7,17 @@ from collections.abc import Iterator, Sequence
 from typing import Final
 
 from api.types.lease import is_exclusive
-from api.types.mountsharing import is_same_program, place_of, written_data
+from api.types.mountsharing import is_same_program, place_of, repository_of, written_data
 from api.types.objects import Service, Task, TaskState
 from api.types.overview import Problem
-from api.types.stacks import ONE_OFF_LABEL, STACK_LABEL, Result, StackRevision
-from api.types.swarm import ServiceSpec
+from api.types.stacks import ONE_OFF_LABEL
 from api.types.volumelocations import SHARE_LABEL
 from api.wire import httplabels
 from base.clock import NS
 from manager.cron.schedule import SCHEDULE
 from manager.labels.volumelabels import is_protected
 from manager.labels.volumesets import node_name
-from manager.labels.writers import Use, may_share, uses_of
+from manager.labels.writers import Use, have_own_data, last_deployed, may_share, uses_of, were_deployed_together
 from manager.spec.checks import as_warning, service_problem
 from manager.store.view import View
 
@@ -52,7 +51,9 @@ def writer_problems(view: View) -> Iterator[Problem]:
         for position, service in enumerate(services):
             if not may_share(service):
                 yield from _of_replicas(view, service, tasks[service.id], where)
-                yield from _of_services(view, service, services[:position], where)
+                own = uses_of(tasks[service.id][0])
+                earlier = [old for old in services[:position] if not have_own_data(own, uses_of(tasks[old.id][0]))]
+                yield from _of_services(view, service, earlier, where)
 
 
 def _keeps_writing(service: Service) -> bool:
@@ -78,7 +79,7 @@ def _of_replicas(view: View, service: Service, tasks: Sequence[Task], where: str
 
 def _was_single(view: View, service: Service) -> bool:
     """Whether Shoal looks after its data, and knows it as a service with one replica."""
-    for spec in _last_deployed(view, service):
+    for spec in last_deployed(view, service):
         if spec.name == service.spec.name:
             return spec.mode.replicated is not None and spec.mode.replicated.replicas in (None, 1)
     created = sorted(slot.created_at for slot in service.slots.values())
@@ -89,37 +90,30 @@ def _of_services(view: View, service: Service, earlier: Sequence[Service], where
     name = service.spec.name
     for other in earlier:
         template, other_template = service.spec.task_template, other.spec.task_template
-        if may_share(other) or not is_same_program(template, other_template) or _are_of_one_file(view, service, other):
+        is_same = is_same_program(template, other_template)
+        # A rename may come with a new flag.
+        has_same_image = repository_of(template) == repository_of(other_template)
+        is_similar = has_same_image and _is_guarded(service) and _is_guarded(other)
+        if may_share(other) or not (is_same or is_similar) or _are_of_one_file(view, service, other):
             continue
         problem = service_problem(
             "two-writers",
             service,
             f"{other.spec.name} and {name} both write to {where}",
-            f"they run the same program, and {WHY}",
+            f"they run the same {'program' if is_same else 'image'}, and {WHY}",
             f"after a rename, remove the old service: docker service rm {other.spec.name}. {_consent(name)}",
             part=other.id,
         )
         # Variables often give the services of one image different roles.
         is_copy = template.container_spec.env == other_template.container_spec.env
-        yield problem if is_copy or _is_guarded(service) or _is_guarded(other) else as_warning(problem)
+        is_fault = is_same and (is_copy or _is_guarded(service) or _is_guarded(other))
+        yield problem if is_fault else as_warning(problem)
 
 
 def _are_of_one_file(view: View, service: Service, other: Service) -> bool:
     if abs(service.meta.created_at - other.meta.created_at) < TOGETHER_NS:
         return True
-    # `shoal deploy` leaves no second writer that the file does not ask for.
-    return {service.spec.name, other.spec.name} <= {spec.name for spec in _last_deployed(view, service)}
-
-
-def _last_deployed(view: View, service: Service) -> list[ServiceSpec]:
-    """The specs of the last `shoal deploy` of its stack."""
-    stack = service.spec.labels.get(STACK_LABEL)
-    revisions = [
-        revision
-        for revision in view.all(StackRevision)
-        if revision.stack == stack and revision.result not in (Result.FOUND, Result.REVERTED)
-    ]
-    return max(revisions, key=lambda revision: revision.number).services if revisions else []
+    return were_deployed_together(view, service, other)
 
 
 def _is_guarded(service: Service) -> bool:

@@ -11,13 +11,15 @@ from typing import NamedTuple
 
 from api.types.mountsharing import is_anonymous, overlap, repository_of
 from api.types.swarm import ServiceSpec
-from cli.swarm.deploy.model import IMAGE_ID, Stack, StackService
+from cli.swarm.deploy.model import Stack, StackService
 from cli.swarm.deploy.sources import (
     Cluster,
     Data,
+    build_of,
     copies_of,
     data_of_slots,
     has_data,
+    is_built,
     is_path,
     is_per_slot,
     names_of,
@@ -147,19 +149,24 @@ def _has_same_image(service: StackService, other: ServiceSpec) -> bool:
     return repository_of(service.spec.task_template) == repository_of(other.task_template)
 
 
-def _is_built(spec: ServiceSpec) -> bool:
-    return spec.task_template.pinned_image is not None or IMAGE_ID in spec.task_template.container_spec.labels
+def _is_same_build(spec: ServiceSpec, other: ServiceSpec) -> bool:
+    """A build's image is named after its service, so its name does not show a rename. Its ID or its settings do."""
+    if not (is_built(spec) and is_built(other)):
+        return False
+    one, two = spec.task_template.container_spec, other.task_template.container_spec
+    settings = (one.command, one.args, one.env)
+    return build_of(spec) == build_of(other) or (any(settings) and settings == (two.command, two.args, two.env))
 
 
 def _judge(stack: Stack, service: StackService, left: _Left, new: Data, cluster: Cluster, found: Findings) -> None:
     name, old = service.spec.name, left.data
     is_own = left.owner.name == name
-    # A build's image is named after its service, so it does not show a rename.
-    is_same_program = is_own or _has_same_image(service, left.owner) or (service.build and _is_built(left.owner))
+    is_same_program = is_own or _has_same_image(service, left.owner) or _is_same_build(service.spec, left.owner)
     whose = "its data" if is_own else f"the data of {left.owner.name}"
     text = f"{name}: {whose} is in {shown(old.source)}, but it would mount {shown(new.source)}"
     if not copies_of(cluster, new.place):
-        if is_same_program:
+        # At an unrelated path, the new volume may have another purpose.
+        if is_same_program and overlap(new.target, old.target):
             found.risks.append(f"{text}, which is empty. {_remedy(stack, left, new)}")
         else:
             found.warnings.append(f"{text}, which is empty")

@@ -46,7 +46,7 @@ def pin(
     pull = pull or service.pull
     if local is not None and current is not None and not pull and _was_pulled_for(current, name, local):
         _set(service, name, {IMAGE_ID: current.spec.task_template.container_spec.labels[IMAGE_ID]})
-        return ""
+        return f"{service.spec.name}: keeps its local image, although {name} was pulled since. --pull deploys that one"
     known = _pinned(current.spec, name) if current is not None else ""
     known = known or (digest and f"{name}@{digest}")
     if known and not pull:

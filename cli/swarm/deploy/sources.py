@@ -16,7 +16,7 @@ from api.types.swarm import Mount, ServiceSpec
 from api.types.volumelocations import Location
 from api.types.volumeviews import SwarmVolume
 from api.wire import templates
-from cli.swarm.deploy.model import StackService, holds_data
+from cli.swarm.deploy.model import IMAGE_ID, StackService, holds_data
 from cli.swarm.deploy.swarm import Deployed, replicas_of
 
 SLOTS_MAX: Final = 1000
@@ -185,3 +185,13 @@ def project_paths(service: StackService) -> list[str]:
 
 def is_path(source: str) -> bool:
     return source.startswith("/")
+
+
+def is_built(spec: ServiceSpec) -> bool:
+    return bool(build_of(spec))
+
+
+def build_of(spec: ServiceSpec) -> str:
+    """The ID of its image, if that is from no registry."""
+    pinned = spec.task_template.pinned_image
+    return pinned.id if pinned is not None else spec.task_template.container_spec.labels.get(IMAGE_ID, "")

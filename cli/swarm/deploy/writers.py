@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from graphlib import CycleError, TopologicalSorter
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from api.types.lease import is_exclusive
-from api.types.mountsharing import is_same_program, overlap
+from api.types.mountsharing import is_same_program, overlap, repository_of
 from api.types.swarm import ServiceSpec
 from api.types.volumelocations import SHARE_LABEL
 from api.wire import httplabels
@@ -18,6 +18,7 @@ from cli.swarm.deploy.sources import (
     gained,
     has_data,
     in_use,
+    is_built,
     is_path,
     is_per_slot,
     names_of,
@@ -26,6 +27,10 @@ from cli.swarm.deploy.sources import (
     written_data,
 )
 from cli.swarm.deploy.swarm import Deployed, replicas_of
+
+_LOGS: Final = "/var/log/"
+_DISPOSABLE: Final = (_LOGS, "/tmp/", "/var/tmp/", "/var/cache/")
+"""Paths in a container at which no server keeps its database."""
 
 
 class Findings(NamedTuple):
@@ -118,7 +123,11 @@ def other_writers(
                 continue
             text = f"{spec.name}: writes to {shown(taken[0].source)}, which {other.spec.name} uses too"
             at_same_path = [data for data in taken if any(_is_same_mount(data, used) for used in old)]
-            if at_same_path and _is_second_instance(spec, other.spec) and not _is_external(at_same_path[0]):
+            own = written_data(spec, 1, cluster)
+            # A stored revision cannot get the label that would allow it.
+            may_refuse = not stack.is_rollback and not _have_own_data(own, old)
+            is_certain = may_refuse and _is_second_instance(spec, other.spec)
+            if is_certain and any(not _is_external(data) and not _is_disposable(data) for data in at_same_path):
                 found.refusals.append(
                     f"{text}. {_way_out(spec, other.spec)}. If both may write at once, give this service the label "
                     f'{SHARE_LABEL}: "true" in the file'
@@ -126,6 +135,15 @@ def other_writers(
             else:
                 found.warnings.append(f"{text}. Two servers on the same files corrupt a database")
     return found
+
+
+def _have_own_data(one: Sequence[Data], other: Sequence[Data]) -> bool:
+    """Whether each also has data that the other lacks. Then they are two servers that share a further directory."""
+    return len(_among(one, other)) < len(one) and len(_among(other, one)) < len(other)
+
+
+def _is_disposable(data: Data) -> bool:
+    return f"{data.target}/".startswith(_DISPOSABLE) or f"{data.place}/".startswith(_LOGS)
 
 
 def _is_same_mount(one: Data, other: Data) -> bool:
@@ -139,7 +157,11 @@ def _is_second_instance(spec: ServiceSpec, other: ServiceSpec) -> bool:
         return False
     if httplabels.HOST in spec.labels or other.labels.get(SHARE_LABEL) == "true":
         return False
-    return _key(spec) == _key(other) or is_same_program(spec.task_template, other.task_template)
+    if is_same_program(spec.task_template, other.task_template):
+        return True
+    # A build's image is named after its stack.
+    has_same_image = repository_of(spec.task_template) == repository_of(other.task_template)
+    return _key(spec) == _key(other) and (has_same_image or (is_built(spec) and is_built(other)))
 
 
 def _key(spec: ServiceSpec) -> str:

@@ -153,3 +153,17 @@ def test_the_old_copy_of_a_move_is_not_called_newer_after_a_failover(swarm):
     found = problems(swarm)
     assert re.search(rf"Node host-{first} keeps data\.old-\w+, the old copy of a move", found)
     assert found.count("may have writes that the current copy lacks") == 1
+
+
+def with_own_volume(name, labels):
+    spec = spec_of(labels, name=name, mount=DIRECTORY, constraint=ON_N1)
+    container = spec.task_template.container_spec
+    container = replace(container, mounts=[*container.mounts, replace(LOCAL, source=f"{name}-data", target="/own")])
+    return replace(spec, task_template=replace(spec.task_template, container_spec=container))
+
+
+def test_two_servers_with_their_own_data_may_share_a_directory(swarm):
+    swarm.create(with_own_volume("db", EXCLUSIVE), wait_s=30)
+    swarm.create(with_own_volume("web", EXCLUSIVE), wait_s=60)
+    assert swarm.nodes() == swarm.nodes("db")
+    assert not faults(swarm)

@@ -8,6 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 from cli.swarm.deploy import datachecks
+from cli.swarm.deploy.model import IMAGE_ID
 from tests.unit.cli.deploy.test_placement import copy, mounting, present, stack_of
 from tests.unit.cli.deploy.test_writers import cluster_with
 
@@ -29,12 +30,29 @@ def check(services, *volumes, before=None, rollback=False, is_restore=False, **f
 
 
 @pytest.mark.parametrize("key", ["db", "pg"])
-@pytest.mark.parametrize("target", ["/data", "/data/18", "/srv"])
+@pytest.mark.parametrize("target", ["/data", "/data/18"])
 def test_a_renamed_volume_is_refused_whatever_else_changes(key, target) -> None:
     (risk,) = check({key: at("new", target)}).risks
     assert "is in volume old, but it would mount volume new, which is empty" in risk
     assert "give the volume name: old" in risk
     assert check({key: at("old", target)}) == ([], [])
+
+
+@pytest.mark.parametrize("key", ["db", "pg"])
+def test_a_new_volume_at_an_unrelated_path_gets_a_warning(key) -> None:
+    risks, (warning,) = check({key: at("new", "/var/cache")})
+    assert not risks
+    assert "is in volume old, but it would mount volume new, which is empty" in warning
+
+
+@pytest.mark.parametrize(("image_id", "is_refused"), [("sha256:1", True), ("sha256:2", False)])
+def test_a_build_is_the_same_program_if_its_image_is(image_id, is_refused) -> None:
+    def built(name, source, image):
+        service = at(source, image=name)
+        return {name: service | {"labels": {IMAGE_ID: image}}}
+
+    found = check(built("worker", "new", image_id), before=built("db", "old", "sha256:1"))
+    assert (bool(found.risks), bool(found.warnings)) == (is_refused, not is_refused)
 
 
 def test_that_also_holds_after_the_stack_was_removed() -> None:

@@ -76,9 +76,16 @@ def beside_other_stack(service, *, key="db", node="m1", before=None) -> writers.
 
 @pytest.mark.parametrize("source", ["v", "/p/data"])
 def test_the_same_server_in_another_stack_is_refused(source) -> None:
-    (refusal,) = beside_other_stack(mounting(source, image="other")).refusals
+    (refusal,) = beside_other_stack(mounting(source)).refusals
     assert "use the stack name old. To replace that service, first run docker service rm old_db" in refusal
     assert beside_other_stack(mounting(source), key="pg").refusals
+
+
+@pytest.mark.parametrize("service", [mounting("/p/data", image="other"), mounting("/var/log/app")])
+def test_a_service_of_the_same_name_may_share_logs_or_be_another_program(service) -> None:
+    refusals, (warning,) = beside_other_stack(service)
+    assert not refusals
+    assert "which old_db uses too" in warning
 
 
 @pytest.mark.parametrize("keys", [{"image": "backup"}, {"replicas": 2}, {"labels": {"shoal.http.host": "example.com"}}])
