@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from lab.wait import until
 from tests.hosts.vm import QEMU, VirtualMachine
 from tests.support import alertreceiver
 from tests.support.pressuredrill import INCIDENTS, Drill
@@ -67,3 +68,24 @@ def test_with_the_systemd_cgroup_driver_tasks_and_builds_are_within_the_reserve(
     assert vm.run("cat /sys/fs/cgroup/shoal.slice/memory.max") != "max"
     vm.run("docker build -", stdin=b"FROM busybox\nRUN true\n")
     assert vm.run("docker run --rm --cgroupns=host busybox cat /proc/self/cgroup").startswith("0::/system.slice/")
+
+
+def test_a_database_within_its_reservation_outlives_a_leak_of_small_processes(vm):
+    """Only a host with CAP_SYS_RESOURCE can give it a score below 0."""
+    vm.run("docker node ls || docker swarm init --advertise-addr 127.0.0.1")
+    vm.run("docker service ls -q | xargs -r docker service rm; while docker ps -q | grep .; do sleep 1; done")
+    create = "docker service create -d --stop-signal KILL --restart-condition none"
+    database = "mkfifo /p; sleep 1d </p & exec dd if=/dev/zero of=/p bs=450M count=1"
+    vm.run(f"{create} --name large --reserve-memory 500M --mount src=large,dst=/data busybox sh -c '{database}'")
+    pid = until(lambda: vm.run("pidof dd || true"), timeout_s=300, what="the database")
+    until(lambda: int(vm.run(f"cut -d' ' -f2 /proc/{pid}/statm")) > 110_000, timeout_s=300, what="its memory")
+    assert int(vm.run(f"cat /proc/{pid}/oom_score_adj")) < -500
+
+    def kills():
+        return int(vm.run("awk '$1 == \"oom_kill\" { print $2 }' /proc/vmstat"))
+
+    before = kills()
+    leak = "while :; do dd if=/dev/zero bs=10M count=1 | sleep 1d & sleep 0.3; done"
+    vm.run(f"{create} --name workers busybox sh -c '{leak}'")
+    until(lambda: kills() > before + 3, timeout_s=300, what="several kills")
+    vm.run(f"kill -0 {pid}")
