@@ -40,6 +40,7 @@ def test_an_ended_task_gives_its_layer_back_and_keeps_its_log(host):
 
 
 def test_a_task_that_takes_all_free_space_can_be_removed(host):
+    host.docker.ok("build", "--tag=built", "-", stdin="FROM busybox\nRUN touch /a\nRUN touch /b\n")
     host.create("fill", "while :; do cat /dev/zero >>/tmp/big; sleep 0.05; done 2>/dev/null")
     until(lambda: free_kb(host) == 0, timeout_s=DEADLINE_S, what="a full disk")
     problem = host.wait_for_problem("disk", "is 100% full", why="the largest users are fill (")
@@ -55,6 +56,7 @@ def test_a_task_that_takes_all_free_space_can_be_removed(host):
     host.create("web", "sleep 1d")
     host.wait_for_task("web", "no space left on 1 node")
     host.docker.ok("system", "prune", "--force")
+    host.docker.ok("builder", "prune", "--all", "--force")
     host.docker.ok("service", "rm", "fill")
     host.wait_for_task("web", "running")
 

@@ -443,7 +443,8 @@ class ImageStore:
         async with self._change:
             found = [self.index.images[image] for image in images if image in self.index.images]
             records = [msgspec.structs.replace(record, built=False) for record in found]
-            await self._writeback.write(*(Put(IMAGES, record.id, record) for record in records))
+            # A prune must work on a full disk, which gets these records later.
+            await self._writeback.write(*(Put(IMAGES, record.id, record) for record in records), happened=True)
             for record in records:
                 self.index.change_image(record)
         return [record.id for record in records]
