@@ -17,6 +17,7 @@ WAITING_PER_CPU: Final = 3
 """Runnable threads. A busy host with fewer still serves each of them soon."""
 NAMED: Final = 3
 BUILDS: Final = "build steps"
+PLAIN: Final = "container "
 SERVICE_NAME_LABEL: Final = "com.docker.swarm.service.name"
 
 Amounts = Mapping[str, float]
@@ -28,7 +29,7 @@ def user_of(record: ContainerRecord) -> str:
     labels = record.config.labels or {}
     if BUILD_LABEL in labels:
         return BUILDS
-    return labels.get(SERVICE_NAME_LABEL, record.name) if record.is_task else f"container {record.name}"
+    return labels.get(SERVICE_NAME_LABEL, record.name) if record.is_task else PLAIN + record.name
 
 
 def summed(amounts: Iterable[tuple[ContainerRecord, float]]) -> dict[str, float]:
@@ -63,11 +64,16 @@ def memory(full: Usage | None, users: Amounts, kills: Sequence[tuple[str, int]])
     peaks = dict(users)
     for user, peak_bytes in kills:
         peaks[user] = max(peaks.get(user, 0), peak_bytes)
+    hint = "give a service that grows --limit-memory, and one that must stay --reserve-memory; or add memory"
+    first = next((user for user, _ in largest(peaks)), "")
+    if first.startswith(PLAIN):  # its score is that of a database, so the kernel may well spare it
+        name = first.removeprefix(PLAIN)
+        hint = f"docker stop {name}, or docker update --memory SIZE --memory-swap SIZE {name}; or add memory"
     yield HostFinding(
         check="memory",
         what=what,
         why=_users(f"{user} ({human_size(amount)})" for user, amount in largest(peaks)),
-        hint="give a service that grows --limit-memory, and one that must stay --reserve-memory; or add memory",
+        hint=hint,
     )
 
 

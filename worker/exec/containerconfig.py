@@ -55,7 +55,7 @@ def create_body(
     if not spec.image:
         raise InvalidArgument("ContainerSpec: image reference must be provided")
     host = _host(task, cpus, of_interface)
-    host.oom_score_adj = oom_score_of(task.spec, memory_bytes)
+    host.oom_score_adj = oom_score_of(task.spec, memory_bytes, has_route=httplabels.HOST in task.labels)
     if runoptions.wanted(task.labels):
         if not options:
             raise Forbidden(f"this node allows no labels {runoptions.PREFIX}*: --allow-service-options")

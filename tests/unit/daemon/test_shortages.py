@@ -39,15 +39,20 @@ def test_a_killed_service_is_listed_with_its_peak():
     assert finding.why == "the largest users are leak (500MB), db (250MB)"
 
 
-def score(*mounts, reserved=0, explicit=0):
+def test_the_hint_for_a_plain_container_has_a_command_for_it():
+    (finding,) = shortages.memory(None, {"db": 250e6, "container leak": 600e6}, [("db", 250_000_000)])
+    assert "docker update --memory SIZE --memory-swap SIZE leak" in finding.hint
+
+
+def score(*mounts, reserved=0, explicit=0, has_route=False):
     container = ContainerSpec(image="app", mounts=list(mounts), oom_score_adj=explicit)
     resources = ResourceRequirements(reservations=Resources(memory_bytes=reserved))
-    return oom_score_of(TaskSpec(container_spec=container, resources=resources), host_bytes=1 << 30)
+    return oom_score_of(TaskSpec(container_spec=container, resources=resources), 1 << 30, has_route=has_route)
 
 
 def test_the_order_of_victims():
     data = Mount(type="volume", source="data", target="/data")
-    assert BUILD_STEP > score() > score(reserved=1 << 26) > score(data) == 0
+    assert BUILD_STEP > score() > score(reserved=1 << 26) > score(data, has_route=True) > score(data) == 0
     assert score(Mount(type="bind", source="/srv/db", target="/data")) == 0
     assert score(Mount(type="volume", source="data", target="/data", read_only=True)) == score()
     assert score(Mount(type="bind", source="/var/run/docker.sock", target="/docker.sock")) == score()
