@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import asyncio
+import fnmatch
+import re
 
 from tests.simulation.system.project import PERIOD_S
+from tests.simulation.system.user import IMAGE_ID_LABEL
 
 WITHIN_S = 180.0
 POLL_S = 5.0
-IMAGE_ID_LABEL = "com.docker.compose.image"
 
 
 async def check(user):
@@ -57,8 +59,7 @@ def _missing_of(user, service):
     world, spec = user.world, service["Spec"]
     name, container = spec["Name"], spec["TaskTemplate"]["ContainerSpec"]
     broken = IMAGE_ID_LABEL in container["Labels"] and world.images[container["Labels"][IMAGE_ID_LABEL]].broken
-    lost_data = user.lost_a_disk and container.get("Mounts")
-    if broken or "HANG=1" in container["Env"] or lost_data:
+    if broken or "HANG=1" in container["Env"] or _has_lost_data(user, container):
         return ""
     if "ROLE=job" in container["Env"]:
         recent = world.now_s - world.observer.job_succeeded_s.get(name, -WITHIN_S) < 1.5 * PERIOD_S
@@ -71,3 +72,13 @@ def _missing_of(user, service):
     # A further replica of a database may have to wait, because it must not get the volume of the first.
     enough = running == wanted or ("ROLE=db" in container["Env"] and 0 < running < wanted)
     return "" if enough else f"{name} runs {running} of {wanted} tasks"
+
+
+def _has_lost_data(user, container):
+    """A task whose data was on a lost disk waits until the user decides what it starts on."""
+    for name, dataset in user.world.observer.datasets.items():
+        if dataset.may_be_gone and f"DATASET={name}" in container["Env"]:
+            return True
+    # A volume's name may be a template, such as one with the task's slot.
+    patterns = [re.sub("{{.*?}}", "*", mount.get("Source", "")) for mount in container.get("Mounts") or ()]
+    return any(fnmatch.filter(user.lost_volumes, pattern) for pattern in patterns)

@@ -101,6 +101,9 @@ class Host(Computer):
     def volume_path(self, name):
         return self.config.data_root / "volumes" / name / "_data"
 
+    def volume_names(self):
+        return sorted(path.parent.name for path in self.config.data_root.glob("volumes/*/_data"))
+
     @property
     def daemon_runs(self):
         return self.daemon is not None and self.daemon.alive

@@ -17,8 +17,12 @@ INTERNAL_ERROR = "no internal error"
 @dataclass
 class Dataset:
     last_row: str = ""
+    is_being_replaced: bool = False
+    """A failover or a restore is running."""
     may_be_stale: bool = False
-    """The user has asked for an older copy, by a failover or a restore."""
+    """Such a command was accepted, and the database has not written since."""
+    may_be_gone: bool = False
+    """The last row was on a lost disk, or the user has removed it, and the database has not written since."""
 
 
 class Observer(logging.Handler):
@@ -71,6 +75,9 @@ class Observer(logging.Handler):
         dataset = self.datasets.setdefault(name, Dataset())
         if container.slot == "1" and (not container.stopping or dataset.last_row in self._rows_of(container)):
             dataset.last_row = row
+            if not container.stopping:
+                # One failover, restore or loss explains one start on other data, and no later one.
+                dataset.may_be_stale = dataset.may_be_gone = False
         return row
 
     def _check_one_writer(self, container):
@@ -88,15 +95,24 @@ class Observer(logging.Handler):
         dataset, rows = self.datasets.get(name), self._rows_of(container)
         if dataset is None or container.slot != "1" or dataset.last_row in rows:
             return
-        if dataset.may_be_stale and rows:
+        if not dataset.last_row:
+            return  # its first replica has never written
+        if (dataset.is_being_replaced or dataset.may_be_stale) and rows:
             return
+        start = f"{container} starts on {'outdated' if rows else 'empty'} volume {container.data_volume}"
+        for host_name, volume in self.volumes_with_last_row(dataset):
+            self.require(False, "data stays", f"{start}, while {volume} on {host_name} has its last row")
+        self.require(dataset.may_be_gone, "data stays", f"{start}, and no volume has its last row")
+
+    def volumes_with_last_row(self, dataset):
+        """Pairs of a host's name and a volume's name."""
+        found = []
         for host in self._world.hosts.values():
-            for path in sorted(host.volume_path("*").parents[1].glob(f"*/_data/{ROWS}")):
-                text = (
-                    f"{container} starts on {'outdated' if rows else 'empty'} volume {container.data_volume}, "
-                    f"while {path.parents[1].name} on {host.name} has its last row"
-                )
-                self.require(dataset.last_row not in path.read_text().splitlines(), "data stays", text)
+            for volume in host.volume_names():
+                path = host.volume_path(volume) / ROWS
+                if path.exists() and dataset.last_row in path.read_text().splitlines():
+                    found.append((host.name, volume))
+        return found
 
     def _rows_of(self, container):
         path = container.host.volume_path(container.data_volume) / ROWS

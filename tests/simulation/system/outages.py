@@ -93,5 +93,12 @@ class Monitor:
         told = during or still_open
         if receiver.type == "webhook":
             return bool(told)
-        since_s = min(outage.began_s, told[0].time_s - LOOK_S) if told else 0.0
+        if told:
+            since_s = min(outage.began_s, told[0].time_s - LOOK_S)
+        else:
+            # The webhook may be down. An earlier message to the chat counts only if it left this fault open.
+            named = [message for message in receiver.messages if re.search(outage.words, message.news)]
+            if named and not named[-1].is_resolution:
+                return True
+            since_s = outage.began_s - LOOK_S
         return any(message.time_s >= since_s and not message.is_resolution for message in receiver.messages)

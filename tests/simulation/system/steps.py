@@ -7,7 +7,6 @@ import json
 from dataclasses import replace
 
 from tests.simulation.system import accidents
-from tests.simulation.system.convergence import IMAGE_ID_LABEL
 from tests.simulation.system.project import ANONYMOUS, EXTERNAL, STACK, Project, Service
 
 PLAIN_IMAGE = "plain:1"
@@ -101,7 +100,7 @@ async def change_during_bad_update(user, rng):
     world.note(f"# edit {service.name}: a build that crashes")
     async with asyncio.TaskGroup() as group:
         deployment = group.create_task(world.shoal("deploy", "--detach"))
-        while not deployment.done() and not await _has_broken_build(world, name):
+        while not deployment.done() and not await user.has_broken_build(name):
             await asyncio.sleep(0.1)
         await world.sleep(rng.choice([0, 0.1, 0.2]))
         if rng.random() < 0.5:
@@ -110,14 +109,7 @@ async def change_during_bad_update(user, rng):
             await world.docker("service", "update", "--detach", "--label-add", f"team={rng.randrange(1000)}", name)
     await world.sleep(60)
     text = f"after its failed update, {name} still has the build that crashes"
-    user.require(not user.is_calm() or not await _has_broken_build(world, name), "no side effects", text)
-
-
-async def _has_broken_build(world, name):
-    stored = await world.inspect(f"/services/{name}")
-    if stored is None:
-        return False
-    return world.images[stored["Spec"]["TaskTemplate"]["ContainerSpec"]["Labels"][IMAGE_ID_LABEL]].broken
+    user.require(not user.is_calm() or not await user.has_broken_build(name), "no side effects", text)
 
 
 @step(3)
@@ -310,7 +302,7 @@ async def docker_remove(user, rng):
 @step(1)
 async def prune(user, rng):
     kind = rng.choice(["volume", "image"])
-    async with user.without_side_effects(f"docker {kind} prune"):
+    async with user.without_side_effects(f"docker {kind} prune"), user.removing_unused_volumes():
         for host in list(user.world.hosts.values()):
             await user.world.docker(kind, "prune", "--all", "--force", host=host)
 
@@ -341,7 +333,7 @@ async def _database_with(user, rng, **labels):
 async def move_volume(user, rng):
     if user.is_calm() and (service := await _database_with(user, rng, moves=True)):
         command = await user.world.shoal("volume", "move", service.full_name, host=_manager(user, rng))
-        user.check_runs(command, service, r" to (\w+)")
+        await user.check_runs(command, service, r" to (\w+)")
 
 
 @step(3)
@@ -354,11 +346,9 @@ async def failover(user, rng):
     if hosts and not user.faults and rng.random() < 0.6:
         user.power_off(hosts[0])
         await world.sleep(rng.choice([5, 30]))
-    user.accept_older_data(service)
-    user.had_trouble = True
     force = ["--force"] if world.containers(service.full_name) else []
-    command = await world.shoal("volume", "failover", service.full_name, *force)
-    user.check_runs(command, service, r" on (\w+)\. ")
+    command = await user.return_to_older_data(service, "failover", *force)
+    await user.check_runs(command, service, r" on (\w+)\. ")
 
 
 @step(2)
@@ -372,10 +362,8 @@ async def restore(user, rng):
     if service := await _database_with(user, rng, backed_up=True):
         if rng.random() < 0.7:
             await user.back_up(service)
-        user.accept_older_data(service)
-        user.had_trouble = True
-        command = await user.world.shoal("volume", "restore", service.full_name, "--replace")
-        user.check_runs(command, service, r" on (\w+) as ")
+        command = await user.return_to_older_data(service, "restore", "--replace")
+        await user.check_runs(command, service, r" on (\w+) as ")
 
 
 @step(1)
@@ -392,9 +380,10 @@ async def replace_worker(user, rng):
     """Its disk is lost, and a new host gets its name."""
     world, name = user.world, rng.choice(user.world.workers() or [None])
     if name is not None and user.is_calm() and user.drained != name:
-        user.lost_a_disk, user.replayable = True, False
+        user.replayable = False
         world.note(f"script/lab kill --host {name}")
         world.hosts[name].power_off()
+        user.lose_disk(world.hosts[name])
         user.disturb()
         await world.sleep(rng.choice([5, 40]))
         await world.docker("node", "rm", "--force", name)

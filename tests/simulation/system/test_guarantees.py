@@ -11,8 +11,10 @@ import pytest
 
 from lab.paths import ROOT
 from tests.releases import V0_3_1, unpack
+from tests.simulation.system import dataloss
 
-SEEDS = range(1, 13)
+SEEDS = (1, 2, 3, 4, 5, 7, 8, 9, 10, 11, 3005, 3016)
+"""The last two draw the steps with `later=True`."""
 FOUND_IN_0_3_1 = {
     "one writer": "--seed 24 --steps rename_service:73085434",
     "data stays": "--seed 17 --steps rename_volume:1056111127",
@@ -32,6 +34,10 @@ FOUND_BY_SEARCH = {
     "rollback across the rename of an anonymous volume": "--seed 17 --steps rename_with_anonymous_volume:1",
     "scaling during a failing update": "--seed 6 --steps change_during_bad_update:1",
     "a new label during a failing update": "--seed 6 --steps change_during_bad_update:5",
+    "rollback after a change during a failing update and a drain": (
+        "--seed 3035 --steps change_during_bad_update:1006131356 toggle_drain:482264996 wait:873696570 "
+        "rollback:820832261"
+    ),
 }
 
 
@@ -73,6 +79,14 @@ def release_0_3_1(tmp_path_factory):
 def test_each_checker_finds_its_fault_in_release_0_3_1(release_0_3_1, guarantee):
     done = simulate("--until", guarantee, *FOUND_IN_0_3_1[guarantee].split(), tree=release_0_3_1)
     assert f": {guarantee}: " in done.stdout, done.stdout + done.stderr
+
+
+@pytest.mark.parametrize("case", dataloss.CASES)
+def test_the_checker_finds_a_start_after_rows_were_deleted(case):
+    command, environment = [sys.executable, "-m", dataloss.__name__, case], os.environ | {"PYTHONHASHSEED": "0"}
+    done = subprocess.run(command, cwd=ROOT, env=environment, capture_output=True, text=True, check=False)
+    assert done.stdout.startswith("data stays: "), done.stdout + done.stderr
+    assert f"starts on {dataloss.CASES[case]} volume shop_data, and no volume has its last row" in done.stdout
 
 
 def test_a_seed_gives_the_same_run_each_time():

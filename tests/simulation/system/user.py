@@ -10,6 +10,7 @@ from dataclasses import replace
 from tests.simulation.system.observer import Dataset, route_for
 from tests.simulation.system.project import STACK
 
+IMAGE_ID_LABEL = "com.docker.compose.image"
 TIMEOUT = "--timeout=90"
 CALM_S = 45.0
 """After the last fault, the managers have noticed its end within this time."""
@@ -28,7 +29,8 @@ class User:
         self.disturbed_s = -CALM_S
         self.had_trouble = False
         """A fault, a bad build, or a failed command: something that may be worth a message."""
-        self.lost_a_disk = False
+        self.lost_volumes = set()
+        """The names of those that were on a lost disk."""
         self.removed = []
         """Services that were taken out of the file."""
         self.plain_service = None
@@ -38,6 +40,8 @@ class User:
         self.replayable = True
         self._projects = {}
         """By commit."""
+        self._passwords = []
+        """The last one that was deployed for certain, and those that later deployments may have stored."""
 
     def require(self, condition, guarantee, text):
         self.world.observer.require(condition, guarantee, text)
@@ -78,8 +82,13 @@ class User:
             await checks.enter_async_context(self._keeping_databases(project))
             await checks.enter_async_context(self.spreading())
             was_calm, self.deployed = self.is_calm(), None
+            self._passwords.append(project.password)
             command = await self.world.shoal("deploy", TIMEOUT, *options, host=host, accident=accident)
-            self._check_deployed(command, project, was_calm)
+            # A failed deployment may end before it stores the password, and one without a route does not need it.
+            if command.status == 0 and any(service.has_admin for service in project.services):
+                self._passwords = [project.password]
+            # A second client may have scaled a service after the deployment has set its count.
+            self._check_deployed(command, project, was_calm, sets_replicas=self.second_client is None)
         return command
 
     async def rollback(self, *, host=None, accident=None):
@@ -94,14 +103,18 @@ class User:
             project = self._projects.get(commits[0]) if commits else None
             if project is not None:
                 project = replace(project, password=self._password_in_force(project))
-            self._check_deployed(command, project, was_calm)
+            # A rollback keeps a count that the user has set with the docker CLI.
+            by_hand = any(re.search("docker service (scale|rollback)", entry.line) for entry in self.world.transcript)
+            self._check_deployed(command, project, was_calm, sets_replicas=not by_hand)
         return command
 
     def _password_in_force(self, project):
-        """A rollback may keep the present password, so any one of the file's will do. All nodes must agree on it."""
+        """A rollback keeps the last deployed password, so that no revoked one becomes valid. All nodes must agree."""
         accepted = {lines for _, _, lines in self._accepted_users()}
-        known = [other.password for other in self._projects.values() if other.users().strip() in accepted]
-        return max(known, default=project.password)
+        for password in reversed(self._passwords):
+            if replace(project, password=password).users().strip() in accepted:
+                return password
+        return self._passwords[-1]
 
     def _accepted_users(self):
         """For each host and protected service: their names, and the lines of the htpasswd file."""
@@ -110,7 +123,7 @@ class User:
                 if (users := route_for(routed, "/admin/").users) is not None:
                     yield host.name, routed.name, users.lines.strip()
 
-    def _check_deployed(self, command, project, was_calm):
+    def _check_deployed(self, command, project, was_calm, *, sets_replicas):
         self.had_trouble |= command.status != 0
         if command.status != 0 or project is None:
             return
@@ -126,6 +139,10 @@ class User:
             text = f"the command succeeded with build {service.build} and setting {service.setting} planned, but"
             found = ", ".join(f"{other} with setting {other.env.get('SETTING', 0)}" for other in running) or "nothing"
             self.require(complete, "success is true", f"{text} {service.full_name} runs {found}")
+            # Without a count in the file the service keeps its own. A canary runs beside the replicas.
+            if sets_replicas and service.replicas is not None and not service.canary:
+                text = f"the command succeeded with {service.replicas} replicas, but {service.full_name} runs {found}"
+                self.require(len(running) == service.replicas, "success is true", text)
             if service.has_admin:
                 self._check_password(project, service)
 
@@ -210,18 +227,59 @@ class User:
 
     # --- volumes ----------------------------------------------------------------------------------------------------
 
-    def accept_older_data(self, service):
-        self.world.observer.datasets.setdefault(service.dataset, Dataset()).may_be_stale = True
+    async def return_to_older_data(self, service, verb, *options):
+        """Runs a failover or a restore. Unless it is refused, the database may start once on an older copy."""
+        dataset = self.world.observer.datasets.setdefault(service.dataset, Dataset())
+        was_pending, requests = dataset.may_be_stale, []
+        dataset.is_being_replaced = dataset.may_be_stale = self.had_trouble = True
+        try:
+            command = await self.world.shoal(
+                "volume", verb, service.full_name, *options, accident=lambda _, request: requests.append(request)
+            )
+        finally:
+            dataset.is_being_replaced = False
+        # After the managers have accepted its request, the command sends further ones to follow the transfer.
+        was_accepted = command.status == 0 or any(request.startswith("POST") for request in requests[:-1])
+        if not was_accepted and not was_pending:
+            dataset.may_be_stale = False
+        return command
 
-    def check_runs(self, command, service, node):
+    def lose_disk(self, host):
+        observer = self.world.observer
+        self.lost_volumes.update(host.volume_names())
+        for dataset in observer.datasets.values():
+            if any(host_name == host.name for host_name, _ in observer.volumes_with_last_row(dataset)):
+                dataset.may_be_gone = True
+
+    @contextlib.asynccontextmanager
+    async def removing_unused_volumes(self):
+        """The user gives up the data of removed services. That of an existing service must stay."""
+        observer = self.world.observer
+        stored = [name for name, dataset in observer.datasets.items() if observer.volumes_with_last_row(dataset)]
+        yield
+        for name in stored:
+            dataset = observer.datasets[name]
+            if not observer.volumes_with_last_row(dataset):
+                services = await self.world.inspect("/services") or ()
+                in_use = any(f"DATASET={name}" in container_spec(service)["Env"] for service in services)
+                dataset.may_be_gone |= not in_use
+
+    async def check_runs(self, command, service, node):
         """After a move, a failover or a restore. `node`: a pattern that finds the node in the command's output."""
         self.had_trouble |= command.status != 0
-        if command.status == 0 and not service.broken:
+        if command.status == 0:
             name = (re.search(r"It runs on (\w+)\.", command.output) or re.search(node, command.output))[1]
             runs = any(found.host.name == name for found in self.world.containers(service.full_name))
-            host = self.world.hosts[name]
+            if runs or not self.world.hosts[name].powered:
+                return
+            # A build that crashes may have ended just after the command has seen it run.
+            crashes = await self.has_broken_build(service.full_name)
             text = f"the command succeeded, but no task of {service.full_name} runs on {name}"
-            self.require(runs or not host.powered or self.deployed is None, "success is true", text)
+            self.require(crashes, "success is true", text)
+
+    async def has_broken_build(self, name):
+        stored = await self.world.inspect(f"/services/{name}")
+        return stored is not None and self.world.images[container_spec(stored)["Labels"][IMAGE_ID_LABEL]].broken
 
     async def back_up(self, service):
         earlier = len(self.world.repository.snapshots)
@@ -231,6 +289,10 @@ class User:
             printed = set(re.findall(r"made snapshot (\w*)", command.output))
             text = f"the backup succeeded with snapshots {sorted(printed)}, and has made {sorted(made)}"
             self.require(printed and printed <= made, "success is true", text)
+
+
+def container_spec(service):
+    return service["Spec"]["TaskTemplate"]["ContainerSpec"]
 
 
 def is_as_planned(container, service):
