@@ -78,7 +78,10 @@ class User:
         unchanged = self.deployed is not None and not self.scaled and _for_tasks(self.deployed) == _for_tasks(project)
         async with contextlib.AsyncExitStack() as checks:
             if unchanged and "--prune" not in options:
-                await checks.enter_async_context(self.without_side_effects("a deployment that changes no container"))
+                # The accident may be a second client that scales this service down.
+                resized = project.with_role("web")[0].full_name if accident is not None else ""
+                what = "a deployment that changes no container"
+                await checks.enter_async_context(self.without_side_effects(what, resized=resized))
             await checks.enter_async_context(self._keeping_databases(project))
             await checks.enter_async_context(self.spreading())
             was_calm, self.deployed = self.is_calm(), None
