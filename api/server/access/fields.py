@@ -275,7 +275,7 @@ FIELDS: Final[dict[str, Fields]] = {
     "swarm.TmpfsOptions": Fields("SizeBytes Mode Options"),
     "swarm.Ulimit": Fields("Name Soft Hard"),
     "swarm.UpdateConfig": Fields("Parallelism Delay FailureAction Monitor MaxFailureRatio Order"),
-    "swarm.VolumeOptions": Fields("NoCopy Labels DriverConfig Subpath"),
+    "swarm.VolumeOptions": Fields("NoCopy DriverConfig Subpath", Labels=labels),
     "swarm_views.AttachmentView": Fields("Network Addresses"),
     "swarm_views.ClusterView": Fields(
         "ID Version CreatedAt UpdatedAt TLSInfo RootRotationInProgress DefaultAddrPool SubnetSize DataPathPort",
@@ -361,7 +361,9 @@ FIELDS: Final[dict[str, Fields]] = {
         "Version ApiVersion GitCommit GoVersion Os Arch KernelVersion BuildTime Experimental Platform Components "
         "MinAPIVersion"
     ),
-    "volume.Volume": Fields("Name Driver Mountpoint Labels Scope CreatedAt UsageData", Options=options, Status=hidden),
+    "volume.Volume": Fields(
+        "Name Driver Mountpoint Scope CreatedAt UsageData", Labels=labels, Options=options, Status=hidden
+    ),
     "volume.VolumeList": Fields("Volumes", Warnings=error),
     "volume.VolumeUsage": Fields("RefCount Size"),
     "volumeviews.BackupView": Fields(
