@@ -30,6 +30,7 @@ NAMES: Final = frozenset(
 SET_BY_SHOAL: Final = frozenset(
     {
         "shoal.backup.snapshot",
+        "shoal.client.role",
         "shoal.node",
         "shoal.selftest",
         "shoal.ssh",
