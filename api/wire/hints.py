@@ -10,7 +10,7 @@ from collections.abc import Callable
 from typing import Final
 
 from api.types.auth import LOGIN_REFUSED
-from api.types.mountsharing import is_local_volume
+from api.types.mountsharing import is_local_volume, written_directories
 from api.types.objects import Task
 from api.types.stacks import STACK_LABEL
 from api.types.swarm import Resources
@@ -73,7 +73,10 @@ def _constraints(task: Task) -> str:
             f"the node with the data of its local volumes ({volumes}) has to be active and meet all constraints{labels}"
             "; on any other node the volumes would be empty"
         )
-    return "a node has to meet all constraints: " + ", or ".join(found)
+    hint = "a node has to meet all constraints: " + ", or ".join(found)
+    if directories := written_directories(task.spec.container_spec.mounts):
+        hint += f". Another node does not have the files in {directories[0].source}: copy them first"
+    return hint
 
 
 def _platforms(task: Task) -> str:

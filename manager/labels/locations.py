@@ -12,9 +12,9 @@ from api.types.objects import Node, NodeState, Service, Task
 from api.types.stacks import STACK_LABEL
 from api.types.volumelocations import LOCATION_LABEL, SHARE_LABEL, DataLocation, location_id
 from api.types.volumesets import Member, VolumeSet
-from api.wire import httplabels
+from api.wire import constraints, httplabels
 from manager.cron.schedule import SCHEDULE
-from manager.labels.definitions import BACKUP, PREFER, is_pinned, volume_policy
+from manager.labels.definitions import BACKUP, PREFER, STAY, is_pinned, volume_policy
 from manager.labels.homes import predates_upgrade
 from manager.labels.volumelabels import moves
 from manager.labels.writers import exclusive_rivals
@@ -42,6 +42,18 @@ def location_of_slot(view: View, labels: Mapping[str, str], slot: int) -> DataLo
     if location is None or not (location.shared or slot == 1):
         return None
     return location
+
+
+def new_home(view: View, task: Task) -> str:
+    """The node to which a deployment has sent a task that otherwise stays with its data; empty if none has. It takes
+    both: constraints that exclude the task's home, and a location on a node that meets them."""
+    location, home = location_of_slot(view, task.labels, task.slot), view.get(Node, task.home)
+    if location is None or home is None or task.spec.placement is None or volume_policy(task.labels) != STAY:
+        return ""
+    wanted, target = constraints.parse(task.spec.placement.constraints), view.get(Node, location.node_id)
+    if target is None or constraints.satisfied(wanted, home) or not constraints.satisfied(wanted, target):
+        return ""
+    return target.id
 
 
 def limit_of(view: View, task: Task) -> NodeLimit | None:

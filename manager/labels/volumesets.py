@@ -11,7 +11,7 @@ from api.types.objects import Node, NodeState, Service, Task, TaskState
 from api.types.volumesets import Member, Phase, VolumeSet
 from api.wire import constraints
 from manager.labels.definitions import BACKUP, is_pinned, volume_policy
-from manager.labels.locations import forbidden_nodes, location_of_slot
+from manager.labels.locations import forbidden_nodes, location_of_slot, new_home
 from manager.labels.volumelabels import SECRET, moves, volume_names
 from manager.store.view import View
 
@@ -73,7 +73,12 @@ def placement(view: View, task: Task) -> tuple[Task, str]:
         return task, ""
     volumes, moving = volume_names(service, task.slot, task.spec), moves(task.labels)
     found = find_set(view, view.all(VolumeSet), service, task.slot, volumes, task.home)
-    if found is None or not binds(found, task.labels):
+    is_bound = found is not None and binds(found, task.labels)
+    if found is None or found.transfer is None:
+        home = found.node_id if found is not None and is_bound else task.home
+        if target := new_home(view, replace(task, home=home)):
+            return replace(task, home=target), ""  # the slot leaves its set when the task has started there
+    if found is None or not is_bound:
         return (task, "") if task.home or not moving else _beside_first_user(view, task, volumes)
     task, transfer = replace(task, home=found.node_id), found.transfer
     if transfer is not None and transfer.phase is not Phase.COPYING:

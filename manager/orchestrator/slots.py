@@ -256,7 +256,11 @@ def _away_from_home(context: Context, task: Task) -> bool:
     if not is_pinned(context.service.spec.labels) or not TaskState.ASSIGNED <= task.status.state <= TaskState.READY:
         return False
     home = homes.home_of(context.service, task.slot)
-    return home in context.nodes and home != task.node_id
+    if home not in context.nodes or home == task.node_id:
+        return False
+    # A deployment can send a task to the location of its data, if its constraints exclude its home.
+    is_relocated = LOCATION_LABEL in task.labels and task.home == task.node_id
+    return not is_relocated or meets(context.nodes[home], task.spec)
 
 
 def _after_failures(task: Task, last: Task | None) -> Task:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from typing import Final
 
 from msgspec.structs import replace
@@ -18,7 +18,7 @@ from api.wire import templates
 from base.clock import NS
 from manager.labels import revisions
 from manager.labels.definitions import is_pinned
-from manager.labels.homes import predates_upgrade
+from manager.labels.homes import is_upgraded, predates_upgrade
 from manager.labels.locations import location_of
 from manager.labels.volumelabels import volume_names
 from manager.orchestrator.restart import runs_once
@@ -57,6 +57,22 @@ def _is_known(view: View, stored: DataLocation | None, node_id: str) -> bool:
     if stored is not None and stored.node_id == node_id:
         return True
     return any(volume_set.node_id == node_id for volume_set in view.all(VolumeSet))
+
+
+def first_used(view: View, services: Iterable[Service]) -> list[DataLocation]:
+    """The records for the directories whose node a deployment has left to the scheduler, once a task has started."""
+    records: dict[str, DataLocation] = {}
+    for service in services:
+        labels, slot = service.spec.labels, service.slots.get(1)
+        stack, name = labels.get(STACK_LABEL, ""), labels.get(LOCATION_LABEL, "")
+        if not stack or not name.startswith("/") or not is_pinned(labels) or service.spec.mode.is_job:
+            continue
+        if slot is not None and view.get(Node, slot.home) is not None and location_of(view, labels) is None:
+            identifier = location_id(stack, name)
+            records[identifier] = DataLocation(id=identifier, stack=stack, name=name, node_id=slot.home)
+    if not records or not is_upgraded(node for node in view.all(Node) if node.manager_status is not None):
+        return []  # a manager of an earlier release has no table for them
+    return list(records.values())
 
 
 def expired(view: View, now: int) -> list[DataLocation]:

@@ -192,6 +192,9 @@ def plan(
 ) -> int | None:
     """Sets change one at a time, because the decision for one depends on the others; each change begins a new round."""
     view, now = batch.view, batch.now
+    for location in locations.first_used(view, services):
+        if not batch.full:
+            batch.put(location)
     copies = identity.Copies(view, inventories)
     sets = membership.reconciled(view, services, now, new_id)
     wakes: list[int | None] = [now + int(SLEEP_MAX_S * NS)] if sets else []

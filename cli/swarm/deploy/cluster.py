@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from api.client.client import Client
 from api.errors import NotSupported
 from api.types.mountsharing import is_anonymous
-from api.types.objects import EngineDescription, Node, NodeDescription, NodeStatus
+from api.types.objects import EngineDescription, Node, NodeDescription, NodeState, NodeStatus
 from api.types.servicestatus import ServiceReport
 from api.types.stacks import Result, RevisionView
 from api.types.swarm import NodeSpec, ServiceSpec
@@ -54,6 +54,7 @@ def survey(client: Client, stack: Stack, current: Mapping[str, Deployed], this_n
     for service in stack.services:
         paths.update(project_paths(service))
     directories = _directories(client, sorted(paths))
+    homes = {name: _homes(client, service) for name, service in current.items() if mounts_of(service.spec)}
     cluster = Cluster(
         this_node=this_node,
         nodes={view.id: _node(view) for view in client.get("/nodes", list[NodeView])},
@@ -61,11 +62,8 @@ def survey(client: Client, stack: Stack, current: Mapping[str, Deployed], this_n
         unanswered=volumes.warnings,
         directories=directories.volumes,
         unsearched=directories.warnings,
-        homes={
-            name: _homes(client, each)
-            for name, each in current.items()
-            if each.spec.task_template.container_spec.mounts
-        },
+        homes={name: all_nodes for name, (all_nodes, _) in homes.items()},
+        replica_homes={name: of_replicas for name, (_, of_replicas) in homes.items()},
         removed=removed,
         last_deployed=last_deployed,
         locations=_locations(client, stack.name) if any(map(mounts_of, specs)) else {},
@@ -154,22 +152,27 @@ def _directories(client: Client, paths: list[str]) -> SwarmVolumes:
         return SwarmVolumes(volumes=[], warnings=[error.message])
 
 
-def _homes(client: Client, service: Deployed) -> set[str]:
-    """A service that has only bind mounts may have no recorded home nodes yet."""
+def _homes(client: Client, service: Deployed) -> tuple[set[str], list[str]]:
+    """For `Cluster.homes` and `Cluster.replica_homes`. A service that has only bind mounts may have no recorded home
+    nodes yet."""
     (report,) = client.get("/swarm/status", list[ServiceReport], service=service.id)
-    homes = {home.node_id for home in report.volumes.homes if home.node_state != "removed"} if report.volumes else set()
-    running = (task for task in tasks_of(client, service.id) if task.status.state == "running")
-    return homes or {task.node_id for task in running if task.node_id}
+    homes = [home for home in report.volumes.homes if home.node_state != "removed"] if report.volumes else []
+    if homes:
+        return {home.node_id for home in homes}, [home.node_id for home in homes if not home.scaled_away]
+    tasks = tasks_of(client, service.id)
+    running = [task.node_id for task in tasks if task.status.state == "running" and task.node_id]
+    return set(running), running
 
 
 def _node(view: NodeView) -> Node:
-    """With the fields that constraints refer to."""
+    """With its state, and the fields that constraints refer to."""
     spec, description = view.spec, view.description
+    state = NodeState.DOWN if view.status.state == "down" else NodeState.READY
     return Node(
         id=view.id,
         role=spec["Role"],
         spec=NodeSpec(labels=spec.get("Labels") or {}, availability=spec["Availability"]),
-        status=NodeStatus(addr=view.status.addr or ""),
+        status=NodeStatus(addr=view.status.addr or "", state=state),
         description=NodeDescription(
             hostname=description.hostname,
             os=description.platform.os,

@@ -16,6 +16,7 @@ from cli.swarm.deploy.swarm import Deployed
 
 class Tie(msgspec.Struct, frozen=True):
     node: str
+    """Empty if the scheduler chooses it. The managers then store the location when the first task has started."""
     name: str
     """The volume or the path that is the reason."""
     shared: bool
@@ -44,6 +45,9 @@ def refer(stack: Stack, ties: Mapping[str, Tie], current: Mapping[str, Deployed]
         labels = {name: value for name, value in spec.labels.items() if name != LOCATION_LABEL}
         service.spec = replace(spec, labels=labels)
         if tie is None:
+            continue
+        if not tie.node:
+            service.spec = replace(service.spec, labels=labels | {LOCATION_LABEL: tie.name})
             continue
         if cluster.locations is None or _keeps_constraint(spec, current.get(spec.name), tie.node):
             placement = spec.task_template.placement or Placement()

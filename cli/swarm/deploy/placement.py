@@ -18,6 +18,7 @@ from api.types.swarm import ServiceSpec
 from api.types.volumelocations import SHARE_LABEL, Location
 from api.types.volumeviews import SwarmVolume
 from api.wire import constraints
+from cli.swarm.deploy import relocation
 from cli.swarm.deploy.locations import Tie, constraints_of, present_node, refer, stored_location
 from cli.swarm.deploy.model import SCHEDULE, VOLUMES, Stack, StackService
 from cli.swarm.deploy.sources import Cluster, bound_paths, is_path, mounts_of, project_paths, volume_names, written
@@ -38,6 +39,9 @@ class Placer:
         self._stack, self._current, self._cluster = stack, current, cluster
         self._remaining = current.keys() - set(removed)
         self._ties: dict[str, Tie] = {}
+        self._new_homes: dict[str, str] = {}
+        """By service, the node to which its constraints take it."""
+        self._at_risk: set[str] = set()
         self.notes: list[str] = []
         self.risks: list[str] = []
         """Why a service might start without its data."""
@@ -55,12 +59,16 @@ class Placer:
                 self._ties[service.spec.name] = Tie(location.node_id, location.name, location.shared)
         for group in self._groups():
             self._place(group)
+            for service in group:
+                self._check_constraints(service)
         for service in self._stack.services:
             for path in service.read_directories:
                 self._place_reader(service, path)
             self._check_replicas(service)
             if self._file_shares_volumes(service):
                 service.spec = replace(service.spec, labels={SHARE_LABEL: "true"} | service.spec.labels)
+        for service in self._stack.services:
+            self._locate_directory(service)
         return refer(self._stack, self._ties, self._current, self._cluster)
 
     def nodes(self) -> dict[str, set[str]]:
@@ -82,6 +90,83 @@ class Placer:
             names.insert(0, location.name)  # an unchanged deployment keeps the label that `_place_reader` has chosen
         name = next(filter(None, names))
         self._ties[service.spec.name] = Tie(node, name, is_path(name) or self._shares_data(service))
+
+    def _check_constraints(self, service: StackService) -> None:
+        """A task whose constraints exclude its node is stopped. With `stay`, its successor waits for that node, unless
+        the location names another one."""
+        name, cluster = service.spec.name, self._cluster
+        if not _keeps_node(service.spec) or _moves(service):
+            return
+        homes = [node for node in relocation.present_homes(cluster, name) if node in cluster.nodes]
+        allowed = self._allowed([service])
+        excluded = relocation.excluded_homes(homes, allowed, self._replicas(service))
+        if not excluded:
+            return
+        # A location names one node, so it cannot tell each of several replicas where to go.
+        can_relocate = cluster.locations is not None and len(set(homes)) == 1 and bool(allowed)
+        copies = relocation.nodes_with_copies(cluster, service, homes[0], allowed) if can_relocate else set()
+        # The files that a rollback finds on the earlier node are those that the service has left there.
+        if copies and not self._stack.is_rollback:
+            target = self._names([relocation.best_node(cluster, copies)])
+            self._note(service, f"changes to node {target}. What it has written on {self._names(excluded)} stays there")
+        elif name not in self._at_risk:
+            text = f"its data is on {self._names(excluded)}, which the placement constraints exclude"
+            remedies = relocation.remedies(service, is_rollback=self._stack.is_rollback, can_relocate=can_relocate)
+            self._risk([service], text, *remedies)
+        if can_relocate:
+            self._relocate(service, copies or allowed)
+
+    def _relocate(self, service: StackService, nodes: set[str]) -> None:
+        name = service.spec.name
+        if name not in self._ties or self._ties[name].node not in nodes:
+            self._ties.pop(name, None)
+            node = relocation.best_node(self._cluster, nodes)
+            if self._may_locate_directory(service) and self._replicas(service) <= 1 and not service.shared_volume:
+                self._ties[name] = Tie(node, self._directory_name(service), shared=False)
+            else:
+                self._tie(service, node)
+                self._ties[name] = replace(
+                    self._ties[name], shared=self._ties[name].shared or self._replicas(service) > 1
+                )
+        self._new_homes[name] = self._ties[name].node
+
+    def _locate_directory(self, service: StackService) -> None:
+        """For a service that its constraints or the scheduler place. Without a location, it would start on an empty
+        directory once its node has left the swarm. This one binds only the first replica, so others can spread."""
+        cluster, name = self._cluster, service.spec.name
+        if name in self._ties or cluster.locations is None or not self._may_locate_directory(service):
+            return
+        homes = set(relocation.present_homes(cluster, name)) or self._homes(service)
+        allowed, location = self._allowed([service]), self._directory_name(service)
+        if self._has_directory_location(service) and homes.intersection(self._pinned(service)):
+            (node,) = self._pinned(service)
+        elif len(homes) > 1 or not allowed or (self._replicas(service) > 1 and len(allowed) > 1):
+            return
+        elif homes:
+            (node,) = homes
+        elif len(allowed) == 1 or location in cluster.locations:
+            # A location that an earlier deployment has left would otherwise decide.
+            node = relocation.best_node(cluster, allowed.intersection(self._pinned(service)) or allowed)
+        else:
+            node = ""
+        self._ties[name] = Tie(node, location, shared=False)
+
+    def _may_locate_directory(self, service: StackService) -> bool:
+        """Not for a job, which a new label would run again."""
+        spec = service.spec
+        return bool(service.directories) and spec.labels.get(VOLUMES) == "stay" and spec.mode.replicated is not None
+
+    def _directory_name(self, service: StackService) -> str:
+        """For a location of this service alone."""
+        path = service.directories[0]
+        users = [other for other in self._stack.services if path in bound_paths(other.spec)]
+        return f"{path} of {service.spec.name}" if len(users) > 1 else path
+
+    def _has_directory_location(self, service: StackService) -> bool:
+        """Whether its present location comes from `_locate_directory`. Other locations of paths are shared."""
+        current = self._current.get(service.spec.name)
+        location = stored_location(self._cluster, current.spec) if current is not None else None
+        return location is not None and is_path(location.name) and not location.shared
 
     def _shares_data(self, service: StackService) -> bool:
         """Whether all its tasks belong on one node. A later `docker service scale` does not show that."""
@@ -189,7 +274,7 @@ class Placer:
                     self._note(each, f"each node has its own copy of {_need(each)}; check that its placement fits")
                 # A location follows a volume that moves, which the constraint of an earlier release does not.
                 follows = _moves(each) and stored_location(self._cluster, self._current[each.spec.name].spec)
-                if together or follows or _stays(each.spec):
+                if together or ((follows or _stays(each.spec)) and not self._has_directory_location(each)):
                     for node in self._pinned(each):
                         self._tie(each, node)
             return
@@ -409,6 +494,8 @@ class Placer:
 
     def _homes(self, service: StackService) -> set[str]:
         """The nodes that its tasks cannot leave."""
+        if service.spec.name in self._new_homes:
+            return {self._new_homes[service.spec.name]}
         return self._cluster.homes.get(service.spec.name, set()) if _keeps_node(service.spec) else set()
 
     def _pinned(self, service: StackService) -> list[str]:
@@ -424,7 +511,7 @@ class Placer:
     def _eligible(self, group: Sequence[StackService]) -> set[str]:
         """By the constraints, and by the ties so far."""
         ties = (self._ties.get(service.spec.name) for service in group)
-        return self._allowed(group).intersection(*({tie.node} for tie in ties if tie is not None))
+        return self._allowed(group).intersection(*({tie.node} for tie in ties if tie is not None and tie.node))
 
     def _is_active(self, node: str) -> bool:
         return self._cluster.nodes[node].spec.availability == "active"
@@ -442,7 +529,8 @@ class Placer:
     def _note(self, service: StackService, text: str) -> None:
         self.notes.append(f"{service.spec.name}: {text}")
 
-    def _risk(self, group: Iterable[StackService], text: str, *remedies: str) -> None:
+    def _risk(self, group: Sequence[StackService], text: str, *remedies: str) -> None:
+        self._at_risk.update(service.spec.name for service in group)
         self.risks.append(f"{', '.join(each.spec.name for each in group)}: {text}")
         self.remedies += [remedy for remedy in remedies if remedy not in self.remedies]
 

@@ -65,6 +65,8 @@ class Cluster(msgspec.Struct, frozen=True, kw_only=True):
     """A message for each node that has not looked for them."""
     homes: dict[str, set[str]] = {}
     """By name, the nodes on which the stack's present services have their data."""
+    replica_homes: dict[str, list[str]] = {}
+    """The same with an entry for each replica, and without the replicas that were scaled away."""
     locations: dict[str, Location] | None = {}
     """The stack's, by name. None while a manager runs a release that stores none."""
     removed: dict[str, ServiceSpec] = {}

@@ -396,3 +396,32 @@ def test_the_hints_for_lost_data_name_the_way_back(swarm):
     swarm.remove_node("n3")
     swarm.wait(15)
     assert "Copy the directory to another node" in description(reasons(swarm, "files"))
+
+
+AT_DIRECTORY = STAY | STACK | {LOCATION_LABEL: "/srv/app"}
+
+
+def test_the_managers_store_the_node_on_which_a_directory_is_first_used(swarm):
+    swarm.create(spec_of(AT_DIRECTORY, mount=DIRECTORY, constraint="node.id!=n1"))
+    (home,) = swarm.nodes()
+    assert located(swarm) == [home]
+    swarm.drain(home)
+    swarm.remove_node(home)
+    swarm.wait(15)
+    assert swarm.nodes() == []
+    assert "its data /srv/app is on node" in reasons(swarm)
+
+
+@pytest.mark.parametrize("mount", [DIRECTORY, LOCAL], ids=["directory", "volume"])
+def test_a_task_leaves_its_home_only_if_both_its_constraints_and_its_location_say_so(swarm, mount):
+    locate(swarm, "n3", "/srv/app")
+    swarm.create(spec_of(AT_DIRECTORY, mount=mount, constraint="node.id==n3"))
+    swarm.update(with_constraint, "node.id==n2", wait_s=30)
+    assert swarm.nodes() == []
+    swarm.update(with_constraint, "node.id==n3", wait_s=30)
+    locate(swarm, "n2", "/srv/app", replaces="n3")
+    swarm.wait(15)
+    assert swarm.nodes() == ["n3"]
+    swarm.update(with_constraint, "node.id==n2", wait_s=30)
+    assert swarm.nodes() == [swarm.service("web").slots[1].home] == ["n2"]
+    assert {volume_set.node_id for volume_set in swarm.sets() if volume_set.members} <= {"n2"}

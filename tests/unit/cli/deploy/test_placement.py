@@ -137,7 +137,7 @@ def test_a_writable_directory_keeps_its_service_on_one_node() -> None:
     services = {"app": mounting("/srv/app"), "proxy": mounting("/var/run/docker.sock", "/etc/localtime")}
     assert [each.spec.labels.get("shoal.volumes") for each in stack_of(services).services] == ["stay", None]
     assert placed(services) == {"s_app": "m1"}
-    assert placed(services, before=services, homes={"s_app": {"w1"}}) == {}
+    assert placed(services, before=services, homes={"s_app": {"w1"}}) == {"s_app": "w1"}
     assert placed({"renamed": mounting("/srv/app")}, before=services, homes={"s_app": {"w1"}}) == {"s_renamed": "w1"}
     assert placed({"app": mounting("/srv/app", labels={"shoal.volumes": "prefer"})}) == {}
     assert placed({"app": mounting("bound")}) == {"s_app": "m1"}
@@ -149,9 +149,10 @@ def test_a_service_goes_to_the_node_on_which_its_directory_has_data() -> None:
     assert placed(app, directories=both) == ["s_app: the directory /srv/app is on w1 and w2"]
     assert placed({"app": mounting("/srv/app", labels={"shoal.volumes": "prefer"})}, directories=both) == {}
     assert "did not respond (w2: timeout)" in placed(app, unsearched=["w2: timeout"])[0]
-    assert placed(app, before=app, homes={"s_app": {"m1"}}, directories=both, unsearched=["w2: timeout"]) == {}
+    running = {"before": app, "homes": {"s_app": {"m1"}}}
+    assert placed(app, directories=both, unsearched=["w2: timeout"], **running) == {"s_app": "m1"}
     other = {"before": {"app": mounting("/srv/other")}, "directories": both}
-    assert placed(app, homes={"s_app": {"w1"}}, **other) == {}
+    assert placed(app, homes={"s_app": {"w1"}}, **other) == {"s_app": "w1"}
     assert "the present data of s_app is on m1" in placed(app, homes={"s_app": {"m1"}}, **other)[0]
 
 
@@ -352,3 +353,68 @@ def test_a_lost_directory_is_missed_after_a_rename_or_the_removal_of_the_stack()
     assert placed(db, restored, locations=lost, directories=[copy("/srv/up", "w1")]) == {"s_pg": "w1"}
     down = {"/srv/up": Location(name="/srv/up", node_id="w2")}
     assert "/srv/up was on w2" in placed(db, restored, locations=down, unsearched=["w2 is down"])[0]
+
+
+def app_on(constraint: str, *sources: str, **keys: Any) -> dict[str, Any]:
+    return {"app": mounting(*(sources or ["/srv/app"]), on=constraint, **keys)}
+
+
+ON_W1 = {"before": app_on("node.hostname==w1"), "homes": {"s_app": {"w1"}}}
+
+
+def test_a_constrained_service_gets_a_location_for_its_directory() -> None:
+    assert placed(app_on("node.hostname==w1")) == {"s_app": "w1"}
+    assert placed(app_on("node.hostname==w1"), directories=[copy("/srv/app", "w1")]) == {"s_app": "w1"}
+    assert placed(app_on("node.role==worker"), **ON_W1) == placed(app_on(""), **ON_W1) == {"s_app": "w1"}
+    assert placed(app_on("node.hostname==w1"), locations=None) == {}
+
+
+def test_the_scheduler_chooses_among_the_nodes_that_a_constraint_allows() -> None:
+    first, second = stack_of(app_on("node.role==worker")), stack_of(app_on("node.role==worker"))
+    assert plan(first) == ({}, [])
+    assert first.services[0].spec.labels[LOCATION_LABEL] == "/srv/app"
+    stored = {"/srv/app": Location(name="/srv/app", node_id="w2")}
+    again, _ = plan(second, before=first, homes={"s_app": {"w2"}}, locations=stored)
+    assert again == {"/srv/app": replace(stored["/srv/app"], replaces="w2")}
+    assert second.services[0].spec == first.services[0].spec
+
+
+def test_the_location_of_a_constrained_service_lets_replicas_spread() -> None:
+    spread = app_on("node.role==worker", replicas=3)
+    assert placed(spread) == placed(spread, before=spread, homes={"s_app": {"w1", "w2"}}) == {}
+    locations, _ = plan(first := stack_of(app_on("node.hostname==w1")))
+    again, risks = plan(stack_of(spread), before=first, homes={"s_app": {"w1"}}, locations=locations)
+    assert (again["/srv/app"].shared, risks) == (False, [])
+    everywhere = app_on("node.role==worker")
+    everywhere["app"]["deploy"] = {"mode": "global", "placement": {"constraints": ["node.role==worker"]}}
+    assert placed(everywhere) == {}
+
+
+@pytest.mark.parametrize("is_rollback", [False, True])
+@pytest.mark.parametrize("source", ["v", "/srv/app"])
+def test_a_constraint_that_excludes_the_node_with_the_data_is_refused(source, is_rollback) -> None:
+    stack = stack_of(app_on("node.hostname==w2", source))
+    stack.is_rollback = is_rollback
+    facts = ON_W1 | {"before": app_on("node.hostname==w1", source), "directories": [copy("/srv/app", "w1")]}
+    locations, risks = plan(stack, copy("v", "w1", "s_app.1"), **facts)
+    assert risks == ["s_app: its data is on w1, which the placement constraints exclude"]
+    assert locations[source].node_id == "w2", "for --allow-empty-volumes"
+
+
+def test_a_constraint_takes_a_service_to_the_copy_of_its_directory() -> None:
+    app, both = app_on("node.hostname!=w1"), [copy("/srv/app", "w1"), copy("/srv/app", "w2")]
+    assert placed(app, directories=both, **ON_W1) == {"s_app": "w2"}
+    assert placed(app, **ON_W1) == {"s_app": "m1"}, "it has no files"
+    assert "constraints exclude" in placed(app, unsearched=["w1: timeout"], **ON_W1)[0]
+    rollback = stack_of(app)
+    rollback.is_rollback = True
+    assert "constraints exclude" in plan(rollback, directories=both, **ON_W1)[1][0], "those files may be outdated"
+
+
+def test_a_constraint_may_exclude_a_node_for_which_no_replica_would_wait() -> None:
+    facts = {"before": app_on("", "v"), "homes": {"s_app": {"w1", "w2"}}, "replica_homes": {"s_app": ["w1"]}}
+    volumes = copy("v", "w1", "s_app.1"), copy("v", "w2", "s_app.2")
+    assert placed(app_on("node.hostname==w1", "v"), *volumes, **facts) == {}
+    assert placed(app_on("node.hostname==m1", "v", labels=MOVE), *volumes, **facts) == {}
+    assert placed(app_on("node.hostname==m1", "v", replicas=0), *volumes, **facts) == {}
+    assert "its data is on w1" in placed(app_on("node.hostname==w2", "v"), *volumes, **facts)[0]
