@@ -301,9 +301,7 @@ class VolumeApi:
             node_id = await self._node_with_directories(view, body, node_id)
         node = node_name(view, node_id) if view is not None else socket.gethostname()
         snapshots = await self._snapshots(view, node_id, body)
-        if not body.snapshot and not body.slot:
-            snapshots = _of_present_slots(view, body, snapshots) or snapshots
-        snapshot = _chosen_snapshot(snapshots, body, _swarm_id(view), node)
+        snapshot = _chosen_snapshot(snapshots, body, _swarm_id(view), node, _of_removed_slots(view, body, snapshots))
         names, slot = _restored_names(snapshot, body), _slot_of(snapshot, body, _backup_names(view, body.name))
         replaced = {name: new for name, new in names.items() if body.replace and not is_bind_name(name)}
         by_leader = bool(replaced) and view is not None and bool(slot)
@@ -380,17 +378,19 @@ def _slot_of(snapshot: Snapshot, body: BackupBody, names: Collection[str]) -> in
     return 0 if snapshot.name == body.name and not body.slot else None
 
 
-def _of_present_slots(view: View | None, body: BackupBody, snapshots: Sequence[Snapshot]) -> list[Snapshot]:
-    """Without those of replicas that were scaled away."""
+def _of_removed_slots(view: View | None, body: BackupBody, snapshots: Sequence[Snapshot]) -> list[Snapshot]:
+    """Those of replicas that were scaled away."""
     service = view.service_named(body.name) if view is not None else None
     if service is None:
         return []
-    present = {number for number, slot in service.slots.items() if not slot.removed_at}
+    removed = {number for number, slot in service.slots.items() if slot.removed_at}
     names = _backup_names(view, body.name)
-    return [snapshot for snapshot in snapshots if _slot_of(snapshot, body, names) in present]
+    return [snapshot for snapshot in snapshots if _slot_of(snapshot, body, names) in removed]
 
 
-def _chosen_snapshot(snapshots: Sequence[Snapshot], body: BackupBody, swarm: str, node: str) -> Snapshot:
+def _chosen_snapshot(
+    snapshots: Sequence[Snapshot], body: BackupBody, swarm: str, node: str, of_removed_slots: Collection[Snapshot]
+) -> Snapshot:
     """By default the newest of this swarm, or of this host for manual backups. Otherwise the newest of all."""
     matching = [each for each in snapshots if each.id.startswith(body.snapshot[:8])]
     if not matching:
@@ -400,6 +400,10 @@ def _chosen_snapshot(snapshots: Sequence[Snapshot], body: BackupBody, swarm: str
         raise InvalidArgument(f"several snapshots begin with {body.snapshot}")
     own = [each for each in matching if (each.node in ("", node) if each.owner == MANUAL else each.owner == swarm)]
     matching = own or matching
+    # A replica that was scaled away gives way only to this swarm's snapshots of the other replicas.
+    remaining = [snapshot for snapshot in matching if snapshot not in of_removed_slots]
+    if any(snapshot.owner == swarm for snapshot in remaining):
+        matching = remaining
     if len({each.name.rpartition(".")[2] for each in matching}) > 1:
         names = sorted({each.name for each in matching})
         raise InvalidArgument(f"the repository has snapshots of {', '.join(names)}: choose one with --slot")
