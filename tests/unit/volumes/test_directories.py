@@ -30,3 +30,11 @@ async def test_a_link_is_reported_with_its_real_name(tmp_path: Path) -> None:
     (tmp_path / "data/table").mkdir(parents=True)
     (tmp_path / "link").symlink_to("data")
     assert await with_data([str(tmp_path / "link")]) == {str(tmp_path / "link"): str(tmp_path / "data")}
+
+
+async def test_files_with_the_names_of_placeholders_are_data_beyond_a_size(tmp_path: Path) -> None:
+    for name in ("first", "second"):
+        assert await with_data([str(tmp_path)]) == {}
+        (tmp_path / name).mkdir()
+        (tmp_path / name / "README.md").write_text("x" * 3000)
+    assert await with_data([str(tmp_path)])
