@@ -79,6 +79,7 @@ _VOLUMES: Final = (
     "node {name} lacks {path}, which the service mounts|the standby copy on node {...}",
     "volume {names} does not exist on node {name}|volume {name} is {...}|volume {name} was {...}",
     "the volume is {...}|the volume was {...}|service {name} also uses volume {...}|service {name} has no label {name}",
+    "{names}: service {name} would start there without its files in {path}",
     "its data {path} of {name} is on node {name}",
     "its data {path} is on node {name}|its data {name} is on node {name}|which has left the swarm",
     "Copy the directory to another node, and run shoal deploy|{names}: it lacks the directory {path} of service {name}",

@@ -162,6 +162,12 @@ def _replica_warnings(spec: ServiceSpec) -> list[str]:
         return []
     if LOCATION_LABEL in spec.labels and not is_protected(spec.labels):
         return []  # `shoal deploy` has placed the replicas, which share their volumes as under Compose
+    if moves(spec.labels):
+        return [
+            f"each node has its own volume {volumes[0].source}: a replica that you add starts empty on another node, "
+            "or waits for one. Replicas that start together on one node write to the same files, which corrupts a "
+            "database"
+        ]
     return [
         f"each node has its own volume {volumes[0].source}: replicas on one node write to the same files, which "
         "corrupts a database, and a replica on another node starts empty"

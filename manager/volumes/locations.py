@@ -142,7 +142,8 @@ def _constrained_to(spec: ServiceSpec, source: str, target: str) -> ServiceSpec:
 
 def directories_left_behind(view: View, volume_set: VolumeSet, target: str) -> dict[str, tuple[str, str]]:
     """The directories of the services that go with the set's volumes to the node `target`. By path: the service that
-    writes to it, and the node on which it has done so."""
+    writes to it, and the node on which it has done so. Only a location says that a service depends on its node: the
+    directories of other services may be disposable, or may never have had files."""
     stored = view.get(VolumeSet, volume_set.id)
     source = stored.node_id if stored is not None else ""
     changes = following(view, source, replace(volume_set, node_id=target), 0)
@@ -151,26 +152,25 @@ def directories_left_behind(view: View, volume_set: VolumeSet, target: str) -> d
     found = {}
     for service in view.all(Service):
         location = location_of(view, service.spec.labels)
-        if location is not None and location.id in moved:
+        if location is None:
+            continue
+        if location.id in moved:
             origin = location.node_id
         elif service.id in members and source not in ("", target):
             origin = source
         else:
             continue
         slots = [member.slot for member in volume_set.members if member.service == service.spec.name]
-        for mount in _data_directories(service.spec, is_located=location is not None):
+        for mount in _data_directories(service.spec):
             for slot in slots or [1]:
                 known = templates.names(service_name=service.spec.name, labels=service.spec.labels, slot=slot)
                 found[templates.expand(place_of(mount), known, "volume")] = (service.spec.name, origin)
     return found
 
 
-def _data_directories(spec: ServiceSpec, *, is_located: bool) -> Iterator[Mount]:
-    for mount in written_directories(spec.task_template.container_spec.mounts):
-        is_created = mount.bind_options is not None and mount.bind_options.create_mountpoint
-        # Otherwise a node rejects the task until a user has created the directory, which is the choice to use it.
-        if (is_created or is_located) and mount.source.startswith("/"):
-            yield mount
+def _data_directories(spec: ServiceSpec) -> list[Mount]:
+    mounts = written_directories(spec.task_template.container_spec.mounts)
+    return [mount for mount in mounts if mount.source.startswith("/")]
 
 
 def needed_directory(view: View, volume_set: VolumeSet) -> str:
@@ -178,7 +178,8 @@ def needed_directory(view: View, volume_set: VolumeSet) -> str:
     for service, _ in services_of(view, volume_set):
         location = location_of(view, service.spec.labels)
         if location is not None and location.name.startswith("/") and view.get(Node, location.node_id) is not None:
-            return f"it lacks the directory {location.name} of service {service.spec.name}"
+            path = location.name.removesuffix(f" of {service.spec.name}")
+            return f"service {service.spec.name} would start there without its files in {path}"
     return ""
 
 

@@ -207,6 +207,12 @@ def plan(
     if batch.actions:
         return now
     for stored in sets:
+        if identity.current(stored, inventories) is not None and standby.only_blocks_a_failover(view, stored):
+            for service in membership.without_homes(view, stored, now):
+                batch.put_state(service)
+            batch.delete(stored)
+            return now
+    for stored in sets:
         with batch.isolated(stored.id) as outcome:
             confirmed = identity.current(stored, inventories) is not None
             wakes.append(_plan_set(batch, stored, copies, new_id, confirmed=confirmed))

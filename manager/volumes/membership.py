@@ -138,3 +138,14 @@ def with_homes(view: View, service: Service, sets: Sequence[VolumeSet], now: int
                 created = (task.meta.created_at + 1 for task in view.tasks_of_slot(service.id, member.slot))
                 slots[member.slot] = replace(slot, home=each.node_id, home_since=max([now, *created]))
     return service if slots == service.slots else replace(service, slots=slots)
+
+
+def without_homes(view: View, volume_set: VolumeSet, now: int) -> list[Service]:
+    """The services of a set that is deleted, so that its slots do not return to its node."""
+    changed: dict[str, Service] = {}
+    for stored, number in services_of(view, volume_set):
+        service = changed.get(stored.id, stored)
+        if number in service.slots:
+            slot = replace(service.slots[number], home="", home_since=now)
+            changed[service.id] = replace(service, slots=service.slots | {number: slot})
+    return list(changed.values())

@@ -110,29 +110,43 @@ def _failover_target(view: View, volume_set: VolumeSet, request: TransferRequest
             f"node {node_name(view, volume_set.node_id)} with the current copy is up, so shoal volume move loses "
             "nothing. Use --force to start from the standby copy anyway"
         )
-    _require_usable(view, volume_set, standby.node_id)
+    _require_usable(view, volume_set, standby.node_id, is_failover=True)
     return standby.node_id
 
 
-def _require_usable(view: View, volume_set: VolumeSet, node_id: str) -> None:
+def _require_usable(view: View, volume_set: VolumeSet, node_id: str, *, is_failover: bool = False) -> None:
     name = node_name(view, node_id)
     if not targets.is_ready(view.get(Node, node_id)):
         raise Conflict(f"node {name} is down")
     if any(old.node_id == node_id and not old.set_aside and old.kind is not OldCopyKind.STANDBY
            for old in volume_set.old_copies):  # fmt: skip
         raise Conflict(f"node {name} has not set aside an old copy of the volumes yet; see shoal volume ls")
-    for other in view.all(VolumeSet):
-        shared = set(other.volumes) & set(volume_set.volumes)
-        if other.id != volume_set.id and other.members and other.node_id == node_id and shared:
-            # A removed service stays a member, and the hint needs one that exists.
-            owner = min(other.members, key=lambda member: view.service_named(member.service) is None)
-            raise Conflict(
-                f"node {name} has another volume named {min(shared)}, with the data of {owner.service}.{owner.slot}. "
-                "Use another node. To give that replica the data of a snapshot, restore it without --replace, and run "
-                f"shoal volume adopt {owner.service} {name} --slot {owner.slot} --copy COPY"
-            )
+    if (other := targets.other_set_on(view, volume_set, node_id)) is not None:
+        raise Conflict(_name_conflict(view, volume_set, other, is_failover=is_failover))
     if reason := targets.cannot_serve(view, volume_set, node_id):
         raise Conflict(f"no task could start on node {name}: {reason}")
+
+
+def _name_conflict(view: View, volume_set: VolumeSet, other: VolumeSet, *, is_failover: bool) -> str:
+    """Why the set's volumes cannot go to the node of `other`, and what helps."""
+    node, shared = node_name(view, other.node_id), sorted(set(other.volumes) & set(volume_set.volumes))
+    # A removed service stays a member, and a hint needs one that exists.
+    owner = min(other.members, key=lambda member: view.service_named(member.service) is None)
+    exists = view.service_named(owner.service) is not None
+    removal = f"save what you need of that data, run docker volume rm {' '.join(shared)} on {node}, and try again"
+    hints = [] if is_failover else ["Use another node"]
+    if not targets.is_in_use(view, other):
+        hints.append(f"That replica no longer exists. To use this node, {removal}")
+    has_standby = other.standby is not None and bool(other.standby.node_id)
+    if is_failover and exists and (targets.is_in_use(view, other) or has_standby):
+        hints = [f"To free the node, run shoal volume move {owner.service} --slot {owner.slot}, and try again"]
+    if exists and not is_failover:
+        hints.append(
+            "To give that replica the data of a snapshot, restore it without --replace, and run "
+            f"shoal volume adopt {owner.service} {node} --slot {owner.slot} --copy COPY"
+        )
+    reason = f"node {node} has another volume named {shared[0]}, with the data of {owner.service}.{owner.slot}"
+    return ". ".join([reason, *hints])
 
 
 def _restore(view: View, request: TransferRequest, new_id: Callable[[], str]) -> tuple[VolumeSet, str]:

@@ -45,13 +45,34 @@ def planned(view: View, volume_set: VolumeSet, now: int, new_id: Callable[[], st
         standby = replace(standby, node_id="", taken_at=0, freeze_ns=0)
     if not targets.is_intact(view, volume_set) or _keeps_target(view, volume_set, standby, now):
         return replace(volume_set, standby=standby)
-    ranked, refused = targets.candidates(view, volume_set, recovery=True)
-    ranked = [node_id for node_id in ranked if not _discards(volume_set, node_id)]
+    ranked, refused = _free_nodes(view, volume_set)
     if not ranked:
         return replace(volume_set, standby=replace(standby, target="", error=targets.no_target(view, refused)))
     load = Counter(each.standby.target for each in view.all(VolumeSet) if each.standby is not None)
     target = min(ranked, key=lambda node_id: (node_id == standby.target, node_id != standby.node_id, load[node_id]))
     return replace(volume_set, standby=replace(standby, target=target, since=now, error="", progress=Progress()))
+
+
+def only_blocks_a_failover(view: View, volume_set: VolumeSet) -> bool:
+    """Whether the set belongs to replicas that were scaled away, has no data left anywhere, and is in the way of
+    another set's standby copy. Its node must have reported its volumes."""
+    if volume_set.identities or volume_set.missing or volume_set.old_copies or volume_set.transfer is not None:
+        return False
+    if volume_set.stays or (volume_set.standby is not None and volume_set.standby.node_id):
+        return False
+    if not volume_set.members or targets.is_in_use(view, volume_set):
+        return False
+    for other in view.all(VolumeSet):
+        is_there = other.standby is not None and other.standby.node_id == volume_set.node_id
+        if is_there and not set(other.volumes).isdisjoint(volume_set.volumes):
+            return True
+    return False
+
+
+def _free_nodes(view: View, volume_set: VolumeSet) -> tuple[list[str], dict[str, str]]:
+    """As `targets.candidates`, without the nodes that are still removing an earlier standby copy."""
+    ranked, refused = targets.candidates(view, volume_set, recovery=True)
+    return [node_id for node_id in ranked if not _discards(volume_set, node_id)], refused
 
 
 def _unwanted(view: View, volume_set: VolumeSet, now: int, new_id: Callable[[], str], *, confirmed: bool) -> VolumeSet:
@@ -76,6 +97,10 @@ def _keeps_target(view: View, volume_set: VolumeSet, standby: Standby, now: int)
     if not targets.is_ready(node):
         return now < node.meta.updated_at + PATIENCE_NS
     if standby.error and now > max(standby.since, standby.taken_at + interval_ns(view, volume_set)) + PATIENCE_NS:
+        return False
+    # A failover is refused where another replica has a volume of the same name. Until a better node exists, a fresh
+    # copy there is worth more than none.
+    if targets.other_set_on(view, volume_set, node.id) is not None and _free_nodes(view, volume_set)[0]:
         return False
     return node.spec.availability == "pause" or targets.meets_constraints(view, volume_set, node, recovery=True)
 

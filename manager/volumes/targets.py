@@ -116,6 +116,20 @@ def candidates(view: View, volume_set: VolumeSet, *, recovery: bool = False) -> 
     return [node_id for node_id in ranked if node_id not in refused], refused
 
 
+def other_set_on(view: View, volume_set: VolumeSet, node_id: str) -> VolumeSet | None:
+    """A set whose current copy on this node has a volume of the same name."""
+    for other in view.all(VolumeSet):
+        is_there = other.id != volume_set.id and bool(other.members) and other.node_id == node_id
+        if is_there and not set(other.volumes).isdisjoint(volume_set.volumes):
+            return other
+    return None
+
+
+def is_in_use(view: View, volume_set: VolumeSet) -> bool:
+    """Whether a replica that has neither been removed nor scaled away is a member."""
+    return any(not _is_scaled_away(service, slot) for service, slot in services_of(view, volume_set))
+
+
 def cannot_serve(view: View, volume_set: VolumeSet, node_id: str) -> str:
     """Why no task could start after a failover or a restore onto this node; empty if the tasks can."""
     node = view.get(Node, node_id)

@@ -13,7 +13,7 @@ from api.types.mountsharing import ANONYMOUS_LABEL
 from api.types.objects import Node
 from api.types.secret import DependencySpec
 from api.types.stacks import StackRevision
-from api.types.swarm import Mount, VolumeOptions
+from api.types.swarm import BindOptions, Mount, VolumeOptions
 from api.types.volumelocations import LOCATION_LABEL, DataLocation, Location, Locations
 from api.types.volumeorders import TransferRequest
 from api.types.volumepeers import VolumeInfo
@@ -143,7 +143,8 @@ def test_a_service_of_an_earlier_release_shares_a_volume_that_is_only_backed_up(
     as_of_an_earlier_release(swarm)
     swarm.update(with_replicas, 3)
     assert swarm.nodes() == ["n1"] * running
-    assert "replicas on one node write to the same files" in swarm.control.warnings(swarm.service("web").spec)[0]
+    expected = "or waits for one" if running == 1 else "replicas on one node write to the same files"
+    assert expected in swarm.control.warnings(swarm.service("web").spec)[0]
 
 
 def test_a_web_application_shares_a_volume_that_is_only_backed_up(swarm):
@@ -199,7 +200,7 @@ def test_a_location_follows_a_move_and_a_failover_with_all_its_services(swarm):
 def test_a_directory_keeps_the_volumes_of_its_service(swarm):
     locate(swarm, "n3", "/srv/app", shared=True)
     swarm.create(spec_of(MOVE | STACK | {LOCATION_LABEL: "/srv/app"}, mount=LOCAL))
-    with pytest.raises(Conflict, match="lacks the directory /srv/app"):
+    with pytest.raises(Conflict, match="would start there without its files in /srv/app"):
         swarm.request("move")
 
 
@@ -425,3 +426,51 @@ def test_a_task_leaves_its_home_only_if_both_its_constraints_and_its_location_sa
     swarm.update(with_constraint, "node.id==n2", wait_s=30)
     assert swarm.nodes() == [swarm.service("web").slots[1].home] == ["n2"]
     assert {volume_set.node_id for volume_set in swarm.sets() if volume_set.members} <= {"n2"}
+
+
+def test_a_directory_does_not_prevent_the_failover_of_a_service_without_a_location(swarm):
+    cache = replace(DIRECTORY, bind_options=BindOptions(create_mountpoint=True))
+    spec = spec_of(STANDBY, mount=LOCAL)
+    container = replace(spec.task_template.container_spec, mounts=[LOCAL, cache])
+    swarm.create(replace(spec, task_template=replace(spec.task_template, container_spec=container)), wait_s=30)
+    (home,), standby = swarm.nodes(), swarm.sets()[0].standby.node_id
+    swarm.lose_node(home, power=True)
+    swarm.wait(60)
+    swarm.run(Nodes(swarm, set())._start(TransferRequest(kind=TransferKind.FAILOVER, service="web"), dry_run=False))
+    swarm.wait(30)
+    assert swarm.nodes() == [standby]
+
+
+def scale_onto_the_standby_node(swarm):
+    """Leaves the first replica on n1, and the volume of a second one beside its standby copy on n2."""
+    swarm.create(spec_of(STANDBY, mount=LOCAL, constraint="node.id==n1"))
+    swarm.update(with_constraint, "node.id!=n3", wait_s=60)
+    swarm.update(with_replicas, 2, wait_s=30)
+    assert sorted(swarm.nodes()) == ["n1", "n2"]
+    swarm.update(with_replicas, 1, wait_s=30)
+
+
+def test_a_standby_copy_leaves_a_node_on_which_another_replica_has_left_its_volume(swarm):
+    scale_onto_the_standby_node(swarm)
+    swarm.update(with_constraint, "", wait_s=60)
+    swarm.lose_node("n1", power=True)
+    swarm.wait(60)
+    swarm.request("failover")
+    swarm.wait(30)
+    assert swarm.nodes() == ["n3"]
+
+
+def test_a_failover_names_the_unused_volume_that_is_in_its_way(swarm):
+    scale_onto_the_standby_node(swarm)
+    swarm.lose_node("n1", power=True)
+    swarm.wait(60)
+    with pytest.raises(Conflict, match="docker volume rm data on host-n2, and try again") as refused:
+        swarm.request("failover")
+    assert "another node" not in refused.value.message
+    swarm.disks["n2"].remove("data")
+    swarm.wait(60)
+    swarm.request("failover")
+    swarm.wait(30)
+    assert swarm.nodes() == ["n2"]
+    swarm.update(with_replicas, 2, wait_s=30)
+    assert swarm.nodes() == ["n2"], "the second replica does not return to a node that now has the first one's volume"
