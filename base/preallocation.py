@@ -60,6 +60,11 @@ class Preallocation:
                 return
             wanted //= 2
 
+    def fill_holes(self) -> None:
+        """For a file that is mapped into memory, where a write to a hole on a full disk is a SIGBUS."""
+        length = os.fstat(self._descriptor).st_size + self._reserve_bytes
+        libc.fallocate64(self._descriptor, _KEEP_SIZE, ctypes.c_int64(0), ctypes.c_int64(length))
+
     def close(self) -> None:
         """This drops the POSIX locks that the process has on the file."""
         os.close(self._descriptor)

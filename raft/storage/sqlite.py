@@ -40,6 +40,8 @@ ROWS = 128
 RESERVE_BYTES = 32 << 20
 """Kept free beyond the end of the file, and half as much beyond that of its WAL. That holds the entries between two
 snapshots, so a manager with a full disk still accepts the removal of the service that has filled it."""
+INDEX_RESERVE_BYTES = 64 << 10
+"""For the index of a WAL that has used up its reserve."""
 _PUT = "INSERT INTO records VALUES (?, ?, ?) ON CONFLICT (name) DO UPDATE SET data = excluded.data, sum = excluded.sum"
 
 
@@ -106,7 +108,9 @@ class SqliteStorage:
             return
         log = Preallocation(self.path, RESERVE_BYTES)
         wal = Preallocation(Path(f"{self.path}-wal"), RESERVE_BYTES // 2)
-        self._reserves = [log, wal]
+        index = Preallocation(Path(f"{self.path}-shm"), INDEX_RESERVE_BYTES)
+        self._reserves = [log, wal, index]
+        index.fill_holes()
         wal.refill(at_most=wal_bytes)
         log.refill()
 
