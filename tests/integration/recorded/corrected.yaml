@@ -160,3 +160,8 @@
     "[0].Ports[2].PrivatePort": "90"
     "[0].Ports[2].PublicPort": "9090"
     "[0].Ports[2].Type": '"udp"'
+
+- reason: On a new installation, a task may use only a share of the host's process IDs.
+  answers: GET /v1.24/containers/<id>/json
+  now:
+    HostConfig.PidsLimit: '"<number>"'

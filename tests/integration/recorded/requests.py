@@ -346,7 +346,8 @@ def swarm(ask: Play) -> None:
     ask("GET", "/services", filters={"name": ["web"]})
     task = ask("GET", "/tasks").value[0]
     ask("GET", f"/tasks/{task['ID']}")
-    ask("GET", f"/containers/{task['Status']['ContainerStatus']['ContainerID']}/json")
+    container = task["Status"]["ContainerStatus"]["ContainerID"]
+    ask("GET", f"/containers/{container}/json", told={"vary": {"HostConfig.PidsLimit"}})
     ask("GET", "/containers/json")
     ask("GET", "/networks/over")
     ask("GET", "/networks", filters={"driver": ["overlay"]})
