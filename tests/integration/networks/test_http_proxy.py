@@ -305,14 +305,16 @@ def test_a_departing_node_fails_its_health_path_and_serves_until_the_load_balanc
     monkeypatch.setattr(supervisor, "SWITCH_S", 0)
 
     async def test(node: Node) -> None:
+        def has_failing_configuration():
+            return "status 503 if health" in (node.directory / config.CONFIG).read_text()
+
         shop = service("shop", "shop.test", 2)
         assert not await node.apply(shop)
         await node.proxy.announce_departure()  # nobody checks, so nothing changes
         assert await node.status(health) == 200
 
-        before = node.pid
         async with alongside(node.proxy.announce_departure()) as departure:
-            await until(lambda: node.pid != before)
+            await until(has_failing_configuration)
             await node.apply(shop)  # returns when the old process accepts no more connections
             for _ in range(supervisor.FAILED_CHECKS):
                 assert await node.task_of("http://shop.test/") == 2
@@ -324,9 +326,8 @@ def test_a_departing_node_fails_its_health_path_and_serves_until_the_load_balanc
         assert not await node.apply(shop)
         assert await node.status(health) == 200
 
-        before = node.pid
         async with alongside(node.proxy.announce_departure()):
-            await until(lambda: node.pid != before)
+            await until(has_failing_configuration)
         assert not await node.apply(shop)  # the departure was cancelled
         assert await node.status(health) == 200
 
