@@ -15,7 +15,8 @@ SSHD = TOOLS / "root/usr/sbin/sshd"
 PORT = 2222
 START_S = 30.0
 
-# Its own user, its directory and root's entry are those of a host on which the package is installed.
+# Its own user, its directory and root's entry are those of a host on which the package is installed. The
+# machine's .bashrc may take locks, which a login that is killed would leave behind.
 _ENTER = """
 set -e
 cp /etc/passwd "$1/passwd"
@@ -23,6 +24,7 @@ grep -q ^sshd: "$1/passwd" || echo 'sshd:x:105:65534::/run/sshd:/usr/sbin/nologi
 echo 'root:*:19000:0:99999:7:::' >"$1/shadow"
 mount --bind "$1/passwd" /etc/passwd
 mount --bind "$1/shadow" /etc/shadow
+[ ! -e /root/.bashrc ] || mount --bind /dev/null /root/.bashrc
 mount -t tmpfs tmpfs /run
 mkdir /run/sshd
 exec "$0" -D -e -f "$1/sshd_config"

@@ -22,6 +22,7 @@ mkdir -p sshd
 echo 'root:*:19000:0:99999:7:::' >shadow
 mount --bind passwd /etc/passwd
 mount --bind shadow /etc/shadow
+[ ! -e /root/.bashrc ] || mount --bind /dev/null /root/.bashrc
 echo "$1" >authorized
 ssh-keygen -q -t ed25519 -N '' -f host
 exec "$0" -f /dev/null -E /run/sshd.log -h /run/host -o PidFile=/run/sshd.pid -o AuthorizedKeysFile=/run/authorized \
