@@ -106,7 +106,7 @@ def swarm_error(lab: Lab, host: str) -> str:
 def write_until_it_fails(lab: Lab, host: str, via: str, size: int) -> set[str]:
     """Services written through a sound manager until the manager on `host` has ended; those acknowledged."""
     acknowledged = set()
-    deadline = time.monotonic() + 40
+    deadline = time.monotonic() + 240  # on a full disk, some 240 writes first use up the log's reserve
     for number in range(10_000):
         name = f"bulk{number}"
         if cli(lab, via).http("POST", "/v1.24/services/create", bulky(name, size)).status == 201:
@@ -124,6 +124,7 @@ def comes_back_with(lab: Lab, host: str, acknowledged: set[str]) -> None:
     assert acknowledged <= set(cli(lab, host).ok("service", "ls", "--format", "{{.Name}}").split())
 
 
+@pytest.mark.timeout(400)
 def test_the_leaders_disk_is_full(three: Lab) -> None:
     first, others = first_and_others(three)
     cli(three, first).ok("run", "-d", "--name", "bystander", "busybox", "sleep", "1d")
