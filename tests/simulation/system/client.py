@@ -34,6 +34,8 @@ class Command:
     """Called with each request. It may return "lose request" or "lose response", or kill the client."""
     status: int | None = None
     """None if it was killed."""
+    refused: bool = False
+    """The response to its last request said that the request was wrong, so that request has changed nothing."""
     printed: list = field(default_factory=list)
     ended: asyncio.Event = field(default_factory=asyncio.Event)
 
@@ -133,7 +135,7 @@ class _Socket:
         self._end = end
         self._unsent, self._received = b"", b""
         self._timeout_s, self._wake = None, lambda: None
-        self._loses_response = False
+        self._command, self._loses_response = None, False
         end.receive = self._receive
 
     @property
@@ -149,7 +151,8 @@ class _Socket:
     def makefile(self, mode):
         """The request is complete now."""
         request, self._unsent = self._unsent, b""
-        command = _COMMAND.get()
+        command = self._command = _COMMAND.get()
+        command.refused = False
         accident = command.accident and command.accident(command, request.partition(b" HTTP/")[0].decode())
         if accident == "lose request":
             self._end.close()
@@ -162,6 +165,7 @@ class _Socket:
             self._end.close()
         elif message is not CLOSED:
             self._received += message
+            self._command.refused |= message.startswith(b"HTTP/1.1 4")
         self._wake()
 
     def recv(self, size):

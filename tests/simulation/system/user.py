@@ -241,9 +241,10 @@ class User:
             )
         finally:
             dataset.is_being_replaced = False
-        # After the managers have accepted its request, the command sends further ones to follow the transfer.
-        was_accepted = command.status == 0 or any(request.startswith("POST") for request in requests[:-1])
-        if not was_accepted and not was_pending:
+        # A request whose response was lost may have taken effect.
+        effective = requests[:-1] if command.refused else requests
+        may_be_accepted = any(request.startswith("POST") for request in effective)
+        if not may_be_accepted and not was_pending:
             dataset.may_be_stale = False
         return command
 
