@@ -5,11 +5,13 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 import msgspec
+from msgspec.structs import replace
 
 from api.types.lease import EXCLUSIVE, is_exclusive
 from api.types.mountsharing import is_adopted, volumes_of_all_replicas
 from api.types.objects import Node, NodeState, Service, Task
 from api.types.stacks import STACK_LABEL
+from api.types.swarm import Placement, ServiceSpec
 from api.types.volumelocations import LOCATION_LABEL, SHARE_LABEL, DataLocation, location_id
 from api.types.volumesets import Member, VolumeSet
 from api.wire import constraints, httplabels
@@ -44,6 +46,24 @@ def location_of_slot(view: View, labels: Mapping[str, str], slot: int) -> DataLo
     return location
 
 
+def in_present_place(view: View, earlier: ServiceSpec, present: ServiceSpec) -> ServiceSpec:
+    """The target of a rollback. It gets the present constraints if its own exclude the node to which a deployment has
+    taken the data: its task could not start there, and the files on the earlier node are outdated."""
+    location = location_of(view, present.labels)
+    node = view.get(Node, location.node_id) if location is not None else None
+    if node is None or volume_policy(present.labels) != STAY:
+        return earlier
+    placement = earlier.task_template.placement or Placement()
+    wanted = (present.task_template.placement or Placement()).constraints
+    if constraints.satisfied(constraints.parse(placement.constraints), node):
+        return earlier
+    if not constraints.satisfied(constraints.parse(wanted), node):
+        return earlier  # the user has set these constraints by mistake, and the rollback repairs that
+    template = replace(earlier.task_template, placement=replace(placement, constraints=wanted))
+    labels = earlier.labels | {LOCATION_LABEL: present.labels[LOCATION_LABEL]}
+    return replace(earlier, labels=labels, task_template=template)
+
+
 def new_home(view: View, task: Task) -> str:
     """The node to which a deployment has sent a task that otherwise stays with its data; empty if none has. It takes
     both: constraints that exclude the task's home, and a location on a node that meets them."""
@@ -70,11 +90,20 @@ def limit_of(view: View, task: Task) -> NodeLimit | None:
         if apart is not None and task.home in apart.excluded:
             return NodeLimit(only=task.home, excluded=apart.excluded, reason=apart.reason)
         return None
-    location = location_of_slot(view, task.labels, task.slot)
+    location = location_of_slot(view, task.labels, task.slot) or _lost_directory(view, task)
     only = _at_location(view, task, location) if location is not None else None
     if only is not None and apart is not None:
         return NodeLimit(only=only.only, excluded=apart.excluded, reason=apart.reason)
     return only or apart
+
+
+def _lost_directory(view: View, task: Task) -> DataLocation | None:
+    """Further replicas wait as the first one does. The next deployment would take what they write to an empty
+    directory for the copy of the lost one."""
+    location = location_of(view, task.labels)
+    if location is None or not location.name.startswith("/") or not is_pinned(task.labels):
+        return None
+    return location if view.get(Node, location.node_id) is None else None
 
 
 def _at_location(view: View, task: Task, location: DataLocation) -> NodeLimit | None:
@@ -87,7 +116,10 @@ def _at_location(view: View, task: Task, location: DataLocation) -> NodeLimit | 
     if node is None:
         reason = f"its data {location.name} is on node {location.node_id}, which has left the swarm"
         if location.name.startswith("/"):
-            reason += ". Copy the directory to another node, and run shoal deploy"
+            reason += (
+                ". Copy the directory to another node, and run shoal deploy. If it is on shared storage or is not "
+                "needed, deploy with the label shoal.volumes: prefer"
+            )
     else:
         reason = f"its data {location.name} is on node {node.shown_name}"
     return NodeLimit(only=location.node_id, reason=reason)

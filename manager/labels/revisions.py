@@ -19,6 +19,7 @@ from manager.cron import runs
 from manager.cron import schedule as cron
 from manager.cron.jobiteration import next_iteration
 from manager.labels import canary, validate
+from manager.labels.locations import in_present_place
 from manager.spec import protection, updatestatus
 from manager.spec.specequal import specs_equal
 from manager.store.view import View
@@ -52,7 +53,10 @@ def updated(view: View, service: Service, spec: ServiceSpec, now: int) -> Servic
     )
     after = replace(after, schedule=runs.after_update(view, service, after, now))
     after = replace(after, newest_build=newest_build(service, spec))
-    return protection.recorded(service, _with_rollback_target(service, after, tasks), tasks)
+    after = _with_rollback_target(service, after, tasks)
+    if after.previous_spec is not None:
+        after = replace(after, previous_spec=in_present_place(view, after.previous_spec, spec))
+    return protection.recorded(service, after, tasks)
 
 
 def newest_build(service: Service, *later: ServiceSpec) -> PinnedImage | None:

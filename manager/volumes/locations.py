@@ -142,8 +142,8 @@ def _constrained_to(spec: ServiceSpec, source: str, target: str) -> ServiceSpec:
 
 def directories_left_behind(view: View, volume_set: VolumeSet, target: str) -> dict[str, tuple[str, str]]:
     """The directories of the services that go with the set's volumes to the node `target`. By path: the service that
-    writes to it, and the node on which it has done so. Only a location says that a service depends on its node: the
-    directories of other services may be disposable, or may never have had files."""
+    writes to it, and the node on which it has done so. Of a service that has no location and belongs to no
+    stack, none count: it keeps Docker's behavior."""
     stored = view.get(VolumeSet, volume_set.id)
     source = stored.node_id if stored is not None else ""
     changes = following(view, source, replace(volume_set, node_id=target), 0)
@@ -152,25 +152,28 @@ def directories_left_behind(view: View, volume_set: VolumeSet, target: str) -> d
     found = {}
     for service in view.all(Service):
         location = location_of(view, service.spec.labels)
-        if location is None:
+        if location is None and STACK_LABEL not in service.spec.labels:
             continue
-        if location.id in moved:
+        if location is not None and location.id in moved:
             origin = location.node_id
         elif service.id in members and source not in ("", target):
             origin = source
         else:
             continue
         slots = [member.slot for member in volume_set.members if member.service == service.spec.name]
-        for mount in _data_directories(service.spec):
+        for mount in _data_directories(service.spec, is_located=location is not None):
             for slot in slots or [1]:
                 known = templates.names(service_name=service.spec.name, labels=service.spec.labels, slot=slot)
                 found[templates.expand(place_of(mount), known, "volume")] = (service.spec.name, origin)
     return found
 
 
-def _data_directories(spec: ServiceSpec) -> list[Mount]:
-    mounts = written_directories(spec.task_template.container_spec.mounts)
-    return [mount for mount in mounts if mount.source.startswith("/")]
+def _data_directories(spec: ServiceSpec, *, is_located: bool) -> Iterator[Mount]:
+    for mount in written_directories(spec.task_template.container_spec.mounts):
+        is_created = mount.bind_options is not None and mount.bind_options.create_mountpoint
+        # Otherwise a node rejects the task until a user has created the directory, which is the choice to use it.
+        if (is_created or is_located) and mount.source.startswith("/"):
+            yield mount
 
 
 def needed_directory(view: View, volume_set: VolumeSet) -> str:

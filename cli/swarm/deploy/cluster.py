@@ -54,7 +54,14 @@ def survey(client: Client, stack: Stack, current: Mapping[str, Deployed], this_n
     for service in stack.services:
         paths.update(project_paths(service))
     directories = _directories(client, sorted(paths))
-    homes = {name: _homes(client, service) for name, service in current.items() if mounts_of(service.spec)}
+    wanted = {
+        service.spec.name: replicas_of(service.spec, current.get(service.spec.name)) for service in stack.services
+    }
+    homes = {
+        name: _homes(client, service, wanted.get(name, 0))
+        for name, service in current.items()
+        if mounts_of(service.spec)
+    }
     cluster = Cluster(
         this_node=this_node,
         nodes={view.id: _node(view) for view in client.get("/nodes", list[NodeView])},
@@ -152,13 +159,17 @@ def _directories(client: Client, paths: list[str]) -> SwarmVolumes:
         return SwarmVolumes(volumes=[], warnings=[error.message])
 
 
-def _homes(client: Client, service: Deployed) -> tuple[set[str], list[str]]:
+def _homes(client: Client, service: Deployed, replicas: int) -> tuple[set[str], list[str]]:
     """For `Cluster.homes` and `Cluster.replica_homes`. A service that has only bind mounts may have no recorded home
     nodes yet."""
     (report,) = client.get("/swarm/status", list[ServiceReport], service=service.id)
     homes = [home for home in report.volumes.homes if home.node_state != "removed"] if report.volumes else []
     if homes:
-        return {home.node_id for home in homes}, [home.node_id for home in homes if not home.scaled_away]
+        present = [home.node_id for home in homes if not home.scaled_away]
+        # A replica that was scaled away returns to its node: with this deployment, or when the service leaves scale 0.
+        absent = [home.node_id for home in homes if home.scaled_away]
+        returning = absent[: max(max(replicas, 1) - len(present), 0)]
+        return {home.node_id for home in homes}, present + returning
     tasks = tasks_of(client, service.id)
     running = [task.node_id for task in tasks if task.status.state == "running" and task.node_id]
     return set(running), running

@@ -119,6 +119,8 @@ class Deployment:
             placer = Placer(stack, current, cluster, removed)
             self._locations = placer.place()
             self.notes += placer.notes
+            if placer.refusals:
+                raise refusal("", placer.refusals)
             self._refuse_writers(writers.other_writers(stack, current, cluster, placer.nodes(), inactive))
             self._check_data(placer, datachecks.check(stack, current, cluster, leaving, is_restore=is_restore))
             self._taken_over = writers.taken_over(stack, current, cluster)

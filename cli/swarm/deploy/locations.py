@@ -50,9 +50,7 @@ def refer(stack: Stack, ties: Mapping[str, Tie], current: Mapping[str, Deployed]
             service.spec = replace(service.spec, labels=labels | {LOCATION_LABEL: tie.name})
             continue
         if cluster.locations is None or _keeps_constraint(spec, current.get(spec.name), tie.node):
-            placement = spec.task_template.placement or Placement()
-            placement = replace(placement, constraints=[*placement.constraints, NODE_IS + tie.node])
-            service.spec = replace(service.spec, task_template=replace(spec.task_template, placement=placement))
+            service.spec = with_constraints(service.spec, [*constraints_of(spec), NODE_IS + tie.node])
             continue
         name = tie.name
         if name in locations and locations[name].node_id != tie.node:
@@ -85,3 +83,8 @@ def _image(spec: ServiceSpec) -> tuple[str, str]:
 
 def constraints_of(spec: ServiceSpec) -> list[str]:
     return (spec.task_template.placement or Placement()).constraints
+
+
+def with_constraints(spec: ServiceSpec, constraints: list[str]) -> ServiceSpec:
+    placement = replace(spec.task_template.placement or Placement(), constraints=constraints)
+    return replace(spec, task_template=replace(spec.task_template, placement=placement))

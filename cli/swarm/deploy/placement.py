@@ -19,7 +19,7 @@ from api.types.volumelocations import SHARE_LABEL, Location
 from api.types.volumeviews import SwarmVolume
 from api.wire import constraints
 from cli.swarm.deploy import relocation
-from cli.swarm.deploy.locations import Tie, constraints_of, present_node, refer, stored_location
+from cli.swarm.deploy.locations import Tie, constraints_of, present_node, refer, stored_location, with_constraints
 from cli.swarm.deploy.model import SCHEDULE, VOLUMES, Stack, StackService
 from cli.swarm.deploy.sources import Cluster, bound_paths, is_path, mounts_of, project_paths, volume_names, written
 from cli.swarm.deploy.swarm import Deployed, replicas_of
@@ -43,6 +43,8 @@ class Placer:
         """By service, the node to which its constraints take it."""
         self._at_risk: set[str] = set()
         self.notes: list[str] = []
+        self.refusals: list[str] = []
+        """Why a service would stop, and could not start again."""
         self.risks: list[str] = []
         """Why a service might start without its data."""
         self.remedies: list[str] = []
@@ -51,6 +53,8 @@ class Placer:
     def place(self) -> list[Location]:
         """Changes the specs of the stack's services. Returns the locations to which they refer."""
         for service in self._stack.services:
+            if self._stack.is_rollback:
+                self._keep_constraints(service)
             if service.spec.mode.on_each_node and (service.needs_project or service.shared_volume):
                 self._note(service, f"each node has its own copy of {_need(service)}; check that its placement fits")
             # Only the specs of a rollback have a location already. They do not show which paths are the project's.
@@ -91,19 +95,53 @@ class Placer:
         name = next(filter(None, names))
         self._ties[service.spec.name] = Tie(node, name, is_path(name) or self._shares_data(service))
 
+    def _present_homes(self, service: StackService) -> list[str]:
+        """The node of each replica that stays with its data, if that node is still in the swarm."""
+        if not _keeps_node(service.spec):
+            return []
+        homes = relocation.present_homes(self._cluster, service.spec.name)
+        return [node for node in homes if node in self._cluster.nodes]
+
+    def _keep_constraints(self, service: StackService) -> None:
+        """A rollback leaves data alone, so it does not undo a change of node. Only volumes with `move` go back: the
+        directories on the earlier node are outdated."""
+        current = self._current.get(service.spec.name)
+        if current is None or (_moves(service) and not service.directories):
+            return
+        homes, earlier = self._present_homes(service), service.spec
+        if not relocation.excluded_homes(homes, self._allowed([service]), self._replicas(service)):
+            return
+        service.spec = with_constraints(earlier, constraints_of(current.spec))
+        if relocation.excluded_homes(homes, self._allowed([service]), self._replicas(service)):
+            service.spec = earlier  # the present constraints are no better
+        else:
+            self._note(service, f"keeps its present constraints, because its data is on {self._names(set(homes))}")
+
+    def _check_directories_of_move(self, service: StackService, homes: set[str], allowed: set[str]) -> None:
+        """Only its volumes move, and the managers choose any of the allowed nodes for them."""
+        lacking: set[str] = set()
+        for home in homes:
+            lacking |= allowed - relocation.nodes_with_directories(self._cluster, service, home, allowed)
+        if lacking:
+            text = f"would move to {self._names(lacking)} without the files in its directories on {self._names(homes)}"
+            self._risk([service], text, relocation.COPY_TOO)
+
     def _check_constraints(self, service: StackService) -> None:
         """A task whose constraints exclude its node is stopped. With `stay`, its successor waits for that node, unless
         the location names another one."""
         name, cluster = service.spec.name, self._cluster
-        if not _keeps_node(service.spec) or _moves(service):
-            return
-        homes = [node for node in relocation.present_homes(cluster, name) if node in cluster.nodes]
-        allowed = self._allowed([service])
+        homes, allowed = self._present_homes(service), self._allowed([service])
         excluded = relocation.excluded_homes(homes, allowed, self._replicas(service))
         if not excluded:
             return
+        if not allowed:
+            self.refusals.append(f"{name}: no node meets its placement constraints")
+            return
+        if _moves(service):
+            self._check_directories_of_move(service, excluded, allowed)
+            return
         # A location names one node, so it cannot tell each of several replicas where to go.
-        can_relocate = cluster.locations is not None and len(set(homes)) == 1 and bool(allowed)
+        can_relocate = cluster.locations is not None and len(set(homes)) == 1
         copies = relocation.nodes_with_copies(cluster, service, homes[0], allowed) if can_relocate else set()
         # The files that a rollback finds on the earlier node are those that the service has left there.
         if copies and not self._stack.is_rollback:

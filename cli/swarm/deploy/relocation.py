@@ -11,28 +11,34 @@ from cli.swarm.deploy.sources import Cluster, project_paths, volume_names
 
 _COPY: Final = "To change the node, copy the directory to the same path on the new node, and deploy again"
 _MOVE: Final = "To take the volumes to the new node, set the label shoal.volumes: move"
-_COPY_TOO: Final = "Copy its directories there first"
+COPY_TOO: Final = "Copy its directories to the same paths there first"
 _FROM_FILE: Final = "To stay on that node, deploy the earlier version from a file whose constraints allow it"
 _REMOVE: Final = "To change the nodes, copy the data, remove the service with docker service rm, and deploy again"
 
 
 def present_homes(cluster: Cluster, name: str) -> list[str]:
-    """The node of each replica that has one, without the replicas that were scaled away."""
+    """The node of each replica that has one, without the replicas that stay scaled away."""
     return cluster.replica_homes.get(name, sorted(cluster.homes.get(name, ())))
 
 
 def excluded_homes(homes: Sequence[str], allowed: Collection[str], replicas: int) -> set[str]:
-    """Those on which a replica would wait. A service that is also scaled down may not need all of them."""
+    """Those on which a replica would wait. A service that is also scaled down may not need all of them, but one at
+    scale 0 needs one when it runs again."""
     usable = [node for node in homes if node in allowed]
-    if len(usable) >= replicas:
+    if len(usable) >= max(replicas, 1):
         return set()
     return set(homes) - set(usable)
 
 
 def nodes_with_copies(cluster: Cluster, service: StackService, home: str, allowed: Collection[str]) -> set[str]:
-    """The allowed nodes that have files in each directory in which the service has files on `home`."""
+    """The allowed nodes that have all the data that the service has on `home`."""
     if volume_names(service.spec, 1):
         return set()  # a volume with the same name on another node is not known to be a copy
+    return nodes_with_directories(cluster, service, home, allowed)
+
+
+def nodes_with_directories(cluster: Cluster, service: StackService, home: str, allowed: Collection[str]) -> set[str]:
+    """The allowed nodes that have files in each directory in which the service has files on `home`."""
     nodes = set(allowed)
     for path in [*service.directories, *project_paths(service)]:
         filled = {row.node_id for row in cluster.directories if row.name == path}
@@ -57,7 +63,7 @@ def remedies(service: StackService, *, is_rollback: bool, can_relocate: bool) ->
     if is_rollback:
         return [_FROM_FILE]
     if volume_names(service.spec, 1):
-        return [_MOVE, _COPY_TOO] if service.directories else [_MOVE]
+        return [_MOVE, COPY_TOO] if service.directories else [_MOVE]
     return [_COPY if can_relocate else _REMOVE]
 
 

@@ -17,11 +17,11 @@ from api.errors import InvalidArgument, NotFound
 from api.types.mountsharing import is_anonymous, is_persistent
 from api.types.secret import DependencySpec
 from api.types.stacks import Result, RevisionView, StackHistory
-from api.types.swarm import NODE_NETWORKS, PinnedImage, Placement, ServiceSpec
+from api.types.swarm import NODE_NETWORKS, PinnedImage, ServiceSpec
 from api.types.volumelocations import LOCATION_LABEL, NODE_IS
 from api.wire import accesscontrol, httplabels
 from api.wire.specform import normal_task
-from cli.swarm.deploy.locations import constraints_of
+from cli.swarm.deploy.locations import constraints_of, with_constraints
 from cli.swarm.deploy.model import AFTER, IMAGE_ID, SCHEDULE, VOLUMES, File, Stack, StackService, holds_data
 from cli.swarm.deploy.selection import only
 from cli.swarm.deploy.sources import mounts_of, written
@@ -244,13 +244,12 @@ def _in_place_of(spec: ServiceSpec, now: ServiceSpec) -> ServiceSpec:
     """The earlier spec, tied to its data as the present one is: by a location, or by a constraint."""
     constraints = [text for text in constraints_of(spec) if not text.startswith(NODE_IS)]
     constraints += [text for text in constraints_of(now) if text.startswith(NODE_IS)]
-    task = spec.task_template
     if sorted(constraints) != sorted(constraints_of(spec)):
-        task = replace(task, placement=replace(task.placement or Placement(), constraints=constraints))
+        spec = with_constraints(spec, constraints)
     labels = {name: value for name, value in spec.labels.items() if name != LOCATION_LABEL}
     if LOCATION_LABEL in now.labels:
         labels[LOCATION_LABEL] = now.labels[LOCATION_LABEL]
-    return replace(spec, labels=labels, task_template=task)
+    return replace(spec, labels=labels)
 
 
 def _after(spec: ServiceSpec) -> list[str]:

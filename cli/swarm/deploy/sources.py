@@ -66,7 +66,7 @@ class Cluster(msgspec.Struct, frozen=True, kw_only=True):
     homes: dict[str, set[str]] = {}
     """By name, the nodes on which the stack's present services have their data."""
     replica_homes: dict[str, list[str]] = {}
-    """The same with an entry for each replica, and without the replicas that were scaled away."""
+    """The same with an entry for each replica, and without the replicas that stay scaled away."""
     locations: dict[str, Location] | None = {}
     """The stack's, by name. None while a manager runs a release that stores none."""
     removed: dict[str, ServiceSpec] = {}

@@ -95,7 +95,12 @@ class Container:
 
     @property
     def data_volume(self):
-        return next((mount.name for mount in self.mounts if mount.destination == DATA_PATH), "")
+        """The name of the volume, or the path of the directory."""
+        return next((mount.name or mount.source for mount in self.mounts if mount.destination == DATA_PATH), "")
+
+    @property
+    def volumes(self):
+        return [mount for mount in self.mounts if mount.type == "volume"]
 
     def notify(self):
         self.changed.set()
@@ -127,7 +132,7 @@ class Containers:
         self.engine = engine
         await engine.volumes.reconcile(set(self.all), {container.id for container in self.running()})
         for container in self.running():
-            for mount in container.mounts:
+            for mount in container.volumes:
                 await engine.volumes.mount(mount.name, container.id)
 
     def lose_power(self):
@@ -144,6 +149,10 @@ class Containers:
         sources |= {mount.target: (mount.source, not mount.read_only) for mount in body.host_config.mounts}
         mounts = []
         for path, (source, writable) in sources.items():
+            if source.startswith("/"):
+                self._host.volume_path(source).mkdir(parents=True, exist_ok=True)
+                mounts.append(MountPoint(type="bind", source=source, destination=path, rw=writable))
+                continue
             volume = await self.engine.volumes.ensure(source, "", {}, {})
             await self.engine.volumes.hold(volume.name, container_id)
             mounts.append(MountPoint(type="volume", name=volume.name, destination=path, rw=writable))
@@ -164,7 +173,7 @@ class Containers:
         container = self.get(ref)
         if container.running:
             raise NotModified("the container runs")
-        for mount in container.mounts:
+        for mount in container.volumes:
             await self.engine.volumes.mount(mount.name, ref)
         container.status, container.health = "running", "starting" if container.has_health_check else ""
         self._observer.started(container)
@@ -185,7 +194,7 @@ class Containers:
         container = self.get(ref)
         while container.running:
             await container.changed.wait()
-        for mount in container.mounts:
+        for mount in container.volumes:
             await self.engine.volumes.unmount(mount.name, ref)
         return container.exit_code
 
@@ -201,7 +210,7 @@ class Containers:
         self.end(container, 137)
         await self.wait(ref)
         await self.engine.store.release(container.env["IMAGE"], ref)
-        for mount in container.mounts:
+        for mount in container.volumes:
             await self.engine.volumes.release(mount.name, ref)
             record = self.engine.volumes.find(mount.name)
             if volumes and record is not None and record.anonymous and not record.holders and record.claim is None:

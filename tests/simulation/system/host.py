@@ -89,6 +89,7 @@ class Host(Computer):
     def __init__(self, name, address, directory, world):
         super().__init__(name, address)
         self.network = world.network
+        self._directory = directory
         self.config = Config(data_root=directory / "data", exec_root=directory / "run")
         self.containers = Containers(self, world)
         self.networks = Networks(self, world)
@@ -99,10 +100,15 @@ class Host(Computer):
         self.network.nodes[address] = self
 
     def volume_path(self, name):
+        """Where this host keeps a volume, or the directory of a bind mount."""
+        if name.startswith("/"):
+            return self._directory / name.lstrip("/")
         return self.config.data_root / "volumes" / name / "_data"
 
     def volume_names(self):
-        return sorted(path.parent.name for path in self.config.data_root.glob("volumes/*/_data"))
+        """With the directories of bind mounts."""
+        volumes = [path.parent.name for path in self.config.data_root.glob("volumes/*/_data")]
+        return sorted(volumes + [f"/srv/{path.name}" for path in self._directory.glob("srv/*")])
 
     @property
     def daemon_runs(self):

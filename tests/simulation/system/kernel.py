@@ -39,7 +39,7 @@ from tests.simulation.system.loop import EPOCH_S, Thread, current_process
 from tests.simulation.system.network import Stream
 from worker.engine.files import pathcalls
 from worker.engine.registry.pull import Puller
-from worker.volumes import filesystems, indexes
+from worker.volumes import directories, filesystems, indexes
 from worker.volumes.local import LocalVolumes
 from worker.volumes.replica import Replica
 
@@ -177,6 +177,10 @@ def _programs(world):
     async def unknown_changes(replica):
         await asyncio.sleep(0)
 
+    def has_data(path):
+        return has_real_data(str(current_process().computer.volume_path(path)))
+
+    has_real_data, directories._has_data = directories._has_data, has_data
     worker.volumes.programs.require = lambda program: program
     worker.volumes.programs.output = partial(programs.output, world.repository)
     worker.volumes.rsync.send, worker.volumes.rsync.receive = programs.rsync_send, programs.rsync_receive

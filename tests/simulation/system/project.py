@@ -53,6 +53,11 @@ class Service:
     """A label of the service, which its containers do not see."""
     replicas: int | None = None
     volume: str = ""
+    """The key of a volume, or the path of a host directory."""
+    uploads: str = ""
+    """The path of a second host directory."""
+    node: str = ""
+    """The host name that its constraint demands."""
     dataset: str = ""
     """Identifies a database's rows, whatever its service and its volume are called."""
     moves: bool = False
@@ -118,9 +123,15 @@ class Service:
             deploy["mode"] = "replicated-job"
         if self.role == "web":
             entry["healthcheck"] = {"test": ["CMD", "pidof", "httpd"], "interval": "1s"}
-        if self.volume:
+        if self.node:
+            deploy["placement"] = {"constraints": [f"node.hostname=={self.node}"]}
+        if self.volume.startswith("/"):
+            entry["volumes"] = [_bind_entry(self.volume, DATA_PATH)]
+        elif self.volume:
             source = {} if self.volume == ANONYMOUS else {"source": self.volume}
             entry["volumes"] = [{"type": "volume", **source, "target": DATA_PATH, "volume": {}}]
+        if self.uploads:
+            entry.setdefault("volumes", []).append(_bind_entry(self.uploads, "/uploads"))
         secrets = [name for name, used in (("token", self.has_secret), ("admins", self.has_admin)) if used]
         if secrets:
             entry["secrets"] = [{"source": name, "target": f"/run/secrets/{name}"} for name in secrets]
@@ -156,7 +167,8 @@ class Project:
 
     def compose_config(self, directory):
         """As `docker compose config --format json` prints it, which is also a valid Compose file."""
-        volumes = sorted({service.volume for service in self.services} - {"", ANONYMOUS})
+        keys = {service.volume for service in self.services if not service.volume.startswith("/")}
+        volumes = sorted(keys - {"", ANONYMOUS})
         return {
             "name": STACK,
             "services": {service.name: service.compose_entry(directory) for service in self.services},
@@ -179,3 +191,7 @@ def _volume_entry(key):
     if key.startswith(EXTERNAL):
         return {"name": key.removeprefix(EXTERNAL), "external": True}
     return {"name": f"{STACK}_{key}"}
+
+
+def _bind_entry(source, target):
+    return {"type": "bind", "source": source, "target": target, "bind": {"create_host_path": True}}

@@ -11,7 +11,7 @@ import pytest
 
 from lab.paths import ROOT
 from tests.releases import V0_3_1, unpack
-from tests.simulation.system import dataloss
+from tests.simulation.system import dataloss, directories
 
 SEEDS = (1, 2, 3, 4, 5, 7, 8, 9, 10, 11, 3005, 3016)
 """The last two draw the steps with `later=True`."""
@@ -81,12 +81,22 @@ def test_each_checker_finds_its_fault_in_release_0_3_1(release_0_3_1, guarantee)
     assert f": {guarantee}: " in done.stdout, done.stdout + done.stderr
 
 
+def play(module, case):
+    command, environment = [sys.executable, "-m", module.__name__, case], os.environ | {"PYTHONHASHSEED": "0"}
+    return subprocess.run(command, cwd=ROOT, env=environment, capture_output=True, text=True, check=False)
+
+
 @pytest.mark.parametrize("case", dataloss.CASES)
 def test_the_checker_finds_a_start_after_rows_were_deleted(case):
-    command, environment = [sys.executable, "-m", dataloss.__name__, case], os.environ | {"PYTHONHASHSEED": "0"}
-    done = subprocess.run(command, cwd=ROOT, env=environment, capture_output=True, text=True, check=False)
+    done = play(dataloss, case)
     assert done.stdout.startswith("data stays: "), done.stdout + done.stderr
     assert f"starts on {dataloss.CASES[case]} volume shop_data, and no volume has its last row" in done.stdout
+
+
+@pytest.mark.parametrize("case", directories.CASES)
+def test_a_service_stays_with_its_directory(case):
+    done = play(directories, case)
+    assert done.returncode == 0, done.stdout + done.stderr
 
 
 def test_a_seed_gives_the_same_run_each_time():

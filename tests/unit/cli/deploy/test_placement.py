@@ -390,11 +390,18 @@ def test_the_location_of_a_constrained_service_lets_replicas_spread() -> None:
     assert placed(everywhere) == {}
 
 
-@pytest.mark.parametrize("is_rollback", [False, True])
 @pytest.mark.parametrize("source", ["v", "/srv/app"])
-def test_a_constraint_that_excludes_the_node_with_the_data_is_refused(source, is_rollback) -> None:
+def test_a_rollback_keeps_the_constraints_that_allow_the_node_with_the_data(source) -> None:
     stack = stack_of(app_on("node.hostname==w2", source))
-    stack.is_rollback = is_rollback
+    stack.is_rollback = True
+    facts = ON_W1 | {"before": app_on("node.hostname==w1", source), "directories": [copy("/srv/app", "w1")]}
+    assert plan(stack, copy("v", "w1", "s_app.1"), **facts)[1] == []
+    assert stack.services[0].spec.task_template.placement.constraints == ["node.hostname==w1"]
+
+
+@pytest.mark.parametrize("source", ["v", "/srv/app"])
+def test_a_constraint_that_excludes_the_node_with_the_data_is_refused(source) -> None:
+    stack = stack_of(app_on("node.hostname==w2", source))
     facts = ON_W1 | {"before": app_on("node.hostname==w1", source), "directories": [copy("/srv/app", "w1")]}
     locations, risks = plan(stack, copy("v", "w1", "s_app.1"), **facts)
     assert risks == ["s_app: its data is on w1, which the placement constraints exclude"]
@@ -406,9 +413,6 @@ def test_a_constraint_takes_a_service_to_the_copy_of_its_directory() -> None:
     assert placed(app, directories=both, **ON_W1) == {"s_app": "w2"}
     assert placed(app, **ON_W1) == {"s_app": "m1"}, "it has no files"
     assert "constraints exclude" in placed(app, unsearched=["w1: timeout"], **ON_W1)[0]
-    rollback = stack_of(app)
-    rollback.is_rollback = True
-    assert "constraints exclude" in plan(rollback, directories=both, **ON_W1)[1][0], "those files may be outdated"
 
 
 def test_a_constraint_may_exclude_a_node_for_which_no_replica_would_wait() -> None:
@@ -416,5 +420,5 @@ def test_a_constraint_may_exclude_a_node_for_which_no_replica_would_wait() -> No
     volumes = copy("v", "w1", "s_app.1"), copy("v", "w2", "s_app.2")
     assert placed(app_on("node.hostname==w1", "v"), *volumes, **facts) == {}
     assert placed(app_on("node.hostname==m1", "v", labels=MOVE), *volumes, **facts) == {}
-    assert placed(app_on("node.hostname==m1", "v", replicas=0), *volumes, **facts) == {}
+    assert "its data is on w1" in placed(app_on("node.hostname==m1", "v", replicas=0), *volumes, **facts)[0]
     assert "its data is on w1" in placed(app_on("node.hostname==w2", "v"), *volumes, **facts)[0]

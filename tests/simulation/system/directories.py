@@ -1,0 +1,173 @@
+"""Services with host directories that change their node. `python -m tests.simulation.system.directories CASE` plays
+one case, in a process of its own, and prints the violations that the checkers have found."""
+
+from __future__ import annotations
+
+import shutil
+import sys
+
+from tests.simulation.system import search
+from tests.simulation.system.project import Project, Service
+from tests.simulation.system.steps import STEPS
+
+ROWS_PATH, UPLOADS = "/srv/rows", "/srv/uploads"
+NAME = "shop_store"
+SEED = 2
+"""It gives three managers, and a site without any data."""
+CASES = {}
+
+
+def case(function):
+    CASES[function.__name__] = function
+    return function
+
+
+async def _deploy(user, *options, status=0, **settings):
+    """Deploys the service `store` with these settings, beside the site. Returns the command's output."""
+    world, store = user.world, Service("store", **{"role": "db", "dataset": "store"} | settings)
+    world.project = Project((world.project.named("web"), store))
+    command = await user.deploy("--prune", *options)
+    assert command.status == status, command.output
+    return command.output
+
+
+def _copy(world, path, source, target):
+    shutil.copytree(world.hosts[source].volume_path(path), world.hosts[target].volume_path(path), dirs_exist_ok=True)
+
+
+def _upload(world, host):
+    (world.hosts[host].volume_path(UPLOADS) / "photo").write_text("photo")
+
+
+async def _runs_on(world):
+    await world.sleep(40)
+    return [(container.host.name, container.env["BUILD"]) for container in world.containers(NAME)]
+
+
+async def _stop_and_copy(user):
+    """As the manual advises."""
+    world = user.world
+    await _deploy(user, volume=ROWS_PATH, node="m1")
+    await world.docker("service", "scale", "--detach", f"{NAME}=0")
+    await world.sleep(10)
+    _copy(world, ROWS_PATH, "m1", "m2")
+    user.scaled = True
+
+
+@case
+async def scaled_to_0_and_deployed_with_a_count(user):
+    await _stop_and_copy(user)
+    await _deploy(user, volume=ROWS_PATH, node="m2", replicas=1)
+    assert await _runs_on(user.world) == [("m2", "1")]
+
+
+@case
+async def scaled_to_0_and_scaled_up_by_hand(user):
+    world = user.world
+    await _stop_and_copy(user)
+    world.project = world.project.with_changed(world.project.named("store"), node="m2")
+    command = await world.shoal("deploy")
+    assert command.status == 0, command.output
+    await world.docker("service", "scale", "--detach", f"{NAME}=1")
+    assert await _runs_on(world) == [("m2", "1")]
+
+
+async def _change_node(user, *options, **settings):
+    await _deploy(user, role="worker", uploads=UPLOADS, node="m1")
+    _upload(user.world, "m1")
+    _copy(user.world, UPLOADS, "m1", "m2")
+    await _deploy(user, *options, role="worker", uploads=UPLOADS, node="m2", build=2, **settings)
+
+
+@case
+async def bad_build_on_the_new_node(user):
+    await _change_node(user, broken=True, status=1)
+    assert await _runs_on(user.world) == [("m2", "1")]
+
+
+@case
+async def atomic_bad_build_on_the_new_node(user):
+    await _change_node(user, "--atomic", broken=True, status=1)
+    assert await _runs_on(user.world) == [("m2", "1")]
+
+
+@case
+async def rollback_stays_on_the_new_node(user):
+    await _change_node(user)
+    command = await user.rollback()
+    assert command.status == 0, command.output
+    assert await _runs_on(user.world) == [("m2", "1")]
+
+
+@case
+async def docker_rollback_stays_on_the_new_node(user):
+    await _change_node(user)
+    await user.world.docker("service", "rollback", "--detach", NAME)
+    assert await _runs_on(user.world) == [("m2", "1")]
+
+
+@case
+async def second_replica_waits_for_a_lost_directory(user):
+    world, settings = user.world, {"role": "worker", "uploads": UPLOADS, "node": "w9", "replicas": 2}
+    await world.add_host("w9")
+    await _deploy(user, **settings)
+    _upload(world, "w9")
+    world.hosts["w9"].power_off()
+    user.disturb()
+    await world.sleep(40)
+    await world.docker("node", "rm", "--force", "w9")
+    await world.add_host("w9")
+    assert await _runs_on(world) == []
+    assert "was on a node that has left" in await _deploy(user, status=1, **settings)
+    await _deploy(user, "--allow-empty-volumes", **settings)
+    assert await _runs_on(world) == [("w9", "1"), ("w9", "1")]
+
+
+@case
+async def move_without_a_copy_of_the_directory(user):
+    settings = {"volume": "data", "uploads": UPLOADS}
+    await _deploy(user, node="m1", **settings)
+    _upload(user.world, "m1")
+    assert "without the files in its directories" in await _deploy(user, node="m2", moves=True, status=1, **settings)
+    _copy(user.world, UPLOADS, "m1", "m2")
+    await _deploy(user, node="m2", moves=True, **settings)
+    assert await _runs_on(user.world) == [("m2", "1")]
+
+
+@case
+async def failover_without_a_copy_of_the_directory(user):
+    world = user.world
+    await _deploy(user, volume="data", uploads=UPLOADS, moves=True)
+    await world.sleep(90)
+    [container] = world.containers(NAME)
+    _upload(world, container.host.name)
+    user.power_off(container.host)
+    await world.sleep(40)
+    command = await user.return_to_older_data(world.project.named("store"), "failover")
+    assert command.status == 1
+    assert f"had the directory {UPLOADS}" in command.output
+
+
+@case
+async def constraint_that_no_node_meets(user):
+    await _deploy(user, volume="data", node="m1")
+    output = await _deploy(user, "--allow-empty-volumes", volume="data", node="m7", status=1)
+    assert "no node meets its placement constraints" in output
+    assert await _runs_on(user.world) == [("m1", "1")]
+
+
+def main(name):
+    async def play(user, rng):
+        user.had_trouble = True
+        await CASES[name](user)
+
+    STEPS["case"] = play, 0
+    search.prepare()
+    violations = search.run(SEED, [("case", 0)]).violations
+    for guarantee, text in violations.items():
+        print(f"{guarantee}: {text}")
+    return 1 if violations else 0
+
+
+if __name__ == "__main__":
+    sys.exit(main(sys.argv[1]))
