@@ -29,6 +29,7 @@ def leaderless_problems(view: View, contacts: Contacts, usage: NodeUsage | None)
     """`usage`: this node's own report."""
     here = _names(view, [contacts.own]) or "This manager"
     cut_off = {node.id for node in view.all(Node) if usage is not None and underlay(node) in usage.unreachable}
+    refusing = usage.http_proxy.unreachable if usage is not None and usage.http_proxy is not None else []
     at_risk = []
     for service in view.all(Service):
         routes = httplabels.routes(service.spec.labels)
@@ -39,6 +40,10 @@ def leaderless_problems(view: View, contacts: Contacts, usage: NodeUsage | None)
         if nodes and nodes <= cut_off:
             what = f"The site {routes[0].hosts[0]} is down at {here}"
             yield service_problem("site-down", service, what, f"its tasks on {_names(view, nodes)} are unreachable")
+        elif service.id in refusing:
+            # Without a leader, the store does not learn that tasks have ended, and nothing restarts them.
+            what = f"The site {routes[0].hosts[0]} is down at {here}"
+            yield service_problem("site-down", service, what, f"no task of {service.spec.name} accepts connections")
         elif nodes and nodes <= contacts.unreachable | cut_off:  # tasks outlive their daemon
             at_risk.append(routes[0].hosts[0])
     yield _no_leader(view, contacts, here, at_risk)

@@ -64,7 +64,13 @@ class Networks:
                 sent, answered = self._forwarded.get(service.id, (0, 0))
                 responses = 0 if self._world.site_hangs else requests
                 self._forwarded[service.id] = usage.ForwardedCounts(sent + requests, answered + responses)
-        return usage.ProxyUsage(forwarded=dict(self._forwarded))
+        refusing = [service.id for service in self.routed() if self._refuses_connections(service)]
+        return usage.ProxyUsage(forwarded=dict(self._forwarded), unreachable=refusing)
+
+    def _refuses_connections(self, service):
+        """Whether the proxy has tasks for it, and all of them have ended."""
+        names = {task.name for task in service.tasks if task.serving}
+        return bool(names) and not any(container.name in names for container in self._world.containers())
 
     def unreachable_nodes(self):
         """What the probes between nodes find."""
