@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import signal
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Iterator
 from typing import Any
 
 import hypothesis
@@ -43,8 +43,22 @@ def _is_of_grpc(task: asyncio.Task[Any]) -> bool:
     return call or task.get_name().startswith(("rpc_task", "HandleExceptions["))
 
 
+@pytest.fixture(autouse=True)
+def _virtual_time(request: pytest.FixtureRequest) -> Iterator[None]:
+    """A test's own marker `real_time` overrides its file's `virtual_time`."""
+    markers = {marker.name for marker in request.node.iter_markers()}
+    is_async = asyncio.iscoroutinefunction(getattr(request, "function", None))
+    if not is_async or "virtual_time" not in markers or "real_time" in markers:
+        yield
+        return
+    from tests.support import virtualtime  # it loads most of the product
+
+    with virtualtime.installed():
+        yield
+
+
 @pytest_asyncio.fixture(autouse=True)
-async def _no_task_is_left(request: pytest.FixtureRequest) -> AsyncIterator[None]:
+async def _no_task_is_left(_virtual_time: None, request: pytest.FixtureRequest) -> AsyncIterator[None]:
     """Every asyncio task has an owner, and its owner ends it."""
     if not asyncio.iscoroutinefunction(getattr(request, "function", None)):
         yield

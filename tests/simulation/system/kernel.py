@@ -1,4 +1,4 @@
-"""Replaces the kernel, gRPC and outside programs for the product's code.
+"""Replaces the kernel and outside programs for the product's code.
 
 Nothing is undone: each simulation has a process of its own (`search.py`).
 """
@@ -13,31 +13,24 @@ import random
 import signal
 import socket
 import sys
-import time
 from functools import partial
 from types import SimpleNamespace
 
 import aiohttp
-import grpc
 from cryptography.hazmat.primitives.asymmetric import ec
 
 import api.client.client
-import ca.client
 import cli.swarm.deploy.compose
 import cli.swarm.deploy.lock
 import daemon.swarm.addresses
 import daemon.swarm.node
 import worker.volumes.programs
 import worker.volumes.rsync
-from api.errors import Unavailable
-from api.rpc import wakeups
 from api.types.usage import NodeUsage
-from base import diskerrors, offload, taskhealth
-from base.clock import NS
-from tests.simulation.system import client, programs, rpc
-from tests.simulation.system.loop import EPOCH_S, Thread, current_process
+from base import diskerrors, taskhealth
+from tests.simulation.system import client, programs, virtual
+from tests.simulation.system.loop import Thread, current_process
 from tests.simulation.system.network import Stream
-from worker.engine.files import pathcalls
 from worker.engine.registry.pull import Puller
 from worker.volumes import directories, filesystems, indexes
 from worker.volumes.local import LocalVolumes
@@ -47,12 +40,11 @@ PRODUCT = ("api.", "base.", "ca.", "cli.", "daemon.", "manager.", "raft.", "work
 
 
 def install(world):
-    _time(world.loop)
+    virtual.install(world.network, setattr)
     _randomness(world.seed)
     _order_of_sets()
     _threads(world.loop)
     _network(world)
-    _grpc(world.network)
     _programs(world)
 
 
@@ -62,20 +54,6 @@ def _replace_everywhere(original, replacement):
         if name.startswith(PRODUCT):
             for attribute in [key for key, value in vars(module).items() if value is original]:
                 setattr(module, attribute, replacement)
-
-
-def _time(loop):
-    def time_ns():
-        return (EPOCH_S + current_process().computer.clock_error_s) * NS + round(loop.time() * 1e6 + 0.5) * 1000
-
-    def sleep(seconds):
-        done = loop.create_future()
-        loop.call_later(seconds, done.set_result, None)
-        Thread.wait(done)
-
-    time.time_ns, time.time, time.sleep = time_ns, lambda: time_ns() / NS, sleep
-    time.monotonic = time.perf_counter = loop.time
-    time.clock_gettime = lambda clock: loop.time()
 
 
 def _randomness(seed):
@@ -101,20 +79,10 @@ def _order_of_sets():
 
 
 def _threads(loop):
-    async def run_in_pool(pool, function, *args, **kwargs):
-        # Calls of one pool keep their order, also if the disk has become faster meanwhile.
-        pool.due = max(getattr(pool, "due", 0.0), loop.time() + current_process().computer.disk_s)
-        return await loop.run_blocking(partial(function, *args, **kwargs), pool.due)
-
-    async def run_on_path(path, function, **options):
-        return await loop.run_blocking(function)
-
     def note_process(health, *args, **kwargs):
         make_health(health, *args, **kwargs)
         health.process = current_process()
 
-    offload.Pool.run = run_in_pool
-    pathcalls.run = pathcalls.run_long = run_on_path
     make_health, taskhealth.Health.__init__ = taskhealth.Health.__init__, note_process
     signal.signal = lambda number, handler: signal.SIG_DFL
     cli.swarm.deploy.lock.threading = SimpleNamespace(
@@ -143,34 +111,11 @@ def _network(world):
     world.loop.connect_accepted_socket = lambda factory, sock: world.loop.create_connection(factory, sock=sock)
     _replace_everywhere(daemon.swarm.addresses.interface_addresses, interfaces)
     _replace_everywhere(daemon.swarm.addresses.address_towards, lambda peer: current_process().computer.address)
-    rpc.SimulatedPeerChannel.network = world.network
-    daemon.swarm.node.PeerChannel = rpc.SimulatedPeerChannel
     daemon.swarm.node.HostStats = host_stats
     api.client.client.transport_for = partial(client.Transport, world)
     api.client.client._is_readable = lambda connection: connection.closed
     Puller.exists = no_registry
     aiohttp.ClientSession.request = lambda session, method, url, data, **options: world.receivers.post(url, data)
-
-
-def _grpc(network):
-    credentials = {}
-
-    def handshake(address):
-        host = network.nodes[address.partition(":")[0]]
-        if not (host.daemon_runs and network.passes(current_process().computer, host) and address in credentials):
-            raise Unavailable(f"{address} is unreachable")
-        return credentials[address]
-
-    wakeups.prepare = lambda: None
-    grpc.ssl_channel_credentials = lambda root_pem, key_pem, chain_pem: chain_pem
-    grpc.ssl_server_certificate_configuration = lambda pairs, root_certificates: SimpleNamespace(
-        chain_pem=pairs[0][1], authorities_pem=root_certificates
-    )
-    grpc.dynamic_ssl_server_credentials = rpc.Credentials
-    grpc.aio.secure_channel = lambda address, chain_pem, options: rpc.Channel(network, address, chain_pem)
-    grpc.aio.server = lambda options: rpc.Server(network, credentials)
-    ca.client.fetch_root = lambda address, digest: rpc.root_of(handshake(address), digest)
-    ca.client._accepts = lambda address, leaf, root_pem: rpc.accepts(handshake(address), leaf)
 
 
 def _programs(world):

@@ -7,6 +7,7 @@ blocks do not run, as after SIGKILL or a power loss.
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import contextvars
 import heapq
 import itertools
@@ -48,6 +49,15 @@ class Process:
 
 def current_process():
     return _PROCESS.get()
+
+
+@contextlib.contextmanager
+def running_as(process):
+    token = _PROCESS.set(process)
+    try:
+        yield
+    finally:
+        _PROCESS.reset(token)
 
 
 class _Task(asyncio.Task):

@@ -130,6 +130,12 @@ class Channel:
 
     unary_stream = stream_unary = stream_stream = unary_unary
 
+    async def __aenter__(self):
+        return self
+
+    async def __aexit__(self, *error):
+        await self.close()
+
     async def channel_ready(self):
         """Each call makes its own connection."""
 
@@ -157,6 +163,7 @@ class _ServedCall:
         elif self.task is None:
             path, self._chain_pem = message
             self.task = self._end.process.spawn(self._serve(path))
+            self.task.set_name("rpc_task")  # as in gRPC
         else:
             self._inbox.put(message)
 

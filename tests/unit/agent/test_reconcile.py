@@ -20,8 +20,9 @@ from tests.unit.exec.engine import FakeEngine
 from tests.unit.manager.swarm import CLOCK, Swarm, service_spec
 from worker.agent import session, tasks
 from worker.agent.storage import AgentStorage
-from worker.exec import controller
 from worker.exec.step import Phase
+
+pytestmark = pytest.mark.virtual_time
 
 
 def containers(swarm: Swarm) -> set[str]:
@@ -81,7 +82,6 @@ async def test_a_lost_report_is_noticed_within_a_session(tmp_path: Path, monkeyp
 async def test_a_container_that_vanishes_without_an_event_is_noticed(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(controller, "OBSERVE_S", 0.05)
     async with Swarm(tmp_path) as swarm:
         await swarm.first.control().create_service(service_spec())
         (old,) = await swarm.until_running("web", 1)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import shutil
 from pathlib import Path
 
+import pytest
 from msgspec.structs import replace
 
 from base.clock import NS
@@ -12,6 +13,8 @@ from daemon.swarm.state import read_state, write_state
 from manager.cluster.logfiles import logs_set_aside
 from tests.unit.daemon.nodes import Node, join_as_manager, until
 from tests.unit.manager.swarm import Swarm, free_addr, service_spec
+
+pytestmark = pytest.mark.virtual_time
 
 
 def problems(swarm: Swarm) -> str:

@@ -26,6 +26,8 @@ from manager.recovery import check_log
 from tests.unit.daemon.nodes import Node, join_as_manager, until
 from tests.unit.manager.swarm import CLOCK, Swarm, free_addr, service_spec
 
+pytestmark = pytest.mark.virtual_time
+
 SECRET = b"correct horse battery"
 
 
@@ -66,6 +68,7 @@ async def test_a_new_cluster_is_refused_beside_a_leader_and_harmless_when_overri
         assert await membership.manager().control.list_services({}) == []
 
 
+@pytest.mark.real_time
 async def test_a_restore_is_refused_beside_a_leader_unless_forced(tmp_path: Path) -> None:
     node, backup, root = Node(tmp_path / "m1"), tmp_path / "backup", tmp_path / "new"
     async with node.up() as membership:

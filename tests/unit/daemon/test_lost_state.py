@@ -21,6 +21,8 @@ from daemon.swarm.state import NodeState, read_state, repair_state, write_state
 from tests.unit.daemon.nodes import Node, until
 from tests.unit.manager.swarm import Swarm, free_addr, service_spec
 
+pytestmark = pytest.mark.virtual_time
+
 STATE = NodeState(listen_addr="0.0.0.0:2377", advertise_addr="10.0.0.5:2377", remote_managers=["10.0.0.6:2377"])
 
 
@@ -98,6 +100,7 @@ asyncio.run(main())
 """
 
 
+@pytest.mark.real_time
 @pytest.mark.parametrize(("when", "state"), [("start", "inactive"), ("half", "inactive"), ("end", "active")])
 async def test_a_daemon_that_is_killed_while_it_enters_a_swarm(tmp_path: Path, when: str, state: str) -> None:
     """Before state.json, before the identity, and when both are there and the user has no response yet."""
@@ -133,6 +136,7 @@ async def test_a_removal_that_was_interrupted_goes_on(node: Node, monkeypatch: p
         assert not node.directory.exists()
 
 
+@pytest.mark.real_time
 async def test_a_join_that_fails_leaves_nothing(tmp_path: Path) -> None:
     node = Node(tmp_path)
     async with node.up() as membership:

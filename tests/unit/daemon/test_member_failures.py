@@ -10,14 +10,13 @@ import pytest
 from api.types.cluster import SwarmInit
 from api.types.objects import NodeDescription, NodeState
 from base import taskhealth
-from daemon.swarm import node
 from tests.unit.daemon.nodes import Node, until
 from tests.unit.manager.swarm import Swarm, free_addr, service_spec
-from worker.agent import agent
+
+pytestmark = pytest.mark.virtual_time
 
 
 async def test_the_manager_starts_again_after_an_error_in_raft(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(node, "PROMOTION_RETRY_S", 0.1)
     host, addr = Node(tmp_path), free_addr()
     async with host.up() as membership:
         await membership.init(SwarmInit(listen_addr=addr, advertise_addr=addr))
@@ -37,7 +36,6 @@ async def test_the_manager_starts_again_after_an_error_in_raft(tmp_path: Path, m
 async def test_the_agent_survives_a_description_that_cannot_be_read(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(agent, "DESCRIBE_S", 0.05)
     async with Swarm(tmp_path) as swarm:
         host, errors = swarm.first, [OSError(errno.EMFILE, "Too many open files")] * 2
         await swarm.until_state(host, NodeState.READY)

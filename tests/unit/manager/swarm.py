@@ -1,4 +1,7 @@
-"""A whole swarm in one process: real managers and agents, gRPC with mutual TLS on loopback, engines of dictionaries."""
+"""A whole swarm in one process: real managers and agents, and engines of dictionaries.
+
+With the marker `virtual_time` it runs on the simulation's loop and network, and otherwise with gRPC on loopback.
+"""
 
 from __future__ import annotations
 
@@ -35,6 +38,7 @@ from manager.manager import Manager, ManagerConfig
 from manager.store.store import Store
 from raft.node import RaftNode
 from tests.ports import free_port
+from tests.support.waiting import eventually
 from tests.unit.exec.engine import FakeEngine
 from worker.agent.agent import Agent
 
@@ -205,16 +209,8 @@ class Swarm:
         host.directory.mkdir()
         return host
 
-    async def until(self, condition: Callable[[], Any], timeout: float = 20) -> None:
-        """Poll until `condition` (a function or coroutine function) is true."""
-        async with asyncio.timeout(timeout):
-            while True:
-                value = condition()
-                if asyncio.iscoroutine(value):
-                    value = await value
-                if value:
-                    return
-                await asyncio.sleep(0.02)
+    async def until(self, condition: Callable[[], Any]) -> None:
+        await eventually(condition, interval_s=0.02)
 
     async def until_left(self, host: Host, through: Host | None = None) -> None:
         """Wait until no task is meant to run on the host."""

@@ -17,6 +17,8 @@ from tests.support.manager_networks import node
 from tests.unit.manager.swarm import Swarm, free_addr
 from worker.agent.description import private_routes
 
+pytestmark = pytest.mark.virtual_time
+
 
 async def test_a_manager_that_cannot_be_reached_blocks_no_feature_and_is_removed(tmp_path, monkeypatch):
     async with Swarm(tmp_path) as swarm:

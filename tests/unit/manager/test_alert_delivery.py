@@ -32,6 +32,8 @@ from manager.spec.checks import CHECKS, swarm_problem
 from tests.unit.authority import Authority
 from tests.unit.manager.swarm import Host, Swarm, free_addr, service_spec
 
+pytestmark = pytest.mark.virtual_time
+
 MESSAGE = decide.new_message(TEST, [], decide.Origin("prod", "m1"), 10**18)
 
 
@@ -60,8 +62,6 @@ class Hook:
 
 @pytest.fixture
 async def hook(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Hook]:
-    for name in ("LOOK_S", "RETRY_S", "RETRY_MAX_S"):
-        monkeypatch.setattr(loop, name, 0.1)
     monkeypatch.setattr(starttimes, "UNSEEN_NS", 0)
     monkeypatch.setattr(starttimes, "CHECKS", CHECKS | {"no-leader": CHECKS["no-leader"]._replace(grace_s=0)})
     found, app = Hook(), web.Application()
@@ -213,6 +213,7 @@ def test_a_private_ca_is_accepted_as_for_pulls(monkeypatch: pytest.MonkeyPatch) 
     assert not senders._tls(Destination(url="")).verify_flags & ssl.VERIFY_X509_STRICT
 
 
+@pytest.mark.real_time
 async def test_a_strict_mail_relay_gets_a_valid_greeting_and_the_title_of_a_refused_message(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -249,6 +250,7 @@ async def test_a_strict_mail_relay_gets_a_valid_greeting_and_the_title_of_a_refu
     assert b"Subject: [prod] Fault: No proxy" in mail
 
 
+@pytest.mark.real_time
 @pytest.mark.parametrize("command", [b"MAIL", b"RCPT"])
 async def test_a_mail_that_is_too_large_counts_as_refused(command: bytes) -> None:
     async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -264,6 +266,7 @@ async def test_a_mail_that_is_too_large_counts_as_refused(command: bytes) -> Non
             await senders.send(to, MESSAGE)
 
 
+@pytest.mark.real_time
 async def test_silent_mail_servers_do_not_hold_up_other_blocking_work() -> None:
     writers = []
     async with await asyncio.start_server(lambda _, writer: writers.append(writer), "127.0.0.1", 0) as server:
@@ -315,6 +318,7 @@ async def test_receivers_and_silences_are_checked_and_leave_no_trace(tmp_path: P
         assert kept(swarm.control_store().view()).level < 4
 
 
+@pytest.mark.real_time
 @pytest.mark.parametrize(
     ("scheme", "offers_tls", "trusted", "error"),
     [

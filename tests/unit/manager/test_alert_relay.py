@@ -16,6 +16,8 @@ from manager.manager import Manager
 from tests.unit.manager.swarm import Swarm, free_addr
 from tests.unit.manager.test_alert_delivery import MESSAGE, alerts, break_service, hook
 
+pytestmark = pytest.mark.virtual_time
+
 __all__ = ["hook"]
 
 SENDER = ContextVar("sender", default="m1")

@@ -23,6 +23,8 @@ from manager.store.memory import Change
 from tests.unit.manager import make
 from tests.unit.manager.swarm import Swarm, service_spec
 
+pytestmark = pytest.mark.virtual_time
+
 WISH = "2-10 cpu=60%"
 
 

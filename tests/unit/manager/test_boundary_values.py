@@ -33,6 +33,8 @@ from tests.unit.manager.client import Client, NoLocalImages
 from tests.unit.manager.swarm import Swarm, service_spec
 from worker.exec.step import Phase
 
+pytestmark = pytest.mark.virtual_time
+
 SEED = 1
 SERVICE: dict[str, Any] = {
     "TaskTemplate": {

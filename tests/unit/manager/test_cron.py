@@ -20,6 +20,8 @@ from manager.store.store import Store
 from tests.unit.manager import make
 from tests.unit.manager.swarm import Swarm, service_spec
 
+pytestmark = pytest.mark.virtual_time
+
 JOB = ServiceMode(replicated_job=ReplicatedJob(max_concurrent=1, total_completions=1))
 
 

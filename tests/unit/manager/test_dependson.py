@@ -16,6 +16,8 @@ from manager.store.view import View
 from tests.unit.manager import make
 from tests.unit.manager.swarm import Swarm, service_spec
 
+pytestmark = pytest.mark.virtual_time
+
 STACK = {"com.docker.stack.namespace": "shop"}
 
 

@@ -19,6 +19,8 @@ from tests.support.manager_networks import fill, node, service
 from tests.support.manager_store import new_store
 from tests.unit.manager.swarm import Swarm, service_spec
 
+pytestmark = pytest.mark.virtual_time
+
 NOT_LABELS = {"shoal.images", "shoal.slice", "shoal.sock"}
 BACKUP = {"shoal.backup.repository": "/srv", "shoal.backup.secret": "key"}
 

@@ -16,6 +16,8 @@ from api.types.objects import NodeDescription, NodeState, Task
 from tests.unit.manager.swarm import Host, Swarm, service_spec
 from worker.exec.logs import LONG_BYTES, Pieces, Unseen
 
+pytestmark = pytest.mark.virtual_time
+
 WANTED = LogsWanted(stdout=True, stderr=True)
 
 
@@ -226,7 +228,6 @@ async def test_a_log_that_can_not_be_read_is_an_error(tmp_path: Path, follow: bo
 
 
 async def test_an_old_leader_is_named(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("worker.agent.agent.DESCRIBE_S", 0.05)
     async with Swarm(tmp_path) as swarm:
         follower = await swarm.add_manager("m2", voter=False)
         await swarm.first.control().create_service(service_spec())

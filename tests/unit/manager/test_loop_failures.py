@@ -28,6 +28,8 @@ from manager.problems import problemlist, rules
 from manager.scheduler import loop as scheduler
 from tests.unit.manager.swarm import Host, Swarm, service_spec
 
+pytestmark = pytest.mark.virtual_time
+
 
 @pytest.fixture(autouse=True)
 def _short_times(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -29,6 +29,8 @@ from manager.store.transitions import Component
 from tests.unit.manager.make import Clock, node, service, task, template
 from tests.unit.manager.swarm import Host, Swarm, service_spec
 
+pytestmark = pytest.mark.virtual_time
+
 MESSAGE = msgspec.json.Decoder(OverviewMessage)
 
 

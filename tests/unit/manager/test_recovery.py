@@ -34,6 +34,8 @@ from raft.core.messages import EntryKind, Message
 from raft.node import RaftNode
 from tests.unit.manager.swarm import CLOCK, Host, Swarm, free_addr, service_spec
 
+pytestmark = pytest.mark.virtual_time
+
 replace = msgspec.structs.replace
 
 
@@ -155,7 +157,7 @@ async def test_of_two_managers_one_may_move_though_neither_can_lead_without_the_
             await host.start_manager()
             host.start_agent()
             # The next one may move only when both know where this one is, which takes a leader.
-            await swarm.until(lambda host=host: all(_knows(other, host) for other in (swarm.first, second)), timeout=60)
+            await swarm.until(lambda host=host: all(_knows(other, host) for other in (swarm.first, second)))
             await host.control().list_nodes({})
 
 
@@ -306,6 +308,7 @@ def test_a_log_without_its_key_is_not_touched(tmp_path: Path) -> None:
     assert not (tmp_path / "certificates").exists()
 
 
+@pytest.mark.real_time
 async def test_a_joining_manager_asks_again_when_its_connection_breaks(tmp_path: Path) -> None:
     async with Swarm(tmp_path) as swarm:
         host, _, port = swarm.first.addr.rpartition(":")

@@ -20,6 +20,8 @@ from tests.conformance.promises import all_promises
 from tests.unit.manager.client import Client, NoLocalImages
 from tests.unit.manager.swarm import Host, Swarm
 
+pytestmark = pytest.mark.virtual_time
+
 SPEC: dict[str, Any] = {
     "Name": "web",
     "Labels": {"tier": "front"},

@@ -23,6 +23,8 @@ from manager.store.store import Batch
 from manager.store.transitions import Component
 from tests.unit.manager.swarm import Host, Swarm, service_spec
 
+pytestmark = pytest.mark.virtual_time
+
 
 @pytest_asyncio.fixture
 async def swarm(tmp_path: Path) -> AsyncIterator[Swarm]:

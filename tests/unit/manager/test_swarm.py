@@ -17,6 +17,8 @@ from manager.cluster.bootstrap import init_cluster
 from manager.manager import Manager, ManagerConfig
 from tests.unit.manager.swarm import CLOCK, Swarm, free_addr, service_spec
 
+pytestmark = pytest.mark.virtual_time
+
 replace = msgspec.structs.replace
 
 
@@ -52,7 +54,6 @@ async def test_a_service_through_any_manager_and_a_dead_leader(tmp_path: Path) -
 
 
 async def test_no_majority_no_answer(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("manager.forward.LEADER_WAIT_S", 0.5)
     async with Swarm(tmp_path) as swarm:
         second = await swarm.add_manager("m2")
         await swarm.first.kill()
@@ -130,6 +131,7 @@ async def test_a_failing_task_is_restarted(tmp_path: Path) -> None:
         assert failed.desired_state is TaskState.SHUTDOWN
 
 
+@pytest.mark.real_time
 async def test_a_taken_port_is_said_and_leaves_nothing_running(tmp_path: Path) -> None:
     async with Swarm(tmp_path) as swarm:
         taken = swarm.first.addr

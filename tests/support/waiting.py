@@ -1,0 +1,30 @@
+"""How tests wait. That something happens has one generous deadline, which no busy machine should reach.
+
+That it happens in time is another test: it has the marker `timed`, passes its own limit, and runs alone.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import inspect
+
+from lab import wait
+
+DEADLINE_S = 120
+
+
+def until(look, *, what="a condition", timeout_s=DEADLINE_S, interval_s=0.05):
+    """Calls `look` until it returns something other than None or False, and returns that. Raises LabError."""
+    return wait.until(look, timeout_s=timeout_s, what=what, interval_s=interval_s)
+
+
+async def eventually(condition, *, interval_s=0.01):
+    """Calls a function or a coroutine function until its result is true, and returns that. Raises TimeoutError."""
+    async with asyncio.timeout(DEADLINE_S):
+        while True:
+            result = condition()
+            if inspect.iscoroutine(result):
+                result = await result
+            if result:
+                return result
+            await asyncio.sleep(interval_s)
