@@ -1,5 +1,5 @@
-"""Names the tests that failed, so that script/test can run them once more: `-p tests.failures`, with
-SHOAL_TEST_FAILURES=FILE. The file has one node id a line. SHOAL_TEST_COUNTS=FILE appends the numbers of passed,
+"""Names the tests that failed, if `flaky.toml` allows script/test to run all of them once more: `-p tests.failures`,
+with SHOAL_TEST_FAILURES=FILE. The file has one node id a line. SHOAL_TEST_COUNTS=FILE appends the numbers of passed,
 failed and skipped tests to that file. A failed test is also named at once, because a stage may take an hour.
 
 SHOAL_TEST_RETRY=NODEID selects a failed test from its file, with the earlier tests whose results it may need."""
@@ -7,9 +7,18 @@ SHOAL_TEST_RETRY=NODEID selects a failed test from its file, with the earlier te
 from __future__ import annotations
 
 import os
+import tomllib
 from pathlib import Path
 
 import pytest
+
+FLAKY = Path(__file__).with_name("flaky.toml")
+DETERMINISTIC = ("tests/unit/", "tests/conformance/", "tests/transcripts/", "tests/simulation/")
+
+
+def gets_second_try(node_id: str) -> bool:
+    causes = tomllib.loads(FLAKY.read_text())
+    return bool(causes.get(node_id.partition("[")[0])) and not node_id.startswith(DETERMINISTIC)
 
 
 def pytest_configure(config: pytest.Config) -> None:
@@ -31,8 +40,12 @@ def pytest_collection_modifyitems(items: list[pytest.Function]) -> None:
 
 def _share_state(one: pytest.Function, other: pytest.Function) -> bool:
     """Whether two tests of a file run in the same stage, with the same fixture of module scope."""
-    same_stage = (one.get_closest_marker("thorough") is None) == (other.get_closest_marker("thorough") is None)
+    same_stage = _stage_markers(one) == _stage_markers(other)
     return same_stage and not _module_fixtures(one).isdisjoint(_module_fixtures(other))
+
+
+def _stage_markers(item: pytest.Function) -> set[str]:
+    return {marker.name for marker in item.iter_markers()} & {"thorough", "timed"}
 
 
 def _module_fixtures(item: pytest.Function) -> set[str]:
@@ -73,5 +86,6 @@ class Failures:
             self._config.get_terminal_writer().write(f"\nfailed in {report.when}: {report.nodeid}\n", flush=True)
 
     def pytest_sessionfinish(self, session: pytest.Session) -> None:
-        if not self._unreadable and len(self._reported) == session.testscollected:
+        is_complete = not self._unreadable and len(self._reported) == session.testscollected
+        if is_complete and all(map(gets_second_try, self._failed)):
             self._file.write_text("".join(f"{test}\n" for test in self._failed))

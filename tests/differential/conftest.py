@@ -38,7 +38,6 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
         if "/differential/" in str(item.path):
             item.add_marker(pytest.mark.e2e)
             item.add_marker(pytest.mark.root)
-            item.add_marker(pytest.mark.timeout(400))
 
 
 _STALE = "known differences that no longer show: take them out of the scenarios"

@@ -18,6 +18,7 @@ from typing import Any
 from lab.lab import Lab
 from lab.paths import base_environment, newer, program
 from lab.unixhttp import Answer, ask
+from tests.support.waiting import DEADLINE_S
 
 
 @dataclass(frozen=True)
@@ -41,14 +42,14 @@ class Docker:
     def environment(self) -> dict[str, str]:
         return base_environment()
 
-    def run(self, *args: str, stdin: str = "", timeout_s: float = 60) -> Done:
+    def run(self, *args: str, stdin: str = "", timeout_s: float = DEADLINE_S) -> Done:
         """Run to the end; never raises for a bad exit status."""
         done = subprocess.run(
             self.argv(*args), input=stdin, capture_output=True, text=True, env=self.environment(), timeout=timeout_s
         )
         return Done(done.returncode, done.stdout, done.stderr)
 
-    def ok(self, *args: str, stdin: str = "", timeout_s: float = 60) -> str:
+    def ok(self, *args: str, stdin: str = "", timeout_s: float = DEADLINE_S) -> str:
         """Run to the end; fails the test unless the exit status is 0. Returns stdout without the last newline."""
         done = self.run(*args, stdin=stdin, timeout_s=timeout_s)
         assert done.code == 0, f"docker {' '.join(args)}: exit {done.code}\n{done.out}{done.err}"
@@ -146,7 +147,7 @@ class Terminal:
     def type(self, text: str) -> None:
         os.write(self._master, text.encode())
 
-    def expect(self, pattern: str, timeout_s: float = 15) -> re.Match[str]:
+    def expect(self, pattern: str, timeout_s: float = DEADLINE_S) -> re.Match[str]:
         """Wait until what is shown from here on matches, and forget it up to there."""
         deadline = time.monotonic() + timeout_s
         while True:
@@ -158,7 +159,7 @@ class Terminal:
             if left <= 0 or not self._read(left):
                 raise AssertionError(f"never saw {pattern!r}, only {self.seen!r}")
 
-    def wait(self, timeout_s: float = 15) -> int:
+    def wait(self, timeout_s: float = DEADLINE_S) -> int:
         """Exit status, once the program has ended and all it showed is in `seen`."""
         while self._read(timeout_s):
             pass

@@ -78,10 +78,10 @@ def _processes() -> list[int]:
 
 def settle(lab: Lab) -> None:
     """Wait for the links of containers that have ended: the kernel takes them apart after it answered. (None runs.)"""
-    from lab.wait import until
+    from tests.support.waiting import until
 
     command = ("sh", "-c", "ip -br link | grep -c ^sv")
-    until(lambda: lab.run("m1", *command).stdout == "0\n", timeout_s=15, what="the links of ended containers to go")
+    until(lambda: lab.run("m1", *command).stdout == "0\n", what="the links of ended containers to go")
 
 
 def differences(lab: Lab, docker: Docker) -> list[str]:

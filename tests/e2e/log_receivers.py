@@ -23,7 +23,7 @@ import msgspec
 
 from lab.lab import Lab
 from lab.paths import TOOLS, program, tool_environment
-from lab.wait import until
+from tests.support.waiting import until
 
 TCP_PORT, UDP_PORT = 5140, 5141
 RSYSLOG = """
@@ -89,7 +89,7 @@ def rsyslog(lab: Lab, directory: Path) -> Iterator[Receiver]:
     modules = next((TOOLS / "root/usr/lib").glob("*/rsyslog"))
     argv = [str(program("rsyslogd")), "-n", "-i", "NONE", "-f", str(config), "-M", str(modules)]
     with _receiving(Receiver(lab.command("m1", argv), directory / "received", tool_environment())) as receiver:
-        until((directory / "log.sock").exists, timeout_s=10, what="rsyslogd to listen")
+        until((directory / "log.sock").exists, what="rsyslogd to listen")
         yield receiver
 
 
@@ -100,7 +100,7 @@ def small(lab: Lab, directory: Path, kind: str, port: int) -> Iterator[Receiver]
     argv = lab.command("m1", [sys.executable, __file__, kind, str(port), str(file)])
     root = Path(__file__).resolve().parents[2]
     with _receiving(Receiver(argv, file, dict(os.environ) | {"PYTHONPATH": str(root)})) as receiver:
-        until(lambda: "listening" in file.with_suffix(".log").read_text(), timeout_s=10, what=f"{kind} to listen")
+        until(lambda: "listening" in file.with_suffix(".log").read_text(), what=f"{kind} to listen")
         yield receiver
 
 

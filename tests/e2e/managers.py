@@ -12,8 +12,8 @@ from lab import swarm
 from lab.lab import Lab
 from lab.paths import ROOT, LabError
 from lab.state import alive
-from lab.wait import until
 from tests.e2e.client import Docker
+from tests.support.waiting import DEADLINE_S, until
 
 LONG = bool(os.environ.get("SHOAL_LONG"))
 """`script/lab scenario` sets it: the same scenarios, with more of everything."""
@@ -55,7 +55,7 @@ def settled(lab: Lab, count: int, via: str = "m1", reachable: int = 3) -> bool:
     )
 
 
-def until_settled(lab: Lab, count: int, via: str = "m1", reachable: int = 3, *, timeout_s: float = 30) -> None:
+def until_settled(lab: Lab, count: int, via: str = "m1", reachable: int = 3, *, timeout_s: float = DEADLINE_S) -> None:
     """Wait for `settled`. An error has what each manager says of the nodes."""
     try:
         until(lambda: settled(lab, count, via, reachable), timeout_s=timeout_s, what="a sound swarm")
@@ -67,7 +67,7 @@ def until_settled(lab: Lab, count: int, via: str = "m1", reachable: int = 3, *, 
 @contextlib.contextmanager
 def sound(lab: Lab) -> Iterator[Lab]:
     """Three managers and a worker, all well; put right again afterwards."""
-    until_settled(lab, 4, timeout_s=60)
+    until_settled(lab, 4)
     yield lab
     lab.heal()
     for name in (*MANAGERS, "w1"):

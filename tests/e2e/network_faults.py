@@ -15,8 +15,8 @@ from typing import Any, NamedTuple
 
 from lab import cgroups
 from lab.lab import Lab
-from lab.wait import until
 from tests.support.swarm_cli import cli
+from tests.support.waiting import until
 
 VXLAN, CONTROL = "udp dport 4789", "tcp dport 2377"
 WAYS = ("vip", "dnsrr", "mesh")
@@ -75,7 +75,7 @@ def without_daemon(lab: Lab, host: str) -> Iterator[None]:
 def restart_daemon(lab: Lab, host: str) -> None:
     lab.kill(host)
     lab.start(host)
-    until(lambda: cli(lab).run("node", "ls").code == 0, timeout_s=60, what="a leader")
+    until(lambda: cli(lab).run("node", "ls").code == 0, what="a leader")
 
 
 def peer_state(lab: Lab, host: str, peer: str) -> str:
@@ -103,7 +103,7 @@ def replace_tasks(lab: Lab, service: str, order: str = "stop-first") -> None:
         assert response.status == 200 or "out of sequence" in response.message, response.message
         return response.status == 200
 
-    until(accepted, timeout_s=20, what=f"the update of {service}")
+    until(accepted, what=f"the update of {service}")
 
 
 def running_tasks(lab: Lab, service: str) -> list[dict[str, Any]]:
@@ -168,7 +168,7 @@ class Client:
         self.responses: list[Response] = []
         options = ("--network", "net", "--endpoint-mode", "dnsrr", "--constraint", f"node.hostname=={host}")
         cli(lab).ok("service", "create", "--name", name, *options, "--stop-grace-period=0s", "busybox", "sleep", "1d")
-        (task,) = until(lambda: running_tasks(lab, name) or None, timeout_s=90, what=f"{name} to run")
+        (task,) = until(lambda: running_tasks(lab, name) or None, what=f"{name} to run")
         self.pid = int(task["Status"]["ContainerStatus"]["PID"])
         plan = {"pid": self.pid, "host": lab.host(host).address, "ports": ports, "ways": WAYS}
         argv = lab.command(host, [sys.executable, "-I", "-c", CLIENT, json.dumps(plan)])
@@ -198,13 +198,12 @@ class Client:
                 assert not late, f"{self.name} on {self.host}, {late[0].began_s - since_s:.1f} s later: {late[0]}"
                 return len(seen) >= STREAK and all(each.body for each in seen[-STREAK:])
 
-            until(steady, timeout_s=60, what=f"responses of {service} to {self.name} by {way}")
+            until(steady, what=f"responses of {service} to {self.name} by {way}")
 
     def wait_asked(self, service: str, times: int) -> None:
         since_s = time.monotonic()
         until(
             lambda: all(len(self.since(since_s, service, way)) >= times for way in WAYS),
-            timeout_s=60,
             what=f"{times} requests of {self.name}",
         )
 

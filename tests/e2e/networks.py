@@ -12,8 +12,8 @@ from typing import Any
 import pytest
 
 from lab.lab import Lab
-from lab.wait import until
 from tests.support.swarm_cli import HOSTS, cli, wait_running
+from tests.support.waiting import DEADLINE_S, until
 
 NET = "net"
 HEALED_S = 30
@@ -38,7 +38,7 @@ def overlay(lab: Lab, name: str = NET) -> Iterator[str]:
     cli(lab).ok("network", "create", "-d", "overlay", name)
     yield name
     remove_services(lab)
-    until(lambda: cli(lab).run("network", "rm", name).code == 0, timeout_s=40, what=f"{name} to be unused")
+    until(lambda: cli(lab).run("network", "rm", name).code == 0, what=f"{name} to be unused")
 
 
 def remove_services(lab: Lab) -> None:
@@ -110,7 +110,7 @@ def check(lab: Lab, host: str) -> dict[str, Any]:
     return dict(answer.value)
 
 
-def wait_backends(lab: Lab, host: str, container: str, service: str, timeout_s: float = 5) -> None:
+def wait_backends(lab: Lab, host: str, container: str, service: str, timeout_s: float = DEADLINE_S) -> None:
     """Until a container's table holds just the tasks of the service that run."""
     address = vip(lab, service)
 
@@ -120,7 +120,7 @@ def wait_backends(lab: Lab, host: str, container: str, service: str, timeout_s: 
     until(look, timeout_s=timeout_s, what=f"the table on {host} to hold the running tasks of {service}, and no others")
 
 
-def wait_published(lab: Lab, host: str, port: int, timeout_s: float = 5) -> None:
+def wait_published(lab: Lab, host: str, port: int, timeout_s: float = DEADLINE_S) -> None:
     """Until a published port answers on a host, several times in a row."""
     url = f"http://127.0.0.1:{port}/cgi-bin/who"
     until(lambda: all(fetched(lab, host, url, 3)), timeout_s=timeout_s, what=f"port {port} on {host}")
@@ -142,7 +142,7 @@ def wait_updated(lab: Lab, service: str) -> None:
         status = cli(lab).http("GET", f"/v1.24/services/{service}").value.get("UpdateStatus") or {}
         return status.get("State") == "completed"
 
-    until(done, timeout_s=60, what=f"the update of {service} to be completed", interval_s=0.2)
+    until(done, what=f"the update of {service} to be completed", interval_s=0.2)
 
 
 HEALTHY = {"DesiredIndex": 0, "AppliedIndex": 0, "Lag": 0, "Repairs": [], "Failures": []}
@@ -151,9 +151,7 @@ HEALTHY = {"DesiredIndex": 0, "AppliedIndex": 0, "Lag": 0, "Repairs": [], "Failu
 def client_on(lab: Lab, host: str) -> str:
     """A client that runs on the host, as soon as there is one."""
     label = "label=com.docker.swarm.service.name=cli"
-    found = until(
-        lambda: cli(lab, host).ok("ps", "-q", "--filter", label) or None, timeout_s=30, what=f"a client on {host}"
-    )
+    found = until(lambda: cli(lab, host).ok("ps", "-q", "--filter", label) or None, what=f"a client on {host}")
     return found.partition("\n")[0]
 
 
@@ -174,4 +172,4 @@ def left_over(lab: Lab, host: str) -> dict[str, list[str]]:
 
 def wait_left_over(lab: Lab, host: str, wanted: dict[str, list[str]]) -> None:
     """Until a host has just this."""
-    until(lambda: left_over(lab, host) == wanted, timeout_s=20, what=f"nothing but {wanted} to be left on {host}")
+    until(lambda: left_over(lab, host) == wanted, what=f"nothing but {wanted} to be left on {host}")

@@ -15,8 +15,8 @@ from urllib.parse import quote
 from lab.lab import Lab
 from lab.paths import ROOT, LabError
 from lab.unixhttp import Answer
-from lab.wait import until
 from tests.e2e.client import Docker
+from tests.support.waiting import DEADLINE_S, until
 
 Json = dict[str, Any]
 NS = 1_000_000_000
@@ -71,7 +71,7 @@ class Swarm:
         found = sorted(self.get("/tasks", service=[service]), key=lambda task: str(task["CreatedAt"]))
         return [task for task in found if not states or task["Status"]["State"] in states]
 
-    def running(self, service: str, count: int = 1, timeout_s: float = 30) -> list[Json]:
+    def running(self, service: str, count: int = 1, timeout_s: float = DEADLINE_S) -> list[Json]:
         """Wait until exactly so many tasks are wanted and run."""
 
         def look() -> tuple[list[Json]] | None:
@@ -83,7 +83,7 @@ class Swarm:
         found: list[Json] = self.until(look, service, f"{count} running tasks of {service}", timeout_s)[0]
         return found
 
-    def until(self, look: Callable[[], Any], service: str, what: str, timeout_s: float = 30) -> Any:
+    def until(self, look: Callable[[], Any], service: str, what: str, timeout_s: float = DEADLINE_S) -> Any:
         """Wait for something that is not empty; show the service's tasks if it was in vain."""
         try:
             return until(lambda: look() or None, timeout_s=timeout_s, what=what)
@@ -103,7 +103,7 @@ class Swarm:
         for service in self.get("/services"):
             self.remove(service["ID"])
         label = ("--filter", "label=com.docker.swarm.task.id")
-        until(lambda: not self.docker.ok("ps", "-aq", *label), timeout_s=30, what="the tasks' containers to go")
+        until(lambda: not self.docker.ok("ps", "-aq", *label), what="the tasks' containers to go")
 
 
 def login(password: str) -> str:

@@ -32,7 +32,6 @@ def engine() -> Iterator[Docker]:
         yield Docker(lab.socket("m1"))
 
 
-@pytest.mark.timeout(600)
 @pytest.mark.thorough
 @pytest.mark.parametrize("kind", ["compose", "compose2"])
 def test_scenarios_on_compose(engine: Docker, monkeypatch: pytest.MonkeyPatch, kind: str) -> None:
@@ -44,7 +43,6 @@ def test_scenarios_on_compose(engine: Docker, monkeypatch: pytest.MonkeyPatch, k
     assert engine.ok("network", "ls", "-q") == networks
 
 
-@pytest.mark.timeout(600)
 def test_scenarios_on_the_lab(swarm_lab: Lab) -> None:
     try:
         assert play_all(World(LabCluster(swarm_lab)), scenarios(QUICK["lab"])) == []

@@ -10,9 +10,9 @@ import pytest
 
 from lab.lab import Lab
 from lab.paths import ROOT
-from lab.wait import until
 from tests.e2e.client import Done
 from tests.e2e.conftest import RUN
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.thorough
 
@@ -145,7 +145,7 @@ def test_kill_stop_start_and_power_loss() -> None:
     def ready() -> bool:
         return ok("exec", "m1", "--", "docker", "node", "ls", "--format", "{{.Status}}").split() == ["Ready", "Ready"]
 
-    until(ready, timeout_s=40, what="w1 to come back")
+    until(ready, what="w1 to come back")
     assert "daemon ready" in ok("logs", "w1")
 
 

@@ -11,9 +11,9 @@ from lab import cgroups, swarm
 from lab.lab import Lab
 from lab.paths import LabError, base_environment, disk_dir, program, run_dir, tool_environment
 from lab.state import names
-from lab.wait import until
 from tests.e2e.client import Docker
 from tests.e2e.conftest import RUN
+from tests.support.waiting import until
 
 Snapshot = dict[str, set[str]]
 
@@ -64,7 +64,7 @@ def left_over(before: Snapshot) -> Snapshot:
 def assert_as_before(before: Snapshot) -> None:
     """Within some seconds: the kernel takes namespaces apart in the background."""
     try:
-        until(lambda: not left_over(before), timeout_s=15, what="the machine to be as before")
+        until(lambda: not left_over(before), what="the machine to be as before")
     except LabError as error:
         raise AssertionError(f"{error}; left: {left_over(before)}") from None
 

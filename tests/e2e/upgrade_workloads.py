@@ -8,8 +8,8 @@ from contextlib import suppress
 from pathlib import Path
 
 from lab.lab import Lab
-from lab.wait import until
 from tests.e2e.client import Docker
+from tests.support.waiting import until
 
 ECHO_SERVER = ("busybox", "nc", "-ll", "-p", "81", "-e", "cat")
 ECHO_CLIENT = """
@@ -76,7 +76,7 @@ class Shell:
         self._docker, self._name = docker, name
         docker.ok("network", "create", name)
         docker.ok("run", "-di", "--name", name, "--network", name, "-v", f"{name}:/data", "busybox", "sh", "-c", SHELL)
-        until(lambda: docker.ok("logs", name) == "started", timeout_s=20, what=f"{name} to start")
+        until(lambda: docker.ok("logs", name) == "started", what=f"{name} to start")
         assert resolves(docker, name, name)
         self._started = docker.state(name)
 

@@ -15,7 +15,8 @@ import pytest
 from tests.hosts.vm import QEMU, VirtualMachine
 from tests.releases import START, V0_1_0, unpack
 from tests.support import container_cgroups
-from tests.support.container_cgroups import MIB, eventually
+from tests.support.container_cgroups import MIB
+from tests.support.waiting import until
 
 pytestmark = [
     pytest.mark.root,
@@ -108,7 +109,7 @@ def test_a_slice_limits_its_containers_and_they_keep_their_own_limits(vm: Virtua
     assert vm.api.ok("GET", f"/containers/{container}/stats", stream=0)["memory_stats"]["limit"] == 80 * MIB
     vm.api.ok("POST", f"/containers/{container}/pause")
     vm.api.ok("DELETE", f"/containers/{container}", force=1)
-    eventually(lambda: scope not in vm.run("systemctl list-units --all --full; find /sys/fs/cgroup/app.slice -type d"))
+    until(lambda: scope not in vm.run("systemctl list-units --all --full; find /sys/fs/cgroup/app.slice -type d"))
 
 
 def test_a_slice_that_cannot_start_fails_the_container(vm: VirtualMachine) -> None:
@@ -184,7 +185,7 @@ def test_a_container_and_a_service_beside_firewalld(vm: VirtualMachine) -> None:
 
     def check() -> None:
         for container in ("web", task):
-            eventually(lambda container=container: vm.api.exec(container, *FETCH.split())[0] == 0)
+            until(lambda container=container: vm.api.exec(container, *FETCH.split())[0] == 0)
             assert vm.api.exec(container, "wget", "-qO-", "http://10.99.0.1:9000/hostname") == (0, "debian13\n")
         assert (from_neighbor(vm, 8080), from_neighbor(vm, 8081), from_neighbor(vm, 9000)) == (True, True, False)
 
@@ -203,28 +204,28 @@ def test_containers_stop_before_the_network_and_return_after_a_reboot(vm: Virtua
     vm.reboot()
     vm.run(NEIGHBOR)
     for name in ("shared", "sliced"):
-        eventually(lambda name=name: vm.api.inspect(name)["State"]["Running"])
-        eventually(lambda name=name: vm.api.exec(name, "cat", f"/v/{name}")[1].count("started") == 2)
+        until(lambda name=name: vm.api.inspect(name)["State"]["Running"])
+        until(lambda name=name: vm.api.exec(name, "cat", f"/v/{name}")[1].count("started") == 2)
         assert vm.api.exec(name, "cat", f"/v/{name}")[1] == "started\ndebian13\nstarted\n"
-    eventually(lambda: from_neighbor(vm, 8080) and from_neighbor(vm, 8081), 300)
+    until(lambda: from_neighbor(vm, 8080) and from_neighbor(vm, 8081), timeout_s=300)
     assert "Traceback" not in vm.run("journalctl -u shoald")
 
 
 def test_uninstalling_removes_the_zone_and_the_scopes(vm: VirtualMachine) -> None:
     vm.run("docker swarm leave --force; shoald uninstall --purge")
     assert "shoal" not in vm.run(f"{RELOAD}; firewall-cmd --get-zones; firewall-cmd --get-policies")
-    eventually(lambda: not vm.run("systemctl list-units --no-legend 'shoal*.scope' 'docker-*.scope'"))
+    until(lambda: not vm.run("systemctl list-units --no-legend 'shoal*.scope' 'docker-*.scope'"))
 
 
 def test_the_http_proxy_survives_a_restart_and_ends_with_uninstall(vm: VirtualMachine) -> None:
     vm.run("systemctl reset-failed; shoald install; docker swarm init --advertise-addr 127.0.0.1")
     labels = "-l shoal.http.host=shop.test -l shoal.http.port=80 -l shoal.http.tls=internal"
     vm.run(f"docker service create -q --name shop {labels} --stop-signal KILL busybox {' '.join(SERVE)}")
-    eventually(lambda: vm.ask("shoald http ca >/root/ca.pem").returncode == 0, 300)
+    until(lambda: vm.ask("shoald http ca >/root/ca.pem").returncode == 0, timeout_s=300)
     fetch = "curl -fsS -m 30 --cacert /root/ca.pem --resolve shop.test:443:127.0.0.1 https://shop.test/hostname"
     listeners = "ss -Hltnp '( sport = :80 or sport = :443 )'"
     proxy = "pgrep -f '^[^ ]*haproxy .*/run/shoal'"
-    eventually(lambda: vm.ask(fetch).returncode == 0, 300)
+    until(lambda: vm.ask(fetch).returncode == 0, timeout_s=300)
     task, pid = vm.run(fetch), vm.run(proxy)
     assert vm.run("docker ps -q -f name=shop") == task
 
@@ -233,7 +234,7 @@ def test_the_http_proxy_survives_a_restart_and_ends_with_uninstall(vm: VirtualMa
     vm.run("systemctl start shoald")
     vm.run(f"systemctl restart shoald & for _ in $(seq 20); do {fetch}; done; wait $!")
     vm.run("docker service update -q --label-add shoal.http.host=shop.test,new.test shop")
-    eventually(lambda: vm.ask(fetch.replace("shop.test", "new.test")).returncode == 0, 300)
+    until(lambda: vm.ask(fetch.replace("shop.test", "new.test")).returncode == 0, timeout_s=300)
     assert (vm.run(fetch), vm.run(proxy)) == (task, pid), "the new daemon has adopted the process"
 
     vm.run("shoald uninstall")  # the task still runs
@@ -241,7 +242,7 @@ def test_the_http_proxy_survives_a_restart_and_ends_with_uninstall(vm: VirtualMa
     assert vm.ask("test -e /run/shoal/http").returncode != 0, "it has the private keys"
 
     vm.run("systemctl reset-failed; shoald install")
-    eventually(lambda: vm.ask(fetch).returncode == 0, 300)
+    until(lambda: vm.ask(fetch).returncode == 0, timeout_s=300)
     vm.run("docker swarm leave --force; shoald uninstall --purge")
     assert (vm.ask(proxy).stdout, vm.run(listeners)) == (b"", "")
 
@@ -265,19 +266,19 @@ def test_replacing_docker(vm: VirtualMachine) -> None:
         assert " veth" in vm.run("ip link show master docker0")
         assert vm.run(f"cat /var/lib/docker/overlay2/{container}/diff/f") == "said"
         assert '"said\\n"' in vm.run(f"cat /var/lib/docker/containers/{container}/{container}-json.log")
-        eventually(lambda: from_neighbor(vm, 8082))
+        until(lambda: from_neighbor(vm, 8082))
 
     check()
     vm.run("systemctl restart docker")
     check()
     vm.reboot()
     vm.run(NEIGHBOR)
-    eventually(lambda: vm.api.inspect(container)["State"]["Running"])
+    until(lambda: vm.api.inspect(container)["State"]["Running"])
     check()
 
     vm.run("shoald uninstall --purge")
     left = "ls -d /var/lib/docker /etc/shoal/replace-docker /etc/systemd/system/docker.s* /sys/class/net/docker0"
     assert vm.ask(left).stdout == b""
     assert vm.ask("curl -s --unix-socket /run/docker.sock http://localhost/_ping").returncode != 0
-    eventually(lambda: not vm.run("systemctl list-units --no-legend 'shoal*.scope' 'docker-*.scope'"))
+    until(lambda: not vm.run("systemctl list-units --no-legend 'shoal*.scope' 'docker-*.scope'"))
     assert "Traceback" not in vm.run("journalctl -u shoald")

@@ -18,6 +18,7 @@ from api.wire.stdcopy import Deframer
 from base.clock import SystemClock
 from daemon.config.settings import Config
 from daemon.engine import Engine
+from tests.support.waiting import DEADLINE_S
 from worker.engine.containers.engine import Containers
 from worker.engine.syscalls.mountns import enter_private_mount_namespace
 
@@ -85,7 +86,7 @@ async def second_life(containers: Containers) -> dict[str, Any]:
     sink = Sink([])
     async with asyncio.TaskGroup() as group:
         group.create_task(session.run(sink))
-        async with asyncio.timeout(30):
+        async with asyncio.timeout(DEADLINE_S):
             while len(sink.seen) <= ENOUGH or (await log_of(containers, "counter")).count("\n") <= ENOUGH:
                 await asyncio.sleep(0.05)
         await containers.stop("counter", 0)

@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Any
 
 from base.ids import hex_id
+from tests.support.waiting import DEADLINE_S
 from worker.engine.interfaces import ContainerPlan, Process, ProcessIO
 from worker.engine.runtime import host, spec
 from worker.engine.runtime.runtime import MonitorRuntime
@@ -119,7 +120,7 @@ async def output(process: Process, runtime: MonitorRuntime | None = None, contai
 
 async def collect(stream: Any) -> dict[int, bytes]:
     found = {1: b"", 2: b""}
-    async with asyncio.timeout(30):
+    async with asyncio.timeout(DEADLINE_S):
         async for number, data in stream:
             found[number] += data
     await stream.close()

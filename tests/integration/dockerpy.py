@@ -3,8 +3,7 @@
 from __future__ import annotations
 
 import gc
-import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from typing import Any
 
 import docker
@@ -20,10 +19,3 @@ def connected(api: Api) -> Iterator[Any]:
     yield made
     made.close()
     gc.collect()  # it leaves the sockets of streams to the garbage collector
-
-
-def eventually(true: Callable[[], object]) -> None:
-    deadline = time.monotonic() + 20
-    while not true():
-        assert time.monotonic() < deadline, "it never came"
-        time.sleep(0.05)

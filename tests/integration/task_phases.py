@@ -22,6 +22,7 @@ from base.clock import SystemClock
 from daemon.config.settings import Config
 from daemon.engine import Engine
 from daemon.swarm.executor import task_engine
+from tests.support.waiting import DEADLINE_S
 from worker.agent.storage import AgentStorage
 from worker.agent.tasks import TaskManager
 from worker.distribution.taskimages import TaskImageSource
@@ -64,7 +65,7 @@ async def unvisited(container_id: str) -> tuple[asyncio.StreamReader, asyncio.St
 
 async def settle(tasks: TaskManager, ends: set[TaskState], others: dict[str, TaskState]) -> dict[str, TaskStatus]:
     """Wait until every task is in one of the states `ends`, or in the one named in `others`."""
-    async with asyncio.timeout(60):
+    async with asyncio.timeout(DEADLINE_S):
         while True:
             statuses = tasks.statuses()
             if all(
@@ -110,7 +111,7 @@ async def main(phase: str, directory: Path) -> None:
     tell({"adopted": adopted["sleeper"], **stopped})
     await tasks.assign(AssignmentsMessage(complete=True, sequence=0, index=3))
     await withdraw(tasks)
-    async with asyncio.timeout(60):
+    async with asyncio.timeout(DEADLINE_S):
         while tasks.statuses():
             await asyncio.sleep(0.02)
     left = [item.id for item in await engine.containers.list(all=True)]

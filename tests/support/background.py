@@ -9,9 +9,7 @@ from daemon.background import ALLOW_FAULTS
 from lab.lab import Lab
 from lab.state import alive
 from lab.unixhttp import ask
-from lab.wait import until
-
-DEADLINE_S = 90.0
+from tests.support.waiting import DEADLINE_S, until
 
 
 def background(lab: Lab, host: str) -> dict[str, Any]:
@@ -36,7 +34,7 @@ def fail(lab: Lab, host: str, name: str) -> bool:
     ):
         return False
     if before["OnFailure"] == "exit":
-        until(lambda: not alive(lab.host(host).daemon), timeout_s=DEADLINE_S, what=f"the daemon to exit after {name}")
+        until(lambda: not alive(lab.host(host).daemon), what=f"the daemon to exit after {name}")
         assert f"the daemon failed: background task {name} failed" in lab.log(host).read_text(errors="replace")
         lab.start(host, timeout_s=DEADLINE_S)
         return True
@@ -45,5 +43,5 @@ def fail(lab: Lab, host: str, name: str) -> bool:
         now = supervised(lab, host).get(name)
         return now is None or (now["Running"] and now["Starts"] != before["Starts"])  # None: its work is done
 
-    until(resumed, timeout_s=DEADLINE_S, what=f"{name} to run again")
+    until(resumed, what=f"{name} to run again")
     return True

@@ -3,10 +3,9 @@
 from __future__ import annotations
 
 import json
-import time
-from collections.abc import Callable
 
 from tests.integration.shoald import Api
+from tests.support.waiting import until
 
 MIB = 1 << 20
 MOVES_TO_A_CHILD = """
@@ -25,17 +24,10 @@ wait
 """As systemd and Docker in Docker do."""
 
 
-def eventually(condition: Callable[[], object], timeout_s: float = 60) -> None:
-    deadline = time.monotonic() + timeout_s
-    while not condition():
-        assert time.monotonic() < deadline, "timed out"
-        time.sleep(0.05)
-
-
 def check_child_cgroups_count(api: Api) -> None:
     host = {"Privileged": True, "CgroupnsMode": "private", "Memory": 200 * MIB, "PidsLimit": 50}
     container = api.run("", "sh", "-ec", MOVES_TO_A_CHILD, host=host)
-    eventually(lambda: api("GET", f"/containers/{container}/logs", stdout=1).body.count(b"moved") == 3)
+    until(lambda: api("GET", f"/containers/{container}/logs", stdout=1).body.count(b"moved") == 3)
 
     def stats() -> dict:
         return dict(api.ok("GET", f"/containers/{container}/stats", stream=0, **{"one-shot": 1}))
@@ -57,7 +49,7 @@ def check_oom_kill_is_reported_at_once(api: Api) -> None:
     container = api.run(host={"Memory": 16 * MIB, "MemorySwap": 16 * MIB})
 
     assert api.exec(container, "dd", "if=/dev/zero", "of=/dev/null", "bs=64M", "count=1")[0] == 137
-    eventually(lambda: oom_events(api, container), 10)
+    until(lambda: bool(oom_events(api, container)))
     state = api.inspect(container)["State"]
     assert (state["Running"], state["OOMKilled"]) == (True, True)
     api.ok("POST", f"/containers/{container}/stop", t=0)
@@ -71,7 +63,7 @@ def check_a_fatal_oom_kill_after_another_is_reported(api: Api) -> None:
     grow = "dd if=/dev/zero of=/dev/null bs=64M count=1"
     script = f"{grow}; until [ -e /go ]; do sleep 0.1; done; exec {grow}"
     container = api.run("", "sh", "-c", script, host={"Memory": 16 * MIB, "MemorySwap": 16 * MIB})
-    eventually(lambda: oom_events(api, container))
+    until(lambda: bool(oom_events(api, container)))
     api.exec(container, "touch", "/go")
     assert api.ok("POST", f"/containers/{container}/wait")["StatusCode"] == 137
     assert oom_events(api, container) == 2

@@ -13,6 +13,7 @@ import pytest_asyncio
 from api.server.app import App
 from api.server.routers import container
 from api.server.routers import exec as exec_router
+from tests.support.waiting import DEADLINE_S
 from tests.unit.containers.conftest import Bench
 
 
@@ -38,7 +39,7 @@ class Client:
         head += "Content-Type: application/json\r\n" if body else ""
         head += "Connection: Upgrade\r\nUpgrade: tcp\r\n" if upgrade else ""
         writer.write(head.encode() + b"\r\n" + body)
-        async with asyncio.timeout(5):
+        async with asyncio.timeout(DEADLINE_S):
             return (await reader.readuntil(b"\r\n\r\n")).decode(), reader, writer
 
 

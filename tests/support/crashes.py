@@ -11,9 +11,9 @@ from typing import Any
 from lab.lab import Lab
 from lab.paths import LabError
 from lab.unixhttp import Answer
-from lab.wait import until
 from tests.e2e.client import Docker
 from tests.e2e.hoststate import differences
+from tests.support.waiting import until
 
 UNKNOWN = "unknown"
 

@@ -18,8 +18,8 @@ from typing import NamedTuple, TypeVar
 
 from lab.lab import Lab
 from lab.paths import HTTP_TOOLS, run_dir
-from lab.wait import until
 from manager.httpproxy import x509
+from tests.support.waiting import until
 from worker.engine.syscalls import netns
 
 T = TypeVar("T")
@@ -81,7 +81,7 @@ def wait_served(
         response = get(lab, node, host, roots, port=port)
         return response if response and response.status == status and response.certificate != unlike else None
 
-    return until(served, timeout_s=90, what=f"{node} to serve {host}", interval_s=0.1)
+    return until(served, what=f"{node} to serve {host}", interval_s=0.1)
 
 
 def shoald(lab: Lab, *words: str, node: str = "m1") -> str:
@@ -185,7 +185,7 @@ class Pebble:
             response = get(self._lab, OUTSIDE, OUTSIDE, self._ca.decode(), port=15000, path="/roots/0")
             return response and response.body
 
-        return until(root, timeout_s=60, what="Pebble to start")
+        return until(root, what="Pebble to start")
 
     def stop(self) -> None:
         if self._process is not None:

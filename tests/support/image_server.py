@@ -16,6 +16,7 @@ import pytest
 from api.server.app import App
 from api.server.routers import image as image_routes
 from api.server.routers import registry as registry_routes
+from tests.support.waiting import DEADLINE_S
 from tests.unit.images.archives import TestImage
 from tests.unit.images.conftest import Host
 from tests.unit.registry.server import RegistryServer
@@ -58,7 +59,7 @@ class Client:
             stdout=asyncio.subprocess.PIPE,
             stderr=asyncio.subprocess.PIPE,
         )
-        async with asyncio.timeout(60):
+        async with asyncio.timeout(DEADLINE_S):
             out, err = await process.communicate(stdin or b"")
         assert process.returncode is not None
         return process.returncode, out.decode(), err.decode()

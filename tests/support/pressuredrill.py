@@ -7,9 +7,9 @@ import shlex
 from contextlib import contextmanager
 
 from lab.paths import ROOT
-from lab.wait import until
 from tests.site import images
 from tests.support.smallhosts import FORK_BOMB, hold_memory
+from tests.support.waiting import until
 
 DEADLINE_S = 600
 SERVE = "echo ok >/tmp/index.html; exec httpd -f -p 80 -h /tmp"

@@ -191,9 +191,3 @@ def runner(tools: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Run:
             await test(node)
 
     return lambda test: netns.in_new(lambda: asyncio.run(main(test)))
-
-
-async def until(condition: Callable[[], object]) -> None:
-    async with asyncio.timeout(30):
-        while not condition():
-            await asyncio.sleep(0.02)

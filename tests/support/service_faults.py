@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from lab.lab import Lab
-from lab.wait import until
 from tests.e2e.services import Json, Swarm
 from tests.support.swarm_cli import containers
+from tests.support.waiting import DEADLINE_S, until
 
 
 def replicas(count: int) -> Json:
@@ -17,8 +17,8 @@ def total(lab: Lab, service: str) -> int:
     return sum(map(len, containers(lab, service).values()))
 
 
-def until_exact(lab: Lab, service: str, count: int, via: str = "m1", timeout_s: float = 40) -> list[Json]:
+def until_exact(lab: Lab, service: str, count: int, via: str = "m1", timeout_s: float = DEADLINE_S) -> list[Json]:
     """Until the swarm says so and the engines agree."""
     tasks = Swarm(lab, via).running(service, count, timeout_s)
-    until(lambda: total(lab, service) == count, timeout_s=30, what=f"{count} containers of {service}, no more")
+    until(lambda: total(lab, service) == count, what=f"{count} containers of {service}, no more")
     return tasks

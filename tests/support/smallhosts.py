@@ -6,10 +6,9 @@ import json
 
 from lab import cgroups
 from lab.paths import CGROUP
-from lab.wait import until
 from tests.e2e.client import Today
+from tests.support.waiting import until
 
-DEADLINE_S = 120
 DATA_ROOT = "/var/lib/shoal"
 MEMORY_BYTES = 1 << 30
 PIDS = 1500
@@ -62,7 +61,7 @@ class Host:
             statuses = [task["Status"] for task in self.tasks(service)]
             return next((status for status in statuses if text in status["State"] + status.get("Err", "")), None)
 
-        return until(find, timeout_s=DEADLINE_S, what=f"a task of {service} with {text}", interval_s=0.5)
+        return until(find, what=f"a task of {service} with {text}", interval_s=0.5)
 
     def wait_for_problem(self, check, text, why=""):
         def find():
@@ -71,4 +70,4 @@ class Host:
             of_check = [found for found in problems if found["Key"].startswith(f"{check}/")]
             return next((found for found in of_check if text in found["What"] and why in found.get("Why", "")), None)
 
-        return until(find, timeout_s=DEADLINE_S, what=f"{check}: {text}", interval_s=1)
+        return until(find, what=f"{check}: {text}", interval_s=1)

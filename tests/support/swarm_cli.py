@@ -9,9 +9,9 @@ from http.client import HTTPException
 from lab import swarm
 from lab.lab import Lab
 from lab.paths import LabError
-from lab.wait import until
 from tests.e2e.client import Docker
 from tests.e2e.services import Swarm
+from tests.support.waiting import DEADLINE_S, until
 
 HOSTS = ("m1", "m2", "m3", "w1", "w2")
 
@@ -27,7 +27,7 @@ def running_on(lab: Lab, service: str, via: str = "m1") -> Counter[str]:
     return Counter(names[task["NodeID"]] for task in found if task["Status"]["State"] == "running")
 
 
-def wait_running(lab: Lab, service: str, count: int, *, via: str = "m1", timeout_s: float = 60) -> Counter[str]:
+def wait_running(lab: Lab, service: str, count: int, *, via: str = "m1", timeout_s: float = DEADLINE_S) -> Counter[str]:
     def look() -> Counter[str] | None:
         try:
             found = running_on(lab, service, via)

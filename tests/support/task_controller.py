@@ -8,6 +8,7 @@ from contextlib import asynccontextmanager
 
 from api.types.objects import Task, TaskState, TaskStatus
 from base.clock import SystemClock
+from tests.support.waiting import DEADLINE_S
 from tests.unit.exec.engine import FakeEngine
 from worker.exec.barrier import StartBarrier
 from worker.exec.controller import Controller
@@ -33,7 +34,7 @@ class Driven:
             self._news.notify_all()
 
     async def reaches(self, state: TaskState) -> TaskStatus:
-        async with asyncio.timeout(5), self._news:
+        async with asyncio.timeout(DEADLINE_S), self._news:
             await self._news.wait_for(lambda: any(status.state is state for status in self.reported))
         return next(status for status in self.reported if status.state is state)
 

@@ -14,10 +14,10 @@ from typing import Any
 from lab.engines import MIRROR
 from lab.lab import Lab
 from lab.paths import ROOT, LabError
-from lab.wait import until
 from tests.e2e.client import Docker, Today
 from tests.e2e.services import Json, Swarm, spec
 from tests.site import images
+from tests.support.waiting import DEADLINE_S, until
 
 # Each number goes to the first volume and then to the second: a consistent copy has at most one more in the first.
 WRITER = """
@@ -72,7 +72,7 @@ class Writer:
         current = self.api.service(self.name)["Spec"]
         self.api.update(self.name, current | {"Labels": current["Labels"] | {name: value}})
 
-    def until(self, condition: Callable[[], Any], what: str, timeout_s: float = 90) -> Any:
+    def until(self, condition: Callable[[], Any], what: str, timeout_s: float = DEADLINE_S) -> Any:
         def look() -> Any:
             try:
                 return condition() or None

@@ -12,11 +12,10 @@ import pytest
 from lab import swarm as swarms
 from lab.lab import Lab, running
 from lab.paths import VENV_BIN, newer
-from lab.wait import until
 from tests.e2e.conftest import RUN
 from tests.e2e.services import Swarm, spec
+from tests.support.waiting import until
 
-pytestmark = pytest.mark.timeout(300)
 MANAGERS = ("m1", "m2", "m3")
 LAPTOP = "registry"
 """The lab's host without a daemon."""
@@ -59,7 +58,7 @@ def add(lab: Lab, name: str, *flags: str) -> None:
         address = Swarm(lab, host).get("/info")["Swarm"]["NodeAddr"]
         endpoint = f"--docker=host=tcp://{address}:2378,{files}"
         assert docker(lab, "default", "context", "update", endpoint, f"{name}-{host}").returncode == 0
-        until(lambda host=host: docker(lab, f"{name}-{host}", "ps").returncode == 0, timeout_s=10, what=host)
+        until(lambda host=host: docker(lab, f"{name}-{host}", "ps").returncode == 0, what=host)
 
 
 def follow_events(lab: Lab, context: str) -> subprocess.Popen[bytes]:
@@ -125,6 +124,7 @@ def test_a_refused_request_leaves_nothing(lab: Lab, words: list[str], message: s
     assert (access(lab).stdout, lab.run("m1", "test", "-e", "/run/refused").returncode) == (before, 1)
 
 
+@pytest.mark.timed
 def test_a_revoked_client_is_refused_everywhere_within_five_seconds(lab: Lab) -> None:
     add(lab, "bob")
     add(lab, "other")
@@ -154,9 +154,9 @@ def test_a_manager_that_is_cut_off_refuses_a_revoked_client_too(lab: Lab) -> Non
     try:
         stream.communicate(timeout=PROMISED_S)
         print(f"the connection ended {time.monotonic() - began:.2f} s after the partition")
-        until(lambda: access(lab, "revoke", "eve").returncode == 0, timeout_s=60, what="the revocation")
+        until(lambda: access(lab, "revoke", "eve").returncode == 0, what="the revocation")
         assert "no contact with a leader" in docker(lab, "eve-m3", "ps").stderr
     finally:
         lab.heal()
-    until(lambda: docker(lab, "ann-m3", "ps").returncode == 0, timeout_s=60, what="the manager's return")
+    until(lambda: docker(lab, "ann-m3", "ps").returncode == 0, what="the manager's return")
     assert "has been revoked" in docker(lab, "eve-m3", "ps").stderr

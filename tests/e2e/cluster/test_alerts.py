@@ -24,11 +24,11 @@ from lab import cgroups, swarm
 from lab.lab import Lab, running
 from lab.network import REGISTRY
 from lab.paths import CGROUP, VENV_BIN
-from lab.wait import until
 from tests.browser import Browser, shown
 from tests.e2e.client import Docker
 from tests.e2e.conftest import RUN
 from tests.support import alertreceiver
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.timeout(900)
 HOOK = f"http://{REGISTRY}:8099/hook"
@@ -85,7 +85,7 @@ class Drill:
                 for each in map(reports.__getitem__, names)
             )
 
-        until(runs, timeout_s=120, what=f"{names} to run", interval_s=0.5)
+        until(runs, what=f"{names} to run", interval_s=0.5)
 
     def wait_for(self, status: str, names: Mapping[str, str], timeout_s: float) -> None:
         def all_told() -> bool:
@@ -121,7 +121,7 @@ class Drill:
 
     def expect_silence(self) -> None:
         """A fault that is no longer listed cannot be sent any more, and the queue shows what is on its way."""
-        until(lambda: all(each["Severity"] != FAULT for each in self.problems()), timeout_s=60, what="no fault")
+        until(lambda: all(each["Severity"] != FAULT for each in self.problems()), what="no fault")
         (receiver,) = self.docker.http("GET", "/swarm/alerts").value["Receivers"]
         assert (self.messages(), receiver["Open"], receiver["Queued"]) == ([], [], 0)
 
@@ -129,7 +129,7 @@ class Drill:
         def look() -> dict[str, Any] | None:
             return next((each for each in self.problems() if each["What"] == f"Node {host} is down"), None)
 
-        return until(look, timeout_s=90, what=f"{host} to be down", interval_s=0.5)
+        return until(look, what=f"{host} to be down", interval_s=0.5)
 
     def leader(self) -> str:
         rows = self.docker.ok("node", "ls", "--format={{.Hostname}} {{.ManagerStatus}}").splitlines()
@@ -165,7 +165,7 @@ def drill_on(name: str, managers: int) -> Iterator[Drill]:
         found = Drill(lab)
         found.sh("registry", "touch /run/alerts.jsonl")
         with found.background("registry", sys.executable, alertreceiver.__file__, "8099", "/run/alerts.jsonl"):
-            until(lambda: lab.run("m1", "curl", "-s", HOOK).returncode == 0, timeout_s=30, what="the receiver")
+            until(lambda: lab.run("m1", "curl", "-s", HOOK).returncode == 0, what="the receiver")
             found.sh("m1", f"echo {HOOK} | {VENV_BIN / 'shoal'} alerts add hook -")
             assert found.alerts("test") == "hook: delivered\n"
             found.checked = 1

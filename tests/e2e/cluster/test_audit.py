@@ -14,11 +14,10 @@ import pytest
 from lab import swarm as swarms
 from lab.lab import Lab, running
 from lab.paths import VENV_BIN, newer
-from lab.wait import until
 from tests.e2e.conftest import RUN
 from tests.e2e.services import Swarm, spec
+from tests.support.waiting import until
 
-pytestmark = pytest.mark.timeout(300)
 PLANTED = "planted-77d0e3"
 ANN, BOB = 64001, 64002
 UI = "127.0.0.1:9400"
@@ -102,7 +101,7 @@ def test_the_identity_survives_forwarding_to_the_leader_and_to_another_node(lab:
     assert found[0]["Object"].startswith("shop_web.1.")
     assert found[0]["Summary"] == ["Cmd=echo <hidden>", *found[1]["Summary"]]
     assert (found[2]["Summary"], found[3]["Summary"][0]) == (["path=/etc/hostname"], "Env.TOKEN: added")
-    until(lambda: all(each["ID"] in files(lab, "m3") for each in found), timeout_s=60, what="the copies on m3")
+    until(lambda: all(each["ID"] in files(lab, "m3") for each in found), what="the copies on m3")
 
 
 def test_a_reader_is_denied_and_sees_no_values_of_other_nodes(lab: Lab) -> None:
@@ -185,7 +184,7 @@ def test_no_log_has_a_secret_value(lab: Lab) -> None:
     assert swarm.call("POST", "/containers/create", {"Image": "busybox", "Env": [f"={PLANTED}"]}).status >= 400
     token = swarm.get("/swarm")["JoinTokens"]["Worker"]
     assert swarm.call("POST", "/swarm/join", {"JoinToken": token, "RemoteAddrs": ["127.0.0.1"]}).status >= 400
-    until(lambda: "swarm.join" in files(lab, "m1"), timeout_s=60, what="the last entry")
+    until(lambda: "swarm.join" in files(lab, "m1"), what="the last entry")
     texts = [files(lab, host) + lab.log(host).read_text() for host in ("m1", "m2", "m3")]
     assert [each for each in (PLANTED, "cGxhbnRlZC03N2QwZTM", token) if each in "".join(texts)] == []
 
@@ -200,11 +199,10 @@ def test_who_scaled_the_service_to_0_is_known_after_the_leader_has_died(lab: Lab
     dead = leader["Description"]["Hostname"]
     other = next(host for host in ("m1", "m2", "m3") if host != dead)
     assert docker(lab, dead, ANN, "service", "scale", "-d", "shop_web=0").returncode == 0
-    until(lambda: "1 -> 0" in files(lab, other), timeout_s=60, what="the copy")
+    until(lambda: "1 -> 0" in files(lab, other), what="the copy")
     lab.power_off(dead)
     until(
         lambda: docker(lab, other, ANN, "service", "scale", "-d", "shop_web=2").returncode == 0,
-        timeout_s=90,
         what="a leader",
     )
     done = shoal(lab, other, "shop_web", "--since=1d", "--action=update", "--result=ok", "--tail=2")

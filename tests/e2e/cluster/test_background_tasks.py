@@ -11,12 +11,11 @@ from base.taskhealth import kind_of
 from lab import swarm
 from lab.lab import Lab, running
 from lab.paths import VENV_BIN
-from lab.wait import until
 from tests.e2e.client import Docker, fetch
 from tests.e2e.conftest import RUN
-from tests.support.background import DEADLINE_S, background, fail, supervised
+from tests.support.background import background, fail, supervised
+from tests.support.waiting import DEADLINE_S, until
 
-pytestmark = pytest.mark.timeout(600)
 METRICS = "127.0.0.1:9323"
 SERVER = ("busybox", "sh", "-c", "echo ok >/tmp/index.html; exec httpd -f -p 80 -h /tmp")
 HEALTH = ("--health-cmd", "test ! -e /tmp/sick", "--health-interval", "200ms", "--health-retries", "1")
@@ -52,13 +51,13 @@ def lab() -> Iterator[Lab]:
 
 def wait_serving(lab: Lab, port: int) -> None:
     url = f"http://{lab.host('m1').address}:{port}/"
-    until(lambda: lab.run("w1", "curl", "-sm2", url).stdout == "ok\n", timeout_s=DEADLINE_S, what=url)
+    until(lambda: lab.run("w1", "curl", "-sm2", url).stdout == "ok\n", what=url)
 
 
 def fail_all(lab: Lab, policy: str) -> list[str]:
     names = [name for name, task in supervised(lab, "m1").items() if task["OnFailure"] == policy]
     for name in names:
-        until(lambda: fail(lab, "m1", name), timeout_s=DEADLINE_S, what=f"{name} to be running")  # noqa: B023
+        until(lambda: fail(lab, "m1", name), what=f"{name} to be running")  # noqa: B023
     return names
 
 
@@ -72,7 +71,7 @@ def test_no_long_lived_task_lacks_a_policy(lab: Lab) -> None:
     """A task that `spawn` has started must end by itself. One that stays needs `supervise`."""
     for host in ("m1", "w1"):
         try:
-            until(lambda: not background(lab, host)["Short"], timeout_s=DEADLINE_S, what="short tasks to end")  # noqa: B023
+            until(lambda: not background(lab, host)["Short"], what="short tasks to end")  # noqa: B023
         finally:
             assert background(lab, host)["Short"] == []
 
@@ -90,9 +89,7 @@ def test_a_failure_on_a_worker_is_visible(lab: Lab) -> None:
     assert 'shoal_background_task_problems{state="failing",task="prober/probes"} 1.0' in metrics
     assert 'shoal_background_task_failures_total{task="prober/probes"} 1.0' in metrics
     manager = Docker(lab.socket("m1"))
-    until(
-        lambda: message.encode() in manager.http("GET", "/swarm/troubles").body, timeout_s=DEADLINE_S, what="a report"
-    )
+    until(lambda: message.encode() in manager.http("GET", "/swarm/troubles").body, what="a report")
 
 
 def test_work_resumes_after_each_task_has_failed(lab: Lab) -> None:
@@ -102,9 +99,9 @@ def test_work_resumes_after_each_task_has_failed(lab: Lab) -> None:
     assert set(names) <= set(supervised(lab, "m1"))
 
     docker.ok("exec", "alone", "touch", "/tmp/sick")
-    until(lambda: docker.state("alone")["Health"]["Status"] == "unhealthy", timeout_s=DEADLINE_S, what="a health check")
+    until(lambda: docker.state("alone")["Health"]["Status"] == "unhealthy", what="a health check")
     lab.run("m1", "kill", "-9", str(docker.state("alone")["Pid"]))
-    until(lambda: not docker.state("alone")["Running"], timeout_s=DEADLINE_S, what="the exit to be noticed")
+    until(lambda: not docker.state("alone")["Running"], what="the exit to be noticed")
     docker.ok(
         "service",
         "create",
@@ -122,13 +119,11 @@ def test_work_resumes_after_each_task_has_failed(lab: Lab) -> None:
     key = "/var/lib/shoal/swarm/certificates"
     until(
         lambda: lab.run("m1", "grep", "-rq", "BEGIN PRIVATE KEY", key).returncode == 1,
-        timeout_s=DEADLINE_S,
         what="a locked key",
     )
     docker.ok("swarm", "update", "--autolock=false")
     until(
         lambda: lab.run("m1", "grep", "-rq", "BEGIN PRIVATE KEY", key).returncode == 0,
-        timeout_s=DEADLINE_S,
         what="a plain key",
     )
 
@@ -147,7 +142,7 @@ def test_a_node_without_a_session_says_so(lab: Lab) -> None:
         return str(Docker(lab.socket("w1")).http("GET", "/v1.44/info").value["Swarm"]["Error"])
 
     lab.stop("m1")
-    until(lambda: "no session with a manager" in error(), timeout_s=DEADLINE_S, what="docker info to say it")
+    until(lambda: "no session with a manager" in error(), what="docker info to say it")
     assert any("no session with a manager" in text for text in doctor(lab, "w1"))
     lab.start("m1")
-    until(lambda: not error(), timeout_s=DEADLINE_S, what="the error to go")
+    until(lambda: not error(), what="the error to go")

@@ -13,9 +13,9 @@ from lab import swarm
 from lab.lab import Lab, running
 from lab.paths import VENV_BIN
 from lab.state import Distance
-from lab.wait import until
 from tests.e2e.conftest import RUN
 from tests.e2e.managers import LONG, MANAGERS, cli, label, leader, settled
+from tests.support.waiting import until
 
 SITES = [["m1", "w1"], ["m2", "w2"], ["m3"]]
 HOSTS = [name for site in SITES for name in site]
@@ -35,7 +35,7 @@ def lab() -> Iterator[Lab]:
             token = cli(found).ok("swarm", "join-token", "-q", "manager" if name in MANAGERS else "worker")
             cli(found, name).ok("swarm", "join", "--token", token, f"{address}:2377")
             assert [row["Status"] for row in swarm.nodes(found, "m1")] == ["Ready"] * count, name
-        until(lambda: settled(found, 5), timeout_s=20, what="three managers that vote")
+        until(lambda: settled(found, 5), what="three managers that vote")
         yield found
 
 
@@ -57,20 +57,20 @@ def test_a_service_is_spread_updated_and_reached_from_everywhere(lab: Lab) -> No
     every = ("--network", "app", "--stop-grace-period", "1s")
     web = ("--name", "web", *every, "--replicas", "5", "--update-parallelism", "2")
     docker.ok("service", "create", *web, "busybox", "httpd", "-f", "-h", "/etc")
-    until(lambda: hosts_of(lab, "web") == sorted(HOSTS), timeout_s=40, what="a task on each node")
+    until(lambda: hosts_of(lab, "web") == sorted(HOSTS), what="a task on each node")
     docker.ok("service", "update", "--image", "busybox:1.35", "web")
-    until(lambda: hosts_of(lab, "web", "busybox:1.35") == sorted(HOSTS), timeout_s=60, what="the update to end")
+    until(lambda: hosts_of(lab, "web", "busybox:1.35") == sorted(HOSTS), what="the update to end")
 
     # One task at one site, for all: by the gate of each node, and from a container there.
     one = ("--name", "one", *every, "--publish", "8080:80", "--constraint", "node.hostname == m3")
     docker.ok("service", "create", *one, "busybox", "httpd", "-f", "-h", "/etc")
-    until(lambda: hosts_of(lab, "one") == ["m3"], timeout_s=20, what="the task on m3")
+    until(lambda: hosts_of(lab, "one") == ["m3"], what="the task on m3")
     name = lab.run("m3", "sh", "-c", "docker exec $(docker ps -qf name=one) hostname").stdout
     assert name
     inside = "docker exec $(docker ps -qf name=web) timeout 9 wget -qO- http://one/hostname"
     for host in HOSTS:
         for ask in ("curl -s -m 9 http://127.0.0.1:8080/hostname", inside):
-            until(lambda h=host, a=ask: lab.run(h, "sh", "-c", a).stdout == name, timeout_s=20, what=f"{host}: {ask}")  # type: ignore[misc]
+            until(lambda h=host, a=ask: lab.run(h, "sh", "-c", a).stdout == name, what=f"{host}: {ask}")  # type: ignore[misc]
     docker.ok("service", "rm", "web", "one")
 
 
@@ -78,26 +78,26 @@ def test_certificates_are_renewed(lab: Lab) -> None:
     """A new root is in force when every node has a certificate of it."""
     shoald = str(VENV_BIN / "shoald")
     assert lab.run("m2", shoald, "ca", "rotate").returncode == 0
-    until(lambda: "no rotation" in lab.run("m3", shoald, "ca", "status").stdout, timeout_s=40, what="the new root")
+    until(lambda: "no rotation" in lab.run("m3", shoald, "ca", "status").stdout, what="the new root")
     assert all("certificate renewed" in lab.log(host).read_text() for host in HOSTS)
 
 
 def test_a_lost_leader_is_replaced(lab: Lab) -> None:
-    until(lambda: settled(lab, 5), timeout_s=20, what="a sound swarm")
+    until(lambda: settled(lab, 5), what="a sound swarm")
     first = leader(lab, "m1")
     assert first is not None
     others = [name for name in MANAGERS if name != first]
     lab.kill(first)
     began = time.monotonic()
-    until(lambda: label(cli(lab, others[0]), "after"), timeout_s=15, what="a write through another manager")
+    until(lambda: label(cli(lab, others[0]), "after"), what="a write through another manager")
     print(f"written {time.monotonic() - began:.1f} s after the leader was lost")
     lab.start(first)
-    until(lambda: settled(lab, 5, others[0]), timeout_s=30, what="a sound swarm")
+    until(lambda: settled(lab, 5, others[0]), what="a sound swarm")
 
 
 def test_nothing_calls_for_an_election(lab: Lab) -> None:
     """SHOAL_LONG=1: for ten minutes. No node is missed either."""
-    until(lambda: settled(lab, 5), timeout_s=30, what="a sound swarm")
+    until(lambda: settled(lab, 5), what="a sound swarm")
     before, began = elections(lab), time.monotonic()
     down = {name: lab.log(name).read_text().count("node down") for name in MANAGERS}
     while time.monotonic() - began < QUIET_S:

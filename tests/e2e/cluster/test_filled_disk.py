@@ -7,11 +7,10 @@ import pytest
 from lab import swarm
 from lab.lab import running
 from lab.state import alive
-from lab.wait import until
 from tests.e2e.conftest import RUN
-from tests.support.smallhosts import DATA_ROOT, DEADLINE_S, Host, shrink_disk
+from tests.support.smallhosts import DATA_ROOT, Host, shrink_disk
+from tests.support.waiting import until
 
-pytestmark = pytest.mark.timeout(600)
 FILL = "echo filling; dd if=/dev/zero of=/tmp/big bs=64k"
 
 
@@ -42,7 +41,7 @@ def test_an_ended_task_gives_its_layer_back_and_keeps_its_log(host):
 def test_a_task_that_takes_all_free_space_can_be_removed(host):
     host.docker.ok("build", "--tag=built", "-", stdin="FROM busybox\nRUN touch /a\nRUN touch /b\n")
     host.create("fill", "while :; do cat /dev/zero >>/tmp/big; sleep 0.05; done 2>/dev/null")
-    until(lambda: free_kb(host) == 0, timeout_s=DEADLINE_S, what="a full disk")
+    until(lambda: free_kb(host) == 0, what="a full disk")
     problem = host.wait_for_problem("disk", "is 100% full", why="the largest users are fill (")
     assert "system prune" in problem["Cure"]
 
@@ -71,12 +70,12 @@ def test_a_manager_that_restarts_on_a_full_disk_can_remove_the_task(host, how):
     filler = "while :; do cat /dev/zero >>/tmp/big; sleep 0.2; done 2>/dev/null"
     options = ("--detach", "--no-resolve-image", "--stop-grace-period=1s", "--name=fill")
     host.docker.ok("service", "create", *options, "own", "sh", "-c", filler)
-    until(lambda: free_kb(host) == 0, timeout_s=DEADLINE_S, what="a full disk")
+    until(lambda: free_kb(host) == 0, what="a full disk")
     getattr(host.lab, how)("m1")
-    until(lambda: not alive(host.lab.host("m1").daemon) and free_kb(host) == 0, timeout_s=DEADLINE_S, what="its end")
+    until(lambda: not alive(host.lab.host("m1").daemon) and free_kb(host) == 0, what="its end")
     host.lab.start("m1")
-    until(lambda: host.docker.run("service", "rm", "fill").code == 0, timeout_s=DEADLINE_S, what="the removal")
-    until(lambda: free_kb(host) > 100_000, timeout_s=DEADLINE_S, what="free space")
+    until(lambda: host.docker.run("service", "rm", "fill").code == 0, what="the removal")
+    until(lambda: free_kb(host) > 100_000, what="free space")
 
 
 def test_a_manager_that_waits_for_its_disk_can_prune(host):
@@ -86,8 +85,8 @@ def test_a_manager_that_waits_for_its_disk_can_prune(host):
     assert host.lab.run("m1", "sh", "-c", without_reserve).returncode == 0
     host.lab.run("m1", "sh", "-c", f"cat /dev/zero >{DATA_ROOT}/filler")
     host.lab.start("m1")
-    until(lambda: "waits for its disk" in host.docker.run("node", "ls").err, timeout_s=DEADLINE_S, what="the error")
+    until(lambda: "waits for its disk" in host.docker.run("node", "ls").err, what="the error")
     assert "bridge" in host.docker.ok("network", "ls")
     host.docker.ok("network", "prune", "--force")
     host.docker.ok("system", "prune", "--force")
-    until(lambda: host.docker.run("node", "ls").code == 0, timeout_s=DEADLINE_S, what="the manager")
+    until(lambda: host.docker.run("node", "ls").code == 0, what="the manager")

@@ -15,12 +15,11 @@ from base.clock import parse_time
 from lab import swarm as swarms
 from lab.lab import Lab, running
 from lab.paths import VENV_BIN
-from lab.wait import until
 from tests.browser import Browser, Tab, shown
 from tests.e2e.conftest import RUN
 from tests.e2e.services import NS, Json, Swarm, spec
+from tests.support.waiting import until
 
-pytestmark = pytest.mark.timeout(300)
 HARM = "<img src=x onerror=window.harmed=1>"
 CRASH = (
     "n=$(($(cat /runs/n || echo 0) + 1)); echo $n >/runs/n; date +%s >/runs/at$n; "
@@ -49,10 +48,10 @@ def lab() -> Iterator[Lab]:
         def runs() -> int:
             return int(found.run("w1", "cat", "/var/lib/shoal/volumes/runs/_data/n").stdout or 0)
 
-        until(lambda: runs() > CRASHES, timeout_s=90, what="crashes")
+        until(lambda: runs() > CRASHES, what="crashes")
         swarm.running("web", 3)
         swarm.remove("shop_worker")
-        until(lambda: "shop_worker" not in found.docker("w1", "ps", "-a"), timeout_s=60, what="no containers")
+        until(lambda: "shop_worker" not in found.docker("w1", "ps", "-a"), what="no containers")
         yield found
 
 
@@ -99,7 +98,7 @@ async def test_the_service_page_has_charts_at_once_and_is_not_green_beside_error
         lab.run("w1", "curl", "-sm2", "-HHost:web.test", f"http://{lab.host('m1').address}/")
         return any(Swarm(lab).get("/swarm/rates?service=web")["ErrorsPerSecond"])
 
-    until(errors, timeout_s=90, what="a sample with errors")
+    until(errors, what="a sample with errors")
     assert Swarm(lab).get("/swarm/rates?service=web")["MemoryBytes"][-1] > 0
     await tab.until("document.querySelector('.services a[href=\"http://web.test\"]')?.innerText")
     await tab.click("table a", "web")
@@ -162,10 +161,10 @@ def test_the_history_survives_a_restart_of_all_managers(lab: Lab) -> None:
     def problems() -> list[bool]:
         return [each["Ongoing"] for each in swarm.get("/swarm/timeline?service=stuck&kind=problem")["Entries"]]
 
-    until(lambda: problems() == [True], timeout_s=60, what="a problem")
+    until(lambda: problems() == [True], what="a problem")
     until_s = int(time.time())
     swarm.remove("stuck")
-    until(lambda: problems() == [False], timeout_s=120, what="the end of the problem")
+    until(lambda: problems() == [False], what="the end of the problem")
     before, rates = history(), swarm.get("/swarm/rates?node=m1")["MemoryBytes"]
     for act in (lab.stop, lab.start):
         for host in ("m1", "m2", "w1"):

@@ -9,10 +9,10 @@ import pytest
 from lab import swarm as swarms
 from lab.lab import running
 from lab.paths import VENV_BIN
-from lab.wait import until
 from tests.e2e.conftest import RUN
 from tests.e2e.services import Swarm, spec
 from tests.releases import V0_2_0, unpack
+from tests.support.waiting import until
 
 
 @pytest.mark.thorough
@@ -33,7 +33,7 @@ def test_its_logs_are_filtered_by_the_client_and_its_rates_are_missing(tmp_path:
             assert done.returncode == 0, done.stderr
             return sorted(done.stdout.splitlines()) == ["web@m1 | wanted", "web@w1 | wanted"]
 
-        until(printed, timeout_s=30, what="one line of each node")
+        until(printed, what="one line of each node")
         assert swarm.get("/swarm/rates?service=web")["Missing"] == [
             {"Node": "w1", "Reason": "it runs an older release"}
         ]

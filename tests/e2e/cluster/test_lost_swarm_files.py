@@ -18,9 +18,9 @@ import pytest
 from lab import swarm
 from lab.hosts import host_lib
 from lab.lab import Lab, running
-from lab.wait import until
 from tests.e2e.conftest import RUN
 from tests.e2e.managers import LONG, MANAGERS, cli, label, settled
+from tests.support.waiting import until
 
 pytestmark = [pytest.mark.timeout(600 if LONG else 60), pytest.mark.thorough]
 
@@ -68,7 +68,7 @@ def swarms() -> Iterator[Lab]:
         for via in ("m1", ALONE):
             cli(lab, via).ok("service", "create", "--name", "kept", "--mode", "global", "busybox", "sleep", "1d")
         for host in HOSTS:
-            until(lambda h=host: containers(lab, h) or None, timeout_s=30, what=f"a task on {host}")  # type: ignore[misc]
+            until(lambda h=host: containers(lab, h) or None, what=f"a task on {host}")  # type: ignore[misc]
             shutil.copytree(state_dir(lab, host), older(lab, host), ignore=shutil.ignore_patterns("raft.db*"))
             if host != WORKER:
                 with closing(sqlite3.connect(state_dir(lab, host) / "raft.db")) as log:
@@ -76,7 +76,7 @@ def swarms() -> Iterator[Lab]:
         for number in range(3):
             assert label(cli(lab), str(number))
             cli(lab, ALONE).ok("service", "create", "--name", f"later{number}", "busybox", "sleep", "1d")
-        until(lambda: len(containers(lab, ALONE)) == 4, timeout_s=30, what="the later tasks")
+        until(lambda: len(containers(lab, ALONE)) == 4, what="the later tasks")
         yield lab
 
 
@@ -129,7 +129,7 @@ def test_a_lost_file_costs_no_container_and_no_swarm(swarms: Lab, host: str, nam
     for path in sorted(directory.glob(f"{name}*")) if name == RECORDS else [directory / name]:
         spoil(path, how, older(swarms, host) / name)
     swarms.start(host)
-    until(lambda: told(swarms, host)[0] != "pending", timeout_s=30, what="an answer")
+    until(lambda: told(swarms, host)[0] != "pending", what="an answer")
     state, error = told(swarms, host)
     if host == ALONE and state == "error":  # nobody else has its log
         assert name in LOG
@@ -141,7 +141,7 @@ def test_a_lost_file_costs_no_container_and_no_swarm(swarms: Lab, host: str, nam
         shutil.rmtree(directory)
         whole.rename(directory)
         swarms.start(host)
-    until(lambda: back(swarms, host), timeout_s=30, what=f"{host} to be back")
+    until(lambda: back(swarms, host), what=f"{host} to be back")
     if (host, name, how, end) == (MANAGER, "raft.db", "older", "stop"):
         assert list(directory.glob("raft.db.unused-*")), "it must not go on as the member that it was"
     shutil.rmtree(whole, ignore_errors=True)

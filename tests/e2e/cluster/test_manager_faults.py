@@ -22,11 +22,11 @@ from lab.hosts import host_lib
 from lab.lab import Lab, running
 from lab.paths import ROOT, TOOLS, LabError, program
 from lab.state import alive
-from lab.wait import until
 from tests.e2e.client import Docker
 from tests.e2e.conftest import RUN
 from tests.e2e.managers import HELPERS, LONG, MANAGERS, altered, cli, label, leader, mark, until_settled
 from tests.e2e.services import spec
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.timeout(600 if LONG else 120)
 KIB = 1024
@@ -70,7 +70,7 @@ def lab() -> Iterator[Lab]:
 @pytest.fixture
 def three(lab: Lab) -> Iterator[Lab]:
     """Three managers, all well; put right again afterwards."""
-    until_settled(lab, 3, timeout_s=60)
+    until_settled(lab, 3)
     yield lab
     lab.heal()
     for name in MANAGERS:
@@ -79,11 +79,11 @@ def three(lab: Lab) -> Iterator[Lab]:
         if not alive(lab.host(name).daemon):
             lab.start(name, env=faked_time())
     docker = cli(lab)
-    until(lambda: leader(lab, "m1"), timeout_s=30, what="a leader")
+    until(lambda: leader(lab, "m1"), what="a leader")
     remove_joined(lab)
     if left := docker.ok("service", "ls", "-q").split():
         for service in left:
-            until(lambda s=service: remove_service(lab, s), timeout_s=60, what="a service to be removed")  # type: ignore[misc]
+            until(lambda s=service: remove_service(lab, s), what="a service to be removed")  # type: ignore[misc]
 
 
 def remove_service(lab: Lab, service: str) -> bool:
@@ -91,7 +91,7 @@ def remove_service(lab: Lab, service: str) -> bool:
 
 
 def first_and_others(lab: Lab) -> tuple[str, list[str]]:
-    first = until(lambda: leader(lab, "m1"), timeout_s=20, what="a leader")
+    first = until(lambda: leader(lab, "m1"), what="a leader")
     return first, [name for name in MANAGERS if name != first]
 
 
@@ -120,11 +120,10 @@ def write_until_it_fails(lab: Lab, host: str, via: str, size: int) -> set[str]:
 def comes_back_with(lab: Lab, host: str, acknowledged: set[str]) -> None:
     lab.stop(host)
     lab.start(host, env=faked_time())
-    until_settled(lab, 3, timeout_s=30)
+    until_settled(lab, 3)
     assert acknowledged <= set(cli(lab, host).ok("service", "ls", "--format", "{{.Name}}").split())
 
 
-@pytest.mark.timeout(400)
 def test_the_leaders_disk_is_full(three: Lab) -> None:
     first, others = first_and_others(three)
     cli(three, first).ok("run", "-d", "--name", "bystander", "busybox", "sleep", "1d")
@@ -133,7 +132,7 @@ def test_the_leaders_disk_is_full(three: Lab) -> None:
     assert three.run(first, "sh", "-c", shrink).returncode == 0
     acknowledged = write_until_it_fails(three, first, others[0], 200 * KIB)
     assert "no space left on /var/lib/shoal" in swarm_error(three, first)
-    until(lambda: leader(three, others[0]) in others, timeout_s=10, what="another leader")
+    until(lambda: leader(three, others[0]) in others, what="another leader")
     assert label(cli(three, others[1]), "full")
     # Its containers and its API go on, and say what is wrong.
     assert cli(three, first).ok("ps", "--format", "{{.Names}}") == "bystander"
@@ -144,7 +143,7 @@ def test_the_leaders_disk_is_full(three: Lab) -> None:
     three.start(first, env=faked_time())
     assert "no space left" in swarm_error(three, first)
     assert three.run(first, "mount", "-o", "remount,size=4g", "/var/lib/shoal").returncode == 0
-    until_settled(three, 3, timeout_s=30)
+    until_settled(three, 3)
     assert acknowledged <= set(cli(three, first).ok("service", "ls", "--format", "{{.Name}}").split())
     cli(three, first).ok("rm", "-f", "bystander")
 
@@ -163,7 +162,6 @@ def failing_fsync(lab: Lab, host: str) -> Iterator[None]:
         ]
         until(
             lambda: all(f"TracerPid:\t{tracer.pid}\n" in status.read_text() for status in traced if status.exists()),
-            timeout_s=10,
             what="the engine to be traced",
         )
         yield
@@ -177,7 +175,7 @@ def test_the_leaders_fsync_fails(three: Lab) -> None:
     with failing_fsync(three, first):
         acknowledged = write_until_it_fails(three, first, others[0], 10)
         assert "disk I/O error" in swarm_error(three, first)
-        until(lambda: leader(three, others[0]) in others, timeout_s=10, what="another leader")
+        until(lambda: leader(three, others[0]) in others, what="another leader")
         assert label(cli(three, others[1]), "fsync")
     comes_back_with(three, first, acknowledged)
 
@@ -206,13 +204,13 @@ def remove_joined(lab: Lab) -> None:
             cli(lab).http("DELETE", f"/v1.24/nodes/{node}?force=1")
         return not left
 
-    until(gone, timeout_s=60, what="the nodes that joined to be removed")
+    until(gone, what="the nodes that joined to be removed")
 
 
 def rotated(docker: Docker) -> str:
     """The new worker token; asked for again when fifty joins on a busy machine have cost the leader."""
     rotate = ("swarm", "join-token", "--rotate", "-q", "worker")
-    return until(lambda: docker.run(*rotate).out.strip() or None, timeout_s=60, what="the token to be rotated")
+    return until(lambda: docker.run(*rotate).out.strip() or None, what="the token to be rotated")
 
 
 def test_a_token_is_rotated_while_fifty_nodes_join(three: Lab) -> None:
@@ -256,20 +254,19 @@ def test_the_leaders_clock_jumps_by_an_hour_and_back(three: Lab) -> None:
     def tasks() -> list[str]:
         return sorted(line.split()[0] for line in docker.run(*shown).out.splitlines() if line.split()[1] == "Running")
 
-    before = until(lambda: tasks() if len(tasks()) == 3 else None, timeout_s=30, what="the tasks to run")
+    before = until(lambda: tasks() if len(tasks()) == 3 else None, what="the tasks to run")
     token = docker.ok("swarm", "join-token", "-q", "worker")
     for hours in (1, -1, 0):
         set_clock(three, first, hours * 3600)
         until(
-            lambda h=hours: abs(clock_of(three, first) - time.time() - h * 3600) < 60,  # type: ignore[misc]
-            timeout_s=15,
+            lambda h=hours: abs(clock_of(three, first) - time.time() - h * 3600) < 60,
             what="the clock to jump",
         )
         for number in range(30):
             value = f"{hours}.{number}"
             assert label(docker, value)
             assert mark(cli(three, first)) == value
-            until_settled(three, 3, others[1], timeout_s=20)
+            until_settled(three, 3, others[1])
         if leader(three, others[0]) != first:
             print("another manager leads: a jump alone is no reason, a machine under load may be")
         # A certificate from that clock is good for the others, and one of theirs for it.
@@ -277,7 +274,7 @@ def test_the_leaders_clock_jumps_by_an_hour_and_back(three: Lab) -> None:
             (outcome,) = join_many(three, via, token, again_at=again_at)
             assert "id" in outcome, (hours, outcome)
         remove_joined(three)
-    assert until(lambda: tasks() or None, timeout_s=20, what="the tasks to be listed") == before
+    assert until(lambda: tasks() or None, what="the tasks to be listed") == before
 
 
 @pytest.mark.thorough
@@ -292,7 +289,7 @@ def test_managers_are_upgraded_one_after_the_other(three: Lab) -> None:
             three.start(name, program=altered(how), env=faked_time())
         else:
             three.start(name, env=faked_time())
-        until_settled(three, 3, timeout_s=30)
+        until_settled(three, 3)
         for via in MANAGERS:
             assert label(cli(three, via), f"{number}.{via}")
             assert {mark(cli(three, other)) for other in MANAGERS} == {f"{number}.{via}"}
@@ -302,7 +299,7 @@ def test_managers_are_upgraded_one_after_the_other(three: Lab) -> None:
             def running_tasks() -> bool:
                 return cli(three).run("service", "ls", "--format", "{{.Replicas}}").out.strip() == "6/6"
 
-            until(running_tasks, timeout_s=30, what="six tasks")
+            until(running_tasks, what="six tasks")
             cli(three).ok("service", "rm", "mixed")
     for name in ("m1", "m3") if LONG else ():
         three.stop(name)
@@ -325,7 +322,7 @@ def write_bulk(lab: Lab, via: str, number: int, size: int, turn: int) -> None:
         path = f"/v1.24/services/{name}/update?version={found.value['Version']['Index']}"
         return cli(lab, via).http("POST", path, body).status == 200
 
-    until(written, timeout_s=60, what="a write")
+    until(written, what="a write")
 
 
 def test_a_slow_follower_catches_up_by_a_snapshot(three: Lab) -> None:
@@ -365,7 +362,7 @@ def test_certificates_of_a_minute_are_renewed_twice_under_write_load() -> None:
             role = "worker" if name == "w1" else "manager"
             token = cli(lab).ok("swarm", "join-token", "-q", role)
             cli(lab, name).ok("swarm", "join", "--token", token, f"{address}:2377")
-        until_settled(lab, 4, timeout_s=30)
+        until_settled(lab, 4)
         cli(lab).ok("service", "create", "--name", "steady", "--mode", "global", "busybox", "sleep", "1d")
         began, count, failed = time.monotonic(), 0, []
         while time.monotonic() - began < 2.5 * life_s:
@@ -388,14 +385,14 @@ def test_five_managers_lose_two() -> None:
         swarm.form(lab)
         names = [f"m{number}" for number in range(1, 6)]
         for turn in range(3):
-            until_settled(lab, 5, reachable=5, timeout_s=30)
+            until_settled(lab, 5, reachable=5)
             first = leader(lab, "m1")
             lost = [first, next(name for name in names if name != first)]
             kept = [name for name in names if name not in lost]
             for name in lost:
                 assert name is not None
                 lab.kill(name)
-            until(lambda k=kept: leader(lab, k[0]) in k, timeout_s=10, what="a leader among three")  # type: ignore[misc]
+            until(lambda k=kept: leader(lab, k[0]) in k, what="a leader among three")  # type: ignore[misc]
             assert label(cli(lab, kept[1]), str(turn))
             third = kept.pop()
             lab.kill(third)
@@ -404,4 +401,4 @@ def test_five_managers_lose_two() -> None:
                 assert name is not None
                 lab.start(name)
             # What was refused for want of a response may have been done.
-            until(lambda k=kept, t=turn: mark(cli(lab, k[0])) in (str(t), "never"), timeout_s=20, what="the label")  # type: ignore[misc]
+            until(lambda k=kept, t=turn: mark(cli(lab, k[0])) in (str(t), "never"), what="the label")  # type: ignore[misc]

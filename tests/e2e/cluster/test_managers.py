@@ -13,10 +13,10 @@ import pytest
 from lab import swarm
 from lab.lab import Lab, running
 from lab.paths import VENV_BIN, program
-from lab.wait import until
 from tests.e2e.conftest import RUN
 from tests.e2e.managers import LONG, MANAGERS, altered, cli, label, leader, mark, settled, sound, until_settled
 from tests.linearizability.run import run
+from tests.support.waiting import until
 
 
 @pytest.fixture(scope="module")
@@ -48,7 +48,7 @@ def test_a_paused_leader_is_replaced_and_told_so_when_it_wakes(three: Lab) -> No
     three.kill(first, signal.SIGSTOP)
     paused = time.monotonic()
     try:
-        until(lambda: leader(three, others[0]) in others, timeout_s=10, what="another leader")
+        until(lambda: leader(three, others[0]) in others, what="another leader")
         assert label(cli(three, others[1]), "paused")
         while LONG and time.monotonic() - paused < 30:
             assert label(cli(three, others[1]), "paused")
@@ -66,14 +66,15 @@ def test_a_leader_that_is_heard_by_nobody_or_hears_nobody_leads_no_more(three: L
         pair = ([first], others) if direction == "mute" else (others, [first])
         three.partition(*pair, one_way=True)
         try:
-            until(lambda o=others: leader(three, o[0]) in o, timeout_s=15, what="another leader")  # type: ignore[misc]
+            until(lambda o=others: leader(three, o[0]) in o, what="another leader")  # type: ignore[misc]
             assert label(cli(three, others[1]), direction)
         finally:
             three.heal()
-        until_settled(three, 4, timeout_s=30)
+        until_settled(three, 4)
         assert mark(cli(three, first)) == direction
 
 
+@pytest.mark.timed
 def test_what_node_ls_and_info_say_of_a_dead_manager_is_true_within_five_seconds(three: Lab) -> None:
     first = leader(three, "m1")
     victim = next(name for name in MANAGERS if name != first)
@@ -97,10 +98,10 @@ def test_all_managers_die_at_once_and_come_back_in_any_order(three: Lab) -> None
         three.kill(name)
     for name in ("m3", "m1"):
         three.start(name)
-    until(lambda: leader(three, "m1"), timeout_s=15, what="a leader of two")
+    until(lambda: leader(three, "m1"), what="a leader of two")
     assert mark(cli(three, "m3")) == "before"
     three.start("m2")
-    until_settled(three, 4, timeout_s=30)
+    until_settled(three, 4)
 
 
 def test_a_manager_that_lost_its_disk_joins_anew(three: Lab) -> None:
@@ -111,8 +112,8 @@ def test_a_manager_that_lost_its_disk_joins_anew(three: Lab) -> None:
     token = cli(three).ok("swarm", "join-token", "-q", "manager")
     cli(three, "m3").ok("swarm", "join", "--token", token, f"{three.host('m1').address}:2377")
     cli(three).ok("node", "demote", old)
-    until(lambda: cli(three).run("node", "rm", "--force", old).code == 0, timeout_s=30, what="the old record to go")
-    until_settled(three, 4, timeout_s=30)
+    until(lambda: cli(three).run("node", "rm", "--force", old).code == 0, what="the old record to go")
+    until_settled(three, 4)
 
 
 def test_the_leader_is_demoted_while_a_worker_is_promoted_and_both_change_back(three: Lab) -> None:
@@ -128,23 +129,23 @@ def test_the_leader_is_demoted_while_a_worker_is_promoted_and_both_change_back(t
         roles = {row["Hostname"]: row["ManagerStatus"] for row in swarm.nodes(three, others[0])}
         return roles[first] == "" and roles["w1"] in ("Reachable", "Leader")
 
-    until(changed, timeout_s=30, what="the roles to be exchanged")
-    until(lambda: cli(three, "w1").run("node", "ls").code == 0, timeout_s=15, what="the new manager to answer")
+    until(changed, what="the roles to be exchanged")
+    until(lambda: cli(three, "w1").run("node", "ls").code == 0, what="the new manager to answer")
     assert cli(three, first).bad("node", "ls").err
     for verb, name in (("promote", first), ("demote", "w1")):
-        until(lambda v=verb, n=name: cli(three, others[0]).run("node", v, n).code == 0, timeout_s=15, what=verb)  # type: ignore[misc]
-    until_settled(three, 4, others[0], timeout_s=30)
+        until(lambda v=verb, n=name: cli(three, others[0]).run("node", v, n).code == 0, what=verb)  # type: ignore[misc]
+    until_settled(three, 4, others[0])
 
 
 def test_a_manager_that_was_let_go_and_then_killed_comes_back_as_a_worker(three: Lab) -> None:
     """Its log went when the others let it go; the certificate that says so had not come yet."""
     docker = cli(three)
     # The last test's demotion still changes the node.
-    until(lambda: docker.run("node", "promote", "w1").code == 0, timeout_s=15, what="promote")
-    until(lambda: cli(three, "w1").run("node", "ls").code == 0, timeout_s=30, what="the new manager to answer")
+    until(lambda: docker.run("node", "promote", "w1").code == 0, what="promote")
+    until(lambda: cli(three, "w1").run("node", "ls").code == 0, what="the new manager to answer")
     three.kill("w1")
     assert three.run("w1", "sh", "-c", "rm /var/lib/shoal/swarm/raft.db*").returncode == 0
-    until(lambda: docker.run("node", "demote", "w1").code == 0, timeout_s=15, what="demote")
+    until(lambda: docker.run("node", "demote", "w1").code == 0, what="demote")
     three.start("w1")
 
     def works() -> bool:
@@ -152,7 +153,7 @@ def test_a_manager_that_was_let_go_and_then_killed_comes_back_as_a_worker(three:
         told = json.loads(cli(three, "w1").ok("info", "--format", "{{json .Swarm}}"))
         return (told["LocalNodeState"], told["ControlAvailable"]) == ("active", False)
 
-    until(lambda: works() and settled(three, 4), timeout_s=30, what="w1 to be a worker")
+    until(lambda: works() and settled(three, 4), what="w1 to be a worker")
 
 
 def test_a_join_is_no_success_before_the_node_can_work(three: Lab) -> None:
@@ -162,7 +163,7 @@ def test_a_join_is_no_success_before_the_node_can_work(three: Lab) -> None:
     follower = next(name for name in MANAGERS if name != first)
     worker = cli(three, "w1")
     # A test before may have had it demoted: it hears of that a moment later.
-    until(lambda: worker.run("swarm", "leave").code == 0, timeout_s=10, what="w1 to leave as a worker")
+    until(lambda: worker.run("swarm", "leave").code == 0, what="w1 to leave as a worker")
     cli(three).ok("node", "rm", "--force", "w1")
     three.stop("w1")
     three.start("w1", program=altered("hasty"))
@@ -174,10 +175,10 @@ def test_a_join_is_no_success_before_the_node_can_work(three: Lab) -> None:
     state = ("info", "--format", "{{.Swarm.LocalNodeState}}")
     assert worker.ok(*state) == "pending"
     three.heal()
-    until(lambda: worker.ok(*state) == "active", timeout_s=20, what="the node to come in all the same")
+    until(lambda: worker.ok(*state) == "active", what="the node to come in all the same")
     three.stop("w1")
     three.start("w1")
-    until_settled(three, 4, timeout_s=30)
+    until_settled(three, 4)
 
 
 def renumber(lab: Lab, host: str, old: str, new: str) -> None:
@@ -199,12 +200,12 @@ def test_a_manager_that_moves_is_found_at_its_new_address(three: Lab) -> None:
             found = cli(three).run("node", "inspect", "--format", "{{.ManagerStatus.Addr}}", "m2").out.strip()
             return found == f"{new}:2377" and settled(three, 4)
 
-        until(moved, timeout_s=30, what="the others to know the new address")
+        until(moved, what="the others to know the new address")
     finally:
         three.stop("m2")
         renumber(three, "m2", new, old)
         three.start("m2")
-    until_settled(three, 4, timeout_s=30)
+    until_settled(three, 4)
 
 
 def root_ca(lab: Lab, host: str, command: str) -> str:
@@ -222,17 +223,15 @@ def test_the_root_is_replaced_while_a_worker_is_off_and_the_leader_dies(three: L
     old = cli(three).ok("swarm", "join-token", "-q", "worker").split("-")[2]
     three.kill("w1")
     assert old in root_ca(three, others[0], "rotate")
-    until(
-        lambda: "certificate: w1\n" in root_ca(three, others[1], "status"), timeout_s=20, what="all but one to follow"
-    )
+    until(lambda: "certificate: w1\n" in root_ca(three, others[1], "status"), what="all but one to follow")
     three.kill(first)
-    until(lambda: leader(three, others[0]) in others, timeout_s=10, what="another leader")
+    until(lambda: leader(three, others[0]) in others, what="another leader")
     assert label(cli(three, others[1]), "between two roots")
     three.start("w1")
-    until(lambda: "no rotation" in root_ca(three, others[0], "status"), timeout_s=20, what="the rotation to end")
+    until(lambda: "no rotation" in root_ca(three, others[0], "status"), what="the rotation to end")
     # The one that was off at the end knows the end only now.
     three.start(first)
-    until_settled(three, 4, timeout_s=30)
+    until_settled(three, 4)
     new = cli(three).ok("swarm", "join-token", "-q", "worker").split("-")[2]
     assert new != old
 
@@ -241,7 +240,7 @@ def test_the_root_is_replaced_while_a_worker_is_off_and_the_leader_dies(three: L
         return three.run(host, "cat", path).stdout.count("BEGIN CERTIFICATE") == 1
 
     for name in (*MANAGERS, "w1"):
-        until(lambda n=name: one_root(n), timeout_s=10, what="the old root to be forgotten")  # type: ignore[misc]
+        until(lambda n=name: one_root(n), what="the old root to be forgotten")  # type: ignore[misc]
     assert label(cli(three, first), "after it")
 
 
@@ -275,11 +274,11 @@ def test_the_majority_is_lost_for_good_and_one_begins_anew(three: Lab) -> None:
         three.start(name)
     for name in ("m2", "m3"):
         shown = ("info", "--format", "{{.Swarm.LocalNodeState}} {{.Swarm.ControlAvailable}}")
-        until(lambda n=name, s=shown: cli(three, n).ok(*s) == "active false", timeout_s=45, what="a worker")  # type: ignore[misc]
-    until_settled(three, 4, reachable=1, timeout_s=40)
+        until(lambda n=name, s=shown: cli(three, n).ok(*s) == "active false", what="a worker")  # type: ignore[misc]
+    until_settled(three, 4, reachable=1)
     # The nodes' records still change, and the CLI names the version that it has read.
-    until(lambda: docker.run("node", "promote", "m2", "m3").code == 0, timeout_s=15, what="both to be promoted")
-    until_settled(three, 4, timeout_s=30)
+    until(lambda: docker.run("node", "promote", "m2", "m3").code == 0, what="both to be promoted")
+    until_settled(three, 4)
     docker.ok("service", "rm", "kept")
 
 
@@ -298,7 +297,7 @@ def test_two_nodes_join_while_a_third_is_removed(three: Lab) -> None:
         removal = pool.submit(docker.run, "node", "rm", "--force", gone["w1"])
         done = [each.result() for each in (*joins, removal)]
     assert [each.code for each in done] == [0, 0, 0], [each.err for each in done]
-    until(lambda: docker.run("node", "rm", "--force", gone["m3"]).code == 0, timeout_s=30, what="the old m3 to go")
-    until_settled(three, 4, reachable=4, timeout_s=30)
+    until(lambda: docker.run("node", "rm", "--force", gone["m3"]).code == 0, what="the old m3 to go")
+    until_settled(three, 4, reachable=4)
     docker.ok("node", "demote", "w1")
-    until_settled(three, 4, timeout_s=30)
+    until_settled(three, 4)

@@ -9,10 +9,10 @@ import pytest
 from lab import hosts
 from lab.lab import running
 from lab.paths import VENV_BIN, tool_environment
-from lab.wait import until
 from tests.e2e.conftest import RUN
 from tests.integration.sshhost import SSHD
 from tests.support.laptop import Laptop
+from tests.support.waiting import until
 
 _SSHD = """
 set -e
@@ -44,11 +44,10 @@ def laptop(lab, tmp_path):
         lab.provide_wireguard(name)
         command = lab.command(name, ["unshare", "--mount", "sh", "-c", _SSHD, str(SSHD), made.public_key, path])
         subprocess.run(command, env=tool_environment(), stdin=subprocess.DEVNULL, check=True, timeout=60)
-        until((hosts.host_run(lab.name, name) / "sshd.pid").exists, timeout_s=30, what=f"sshd on {name}")
+        until((hosts.host_run(lab.name, name) / "sshd.pid").exists, what=f"sshd on {name}")
     return made
 
 
-@pytest.mark.timeout(400)
 def test_hosts_are_added_and_removed_without_losing_data(lab, laptop):
     m1, w1, w2 = (f"root@{lab.host(name).address}" for name in ("m1", "w1", "w2"))
 

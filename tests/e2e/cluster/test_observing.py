@@ -18,10 +18,10 @@ import pytest
 from lab import swarm
 from lab.lab import Lab, running
 from lab.paths import VENV_BIN
-from lab.wait import until
 from tests.browser import Browser, shown
 from tests.e2e.conftest import RUN
 from tests.e2e.managers import MANAGERS, cli, leader, settled, sound, until_settled
+from tests.support.waiting import until
 
 EVENTS_S = 10.0
 METRICS = "127.0.0.1:9323"
@@ -141,7 +141,7 @@ async def test_page_doctor_and_metrics_tell_the_same_of_services_and_disks(three
     create(three, "waits", SLEEPS, TaskTemplate=nowhere)
     update = {"Parallelism": 1, "FailureAction": "pause", "Monitor": 5_000_000_000}
     spec = create(three, "stuck", SLEEPS, UpdateConfig=update)
-    until(lambda: "1/1" in cli(three).ok("service", "ls", "--filter", "name=stuck"), timeout_s=30, what="its task")
+    until(lambda: "1/1" in cli(three).ok("service", "ls", "--filter", "name=stuck"), what="its task")
     spec["TaskTemplate"]["ContainerSpec"] = BROKEN
     version = cli(three).http("GET", "/v1.44/services/stuck").value["Version"]["Index"]
     post(three, f"/services/stuck/update?version={version}", spec)
@@ -166,7 +166,7 @@ async def test_page_doctor_and_metrics_tell_the_same_of_services_and_disks(three
             said = cli(three).ok("service", "ps", "--no-trunc", "--format", "{{.Error}}", "crashes")
             return said if re.search(r'^"exits with code 3 .*, \d+ times in \d+ \w+"$', said, re.MULTILINE) else None
 
-        said = until(looped, timeout_s=30, what="the crash loop to be listed")
+        said = until(looped, what="the crash loop to be listed")
         assert '"task: non-zero exit (3)"' in said.splitlines()
     finally:
         three.run("w1", "mount", "-o", "remount,size=64g", DATA)
@@ -195,7 +195,7 @@ def test_another_leader_is_reported_by_those_that_are_left(three: Lab) -> None:
     until(lambda: [reached(host) for host in others] == [["unreachable"]] * 2, timeout_s=EVENTS_S, what="who is gone")
     three.start(first)
     both = ["unreachable", "reachable"]
-    until(lambda: [reached(host) for host in others] == [both] * 2, timeout_s=30, what="who is back")
+    until(lambda: [reached(host) for host in others] == [both] * 2, what="who is back")
 
 
 def doctor(lab: Lab, host: str) -> tuple[int, dict[str, list[str]]]:
@@ -223,13 +223,13 @@ def test_the_doctor_names_who_is_gone_and_who_hangs(three: Lab) -> None:
     three.kill(victim, signal.SIGSTOP)
     others = [name for name in MANAGERS if name != victim]
     try:
-        until(lambda: not settled(three, 4, others[0]), timeout_s=30, what="the swarm to see it")
+        until(lambda: not settled(three, 4, others[0]), what="the swarm to see it")
 
         def told_dead(host: str) -> bool:
             return any(text.startswith("Node w1 is down") for text in doctor(three, host)[1].get("nodes", []))
 
         for host in others:
-            until(partial(told_dead, host), timeout_s=60, what=f"the dead node to be told on {host}")
+            until(partial(told_dead, host), what=f"the dead node to be told on {host}")
         status, found = doctor(three, others[1])
         assert status == 1
         assert any(f"manager {victim} at" in text for text in found["managers"])
@@ -243,7 +243,7 @@ def test_the_doctor_names_who_is_gone_and_who_hangs(three: Lab) -> None:
 @pytest.mark.thorough
 def test_the_doctor_tells_a_lost_majority(three: Lab) -> None:
     three.partition(["m1"], ["m2", "m3", "w1"])
-    until(lambda: leader(three, "m1") is None, timeout_s=30, what="m1 to be without a leader")
+    until(lambda: leader(three, "m1") is None, what="m1 to be without a leader")
     status, found = doctor(three, "m1")
     assert status == 1
     assert [text.partition(":")[0] for text in found["managers"]][-1] == "the swarm cannot accept changes"
@@ -254,9 +254,9 @@ def test_the_doctor_tells_a_lost_majority(three: Lab) -> None:
 async def test_page_doctor_and_metrics_tell_the_same_of_a_node_that_comes_and_goes(three: Lab) -> None:
     for _ in range(3):
         three.kill("w1")
-        until(lambda: not settled(three, 4), timeout_s=30, what="w1 to be missed")
+        until(lambda: not settled(three, 4), what="w1 to be missed")
         three.start("w1")
-        until_settled(three, 4, timeout_s=30)
+        until_settled(three, 4)
     # The earlier tests may have taken a manager down as often.
     others = [each["Name"] for each in cli(three).http("GET", "/swarm/troubles").value if "flapping/" in each["Key"]]
     await told_alike(three, {("nodes", name): f"Node {name} is flapping: down " for name in ("w1", *others)})

@@ -9,12 +9,11 @@ import pytest
 from lab import swarm
 from lab.lab import Lab, running
 from lab.paths import VENV_BIN
-from lab.wait import until
 from tests.e2e.client import Docker
 from tests.e2e.conftest import RUN
+from tests.support.waiting import until
 
 SERVER = ("busybox", "sh", "-c", "echo ok >/tmp/index.html; exec httpd -f -p 7946 -h /tmp")
-DEADLINE_S = 60.0
 
 
 @pytest.fixture(scope="module")
@@ -26,7 +25,7 @@ def lab() -> Iterator[Lab]:
 
 def wait_served(lab: Lab) -> None:
     url = f"http://{lab.host('w1').address}:7946/"
-    until(lambda: lab.run("m1", "curl", "-sm2", url).stdout == "ok\n", timeout_s=DEADLINE_S, what=url)
+    until(lambda: lab.run("m1", "curl", "-sm2", url).stdout == "ok\n", what=url)
 
 
 def listeners(lab: Lab, port: int) -> str:
@@ -39,12 +38,12 @@ def assert_reaches_worker(lab: Lab, container: str) -> None:
 
 
 def test_a_container_gets_the_port_and_the_node_stays_reachable(lab: Lab) -> None:
-    until(lambda: listeners(lab, 7946), timeout_s=DEADLINE_S, what="the listener")
+    until(lambda: listeners(lab, 7946), what="the listener")
     lab.docker("w1", "run", "-d", "--name=serf", "-p7946:7946", *SERVER)
     wait_served(lab)
     assert_reaches_worker(lab, "serf")
     lab.docker("w1", "rm", "-f", "serf")
-    until(lambda: listeners(lab, 7946), timeout_s=DEADLINE_S, what="the listener to return")
+    until(lambda: listeners(lab, 7946), what="the listener to return")
 
 
 @pytest.mark.thorough

@@ -18,12 +18,11 @@ from api.client.client import Client
 from api.client.target import Target
 from api.server.access.routes import READERS
 from lab.paths import VENV_BIN
-from lab.wait import until
 from tests.e2e.client import Docker
 from tests.e2e.cluster.test_alerts import Drill, drill_on
 from tests.e2e.services import spec
+from tests.support.waiting import until
 
-pytestmark = pytest.mark.timeout(600)
 PART = re.compile(r"zq\d+qz")
 _numbers = itertools.count()
 HOSTS = ("m1", "w1")

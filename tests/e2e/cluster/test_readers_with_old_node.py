@@ -6,11 +6,11 @@ from pathlib import Path
 
 from lab import swarm as swarms
 from lab.lab import running
-from lab.wait import until
 from tests.e2e.client import Docker
 from tests.e2e.conftest import RUN
 from tests.e2e.services import Swarm, spec
 from tests.releases import V0_3_1, unpack
+from tests.support.waiting import until
 
 
 def test_a_reader_gets_its_logs_without_details(tmp_path: Path) -> None:
@@ -27,6 +27,6 @@ def test_a_reader_gets_its_logs_without_details(tmp_path: Path) -> None:
         container = Swarm(lab).running("app")[0]["Status"]["ContainerStatus"]["ContainerID"]
         admin, reader = (Docker(lab.socket("m1").parent / name) for name in ("swarm.sock", "reader/swarm.sock"))
         path = f"/containers/{container}/logs?stdout=1&details=1"
-        until(lambda: b"PW=planted hi" in admin.http("GET", path).body, timeout_s=30, what="the line")
+        until(lambda: b"PW=planted hi" in admin.http("GET", path).body, what="the line")
         shown = reader.http("GET", path).body
         assert (b"hi" in shown, b"planted" in shown) == (True, False)

@@ -18,7 +18,6 @@ from daemon import VERSION
 from lab import swarm
 from lab.lab import Lab, running
 from lab.paths import ROOT
-from lab.wait import until
 from tests.e2e.client import Today, fetch
 from tests.e2e.conftest import RUN
 from tests.e2e.managers import MANAGERS, cli, label, leader, mark, settled
@@ -33,6 +32,7 @@ from tests.e2e.upgrade_workloads import (
     resolves,
 )
 from tests.releases import RELEASES, V0_1_0, Release, unpack
+from tests.support.waiting import until
 
 HOSTS = (*MANAGERS, "w1")
 WEB_PORT, PROXIED_PORT, IPV6_PORT = 8099, 8098, 8097
@@ -72,8 +72,8 @@ class MixedSwarm:
         via = host if host in MANAGERS else "m2"
         docker = cli(self.lab, via)
         inspect = ("node", "inspect", "--format", "{{.Description.Engine.EngineVersion}}", host)
-        until(lambda: docker.run(*inspect).out.strip() == version, timeout_s=40, what=f"{host} to report {version}")
-        until(lambda: settled(self.lab, len(HOSTS), via=via), timeout_s=40, what=f"a healthy swarm with {host}")
+        until(lambda: docker.run(*inspect).out.strip() == version, what=f"{host} to report {version}")
+        until(lambda: settled(self.lab, len(HOSTS), via=via), what=f"a healthy swarm with {host}")
         value = f"{host}-{version}"
         assert label(docker, value)
         assert {mark(cli(self.lab, each)) for each in MANAGERS} == {value}, "all releases read the write"
@@ -83,7 +83,7 @@ class MixedSwarm:
 
     def followers_first(self) -> list[str]:
         """The leader changes last, so it leads members of the other release meanwhile."""
-        current = until(lambda: leader(self.lab, "m1"), timeout_s=20, what="a leader")
+        current = until(lambda: leader(self.lab, "m1"), what="a leader")
         return sorted(HOSTS, key=lambda host: host == current)
 
 
@@ -120,10 +120,10 @@ def deploy(lab: Lab, release: Release) -> None:
               "busybox", "sh", "-c", "echo started; echo here >/index.html; exec httpd -f -p 80 -h /")  # fmt: skip
     docker.ok(*create, "--name", "proxied", "--label", "shoal.mesh=proxy", "-p", f"{PROXIED_PORT}:81", *ECHO_SERVER)
     for host in HOSTS:
-        until(lambda host=host: cli(lab, host).ok("ps", "-q", "-f", "name=web"), timeout_s=40, what=f"{host}'s task")
+        until(lambda host=host: cli(lab, host).ok("ps", "-q", "-f", "name=web"), what=f"{host}'s task")
     for host in HOSTS:
         url = f"http://{lab.host(host).address}:{WEB_PORT}/"
-        until(lambda url=url: "here" in fetch(lab, "w1", url), timeout_s=20, what=f"{host} to respond")
+        until(lambda url=url: "here" in fetch(lab, "w1", url), what=f"{host} to respond")
 
 
 def relayed_ports(lab: Lab, release: Release) -> list[tuple[str, str, int]]:
@@ -133,7 +133,7 @@ def relayed_ports(lab: Lab, release: Release) -> list[tuple[str, str, int]]:
         cli(lab).ok("run", "-d", "-p", f"{IPV6_PORT}:81", *ECHO_SERVER)
         found.append(("m1", "::1", IPV6_PORT))
     for port in found:
-        until(lambda port=port: echoes(lab, *port), timeout_s=20, what=f"{port} to respond")
+        until(lambda port=port: echoes(lab, *port), what=f"{port} to respond")
     return found
 
 
@@ -169,7 +169,7 @@ def check_mixed(lab: Lab, release: Release, upgraded: str) -> None:
 
 def check_takeover(lab: Lab, tree: Path) -> None:
     """The proxy of the other release has handed its ports over, and has ended on m3, where no connection holds it."""
-    until(lambda: relay_trees(lab, "m3") == {tree}, timeout_s=20, what=f"only a relay of {tree} on m3")
+    until(lambda: relay_trees(lab, "m3") == {tree}, what=f"only a relay of {tree} on m3")
 
 
 def newer_features(release: Release) -> list[tuple[str, ...]]:
@@ -234,7 +234,6 @@ def pair(tmp_path: Path) -> Iterator[MixedSwarm]:
 
 
 @pytest.mark.thorough
-@pytest.mark.timeout(600)
 def test_the_state_of_labels_is_migrated_and_survives_an_old_leader(pair: MixedSwarm) -> None:
     lab, docker = pair.lab, Today(pair.lab.socket("m1"))
     create, sleep = ("service", "create", "-d", "--stop-grace-period", "100ms", "--name"), ("busybox", "sleep", "1000")
@@ -255,13 +254,13 @@ def test_the_state_of_labels_is_migrated_and_survives_an_old_leader(pair: MixedS
         def versions() -> list[int]:
             return sorted(int(each["Spec"]["ContainerSpec"]["Env"][0][2:]) for each in running("web"))
 
-        until(lambda: versions() == list(expected), timeout_s=60, what=f"the versions {expected}")
+        until(lambda: versions() == list(expected), what=f"the versions {expected}")
 
     await_versions(1, 1, 1)
     docker.ok("service", "update", "-d", "--env-add", "V=2", "web")
     await_versions(1, 1, 2)
     docker.ok("service", "update", "-d", "--label-add", "team=a", "web")  # 0.1.0 loses the previous spec here
-    until(lambda: all(map(running, ("db", "pinned", "backup"))), timeout_s=60, what="all services")
+    until(lambda: all(map(running, ("db", "pinned", "backup"))), what="all services")
 
     def containers() -> set[str]:
         return {each for host in ("m1", "w1") for each in cli(lab, host).ok("ps", "-q").split()}
@@ -272,7 +271,7 @@ def test_the_state_of_labels_is_migrated_and_survives_an_old_leader(pair: MixedS
         await_versions(1, 1, 2)
         for service in ("web", "db", "backup"):  # the old release drops the state with this write
             update = ("service", "update", "-d", "--label-add", f"release={len(program)}", service)
-            until(lambda update=update: not docker.run(*update).code, timeout_s=40, what=f"an update of {service}")
+            until(lambda update=update: not docker.run(*update).code, what=f"an update of {service}")
 
     home, before = running("db")[0]["NodeID"], containers()
     for program in ([], pair.program, []):
@@ -285,13 +284,13 @@ def test_the_state_of_labels_is_migrated_and_survives_an_old_leader(pair: MixedS
     docker.ok("service", "rollback", "-d", "web")
     await_versions(1, 1, 1)
     docker.ok(*create, "crowd", "--replicas", "4", "--constraint", f"node.id=={home}", *sleep)
-    until(lambda: len(running("crowd")) == 4, timeout_s=60, what="a crowded home node")
+    until(lambda: len(running("crowd")) == 4, what="a crowded home node")
     docker.ok("service", "scale", "-d", "db=1")
-    assert until(lambda: running("db") or None, timeout_s=60, what="the database")[0]["NodeID"] == home
+    assert until(lambda: running("db") or None, what="the database")[0]["NodeID"] == home
 
     (pinned,) = running("pinned")  # on a worker of the old release
     lab.kill("w1")
-    until(lambda: not running("pinned"), timeout_s=120, what="w1 to be down")
+    until(lambda: not running("pinned"), what="w1 to be down")
     lab.start("w1", program=pair.program)
-    assert until(lambda: running("pinned") or None, timeout_s=60, what="the pinned task")[0]["ID"] == pinned["ID"]
+    assert until(lambda: running("pinned") or None, what="the pinned task")[0]["ID"] == pinned["ID"]
     assert pinned["Status"]["ContainerStatus"]["ContainerID"][:12] in containers()

@@ -6,11 +6,10 @@ import pytest
 
 from lab import swarm
 from lab.lab import running
-from lab.wait import until
 from tests.e2e.conftest import RUN
-from tests.support.smallhosts import DEADLINE_S, FORK_BOMB, Host, hold_memory, shrink
+from tests.support.smallhosts import FORK_BOMB, Host, hold_memory, shrink
+from tests.support.waiting import DEADLINE_S, until
 
-pytestmark = pytest.mark.timeout(600)
 CONTAINERS_LIMIT = "cat /sys/fs/cgroup/memory/shoal/memory.limit_in_bytes || cat /sys/fs/cgroup/shoal/memory.max"
 
 
@@ -33,7 +32,7 @@ def host(_host):
     others = [name for name in _host.docker.ok("service", "ls", "--format={{.Name}}").split() if name != "db"]
     if others:
         _host.docker.ok("service", "rm", *others)
-    until(lambda: len(_host.docker.ok("ps", "-q").split()) == 1, timeout_s=DEADLINE_S, what="the tasks to end")
+    until(lambda: len(_host.docker.ok("ps", "-q").split()) == 1, what="the tasks to end")
     state = _host.state("db")
     assert (state["Running"], state["OOMKilled"], state["Health"]["Status"]) == (True, False, "healthy")
 
@@ -81,6 +80,6 @@ def test_health_checks_that_cannot_start_give_no_verdict(host):
     host.docker.ok("run", "--detach", "--name=bomb", "busybox", "sh", "-c", FORK_BOMB)
     try:
         host.wait_for_problem("pids", "containers cannot start processes")
-        until(has_only_failed_checks, timeout_s=DEADLINE_S, what="five failed checks")
+        until(has_only_failed_checks, what="five failed checks")
     finally:
         host.docker.ok("rm", "--force", "bomb")

@@ -12,9 +12,9 @@ from lab import swarm
 from lab.hosts import host_lib
 from lab.lab import Lab, running
 from lab.paths import VENV_BIN
-from lab.wait import until
 from tests.e2e.conftest import RUN
 from tests.e2e.managers import cli, label, leader, until_settled
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.thorough
 SHOALD = str(VENV_BIN / "shoald")
@@ -35,7 +35,7 @@ def containers(lab: Lab, *hosts: str) -> dict[str, list[str]]:
 
 def run_everywhere(lab: Lab, *hosts: str) -> dict[str, list[str]]:
     cli(lab).ok("service", "create", "--name", "during", "--mode", "global", "busybox", "sleep", "1d")
-    until(lambda: all(containers(lab, *hosts).values()), timeout_s=60, what="a task on each host")
+    until(lambda: all(containers(lab, *hosts).values()), what="a task on each host")
     return containers(lab, *hosts)
 
 
@@ -45,14 +45,14 @@ def doctor(lab: Lab, host: str) -> str:
 
 def assert_majority_survives(lab: Lab, before: dict[str, list[str]]) -> None:
     """Also through restarts, in which agents look for a dispatcher and the managers have no quorum."""
-    until(lambda: "old swarm was still running" in doctor(lab, "m3"), timeout_s=40, what="m3 to report the split")
+    until(lambda: "old swarm was still running" in doctor(lab, "m3"), what="m3 to report the split")
     for host in ("m1", "m2", "w1"):
         lab.kill(host)
         lab.start(host)
-        until(lambda: leader(lab, "m1") in ("m1", "m2"), timeout_s=40, what="a leader of the majority")
+        until(lambda: leader(lab, "m1") in ("m1", "m2"), what="a leader of the majority")
     assert label(cli(lab, "m2"), "after")
     cli(lab).ok("service", "create", "--name", "later", "--mode", "global", "busybox", "sleep", "1d")
-    until(lambda: all(len(ids) == 2 for ids in containers(lab, *before).values()), timeout_s=60, what="new tasks")
+    until(lambda: all(len(ids) == 2 for ids in containers(lab, *before).values()), what="new tasks")
     assert all(set(before[host]) < set(ids) for host, ids in containers(lab, *before).items())
 
 
@@ -60,7 +60,7 @@ def test_a_cluster_forced_during_a_partition_leaves_the_majority_alone(lab: Lab)
     force = ("swarm", "init", "--force-new-cluster", "--advertise-addr", lab.host("m3").address)
     assert "still has a leader" in cli(lab, "m3").run(*force).err
     lab.partition(["m3"], ["m1", "m2", "w1"])
-    until(lambda: leader(lab, "m1") in ("m1", "m2"), timeout_s=30, what="a leader of the majority")
+    until(lambda: leader(lab, "m1") in ("m1", "m2"), what="a leader of the majority")
     before = run_everywhere(lab, "m1", "m2", "w1")
     cli(lab, "m3").ok(*force)
     lab.heal()
@@ -73,7 +73,7 @@ def test_a_backup_restored_beside_the_majority_leaves_it_alone(lab: Lab) -> None
     assert lab.run("m3", SHOALD, "backup", *files).returncode == 0
     lab.stop("m3")
     lab.run("m3", "rm", "-r", f"{DATA_ROOT}/swarm")
-    until(lambda: leader(lab, "m1") in ("m1", "m2"), timeout_s=30, what="a leader of the majority")
+    until(lambda: leader(lab, "m1") in ("m1", "m2"), what="a leader of the majority")
     before = run_everywhere(lab, "m1", "m2", "w1")
     refused = lab.run("m3", SHOALD, "restore", *files)
     assert (refused.returncode, "still has a leader" in refused.stderr) == (1, True), refused.stderr
@@ -100,8 +100,8 @@ def test_a_manager_restored_from_a_disk_snapshot_counts_for_the_quorum_again(lab
     (lib / "shoal/swarm").rename(lib / "newer")
     (lib / "snapshot").rename(lib / "shoal/swarm")
     lab.start("m3")
-    until(lambda: "was rolled back" in doctor(lab, "m1"), timeout_s=40, what="the leader to report the rollback")
-    until(lambda: label(cli(lab, "m3"), "back"), timeout_s=40, what="m3 to follow")
+    until(lambda: "was rolled back" in doctor(lab, "m1"), what="the leader to report the rollback")
+    until(lambda: label(cli(lab, "m3"), "back"), what="m3 to follow")
     assert "was set aside" in doctor(lab, "m3")
     lab.stop("m2")
     assert label(cli(lab, "m3"), "two of three")
@@ -113,10 +113,10 @@ def test_a_clone_is_reported_and_takes_nothing_from_the_original(lab: Lab, origi
     lab.stop("w2")
     copy_swarm_directory(lab, original, "w2")
     assert label(cli(lab), "after the copy")
-    until(lambda: "clocks" in lab.run(original, SHOALD, "doctor").stdout, timeout_s=30, what="the original's session")
+    until(lambda: "clocks" in lab.run(original, SHOALD, "doctor").stdout, what="the original's session")
     lab.start("w2")
     hosts = f"the hosts at {lab.host(original).address} and {lab.host('w2').address}"
-    until(lambda: hosts in doctor(lab, "m2"), timeout_s=40, what="the clone to be reported")
+    until(lambda: hosts in doctor(lab, "m2"), what="the clone to be reported")
     assert "runs as this node" in doctor(lab, "w2")
     first = leader(lab, "m2")
     assert first is not None

@@ -10,10 +10,10 @@ import pytest
 
 from lab import swarm
 from lab.lab import Lab
-from lab.wait import until
 from tests.e2e.conftest import SPARE
 from tests.e2e.managers import leader
 from tests.support.swarm_cli import HOSTS, cli, containers, node_is, running_on, wait_running
+from tests.support.waiting import until
 
 
 def tasks(lab: Lab, service: str, via: str = "m1") -> list[dict[str, str]]:
@@ -46,7 +46,7 @@ def test_a_service_spreads_scales_and_goes(swarm_lab: Lab) -> None:
 
     cli(swarm_lab, "m2").ok("service", "scale", "web=2")
     wait_running(swarm_lab, "web", 2)
-    until(lambda: sum(map(len, containers(swarm_lab, "web").values())) == 2, timeout_s=30, what="four to stop")
+    until(lambda: sum(map(len, containers(swarm_lab, "web").values())) == 2, what="four to stop")
     docker.ok("service", "scale", "web=8")
     assert max(wait_running(swarm_lab, "web", 8).values()) == 2
 
@@ -57,7 +57,7 @@ def test_a_service_spreads_scales_and_goes(swarm_lab: Lab) -> None:
     def none_left() -> bool:
         return not any(cli(swarm_lab, host).ok("ps", "-aq", "--filter", label) for host in HOSTS)
 
-    until(none_left, timeout_s=40, what="the containers of a removed service to go")
+    until(none_left, what="the containers of a removed service to go")
 
 
 @pytest.mark.promise("services.update.b1")
@@ -76,7 +76,7 @@ def test_a_rolling_update_replaces_one_task_at_a_time(swarm_lab: Lab) -> None:
         fewest = min(fewest, len(rows))
         return len(rows) == 4 and not old & {row["ID"] for row in rows}
 
-    until(rolled, timeout_s=90, what="all four to be replaced", interval_s=0.1)
+    until(rolled, what="all four to be replaced", interval_s=0.1)
     assert fewest >= 2, "more than one task was down at a time"
     for host, ids in containers(swarm_lab, "roll").items():
         for identity in ids:
@@ -140,10 +140,9 @@ def test_a_drained_node_gives_its_tasks_away(swarm_lab: Lab) -> None:
     try:
         until(
             lambda: (found := running_on(swarm_lab, "move")).total() == 5 and "w1" not in found,
-            timeout_s=60,
             what="the tasks of w1 to run elsewhere",
         )
-        until(lambda: containers(swarm_lab, "move")["w1"] == [], timeout_s=30, what="w1 to stop its container")
+        until(lambda: containers(swarm_lab, "move")["w1"] == [], what="w1 to stop its container")
     finally:
         docker.ok("node", "update", "--availability", "active", "w1")
     docker.ok("service", "scale", "move=8")
@@ -156,10 +155,10 @@ def test_a_task_waits_for_a_node_with_the_plugin_of_its_volume(swarm_lab: Lab) -
     mount = "type=volume,source=v,target=/v,volume-driver=only"
     docker.ok("service", "create", "--name", "kept", "--restart-condition", "none", "--mount", mount, "busybox", "true")
     reason = "no suitable node (missing plugin on 5 nodes)"
-    until(lambda: reason in str(tasks(swarm_lab, "kept")), timeout_s=10, what="the reason")
+    until(lambda: reason in str(tasks(swarm_lab, "kept")), what="the reason")
     try:
         swarm_lab.run("w1", "sh", "-c", "mkdir -p /run/docker/plugins && touch /run/docker/plugins/only.sock")
-        until(lambda: [row["Node"] for row in tasks(swarm_lab, "kept")] == ["w1"], timeout_s=15, what="w1 to have it")
+        until(lambda: [row["Node"] for row in tasks(swarm_lab, "kept")] == ["w1"], what="w1 to have it")
     finally:
         swarm_lab.run("w1", "rm", "-r", "/run/docker")
 
@@ -177,7 +176,7 @@ def test_a_killed_leader_is_replaced(swarm_lab: Lab) -> None:
         found = leader(swarm_lab, others[0])
         return found if found != first else None
 
-    second = until(replaced, timeout_s=10, what="a new leader")  # the aim is 3 s; a busy machine is given more
+    second = until(replaced, what="a new leader")  # the aim is 3 s; a busy machine is given more
     print(f"a new leader after {time.monotonic() - killed:.1f} s")
     assert second in others
     follower = next(host for host in others if host != second)
@@ -185,7 +184,7 @@ def test_a_killed_leader_is_replaced(swarm_lab: Lab) -> None:
     wait_running(swarm_lab, "kept", 6, via=follower)
     swarm_lab.start(first)
     swarm.wait_ready(swarm_lab, 5)
-    until(lambda: leader(swarm_lab, first), timeout_s=10, what="the one that came back to know the leader")
+    until(lambda: leader(swarm_lab, first), what="the one that came back to know the leader")
     labels = json.loads(cli(swarm_lab, first).ok("service", "inspect", "kept"))[0]["Spec"]["Labels"]
     assert labels["changed"] == "yes"
 
@@ -195,16 +194,15 @@ def test_the_tasks_of_a_dead_host_run_elsewhere(swarm_lab: Lab) -> None:
     docker.ok("service", "create", "--name", "saved", "--replicas", "5", "busybox", "sleep", "1d")
     assert "w2" in wait_running(swarm_lab, "saved", 5)
     swarm_lab.power_off("w2")
-    until(node_is(swarm_lab, "w2", "Down"), timeout_s=30, what="w2 to be seen as Down", interval_s=0.2)
+    until(node_is(swarm_lab, "w2", "Down"), what="w2 to be seen as Down", interval_s=0.2)
     until(
         lambda: sum(map(len, containers(swarm_lab, "saved", ("m1", "m2", "m3", "w1")).values())) == 5,
-        timeout_s=20,
         what="five containers on the hosts that are left",
     )
     swarm_lab.start("w2")
     swarm.wait_ready(swarm_lab, 5)
     assert containers(swarm_lab, "saved", ("w2",)) == {"w2": []}
-    until(lambda: running_on(swarm_lab, "saved").total() == 5, timeout_s=30, what="the count to be right again")
+    until(lambda: running_on(swarm_lab, "saved").total() == 5, what="the count to be right again")
 
 
 def test_a_leader_cut_off_steps_down_and_comes_back(swarm_lab: Lab) -> None:
@@ -213,13 +211,12 @@ def test_a_leader_cut_off_steps_down_and_comes_back(swarm_lab: Lab) -> None:
     others = [host for host in HOSTS if host != first]
     managers = [host for host in others if host.startswith("m")]
     swarm_lab.partition([first], others)
-    until(lambda: leader(swarm_lab, managers[0]) in managers, timeout_s=20, what="a leader on the other side")
+    until(lambda: leader(swarm_lab, managers[0]) in managers, what="a leader on the other side")
     assert cli(swarm_lab, first).run("service", "create", "--name", "lost", "busybox", "true", timeout_s=60).code != 0
     cli(swarm_lab, managers[1]).ok("service", "create", "--name", "won", "busybox", "sleep", "1d")
     swarm_lab.heal()
     swarm.wait_ready(swarm_lab, 5)
     until(
         lambda: [row["Name"] for row in cli(swarm_lab, first).rows("service", "ls")] == ["won"],
-        timeout_s=30,
         what="the lone manager to learn what the others decided",
     )

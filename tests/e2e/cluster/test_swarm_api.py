@@ -12,9 +12,9 @@ import pytest
 
 from lab.lab import Lab, running
 from lab.unixhttp import Answer
-from lab.wait import until
 from tests.e2e.client import Docker
 from tests.e2e.conftest import RUN
+from tests.support.waiting import until
 
 FIRST = "10.99.0.11"
 SPEC = {
@@ -228,7 +228,7 @@ def test_the_protocol_of_an_external_ca_is_checked(one: Docker) -> None:
 def test_a_port_that_is_taken_leaves_no_swarm(lab: Lab, one: Docker) -> None:
     holder = lab.run("m1", "sh", "-c", "busybox nc -l -p 2399 >/dev/null 2>&1 & echo $!").stdout.strip()
     try:
-        until(lambda: any(each.endswith(":2399") for each in listening(lab, "m1")), timeout_s=15, what="the listener")
+        until(lambda: any(each.endswith(":2399") for each in listening(lab, "m1")), what="the listener")
         answer = init(one, ListenAddr="0.0.0.0:2399")
         assert (answer.status, "2399" in answer.message) == (500, True)
         assert state(one) == "inactive"
@@ -272,7 +272,7 @@ def test_a_join_that_fails_half_way_leaves_a_record_that_can_be_removed(lab: Lab
     assert init(one).status == 200
     holder = lab.run("m2", "sh", "-c", "busybox nc -l -p 2399 >/dev/null 2>&1 & echo $!").stdout.strip()
     try:
-        until(lambda: any(each.endswith(":2399") for each in listening(lab, "m2")), timeout_s=15, what="the listener")
+        until(lambda: any(each.endswith(":2399") for each in listening(lab, "m2")), what="the listener")
         failed = join(two, tokens(one)["Manager"], ListenAddr="0.0.0.0:2399")
         assert (failed.status, "2399" in failed.message, state(two)) == (500, True, "inactive")
     finally:
@@ -304,7 +304,7 @@ def test_a_node_is_changed(one: Docker, two: Docker) -> None:
     assert join(two, tokens(one)["Worker"]).status == 200
     workers = "/nodes?filters=%7B%22role%22%3A%5B%22worker%22%5D%7D"
     until(  # its first session changes the record, and so the version
-        lambda: get(one, workers)[0]["Status"]["State"] == "ready", timeout_s=15, what="the worker to be ready"
+        lambda: get(one, workers)[0]["Status"]["State"] == "ready", what="the worker to be ready"
     )
     (node,) = get(one, workers)
     path = f"/nodes/{node['ID']}/update?version="
@@ -330,7 +330,6 @@ def test_a_demoted_manager_and_a_removed_node_are_what_the_swarm_says(one: Docke
     one.ok("node", "demote", mine)
     until(
         lambda: two.ok("info", "--format", "{{.Swarm.ControlAvailable}}") == "false",
-        timeout_s=15,
         what="the demoted manager to be none",
     )
     assert two.http("GET", "/v1.24/nodes").status == 406
@@ -341,7 +340,6 @@ def test_a_demoted_manager_and_a_removed_node_are_what_the_swarm_says(one: Docke
     assert post(two, "/swarm/leave").status == 200
     until(
         lambda: one.run("node", "rm", mine).code == 0,
-        timeout_s=30,
         what="the node that left to be seen as down, and removed",
     )
     assert len(get(one, "/nodes")) == 1
@@ -356,7 +354,7 @@ def test_a_demoted_manager_and_a_removed_node_are_what_the_swarm_says(one: Docke
 def test_without_a_majority_there_is_no_answer_until_one_begins_again(lab: Lab, one: Docker, two: Docker) -> None:
     assert init(one).status == 200
     assert join(two, tokens(one)["Manager"]).status == 200
-    until(lambda: len(_reachable(one)) == 2, timeout_s=15, what="two managers")
+    until(lambda: len(_reachable(one)) == 2, what="two managers")
     one.ok("service", "create", "--name", "kept", "--constraint", "node.labels.x==y", "busybox", "true")
     before, first = get(one, "/swarm"), get(one, "/nodes/self")
     lab.kill("m2")
@@ -380,15 +378,13 @@ def test_without_a_majority_there_is_no_answer_until_one_begins_again(lab: Lab, 
         assert (after["ID"], after["JoinTokens"]) == (before["ID"], before["JoinTokens"])
         assert get(one, "/services/kept")["Spec"]["Name"] == "kept"
         assert len(get(one, "/nodes")) == 2
-        until(lambda: len(_reachable(one)) == 1, timeout_s=10, what="one manager")
+        until(lambda: len(_reachable(one)) == 1, what="one manager")
     finally:
         lab.start("m2")
     # The other one comes back, and is a worker now.
-    until(lambda: two.http("GET", "/v1.24/nodes").status == 406, timeout_s=30, what="the old manager to be a worker")
+    until(lambda: two.http("GET", "/v1.24/nodes").status == 406, what="the old manager to be a worker")
     rows = get(one, "/nodes")
-    until(
-        lambda: {each["Status"]["State"] for each in get(one, "/nodes")} == {"ready"}, timeout_s=30, what="both ready"
-    )
+    until(lambda: {each["Status"]["State"] for each in get(one, "/nodes")} == {"ready"}, what="both ready")
     assert sorted(each["Spec"]["Role"] for each in rows) == ["manager", "worker"]
 
 

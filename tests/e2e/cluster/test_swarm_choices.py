@@ -9,8 +9,8 @@ import pytest
 
 from lab.lab import Lab
 from lab.paths import VENV_BIN
-from lab.wait import until
 from tests.e2e.client import Today
+from tests.support.waiting import until
 
 POOL = ("--default-addr-pool", "10.77.0.0/16", "--default-addr-pool-mask-length", "26")
 
@@ -75,12 +75,12 @@ def test_a_manager_with_autolock_waits_for_its_key(single: Lab, alone: Today) ->
     assert "Please unlock it first" in alone.bad("swarm", "leave").err
     assert "invalid key provided" in alone.run("swarm", "unlock", stdin=first).err
     assert alone.run("swarm", "unlock", stdin=key).code == 0
-    until(lambda: alone.run("node", "ls").code == 0, timeout_s=20, what="the manager to be back")
+    until(lambda: alone.run("node", "ls").code == 0, what="the manager to be back")
 
     alone.ok("swarm", "update", "--autolock=false")
     single.kill("m1")
     single.start("m1")
-    until(lambda: alone.run("node", "ls").code == 0, timeout_s=20, what="the manager to be back without a key")
+    until(lambda: alone.run("node", "ls").code == 0, what="the manager to be back without a key")
     assert "no unlock key is set" in alone.bad("swarm", "unlock-key", "-q").err
 
 
@@ -106,7 +106,7 @@ def test_a_backup_of_a_swarm_with_autolock_stays_locked(single: Lab, alone: Toda
     single.start("m1")
     assert alone.ok("info", "-f", "{{.Swarm.LocalNodeState}}") == "locked"
     assert alone.run("swarm", "unlock", stdin=key).code == 0
-    until(lambda: alone.run("service", "inspect", "kept").code == 0, timeout_s=20, what="the manager to be back")
+    until(lambda: alone.run("service", "inspect", "kept").code == 0, what="the manager to be back")
 
 
 @pytest.mark.promise(

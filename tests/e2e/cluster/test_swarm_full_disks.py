@@ -10,11 +10,11 @@ import pytest
 from base import faultpoint
 from lab import swarm
 from lab.lab import Lab, running
-from lab.wait import until
 from tests.e2e.client import Docker
 from tests.e2e.conftest import RUN
 from tests.e2e.managers import settled
 from tests.e2e.services import Swarm
+from tests.support.waiting import until
 
 DATA = "/var/lib/shoal"
 
@@ -37,7 +37,6 @@ def containers_of(services: Swarm, service: str, host: str) -> list[str]:
 
 
 @pytest.mark.thorough
-@pytest.mark.timeout(240)
 def test_disks_fail_in_a_swarm(five: Lab) -> None:
     services = Swarm(five)
     Docker(five.socket("m1")).ok("service", "create", "--name", "web", "--replicas", "5", "busybox", "sleep", "99999")
@@ -56,12 +55,12 @@ def test_disks_fail_in_a_swarm(five: Lab) -> None:
     assert len(containers_of(services, "web", "w1")) == len(before["w1"]), "a full node gets no more"
     (ended,) = containers_of(services, "web", "w1")[:1]
     Docker(five.socket("w1")).ok("kill", ended)
-    until(lambda: ended not in str(services.tasks("web", "running")), timeout_s=20, what="the end to be known")
+    until(lambda: ended not in str(services.tasks("web", "running")), what="the end to be known")
     services.running("web", 10, timeout_s=60)
 
     for host in ("m2", "w1"):
         five.run(host, "rm", f"{DATA}/filler")
-    until(lambda: settled(five, 5), timeout_s=60, what="a whole swarm")
+    until(lambda: settled(five, 5), what="a whole swarm")
     services.running("web", 10)
 
 
@@ -90,6 +89,6 @@ def test_writes_of_records_fail_on_nodes(one_of: int) -> None:
         def run() -> set[str]:
             return {each for host in lab.state().hosts for each in containers_of(services, "web", host)}
 
-        until(lambda: run() == told, timeout_s=30, what="the containers of the tasks, and no others")
+        until(lambda: run() == told, what="the containers of the tasks, and no others")
         docker.ok("service", "rm", "web")
-        until(lambda: not run(), timeout_s=30, what="the containers to go")
+        until(lambda: not run(), what="the containers to go")

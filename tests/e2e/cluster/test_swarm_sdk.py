@@ -10,8 +10,8 @@ from docker.errors import APIError, NotFound
 from docker.types import ConfigReference, ContainerSpec, SecretReference, ServiceMode, TaskTemplate
 
 from lab.lab import Lab, running
-from lab.wait import until
 from tests.e2e.conftest import RUN
+from tests.support.waiting import until
 
 GRACE = 10_000_000
 
@@ -95,9 +95,9 @@ def _found(manager: sdk.DockerClient, address: str) -> None:
 def _joined(manager: sdk.DockerClient, worker: sdk.DockerClient, addresses: dict[str, str]) -> None:
     token = manager.api.inspect_swarm()["JoinTokens"]["Worker"]
     assert worker.swarm.join([addresses["m1"]], token, advertise_addr=addresses["w1"], data_path_addr="eth0") is True
-    until(lambda: len(manager.api.nodes({"role": "worker"})) == 1, timeout_s=30, what="the worker")
+    until(lambda: len(manager.api.nodes({"role": "worker"})) == 1, what="the worker")
     (node,) = manager.nodes.list(filters={"role": "worker"})
-    until(lambda: manager.nodes.get(node.id).attrs["Status"]["State"] == "ready", timeout_s=30, what="it to be ready")
+    until(lambda: manager.nodes.get(node.id).attrs["Status"]["State"] == "ready", what="it to be ready")
     node.reload()
     assert node.update({"Role": "worker", "Availability": "active", "Labels": {"a": "b"}}) is True
     assert manager.nodes.get(node.id).attrs["Spec"]["Labels"] == {"a": "b"}
@@ -145,14 +145,14 @@ def _services(manager: sdk.DockerClient, secret: dict[str, str], config: dict[st
         tasks = service.tasks(filters={"desired-state": "running"})
         return [task["Status"]["State"] for task in tasks] == ["running"] * count
 
-    until(lambda: runs(1), timeout_s=30, what="a task")
+    until(lambda: runs(1), what="a task")
     for call, ref in ((manager.api.remove_secret, secret["ID"]), (manager.api.remove_config, config["ID"])):
         with pytest.raises(APIError, match="in use by the following service: web"):
             call(ref)
-    until(lambda: b"".join(service.logs(stdout=True)) == b"hunter2open\n", timeout_s=30, what="its log")
+    until(lambda: b"".join(service.logs(stdout=True)) == b"hunter2open\n", what="its log")
     assert b"".join(manager.api.service_logs(service.id, stdout=True, tail=1)) == b"hunter2open\n"
     assert service.scale(2) == {"Warnings": None}
-    until(lambda: runs(2), timeout_s=30, what="two tasks")
+    until(lambda: runs(2), what="two tasks")
     assert manager.services.list(status=True)[0].attrs["ServiceStatus"]["RunningTasks"] == 2
     service.reload()
     assert service.force_update()["Warnings"] is None
@@ -163,7 +163,7 @@ def _services(manager: sdk.DockerClient, secret: dict[str, str], config: dict[st
     version = manager.api.inspect_service("web")["Version"]["Index"]
     manager.api.update_service("web", version, template, name="web", fetch_current_spec=True)
     wanted = {"service": "web", "desired-state": "running"}  # others may go at any time
-    task = until(lambda: next(iter(manager.api.tasks(wanted)), None), timeout_s=15, what="the updated task")
+    task = until(lambda: next(iter(manager.api.tasks(wanted)), None), what="the updated task")
     assert manager.api.inspect_task(task["ID"])["ServiceID"] == service.id
     assert [each["ID"] for each in manager.api.services({"name": "web"})] == [service.id]
     assert service.remove() is True
@@ -184,5 +184,5 @@ def _locked(lab: Lab, manager: sdk.DockerClient) -> None:
     lab.start("m1")
     assert manager.info()["Swarm"]["LocalNodeState"] == "locked"
     assert manager.swarm.unlock(key) is True
-    until(lambda: manager.info()["Swarm"]["LocalNodeState"] == "active", timeout_s=30, what="the swarm")
-    until(lambda: len(manager.nodes.list()) == 2, timeout_s=30, what="a leader")
+    until(lambda: manager.info()["Swarm"]["LocalNodeState"] == "active", what="the swarm")
+    until(lambda: len(manager.nodes.list()) == 2, what="a leader")

@@ -21,10 +21,10 @@ import pytest
 from daemon.swarmwide.nodes import WAIT_S
 from lab import swarm
 from lab.lab import Lab, running
-from lab.wait import until
 from tests.e2e.client import Docker, Today
 from tests.e2e.conftest import RUN
 from tests.e2e.services import Swarm, spec
+from tests.support.waiting import until
 
 ROW = '{{.Names}} {{.Label "shoal.node"}}'
 
@@ -161,7 +161,6 @@ def without(marker: bytes, part: str) -> Callable[[dict[str, Any]], bool]:
 
 
 @pytest.mark.thorough
-@pytest.mark.timeout(300)
 def test_the_setting_and_the_authorization_plugins_of_both_nodes() -> None:
     def manager_allows(question: dict[str, Any]) -> bool:
         return without(b"uptime", "RequestBody")(question) and without(b"hidden", "ResponseBody")(question)
@@ -175,7 +174,7 @@ def test_the_setting_and_the_authorization_plugins_of_both_nodes() -> None:
         ):
             swarm.wait_ready(lab, 3)
             docker = Today(lab.socket("m1"))
-            until(lambda: docker.ok("ps", "--format", ROW) == "open w1" or None, timeout_s=20, what="the list")
+            until(lambda: docker.ok("ps", "--format", ROW) == "open w1" or None, what="the list")
             assert docker.ok("exec", "open", "echo", "allowed") == "allowed"
             assert "gate: m1" in docker.bad("exec", "open", "uptime").err
             assert "gate: w1" in docker.bad("exec", "open", "whoami").err

@@ -8,9 +8,9 @@ from lab import swarm
 from lab.hosts import host_lib
 from lab.lab import running
 from lab.paths import TOOLS
-from lab.wait import until
 from tests.e2e.conftest import RUN
 from tests.e2e.managers import cli
+from tests.support.waiting import until
 
 YEAR_S = 365 * 86400
 
@@ -37,8 +37,8 @@ def test_a_wrong_clock_at_boot_is_the_swarm_error(host: str, offset_s: int) -> N
         def error() -> str:
             return cli(lab, host).ok("info", "--format", "{{.Swarm.Error}}")
 
-        until(lambda: "this host's clock" in error(), timeout_s=30, what="the clock to be named")
-        until(lambda: "session ended" in lab.log(host).read_text()[logged:], timeout_s=30, what="a failed session")
+        until(lambda: "this host's clock" in error(), what="the clock to be named")
+        until(lambda: "session ended" in lab.log(host).read_text()[logged:], what="a failed session")
         assert "Handshake failed" not in lab.log(host).read_text()[logged:]
         clock.write_text("+0\n")
-        until(lambda: not error(), timeout_s=30, what="the error to end")
+        until(lambda: not error(), what="the error to end")

@@ -10,9 +10,9 @@ import pytest
 
 from lab.lab import Lab
 from lab.paths import LabError
-from lab.wait import until
 from tests.e2e.client import Docker
 from tests.e2e.hoststate import settle
+from tests.support.waiting import until
 
 
 @pytest.fixture(autouse=True)

@@ -16,10 +16,10 @@ from base import faultpoint
 from lab.lab import Lab
 from lab.paths import LabError
 from lab.state import alive
-from lab.wait import until
 from tests.e2e.client import Docker
 from tests.support.crash_points import ALL, Always, Driver
 from tests.support.crashes import settled
+from tests.support.waiting import until
 
 LONG = bool(os.environ.get("SHOAL_LONG"))
 NEAR_ANOTHER = {"records.image_holds.before", "monitor.forked", "removal.volumes", "netns.removed"}
@@ -45,7 +45,7 @@ def test_a_crash_at_every_point(single: Lab, docker: Docker) -> None:
             raise AssertionError(f"{last}: {error}") from None
         if point:
             driver.until_it_dies(point)
-            until(lambda: not alive(single.host("m1").daemon), timeout_s=10, what="the engine to end")
+            until(lambda: not alive(single.host("m1").daemon), what="the engine to end")
         last = point
     driver.leave_nothing()
 
@@ -61,7 +61,7 @@ def test_a_macvlan_network_of_which_the_parent_is_made(single: Lab, docker: Dock
     single.start("m1", env={faultpoint.VARIABLE: "parent.made"})
     with pytest.raises((OSError, http.client.HTTPException)):
         docker.http("POST", "/v1.24/networks/create", {"Name": "lone", "Driver": "macvlan"})
-    until(lambda: not alive(single.host("m1").daemon), timeout_s=10, what="the engine to end")
+    until(lambda: not alive(single.host("m1").daemon), what="the engine to end")
     single.start("m1")
     link = f"dm-{docker.inspect('lone')['Id'][:12]}"  # its record was written first: the network is there, and whole
     assert docker.ok("run", "--rm", "--network", "lone", "busybox", "ls", "/sys/class/net").split() == ["eth0", "lo"]

@@ -10,10 +10,10 @@ import pytest
 
 from lab import swarm
 from lab.lab import Lab, running
-from lab.wait import until
 from tests.e2e.client import Docker
 from tests.e2e.conftest import RUN
 from tests.e2e.services import Swarm
+from tests.support.waiting import until
 
 SOCKET, DATA, VOLUMES = "/var/run/docker.sock", "/var/lib/docker/", "/var/lib/docker/volumes"
 ASK = """
@@ -76,5 +76,5 @@ def test_containers_with_the_daemons_own_sockets_do_not_keep_it_from_starting(ho
     host.power_off("m1")
     host.start("m1")
     for number in range(len(paths)):
-        pid = until(lambda name=f"own{number}": docker.state(name)["Pid"] or None, timeout_s=60, what="the restart")
+        pid = until(lambda name=f"own{number}": docker.state(name)["Pid"] or None, what="the restart")
         assert answer(host, pid) == "200"

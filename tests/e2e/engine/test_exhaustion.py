@@ -18,10 +18,10 @@ from pathlib import Path
 import pytest
 
 from lab.lab import Lab, ping, running
-from lab.wait import until
 from tests.e2e.client import Docker
 from tests.e2e.conftest import RUN
 from tests.e2e.hoststate import differences
+from tests.support.waiting import until
 
 CYCLES = int(os.environ.get("SHOAL_CYCLES", "40"))
 PROMPT_S = 3.0
@@ -93,6 +93,7 @@ def rest(link: socket.socket) -> bytes:
     return data
 
 
+@pytest.mark.timed
 @pytest.mark.parametrize(
     "head",
     [
@@ -114,6 +115,7 @@ def test_giant_heads(hard: Lab, head: bytes) -> None:
     assert memory(hard) - before < 32 * MIB
 
 
+@pytest.mark.timed
 @pytest.mark.parametrize("path", ["/containers/create", "/networks/create", "/volumes/create", "/auth", "/swarm/init"])
 def test_endless_bodies(hard: Lab, path: str) -> None:
     """A JSON body that never ends is refused long before it fills the memory."""
@@ -164,7 +166,6 @@ def test_a_thousand_idle_streams(hard: Lab) -> None:
     docker.ok("rm", "-f", "quiet")
     until(
         lambda: docker.http("GET", "/v1.24/info").value["NFd"] <= before["NFd"] + 2,
-        timeout_s=20,
         what="what gone clients held to be given back",
     )
 
@@ -189,6 +190,7 @@ def test_a_log_line_of_a_hundred_megabytes(hard: Lab) -> None:
     assert memory(hard) - before < 64 * MIB
 
 
+@pytest.mark.timed
 def test_a_fork_bomb(hard: Lab) -> None:
     docker = Docker(hard.socket("m1"))
     bomb = "bomb() { bomb | bomb & }; while true; do bomb; done"
@@ -218,13 +220,13 @@ def test_nothing_is_left_after_many_containers(hard: Lab) -> None:
         list(threads.map(cycle, range(10)))  # what is made once is there
         before, used = docker.http("GET", "/v1.24/info").value, memory(hard)
         list(threads.map(cycle, range(CYCLES)))
-    until(lambda: not differences(hard, docker), timeout_s=10, what="nothing to be left")
+    until(lambda: not differences(hard, docker), what="nothing to be left")
 
     def same() -> bool:
         after = docker.http("GET", "/v1.24/info").value
         return all(int(after[key]) <= int(before[key]) for key in ("NFd", "NGoroutines"))
 
-    until(same, timeout_s=10, what="file descriptors and tasks to be given back")
+    until(same, what="file descriptors and tasks to be given back")
     growth = memory(hard) - used
     print(f"{CYCLES} cycles: the engine grew by {growth / MIB:.1f} MiB to {memory(hard) / MIB:.1f} MiB")
     assert growth < 10 * MIB

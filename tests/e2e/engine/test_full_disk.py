@@ -14,11 +14,11 @@ import pytest
 from base import faultpoint
 from lab.lab import Lab, running
 from lab.unixhttp import Answer
-from lab.wait import until
 from tests.e2e.client import Docker
 from tests.e2e.conftest import RUN
 from tests.support.crash_points import Always, Driver
 from tests.support.crashes import settled
+from tests.support.waiting import until
 
 ONE_OF = range(2, 41) if os.environ.get("SHOAL_LONG") else (2, 5, 7)
 DATA = "/var/lib/shoal"
@@ -61,7 +61,7 @@ def test_a_full_disk(host: Lab) -> None:
     docker.ok("pause", "paused")
     docker.ok("rm", "-f", "-v", "removed")
     host.run("m1", "kill", "-9", str(first))
-    until(lambda: docker.state("again")["Pid"] not in (0, first), timeout_s=10, what="the policy to start it again")
+    until(lambda: docker.state("again")["Pid"] not in (0, first), what="the policy to start it again")
     assert docker.run("exec", "kept", "sh", "-c", "echo heard; exit 3").out == "heard\n"
     for wish in ("run busybox", "commit kept more", "network create more", "volume create more"):
         assert NO_SPACE in docker.bad(*wish.split()).err
@@ -80,7 +80,7 @@ def test_a_full_disk(host: Lab) -> None:
 
     docker.ok("unpause", "paused")
     make_room(host)
-    until(lambda: docker.run("volume", "create", "more").code == 0, timeout_s=10, what="room to be seen")
+    until(lambda: docker.run("volume", "create", "more").code == 0, what="room to be seen")
     host.kill("m1")
     host.start("m1")
     assert states(docker) == there | {"paused": "running"}

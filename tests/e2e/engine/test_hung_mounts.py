@@ -11,10 +11,10 @@ import pytest
 
 from lab import swarm
 from lab.lab import running
-from lab.wait import until
 from tests.e2e.client import Docker
 from tests.e2e.conftest import RUN
 from tests.e2e.services import Swarm, spec
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.skipif(not Path("/dev/fuse").exists(), reason="the kernel has no FUSE")
 
@@ -88,5 +88,5 @@ def test_a_start_on_a_hung_mount_fails_with_the_path(host):
         error = docker.bad("run", "--rm", "-v", f"{NAS}/sub:/n", "busybox", "true").err
         assert f"the file system at {NAS}/sub has not responded for 30 s" in error
         assert f"{NAS}/remote (volume remote) has not responded" in with_volume.communicate(timeout=60)[1]
-        until(lambda: not docker.ok("ps", "-aq"), timeout_s=30, what="both containers to be removed")
+        until(lambda: not docker.ok("ps", "-aq"), what="both containers to be removed")
         assert "a mount of the volume is still in progress" in docker.bad("volume", "rm", "remote").err

@@ -8,9 +8,9 @@ from pathlib import Path
 import pytest
 
 from lab.lab import Lab
-from lab.wait import until
 from tests.e2e.client import Docker
 from tests.e2e.log_receivers import TCP_PORT, UDP_PORT, Receiver, rsyslog, small
+from tests.support.waiting import until
 
 GELF_PORT, FLUENTD_PORT = 12201, 24224
 SPEAK = "echo hello world; sleep 0.2; echo trouble >&2; printf 'no end'"
@@ -35,7 +35,7 @@ def numbers(receiver: Receiver, field: str) -> list[int]:
 
 def counted(receiver: Receiver, field: str, last: int) -> None:
     """All numbers to `last` arrive, in order but for those that a broken connection made come again."""
-    until(lambda: last in numbers(receiver, field), timeout_s=30, what=f"the receiver to hear of {last}")
+    until(lambda: last in numbers(receiver, field), what=f"the receiver to hear of {last}")
     found = numbers(receiver, field)
     assert sorted(set(found)) == list(range(1, last + 1)), "a line was lost"
 
@@ -55,7 +55,7 @@ def test_syslog_reaches_a_real_rsyslogd(single: Lab, docker: Docker, tmp_path: P
         run(docker, "two", SPEAK, driver="syslog", syslog_address=f"tcp://127.0.0.1:{TCP_PORT}",
             syslog_format="rfc5424", syslog_facility="local3", tag="two")  # fmt: skip
         run(docker, "three", SPEAK, driver="syslog", syslog_address=f"unixgram://{tmp_path}/log.sock", tag="three")
-        until(lambda: len(receiver.received()) >= 9, timeout_s=15, what="nine lines")
+        until(lambda: len(receiver.received()) >= 9, what="nine lines")
         lines = receiver.received()
     for tag, facility in (("one/one", "daemon"), ("two", "local3"), ("three", "daemon")):
         own = [line for line in lines if line["tag"].partition("[")[0].rstrip(":") == tag]
@@ -70,12 +70,12 @@ def test_no_line_is_lost_when_the_daemon_or_the_receiver_is_killed(single: Lab, 
     with rsyslog(single, tmp_path) as receiver:
         options = {"driver": "syslog", "syslog_address": f"tcp://127.0.0.1:{TCP_PORT}", "tag": "count"}
         run(docker, "count", INGRESS_SANDBOX % (300, 400), **options)
-        until(lambda: len(numbers(receiver, "text")) > 20, timeout_s=15, what="the first lines")
+        until(lambda: len(numbers(receiver, "text")) > 20, what="the first lines")
         single.kill("m1")
         time.sleep(1)  # lines of a time without daemon
         heard = max(numbers(receiver, "text"))
         single.start("m1")
-        until(lambda: max(numbers(receiver, "text")) > heard, timeout_s=15, what="more lines after the restart")
+        until(lambda: max(numbers(receiver, "text")) > heard, what="more lines after the restart")
         counted(receiver, "text", 300)
         absent(docker, "count", receiver)
         counted(receiver, "text", 400)
@@ -91,7 +91,7 @@ def test_lines_of_a_container_that_ended_without_daemon_are_sent(single: Lab, do
         single.kill("m1")
         assert single.run("m1", "touch", f"/proc/{pid}/root/go").returncode == 0
         gone = lambda: single.run("m1", "kill", "-0", str(pid)).returncode != 0  # noqa: E731
-        until(gone, timeout_s=15, what="the container to end")
+        until(gone, what="the container to end")
         assert numbers(receiver, "text") == []
         single.start("m1")
         counted(receiver, "text", 50)
@@ -104,7 +104,7 @@ def test_gelf(single: Lab, docker: Docker, tmp_path: Path) -> None:
         address = f"udp://127.0.0.1:{GELF_PORT}"
         run(docker, "packets", f"{SPEAK}; seq 1 4000 | tr '\\n' ' '", *label, driver="gelf", gelf_address=address,
             labels="tier")  # fmt: skip
-        until(lambda: len(udp.received()) >= 4, timeout_s=15, what="four messages")
+        until(lambda: len(udp.received()) >= 4, what="four messages")
         first, second, *_ = udp.received()
         assert (first["short_message"], first["level"], first["_tier"]) == ("hello world", 6, "db")
         assert (second["short_message"], second["level"], second["_container_name"]) == ("trouble", 3, "packets")
@@ -125,7 +125,7 @@ def test_fluentd(single: Lab, docker: Docker, tmp_path: Path, ack: str) -> None:
             fluentd_address=f"127.0.0.1:{FLUENTD_PORT}", fluentd_request_ack=ack, env="COLOR", tag="{{.Name}}",
             fluentd_retry_wait="200ms")  # fmt: skip
         if ack == "true":
-            until(lambda: len(numbers(receiver, "log")) > 20, timeout_s=15, what="the first lines")
+            until(lambda: len(numbers(receiver, "log")) > 20, what="the first lines")
             receiver.kill()
             receiver.start()
         else:
@@ -147,7 +147,7 @@ def test_a_receiver_that_is_not_there_keeps_a_container_from_starting(docker: Do
     assert (docker.state("mute")["ExitCode"], docker.state("mute")["Error"]) == (128, words)
     flags = ["--log-driver=fluentd", "--log-opt=fluentd-address=127.0.0.1:1", "--log-opt=fluentd-async=true"]
     docker.ok("run", "-d", "--name", "waits", *flags, "busybox", "echo", "hello")
-    until(lambda: docker.run("logs", "waits").out == "hello\n", timeout_s=10, what="the line")
+    until(lambda: docker.run("logs", "waits").out == "hello\n", what="the line")
     flags = ["--log-driver=syslog", "--log-opt=syslog-address=udp://127.0.0.1:9", "--log-opt=cache-disabled=true"]
     docker.ok("run", "--name", "unread", *flags, "busybox", "true")
     refused = docker.run("logs", "unread")

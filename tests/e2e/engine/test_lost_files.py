@@ -16,10 +16,10 @@ import pytest
 
 from lab.lab import Lab, running
 from lab.paths import LabError
-from lab.wait import until
 from tests.e2e.client import Docker
 from tests.e2e.conftest import RUN
 from tests.e2e.hoststate import differences
+from tests.support.waiting import until
 
 LONG = os.environ.get("SHOAL_LONG", "") == "1"
 DATA = "/var/lib/shoal"
@@ -52,7 +52,7 @@ def host() -> Iterator[Lab]:
         docker.ok("commit", "ended", "mine:1")
         docker.ok("tag", "busybox", "other:2")
         filed = ("grep", "-rq", "other:2", f"{DATA}/records/image_references")
-        until(lambda: lab.run("m1", *filed).returncode == 0, timeout_s=10, what="the last record's second copy")
+        until(lambda: lab.run("m1", *filed).returncode == 0, what="the last record's second copy")
         yield lab
 
 
@@ -106,7 +106,6 @@ RECORDS = [
 ]
 
 
-@pytest.mark.timeout(240)
 def test_the_records_of_an_engine_may_be_lost(host: Lab) -> None:
     docker = Docker(host.socket("m1"))
     before = told(docker)
@@ -159,7 +158,7 @@ def test_containers_that_nothing_describes_run_on_until_an_operator_ends_them(ho
     assert host.run("m1", "kill", "-0", str(web["State"]["Pid"])).returncode != 0
     command(host, "recover", "--remove-all")
     assert "No missing records or unknown containers." in command(host, "recover")
-    until(lambda: host.run("m1", "ls", f"{DATA}/containers").stdout == "", timeout_s=8, what="their files to go")
+    until(lambda: host.run("m1", "ls", f"{DATA}/containers").stdout == "", what="their files to go")
     assert docker.ok("run", "--rm", "-v", "data:/data", "busybox", "cat", "/data/file") == "kept"
 
 

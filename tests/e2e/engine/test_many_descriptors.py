@@ -15,9 +15,9 @@ import pytest
 
 from lab import swarm
 from lab.lab import Lab, running
-from lab.wait import until
 from tests.e2e.conftest import RUN
 from tests.e2e.services import Swarm, spec
+from tests.support.waiting import until
 
 FD_SETSIZE = 1024
 SERVER = ("httpd", "-f", "-h", "/etc")
@@ -76,7 +76,7 @@ def nft_helper(lab: Lab) -> int:
 
 def wait_for_port(lab: Lab, port: int) -> None:
     url = f"http://127.0.0.1:{port}/hostname"
-    until(lambda: lab.run("m1", "curl", "-sf", url).returncode == 0, timeout_s=30, what=url)
+    until(lambda: lab.run("m1", "curl", "-sf", url).returncode == 0, what=url)
 
 
 def test_networks_work_with_more_descriptors_than_select_allows(node):
@@ -102,7 +102,7 @@ def test_networks_work_with_more_descriptors_than_select_allows(node):
         # The host's long-lived context and new ones both move to the next helper process.
         helper = nft_helper(node)
         os.kill(helper, signal.SIGKILL)
-        until(lambda: ") Z " in Path(f"/proc/{helper}/stat").read_text(), timeout_s=10, what="the helper to exit")
+        until(lambda: ") Z " in Path(f"/proc/{helper}/stat").read_text(), what="the helper to exit")
         docker.ok("run", "-d", "--network", "bridged", "-p", "8082:80", "busybox", *SERVER)
         wait_for_port(node, 8082)
         assert nft_helper(node) != helper

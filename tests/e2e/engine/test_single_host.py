@@ -13,16 +13,16 @@ import pytest
 from api.wire.versions import NEWEST, text
 from lab.lab import Lab
 from lab.paths import LabError
-from lab.wait import until
 from tests.e2e.client import Docker, fetch
 from tests.e2e.hoststate import settle
+from tests.support.waiting import until
 
 
 @pytest.mark.promise("containers.wait.b2", "containers.create.b1")
 def test_run_gives_output_exit_status_and_leaves_nothing(docker: Docker) -> None:
     done = docker.run("run", "--rm", "busybox", "sh", "-c", "echo to-out; echo to-err >&2; exit 7")
     assert (done.code, done.out, done.err) == (7, "to-out\n", "to-err\n")
-    until(lambda: docker.ok("ps", "-aq") == "", timeout_s=10, what="the container to be removed")
+    until(lambda: docker.ok("ps", "-aq") == "", what="the container to be removed")
 
 
 def test_run_passes_stdin_and_sees_its_end(docker: Docker) -> None:
@@ -44,7 +44,7 @@ def test_a_shell_on_a_terminal(docker: Docker) -> None:
             shell.type("stty size\r")
             return shell.expect(r"(\d+) (\d+)\r\n").groups() == ("31", "97")
 
-        until(sized, timeout_s=10, what="the new size to reach the container")
+        until(sized, what="the new size to reach the container")
         shell.type("exit 3\r")
         assert shell.wait() == 3
 
@@ -62,7 +62,7 @@ def test_a_published_port_is_reachable_from_everywhere(single: Lab, docker: Dock
         def fetched(where: str = where, url: str = url) -> bool:
             return fetch(single, where, url).startswith("root:")
 
-        until(fetched, timeout_s=15, what=f"{url} from {where}")
+        until(fetched, what=f"{url} from {where}")
     assert docker.ok("port", "web", "80/tcp").splitlines()[0] == "0.0.0.0:8080"
     (row,) = docker.rows("ps")
     assert row["Names"] == "web"

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from lab.lab import Lab
-from lab.wait import until
 from tests.e2e.client import Docker, fetch
+from tests.support.waiting import until
 
 COUNT = "n=0; while true; do n=$((n+1)); echo $n; sleep 0.05; done"
 
@@ -18,7 +18,7 @@ def _numbers(text: str) -> list[int]:
 @pytest.fixture
 def counter(docker: Docker) -> str:
     docker.ok("run", "-d", "--name", "counter", "-p", "8090:80", "busybox", "sh", "-c", f"httpd -h /etc; {COUNT}")
-    until(lambda: len(docker.ok("logs", "counter").split()) > 3, timeout_s=10, what="the counter to count")
+    until(lambda: len(docker.ok("logs", "counter").split()) > 3, what="the counter to count")
     return "counter"
 
 
@@ -30,7 +30,6 @@ def test_containers_outlive_their_daemon(single: Lab, docker: Docker, counter: s
     log = f"/var/lib/shoal/containers/{_whole_id(single)}"
     until(
         lambda: single.run("m1", "sh", "-c", f"cat {log}/*json.log").stdout.count("\n") > before + 10,
-        timeout_s=10,
         what="the log to grow without a daemon",
     )
     single.start("m1")
@@ -55,9 +54,9 @@ def test_an_exit_while_the_daemon_is_down_is_not_lost(single: Lab, docker: Docke
     pid = docker.state("leaver")["Pid"]
     single.kill("m1")
     assert single.run("m1", "touch", f"/proc/{pid}/root/go").returncode == 0
-    until(lambda: single.run("m1", "kill", "-0", str(pid)).returncode != 0, timeout_s=10, what="the container to end")
+    until(lambda: single.run("m1", "kill", "-0", str(pid)).returncode != 0, what="the container to end")
     single.start("m1")
-    until(lambda: docker.state("leaver")["Status"] == "exited", timeout_s=10, what="the exit to be known")
+    until(lambda: docker.state("leaver")["Status"] == "exited", what="the exit to be known")
     assert docker.state("leaver")["ExitCode"] == 5
     assert docker.ok("wait", "leaver") == "5"
 
@@ -112,24 +111,24 @@ def test_execs_outlive_their_daemon(single: Lab, docker: Docker) -> None:
     wait = "until [ -e /%s ]; do sleep 0.05; done; exit %d"
     before, meanwhile, after = made("box", "exit 3"), made("box", wait % ("one", 4)), made("box", wait % ("two", 5))
     unstarted, orphan = made("box", "exit 6", start=False), made("brief", "sleep 1000")
-    until(lambda: state(before) == (False, 3), timeout_s=10, what="the first exec to end")
+    until(lambda: state(before) == (False, 3), what="the first exec to end")
     pids = {name: docker.state(name)["Pid"] for name in ("box", "brief")}
     single.kill("m1")
     for name, file in (("box", "one"), ("brief", "go")):
         assert single.run("m1", "touch", f"/proc/{pids[name]}/root/{file}").returncode == 0
     gone = ["sh", "-c", f"! kill -0 {pids['brief']} 2>/dev/null"]
-    until(lambda: single.run("m1", *gone).returncode == 0, timeout_s=10, what="the container to end")
+    until(lambda: single.run("m1", *gone).returncode == 0, what="the container to end")
     single.start("m1")
     assert state(before) == (False, 3)
-    until(lambda: state(meanwhile) == (False, 4), timeout_s=10, what="the exit without daemon to be known")
-    until(lambda: state(orphan) == (False, 137), timeout_s=10, what="the exec whose container ended to be over")
+    until(lambda: state(meanwhile) == (False, 4), what="the exit without daemon to be known")
+    until(lambda: state(orphan) == (False, 137), what="the exec whose container ended to be over")
     assert (state(after), state(unstarted)) == ((True, None), (False, None))
     assert docker.http("GET", f"/v1.24/exec/{after}/json").value["ProcessConfig"]["user"] == "0"
     assert sorted(docker.inspect("box")["ExecIDs"]) == sorted([after, unstarted])
     docker.ok("exec", "box", "touch", "/two")
-    until(lambda: state(after) == (False, 5), timeout_s=10, what="the exec that was adopted to end")
+    until(lambda: state(after) == (False, 5), what="the exec that was adopted to end")
     assert docker.http("POST", f"/v1.24/exec/{unstarted}/start", {"Detach": True}).status == 200
-    until(lambda: state(unstarted) == (False, 6), timeout_s=10, what="the exec of before to run")
+    until(lambda: state(unstarted) == (False, 6), what="the exec of before to run")
     assert docker.http("POST", f"/v1.24/exec/{before}/start", {"Detach": True}).status == 409
     docker.ok("rm", "-f", "box", "brief")
     assert docker.http("GET", f"/v1.24/exec/{after}/json").status == 404

@@ -13,10 +13,10 @@ import pytest
 
 from lab import hosts, swarm
 from lab.lab import Lab, running
-from lab.wait import until
 from tests.e2e.client import Docker, Today
 from tests.e2e.conftest import RUN
 from tests.support.swarm_cli import cli, wait_running
+from tests.support.waiting import until
 from worker.engine.images.platforms import HOST
 
 
@@ -75,7 +75,7 @@ def test_overlays_names_and_the_routing_mesh(lab: Lab, docker: Docker) -> None:
     )
     assert wait_running(lab, "web", 1) == {"w1": 1}
     for host in ("m1", "w1"):
-        until(lambda host=host: answer(lab, host, 8080) == "served", timeout_s=30, what=f"the port on {host}")
+        until(lambda host=host: answer(lab, host, 8080) == "served", what=f"the port on {host}")
     assert docker.ok("run", "--rm", "--network", "back", "busybox", "wget", "-qO-", "http://web/hostname") == "served"
     worker = cli(lab, "w1")
     assert worker.ok("exec", worker.ok("ps", "-q"), "cat", "/run/secrets/word") == "open"
@@ -87,7 +87,7 @@ def test_more_rules_than_fit_into_one_netlink_message(lab: Lab, docker: Docker) 
         "service", "create", "-d", "--name", "many", *ports, "busybox", "httpd", "-f", "-p", "20599", "-h", "/etc"
     )
     for host in ("m1", "w1"):
-        until(lambda host=host: answer(lab, host, 20599) == "many", timeout_s=30, what=f"the last port on {host}")
+        until(lambda host=host: answer(lab, host, 20599) == "many", what=f"the last port on {host}")
     docker.ok("service", "rm", "many")
 
 

@@ -15,9 +15,9 @@ import pytest
 from lab.hosts import host_run
 from lab.lab import Lab
 from lab.paths import ROOT
-from lab.wait import until
 from tests.e2e.client import Docker
 from tests.e2e.fields import Kinds, assert_fields, promises
+from tests.support.waiting import until
 
 NOTHING = type(None)
 VOLUME: dict[str, Kinds] = {
@@ -62,7 +62,7 @@ def plugin(lab: Lab, root: Path) -> Iterator[Path]:
     path = sockets(lab) / "little.sock"
     process = subprocess.Popen([sys.executable, "-m", "tests.volume_plugin", str(path), str(root)], cwd=ROOT)
     try:
-        until(lambda: _listens(path), timeout_s=10, what="the plugin to listen", interval_s=0.02)
+        until(lambda: _listens(path), what="the plugin to listen", interval_s=0.02)
         yield root
     finally:
         process.kill()
@@ -113,7 +113,7 @@ def test_a_volume_of_a_plugin(single: Lab, docker: Docker, tmp_path: Path) -> No
         assert json.loads((root / "volumes/far/options").read_text()) == {"speed": "high"}
 
         docker.ok("run", "-d", "--name", "user", "-v", "far:/data", "busybox", "sh", "-c", "echo x >/data/f; sleep 99")
-        until(lambda: (root / "volumes/far/data/f").exists(), timeout_s=10, what="the file in the plugin's directory")
+        until(lambda: (root / "volumes/far/data/f").exists(), what="the file in the plugin's directory")
         answer = docker.http("GET", "/v1.24/volumes/far")
         assert_fields(answer.value, VOLUME)
         assert answer.value["Status"]["users"] == 1

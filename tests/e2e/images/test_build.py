@@ -17,9 +17,9 @@ import pytest
 
 from lab.lab import Lab
 from lab.paths import base_environment
-from lab.wait import until
 from tests.e2e.builds import Built, basic_registry, begin, build, context, run, web_server
 from tests.e2e.client import Docker
+from tests.support.waiting import until
 
 ANSWER = "FROM busybox\nCOPY answer /answer\nRUN cat /answer\n"
 BUILD = "images.build"
@@ -96,7 +96,7 @@ class TestOutput:
         connection.sock.close()
         answer.close()
         connection.close()
-        until(lambda: containers(docker) == [], timeout_s=15, what="the step's container to go")
+        until(lambda: containers(docker) == [], what="the step's container to go")
 
 
 class TestParameters:

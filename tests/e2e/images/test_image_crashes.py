@@ -14,9 +14,9 @@ from lab.hosts import host_lib
 from lab.lab import Lab
 from lab.paths import base_environment
 from lab.state import alive
-from lab.wait import until
 from tests.e2e.builds import build, context, run
 from tests.e2e.client import Docker
+from tests.support.waiting import until
 
 BLOCK = os.urandom(1 << 20)
 BUILD = context(
@@ -40,7 +40,7 @@ def check_nothing_dangles(lab: Lab, docker: Docker) -> None:
     assert docker.ok("ps", "-aq") == ""
     data = host_lib(lab.name, "m1") / "shoal"
     assert os.listdir(data / "builds") == []
-    until(lambda: not unnamed(data), timeout_s=10, what="what was removed to be gone from the disk")
+    until(lambda: not unnamed(data), what="what was removed to be gone from the disk")
     chains: set[str] = set()
     blobs: set[str] = set()
     for row in docker.http("GET", "/v1.24/images/json?all=1").value:
@@ -142,7 +142,7 @@ def test_a_pull_for_a_container_that_ends_at_a_point(single: Lab, docker: Docker
     single.kill("m1")
     single.start("m1", env={faultpoint.VARIABLE: point})
     docker.bad("run", "--rm", image, "true")
-    until(lambda: not alive(single.host("m1").daemon), timeout_s=10, what="the engine to end")
+    until(lambda: not alive(single.host("m1").daemon), what="the engine to end")
     single.start("m1")
     check_nothing_dangles(single, docker)
     assert docker.ok("run", "--rm", image, "cat", f"/{point}") == point

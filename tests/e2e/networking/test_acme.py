@@ -13,13 +13,12 @@ from cryptography import x509
 
 from lab import swarm
 from lab.lab import Lab, running
-from lab.wait import until
 from tests.e2e.conftest import RUN
 from tests.e2e.network_load import app
 from tests.support.https import OUTSIDE, Pebble, get, labels, no_failed_request, shoald, wait_served
 from tests.support.swarm_cli import cli
+from tests.support.waiting import until
 
-pytestmark = pytest.mark.timeout(400)
 NODES = ("m1", "m2", "m3")
 LIFETIME_S = 45
 ORDERED, ISSUED = "Added order", "Issued certificate serial"
@@ -41,7 +40,7 @@ def wait_error(lab: Lab, service: str, text: str) -> dict[str, Any]:
     def failed() -> dict[str, Any] | None:
         return found if text in (found := certificate(lab, service))["Error"] else None
 
-    return until(failed, timeout_s=60, what=f"the error {text!r}", interval_s=0.5)
+    return until(failed, what=f"the error {text!r}", interval_s=0.5)
 
 
 def test_one_certificate_for_a_service_is_issued_and_renewed_before_it_expires(tmp_path: Path) -> None:
@@ -105,7 +104,7 @@ def test_a_new_leader_continues_the_order_and_a_refusal_is_reported(lab: Lab, tm
         app(lab, "shop", *labels("shop.test"), replicas=1)
         shoald(lab, "http", "set", *pebble.settings)
         assert cli(lab).http("POST", "/swarm/http/settings", {"AcmeAcceptTerms": True}).status == 200
-        until(lambda: pebble.count("POST /chalZ/") > 0, timeout_s=60, what="the challenge")
+        until(lambda: pebble.count("POST /chalZ/") > 0, what="the challenge")
         lab.kill(leader)
         assert pebble.count(ISSUED) == 0, "the order was complete before the leader was killed"
         wait_served(lab, other, "shop.test", roots)

@@ -5,10 +5,10 @@ from __future__ import annotations
 import pytest
 
 from lab.lab import Lab
-from lab.wait import until
 from tests.e2e.client import Today
 from tests.e2e.networks import web
 from tests.support.swarm_cli import cli
+from tests.support.waiting import DEADLINE_S, until
 
 SLEEP = ("busybox", "sh", "-c", "trap 'exit 0' TERM; sleep 1d & wait")
 SERVE = ("busybox", "sh", "-c", "echo from-db >/index.html; trap 'exit 0' TERM; httpd -f -p 80 -h / & wait")
@@ -23,7 +23,7 @@ class Attachment:
     def reaches(self, url: str) -> bool:
         return self.engine.run("exec", self.name, "timeout", "2", "wget", "-qO-", f"http://{url}").code == 0
 
-    def wait_for(self, url: str, timeout_s: float = 20) -> None:
+    def wait_for(self, url: str, timeout_s: float = DEADLINE_S) -> None:
         until(lambda: self.reaches(url), timeout_s=timeout_s, what=f"{url} to answer")
 
     def networks(self) -> list[str]:
@@ -59,7 +59,7 @@ def test_containers_of_all_hosts_meet_on_an_attachable_overlay(swarm_lab: Lab) -
     w2.ok("rm", "-f", "late")
     w1.ok("rm", "-f", "db")
     cli(swarm_lab).ok("service", "rm", "web")
-    until(lambda: m1.run("network", "rm", "shared").code == 0, timeout_s=30, what="shared to be unused")
+    until(lambda: m1.run("network", "rm", "shared").code == 0, what="shared to be unused")
 
 
 def test_an_overlay_for_services_takes_no_other_containers(swarm_lab: Lab) -> None:

@@ -10,9 +10,9 @@ from collections.abc import Iterator
 import pytest
 
 from lab.lab import Lab
-from lab.wait import until
 from tests.e2e.client import Docker
 from tests.e2e.network_load import Load
+from tests.support.waiting import until
 
 SERVER = ("busybox", "sh", "-c", "echo >/index.html; exec httpd -f -p 80")
 
@@ -27,7 +27,7 @@ def web(single: Lab, docker: Docker) -> Iterator[int]:
     """The process id of a server that has the name `web`."""
     docker.ok("network", "create", "named")
     docker.ok("run", "-d", "--name", "web", "--network", "named", *SERVER)
-    until(lambda: docker.run("exec", "web", "wget", "-O-", "web").code == 0, timeout_s=20, what="the server")
+    until(lambda: docker.run("exec", "web", "wget", "-O-", "web").code == 0, what="the server")
     yield docker.inspect("web")["State"]["Pid"]
     docker.ok("rm", "-f", "web")
     docker.ok("network", "rm", "named")
@@ -40,9 +40,7 @@ def test_no_lookup_fails_while_the_daemon_is_stopped_killed_and_started(single: 
             end("m1")
             assert dns_processes(single) == before
             single.start("m1")
-            until(
-                lambda old=before: len(now := dns_processes(single)) == 1 and now != old, timeout_s=20, what="handover"
-            )
+            until(lambda old=before: len(now := dns_processes(single)) == 1 and now != old, what="handover")
         load.clean(at_least=20)
     docker.ok("run", "--rm", "--name", "later", "--network", "named", "busybox", "ping", "-c1", "later")
 
@@ -114,5 +112,5 @@ def test_the_process_exits_when_another_program_removes_the_last_namespace(singl
     single.stop("m1")
     assert dns_processes(single)
     single.run("m1", "sh", "-c", f"kill -9 {web}; cd /run/shoal/netns && umount * && rm *")
-    until(lambda: not dns_processes(single), timeout_s=20, what="the DNS process to exit")
+    until(lambda: not dns_processes(single), what="the DNS process to exit")
     single.start("m1")

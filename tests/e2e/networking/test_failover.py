@@ -15,11 +15,11 @@ import pytest
 from lab import swarm
 from lab.lab import Lab, running
 from lab.state import Distance, alive
-from lab.wait import until
 from tests.e2e.conftest import RUN
 from tests.e2e.network_load import PYTHON_MOUNTS, Load, app
 from tests.e2e.networks import addresses, backends, client, get, overlay, resolve, vip, wait_backends, web
 from tests.support.swarm_cli import cli, containers, node_is, wait_running
+from tests.support.waiting import until
 
 NODES = ("m1", "w1", "w2")
 SLEEPER = ("busybox", "sh", "-c", "trap 'exit 0' TERM; sleep 1d & wait")
@@ -60,7 +60,7 @@ def peers(lab: Lab, host: str) -> dict[str, dict[str, Any]]:
 
 
 def wait_state(lab: Lab, host: str, peer: str, state: str) -> None:
-    until(lambda: peers(lab, host).get(peer, {}).get("State") == state, timeout_s=30, what=f"{peer} to be {state}")
+    until(lambda: peers(lab, host).get(peer, {}).get("State") == state, what=f"{peer} to be {state}")
 
 
 def start_site(lab: Lab) -> tuple[str, int]:
@@ -80,6 +80,7 @@ def loads(stack: ExitStack, lab: Lab, host: str, pid: int, *names: str, port: in
     return [stack.enter_context(load) for load in found]
 
 
+@pytest.mark.timed
 def test_a_dead_host_leaves_dns_vip_and_mesh_before_the_managers_notice(lab: Lab) -> None:
     cli(lab).ok("swarm", "update", "--dispatcher-heartbeat", "1m")
     container, pid = start_site(lab)
@@ -116,21 +117,20 @@ def test_a_node_without_its_daemon_keeps_its_traffic_and_its_names(lab: Lab) -> 
     with ExitStack() as stack:
         started = [*loads(stack, lab, "w1", near, "db"), *loads(stack, lab, "m1", far, "db", "tasks.db", port=8080)]
         lab.kill("w1")
-        until(node_is(lab, "w1", "Down"), timeout_s=30, what="w1 to be down")
+        until(node_is(lab, "w1", "Down"), what="w1 to be down")
         late, late_pid = start_client(lab, "w2", "late")
-        until(lambda: bool(get(lab, "w2", late, "http://db/")), timeout_s=30, what="a new task to reach the node")
+        until(lambda: bool(get(lab, "w2", late, "http://db/")), what="a new task to reach the node")
         started += loads(stack, lab, "w2", late_pid, "db")
         lab.start("w1")
-        until(node_is(lab, "w1", "Ready"), timeout_s=30, what="w1 to be ready")
+        until(node_is(lab, "w1", "Ready"), what="w1 to be ready")
         wait_running(lab, "db", 1)
-        until(lambda: helpers(lab, "w1") == ["names", "standby"], timeout_s=20, what="one process of each kind")
+        until(lambda: helpers(lab, "w1") == ["names", "standby"], what="one process of each kind")
         for load in started:
             load.clean(at_least=10)
     assert containers(lab, "db", ("w1",)) == before
     listing = 'for ns in /run/shoal/overlay/*; do nsenter --net="$ns" ip -d link show vxlan0; done'
     until(
         lambda: lab.run("w1", "sh", "-c", listing).stdout.count(" nolearning ") == 2,
-        timeout_s=20,
         what="learning to end",
     )
 
@@ -267,8 +267,8 @@ def test_clients_inside_the_subnet_of_an_overlay_get_responses(lab: Lab) -> None
         )
         return lab.run("registry", sys.executable, "-I", "-c", script, source, lab.host(host).address, str(port)).stdout
 
-    until(lambda: outside in seen_as(outside, "w1", 8081), timeout_s=30, what="the new task")
-    until(lambda: bool(seen_as(outside, "w2", 8080)), timeout_s=30, what="the mesh")
+    until(lambda: outside in seen_as(outside, "w1", 8081), what="the new task")
+    until(lambda: bool(seen_as(outside, "w2", 8080)), what="the mesh")
     for source in sources:
         assert [bool(seen_as(source, *target)) for target in (("w1", 8080), ("w1", 8081), ("w2", 8080))] == [True] * 3
     assert outside in seen_as(outside, "w1", 8080), "other clients keep their address"
@@ -293,7 +293,7 @@ def test_overlays_follow_the_path_mtu() -> None:
             places = (("m1", container), ("w1", server))
             return {cli(lab, host).ok("exec", each, "cat", "/sys/class/net/eth0/mtu") for host, each in places}
 
-        until(lambda: mtus() == {"1350"}, timeout_s=60, what="the MTU of the running containers to change")
+        until(lambda: mtus() == {"1350"}, what="the MTU of the running containers to change")
         (address,) = addresses(lab, "web").values()
         cli(lab).ok("exec", container, "ping", "-c", "1", "-W", "5", "-s", "1400", address)
         assert len(get(lab, "m1", container, "http://web/large")) == 1_000_000

@@ -19,12 +19,12 @@ import pytest
 
 from lab import swarm
 from lab.lab import Lab, running
-from lab.wait import until
 from tests.e2e import network_faults as faults
 from tests.e2e.conftest import RUN
 from tests.e2e.network_faults import CONTROL, VXLAN, Client, create_named, peer_state, restart_daemon, running_tasks
 from tests.e2e.networks import HEALED_S
 from tests.support.swarm_cli import cli, node_is
+from tests.support.waiting import until
 
 MINUTES = float(os.environ.get("SHOAL_MINUTES") or 0)
 SEED = int(os.environ.get("SHOAL_SEED") or (random.randrange(2**32) if MINUTES else 7))
@@ -140,7 +140,7 @@ class Site:
 
     def check(self, within_s: float = faults.RECOVERY_S) -> None:
         """A node without managers cannot know of new tasks, so its clients only must not reach a wrong service."""
-        until(self._is_complete, timeout_s=90, what="all tasks to run", interval_s=0.3)
+        until(self._is_complete, what="all tasks to run", interval_s=0.3)
         since_s = time.monotonic()
         hosts = {name: self._hosts_of(name) for name in (*self.replicas, "agent")} | {"db": ["w2"]}
         for client in self.clients:
@@ -186,14 +186,14 @@ def test_operations_during_a_partial_failure(lab: Lab) -> None:
             site.fault = FAULTS[name]
             print(time.strftime("%X"), f"{site.faulty}: {name}")
             with site.fault.begin(lab, site.faulty):
-                until(site.is_judged, timeout_s=60, what=f"{site.faulty} to be judged", interval_s=0.3)
+                until(site.is_judged, what=f"{site.faulty} to be judged", interval_s=0.3)
                 site.check()
                 for operation in rng.choices(OPERATIONS, k=rng.randint(3, 6)) if MINUTES else SHORT:
                     print(time.strftime("%X"), f"  {operation.__name__}", operation(site))
                     site.check()
             site.faulty = ""
             swarm.wait_ready(lab, len(HOSTS))
-            until(lambda: all_respond(lab), timeout_s=60, what="all nodes to respond", interval_s=0.3)
+            until(lambda: all_respond(lab), what="all nodes to respond", interval_s=0.3)
             site.check(HEALED_S)  # a node is ready before it has caught up
             if time.monotonic() >= deadline_s:
                 break

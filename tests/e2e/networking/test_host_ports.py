@@ -11,9 +11,9 @@ from contextlib import contextmanager
 import pytest
 
 from lab.lab import Lab
-from lab.wait import until
 from tests.e2e.client import Today, fetch
 from tests.support.swarm_cli import wait_running
+from tests.support.waiting import until
 
 ANSWER = """
 import socket
@@ -68,8 +68,8 @@ def test_a_task_publishes_ports_on_its_own_node(swarm_lab: Lab) -> None:
         rows = today.rows("service", "ps", "--no-trunc", "edge")
         return [row for row in rows if row["CurrentState"].startswith(state)]
 
-    until(lambda: len(shown("Running")) == len(shown("Pending")) == 1, timeout_s=20, what="one task to run")
-    until(lambda: "host-mode port already in use on 1 node" in shown("Pending")[0]["Error"], timeout_s=15, what="why")
+    until(lambda: len(shown("Running")) == len(shown("Pending")) == 1, what="one task to run")
+    until(lambda: "host-mode port already in use on 1 node" in shown("Pending")[0]["Error"], what="why")
     found = set(re.findall(r"\*:(\d+)->([^,]+)", shown("Running")[0]["Ports"]))
     assert {("8095", "80/tcp"), ("8095", "53/udp")} < found
     ((free, _),) = found - {("8095", "80/tcp"), ("8095", "53/udp")}
@@ -88,5 +88,5 @@ def test_a_task_publishes_ports_on_its_own_node(swarm_lab: Lab) -> None:
 
     with program(swarm_lab, sys.executable, "-c", HOLD):
         today.ok("service", "update", "-d", "--publish-add", "mode=host,published=8096,target=80", "edge")
-        until(lambda: bool(shown("Failed")), timeout_s=20, what="a task to fail for want of its port")
+        until(lambda: bool(shown("Failed")), what="a task to fail for want of its port")
         assert "failed to bind host port for 0.0.0.0:8096:80/tcp: address already in use" in shown("Failed")[0]["Error"]

@@ -15,7 +15,6 @@ import pytest
 from lab import hosts, swarm
 from lab.lab import Lab, running
 from lab.paths import LabError
-from lab.wait import until
 from manager.httpproxy import x509
 from tests.browser import Browser, shown
 from tests.e2e.client import Today, fetch
@@ -26,8 +25,8 @@ from tests.releases import V0_1_0, V0_2_0, unpack
 from tests.support.https import connect, get, labels, no_failed_request, outside, send, shoald, wait_served
 from tests.support.swarm_cli import cli, containers, wait_running
 from tests.support.users import BCRYPT
+from tests.support.waiting import until
 
-pytestmark = pytest.mark.timeout(300)
 NODES = ("m1", "w1")
 HTTPD = 'mkdir /www; hostname >/www/index.html; trap exit TERM; httpd -p "${PORT:-80}" -h /www; sleep 1d & wait'
 ANN = {"Authorization": "Basic YW5uOnNlY3JldA=="}
@@ -49,11 +48,10 @@ def lab(_lab: Lab) -> Iterator[Lab]:
     for node in NODES:
         until(
             lambda node=node: not (hosts.host_run(_lab.name, node) / "shoal/http").exists(),
-            timeout_s=30,
             what="no proxy",
         )
         assert get(_lab, node, "shop.test") is None
-    until(lambda: not any(containers(_lab, "shop", NODES).values()), timeout_s=30, what="the end of the last task")
+    until(lambda: not any(containers(_lab, "shop", NODES).values()), what="the end of the last task")
 
 
 def httpd(lab: Lab, name: str, *options: str) -> None:
@@ -69,7 +67,7 @@ def update(lab: Lab, name: str, *options: str) -> None:
         now = {each for ids in containers(lab, name, NODES).values() for each in ids}
         return len(now) == len(before) and not now & before
 
-    until(replaced, timeout_s=90, what=f"new tasks of {name}", interval_s=0.2)
+    until(replaced, what=f"new tasks of {name}", interval_s=0.2)
 
 
 def test_every_node_serves_https_through_a_rolling_update(lab: Lab) -> None:
@@ -79,7 +77,7 @@ def test_every_node_serves_https_through_a_rolling_update(lab: Lab) -> None:
         wait_served(lab, node, "shop.test", roots)
         assert get(lab, node, "shop.test", path="/a?b").location == "https://shop.test/a?b"
     tasks = {each for ids in containers(lab, "shop", NODES).values() for each in ids}
-    until(lambda: {get(lab, "w1", "shop.test", roots).body for _ in tasks} == tasks, timeout_s=30, what="both tasks")
+    until(lambda: {get(lab, "w1", "shop.test", roots).body for _ in tasks} == tasks, what="both tasks")
     with no_failed_request(lab, NODES, "shop.test", roots):
         update(lab, "shop", "--force")
     key = (next((hosts.host_run(lab.name, "w1") / "shoal/http/certificates").iterdir())).read_bytes().splitlines()[-3]
@@ -99,12 +97,11 @@ def test_a_program_that_listens_on_its_host_name_is_served_and_a_503_has_a_reaso
     reason = "requests get a 503: no task accepts connections to port 80 from w1"
     until(
         lambda: get(lab, "w1", "local.test").status == 503 and reason in shoald(lab, "status", "local"),
-        timeout_s=60,
         what="the reason",
     )
     assert "Requests for local get a 503" in lab.run("m1", "shoald", "doctor").stdout
     cli(lab).ok("service", "scale", "local=0")
-    until(lambda: "503: no task is running" in shoald(lab, "status", "local"), timeout_s=30, what="the other reason")
+    until(lambda: "503: no task is running" in shoald(lab, "status", "local"), what="the other reason")
 
 
 def restart(lab: Lab, node: str, program: Sequence[str] = ()) -> None:
@@ -124,7 +121,7 @@ def test_protected_routes_and_their_log_with_a_node_of_the_previous_release(lab:
     Today(lab.socket("m1")).ok("service", "create", "-d", "--name=shop", *options, "busybox", "sh", "-c", script)
     for node in NODES:
         wait_served(lab, node, "shop.test", status=401)
-        until(lambda node=node: get(lab, node, "shop.test", **ANN).body == "a\n", timeout_s=60, what="the task")
+        until(lambda node=node: get(lab, node, "shop.test", **ANN).body == "a\n", what="the task")
     assert [get(lab, node, "shop.test", path="/b", **ANN).body for node in NODES] == ["b\n", "b\n"]
     assert "route b: http://shop.test/b -> port 81 (basic-auth, strip-prefix)" in shoald(lab, "status", "shop")
 
@@ -133,7 +130,7 @@ def test_protected_routes_and_their_log_with_a_node_of_the_previous_release(lab:
         found = ((each["Node"], each["Request"]) for each in map(json.loads, lines))
         return [(node, each["Path"], each["Status"], each["Task"][:7]) for node, each in found]
 
-    until(lambda: last_requests() == [(node, "/b", 200, "shop.1.") for node in NODES], timeout_s=30, what="the log")
+    until(lambda: last_requests() == [(node, "/b", 200, "shop.1.") for node in NODES], what="the log")
     lines = shoald(lab, "logs", "--access", "shop", "--since=10m", "--grep=/b 200").splitlines()
     assert [line.split()[1] for line in lines] == list(NODES)
     assert not shoald(lab, "logs", "--access", "shop", "--since=2200-01-01")
@@ -147,7 +144,7 @@ def test_protected_routes_and_their_log_with_a_node_of_the_previous_release(lab:
 
     try:
         restart(lab, "w1", unpack(V0_2_0, tmp_path))
-        until(refused_by_the_old_release, timeout_s=60, what="the old release")
+        until(refused_by_the_old_release, what="the old release")
         httpd(lab, "blog", "--constraint=node.role==manager", *labels("blog.test", tls="off"))
         wait_served(lab, "w1", "blog.test")
         assert [get(lab, "w1", "shop.test", path=path).status for path in ("/", "/b")] == [404, 404]
@@ -175,7 +172,7 @@ def test_a_manager_of_the_previous_release_does_not_serve_a_protected_route(tmp_
             assert response is None or response.status in (403, 404)
             return "http_access_control" in lab.log("m1").read_text()
 
-        until(stopped, timeout_s=60, what="the old release to refuse the store")
+        until(stopped, what="the old release to refuse the store")
         restart(lab, "m1")
         wait_served(lab, "m1", "shop.test", status=403)
         lab.log("m1").write_text("")  # the old release has logged a traceback
@@ -225,7 +222,7 @@ def test_no_request_fails_during_restarts_drains_and_renewals(lab: Lab) -> None:
             wait_served(lab, node, "shop.test", roots, unlike=first.certificate)
         shoald(lab, "http", "set", "--trusted-proxy", "192.0.2.0/24")  # starts a new process
         cli(lab).ok("node", "update", "--availability=drain", "w1")
-        until(lambda: not containers(lab, "shop", NODES)["w1"], timeout_s=60, what="the drain")
+        until(lambda: not containers(lab, "shop", NODES)["w1"], what="the drain")
         wait_running(lab, "shop", 2)
         cli(lab).ok("node", "update", "--availability=active", "w1")
         update(lab, "shop", "--force")
@@ -238,7 +235,7 @@ def test_a_get_that_was_sent_to_a_dead_host_goes_to_another_task(lab: Lab) -> No
     roots = shoald(lab, "http", "ca")
     wait_served(lab, "m1", "shop.test", roots)
     with contextlib.closing(outside(lab, lambda: connect(lab.host("m1").address, 443, "shop.test", roots, 30))) as kept:
-        until(lambda: len({send(kept).body for _ in range(4)}) == 2, timeout_s=30, what="connections to both tasks")
+        until(lambda: len({send(kept).body for _ in range(4)}) == 2, what="connections to both tasks")
         lab.power_off("w1")
         statuses = [send(kept).status for _ in range(4)]
     lab.start("w1")
@@ -288,7 +285,7 @@ def test_settings_status_doctor_and_metrics(lab: Lab) -> None:
     httpd(lab, "shop", *labels("shop.test", tls="off"))
     httpd(lab, "blog", *labels("blog.test"))
     wait_served(lab, "m1", "shop.test")
-    until(lambda: "Failed:   w1: cannot listen on port 443" in shoald(lab, "http"), timeout_s=30, what="the error")
+    until(lambda: "Failed:   w1: cannot listen on port 443" in shoald(lab, "http"), what="the error")
     doctor = " ".join(lab.run("m1", "shoald", "doctor").stdout.split())
     assert "The HTTP proxy on w1 has failed: cannot listen on port 443" in doctor
     assert "blog has no certificate for blog.test: no ACME directory is set" in doctor
@@ -298,13 +295,12 @@ def test_settings_status_doctor_and_metrics(lab: Lab) -> None:
     expected = ('shoal_proxy_requests_total{node="w1"', 'shoal_proxy_route_info{host="shop.test",path="/"')
     until(
         lambda: all(each in fetch(lab, "m1", "http://127.0.0.1:9323/metrics") for each in expected),
-        timeout_s=30,
         what="metrics",
     )
     shoald(lab, "http", "set", "--http-port=8000", "--constraint=node.role==manager")
     wait_served(lab, "m1", "shop.test", port=8000)
-    until(lambda: not (hosts.host_run(lab.name, "w1") / "shoal/http").exists(), timeout_s=30, what="no proxy on w1")
-    until(lambda: get(lab, "m1", "shop.test") is None, timeout_s=30, what="port 80 to close")
+    until(lambda: not (hosts.host_run(lab.name, "w1") / "shoal/http").exists(), what="no proxy on w1")
+    until(lambda: get(lab, "m1", "shop.test") is None, what="port 80 to close")
     shoald(lab, "http", "set", "--http-port=80", "--constraint=")
     wait_served(lab, "w1", "shop.test")
 
@@ -315,11 +311,11 @@ def test_a_node_without_the_proxy_gets_no_routed_tasks(lab: Lab, tmp_path: Path)
     lab.stop("w1")
     lab.start("w1", program=unpack(V0_1_0, tmp_path))
     version = ("node", "inspect", "--format={{.Description.Engine.EngineVersion}}", "w1")
-    until(lambda: cli(lab).ok(*version).startswith(V0_1_0.version), timeout_s=60, what="the old release")
+    until(lambda: cli(lab).ok(*version).startswith(V0_1_0.version), what="the old release")
     httpd(lab, "shop", "--replicas=2", *labels("shop.test", tls="internal"))
     httpd(lab, "plain", "--constraint=node.hostname==w1", "--publish=8080:80")
     assert wait_running(lab, "shop", 2) == {"m1": 2}
     wait_served(lab, "m1", "shop.test", shoald(lab, "http", "ca"))
-    until(lambda: bool(fetch(lab, "m1", "http://m1:8080/")), timeout_s=60, what="the routing mesh")
+    until(lambda: bool(fetch(lab, "m1", "http://m1:8080/")), what="the routing mesh")
     assert "w1: its release has no HTTP proxy" in shoald(lab, "http")
     assert "upgrade it first" in cli(lab).bad("node", "promote", "w1").err

@@ -7,10 +7,10 @@ from collections.abc import Iterator
 import pytest
 
 from lab.lab import Lab
-from lab.wait import until
 from tests.e2e.client import Today, fetch
 from tests.e2e.managers import cli, leader
 from tests.e2e.networks import check
+from tests.support.waiting import until
 
 PORT = 8141
 SERVE = "echo here >/index.html; httpd -f -h /"
@@ -31,7 +31,7 @@ def served(lab: Lab, *hosts: str) -> None:
     """The one task, on w1, answers by the port of each host."""
     for host in hosts:
         url = f"http://{lab.host(host).address}:{PORT}/"
-        until(lambda url=url: fetch(lab, "m1", url) == "here\n", timeout_s=10, what=f"{host} to lead to w1")
+        until(lambda url=url: fetch(lab, "m1", url) == "here\n", what=f"{host} to lead to w1")
 
 
 @pytest.mark.promise("1.29/networks.create.body.Ingress", "1.29/networks.remove.ingress")
@@ -50,7 +50,7 @@ def test_the_mesh_works_on_an_ingress_network_of_ones_own(swarm_lab: Lab, today:
     assert first is not None
     swarm_lab.kill(first)
     swarm_lab.start(first)
-    until(lambda: leader(swarm_lab, "m1"), timeout_s=20, what="the next leader")
+    until(lambda: leader(swarm_lab, "m1"), what="the next leader")
     shown = today.ok("network", "ls", "--filter", "scope=swarm", "--format", "{{.Name}}")
     assert shown == "", "no leader makes it anew"
     publish = ("service", "update", "-d", "--publish-add", f"{PORT}:80", "web")

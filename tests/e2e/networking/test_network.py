@@ -10,7 +10,6 @@ import pytest
 
 from lab import swarm
 from lab.lab import Lab
-from lab.wait import until
 from tests.e2e.network_load import Load, app
 from tests.e2e.networks import (
     APP,
@@ -33,6 +32,7 @@ from tests.e2e.networks import (
     web,
 )
 from tests.support.swarm_cli import HOSTS, cli, running_on, wait_running
+from tests.support.waiting import until
 from worker.engine.networks.overlay.esp import probe
 
 UDP_ECHO = (
@@ -130,7 +130,7 @@ def _wait_given_up(lab: Lab, host: str, port: int) -> None:
     script = "import socket,sys; s=socket.socket(); s.settimeout(2); "
     script += "sys.exit(s.connect_ex(('127.0.0.1', int(sys.argv[1]))) == 0)"
     look = (sys.executable, "-I", "-c", script, str(port))
-    until(lambda: lab.run(host, *look).returncode == 0, timeout_s=20, what=f"{host} to give port {port} up")
+    until(lambda: lab.run(host, *look).returncode == 0, what=f"{host} to give port {port} up")
 
 
 @pytest.mark.thorough
@@ -138,7 +138,7 @@ def test_a_dead_node_leaves_every_table(swarm_lab: Lab, net: str) -> None:
     web(swarm_lab, "web", "--network", net, replicas=5)
     inside = clients(swarm_lab, net)
     swarm_lab.power_off("w2")
-    until(lambda: "w2" not in running_on(swarm_lab, "web"), timeout_s=40, what="the swarm to give w2's tasks up")
+    until(lambda: "w2" not in running_on(swarm_lab, "web"), what="the swarm to give w2's tasks up")
     seen = time.monotonic()
     wait_running(swarm_lab, "web", 5)
     for host in set(HOSTS) - {"w2"}:
@@ -165,6 +165,7 @@ def test_traffic_goes_on_while_daemons_restart(swarm_lab: Lab, net: str) -> None
     assert get(swarm_lab, "w1", inside, "http://web/")
 
 
+@pytest.mark.timed
 def test_what_others_delete_is_put_back(swarm_lab: Lab, net: str) -> None:
     web(swarm_lab, "web", "--network", net, "-p", "8083:80", replicas=5)
     inside = clients(swarm_lab, net)
@@ -200,7 +201,7 @@ def test_nothing_of_a_network_is_left(swarm_lab: Lab) -> None:
     refused = docker.bad("network", "rm", "brief")
     assert "in use" in refused.err
     docker.ok("service", "rm", "web")
-    until(lambda: docker.run("network", "rm", "brief").code == 0, timeout_s=30, what="brief to be unused")
+    until(lambda: docker.run("network", "rm", "brief").code == 0, what="brief to be unused")
     for host in HOSTS:
         wait_left_over(swarm_lab, host, NOTHING)
 
@@ -223,7 +224,7 @@ def test_an_exhausted_pool_is_said_and_waited_for(swarm_lab: Lab) -> None:
         wait_running(swarm_lab, "many", 4)
     finally:
         remove_services(swarm_lab)
-        until(lambda: docker.run("network", "rm", "small").code == 0, timeout_s=40, what="small to be unused")
+        until(lambda: docker.run("network", "rm", "small").code == 0, what="small to be unused")
 
 
 def test_a_local_only_service_is_served_where_it_runs(swarm_lab: Lab) -> None:

@@ -9,10 +9,10 @@ from urllib.parse import quote
 import pytest
 
 from lab.lab import Lab
-from lab.wait import until
 from tests.e2e.client import Docker
 from tests.e2e.fields import Kinds, assert_fields, promises
 from tests.e2e.networks import NOTHING, left_over
+from tests.support.waiting import until
 
 ENDPOINT: dict[str, Kinds] = {
     "Endpoint.VirtualIPs[]": dict,
@@ -122,12 +122,12 @@ def test_places_and_endpoints_field_by_field(single: Lab, docker: Docker) -> Non
             assert made.status == 201, made.body
             ids[name] = made.value["Id"]
         service = create(docker, body("web", {"Target": "one"}, {"Target": "two"}, port=8090))
-        until(lambda: len(tasks_of(docker, "web")) == 1, timeout_s=20, what="a task of web")
+        until(lambda: len(tasks_of(docker, "web")) == 1, what="a task of web")
         _check_shown(docker, service, ids)
         _check_update(docker, service, ids)
     finally:
         docker.ok("swarm", "leave", "--force")
-    until(lambda: left_over(single, "m1") == NOTHING, timeout_s=10, what="nothing to be left after leaving")
+    until(lambda: left_over(single, "m1") == NOTHING, what="nothing to be left after leaving")
     assert {row["Name"] for row in docker.rows("network", "ls")} == {"bridge", "host", "none", "docker_gwbridge"}
     docker.ok("network", "rm", "docker_gwbridge")
 
@@ -187,11 +187,11 @@ def _check_update(docker: Docker, service: str, ids: dict[str, str]) -> None:
     assert update(body("web", mode="dnsrr", port=8090)) == 400, "ports need a virtual address"
     assert update(body("web", older=("nosuch",))) == 404
     assert update(body("web", older=("two",), mode="dnsrr")) == 200
-    until(lambda: settled({ids["two"]}), timeout_s=30, what="a task on two alone")
+    until(lambda: settled({ids["two"]}), what="a task on two alone")
     shown = get(docker, f"/services/{service}")["Endpoint"]
     assert "VirtualIPs" not in shown
     assert "Ports" not in shown
     assert update(body("web", {"Target": ids["one"][:12]}, port=8091)) == 200
     ingress = get(docker, "/networks/ingress")["Id"]
-    until(lambda: settled({ids["one"], ingress}), timeout_s=30, what="a task on one, published")
+    until(lambda: settled({ids["one"], ingress}), what="a task on one, published")
     assert get(docker, f"/services/{service}")["Endpoint"]["Ports"][0]["PublishedPort"] == 8091

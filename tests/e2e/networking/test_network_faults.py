@@ -16,13 +16,13 @@ import pytest
 
 from lab import swarm
 from lab.lab import Lab
-from lab.wait import until
 from tests.e2e.network_faults import CONTROL, VXLAN, blocked
 from tests.e2e.network_invariants import CLIENTS, client, join_clients, truth, wait_true
 from tests.e2e.networks import HEALED_S, LONG, NET, long_only, overlay, resolve, rounds, wait_published, web
 from tests.support.swarm_cli import HOSTS, cli, wait_running
+from tests.support.waiting import until
 
-pytestmark = [pytest.mark.timeout(3 * 3600 if LONG else 120), pytest.mark.thorough]
+pytestmark = [pytest.mark.timeout(3 * 3600 if LONG else 600), pytest.mark.thorough]
 SEED = int(os.environ.get("SHOAL_SEED") or random.randrange(2**32))
 FOLLOW_S = 5
 """After a task ended or began to run, every table says so within this time."""
@@ -77,6 +77,7 @@ def test_a_node_cut_off_is_right_again_after(served: Lab) -> None:
         wait_true(served, NET, timeout_s=HEALED_S)
 
 
+@pytest.mark.timed
 def test_random_task_kills_leave_no_dead_backend(served: Lab) -> None:
     """One to three at once; 2,000 in the long form."""
     rng, killed, wanted = random.Random(SEED), 0, rounds(6, 2_000)

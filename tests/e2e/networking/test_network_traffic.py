@@ -13,7 +13,6 @@ import pytest
 
 from lab.lab import Lab
 from lab.paths import LabError
-from lab.wait import until
 from tests.e2e.managers import leader
 from tests.e2e.network_invariants import client, join_clients, wait_true
 from tests.e2e.network_load import Load, app
@@ -31,8 +30,9 @@ from tests.e2e.networks import (
     wait_updated,
 )
 from tests.support.swarm_cli import HOSTS, cli, running_on, wait_running
+from tests.support.waiting import until
 
-pytestmark = pytest.mark.timeout(3 * 3600 if LONG else 120)
+pytestmark = pytest.mark.timeout(3 * 3600 if LONG else 600)
 
 
 @pytest.fixture
@@ -65,7 +65,7 @@ def test_updates_scaling_and_drains_fail_no_request(swarm_lab: Lab, net: str) ->
             if number == 0:
                 cli(swarm_lab).ok("service", "scale", "web=2")
                 cli(swarm_lab).ok("node", "update", "--availability", "drain", "w2")
-                until(lambda: "w2" not in running_on(swarm_lab, "web"), timeout_s=20, what="w2 to be drained")
+                until(lambda: "w2" not in running_on(swarm_lab, "web"), what="w2 to be drained")
                 cli(swarm_lab).ok("node", "update", "--availability", "active", "w2")
                 cli(swarm_lab).ok("service", "scale", "web=4")
                 wait_running(swarm_lab, "web", 4)
@@ -85,7 +85,7 @@ def test_an_update_fails_no_request_though_the_leader_dies(swarm_lab: Lab, net: 
             wait_updated(swarm_lab, "web")
             print(load.clean(at_least=500))
         remove_services(swarm_lab)
-        until(lambda: not cli(swarm_lab).ok("service", "ls", "-q"), timeout_s=20, what="no service")
+        until(lambda: not cli(swarm_lab).ok("service", "ls", "-q"), what="no service")
 
 
 def kill_leader_in_update(lab: Lab, service: str) -> None:
@@ -94,10 +94,10 @@ def kill_leader_in_update(lab: Lab, service: str) -> None:
     assert first is not None
     via = next(host for host in ("m1", "m2", "m3") if host != first)
     cli(lab, via).ok("service", "update", "--env-add", "ROUND=1", service)
-    until(lambda: updating(lab, via), timeout_s=10, what="the update to be under way", interval_s=0.02)
+    until(lambda: updating(lab, via), what="the update to be under way", interval_s=0.02)
     lab.kill(first)
     try:
-        until(lambda: leader(lab, via) not in (None, first), timeout_s=20, what="a new leader")
+        until(lambda: leader(lab, via) not in (None, first), what="a new leader")
     finally:
         lab.start(first)
 
@@ -175,7 +175,7 @@ def test_churn_leaves_nothing(swarm_lab: Lab) -> None:
         assert full == []
         remove_services(swarm_lab)
         for name in names:
-            until(lambda name=name: docker.run("network", "rm", name).code == 0, timeout_s=60, what=f"{name} unused")  # type: ignore[misc]
+            until(lambda name=name: docker.run("network", "rm", name).code == 0, what=f"{name} unused")  # type: ignore[misc]
     finally:
         remove_services(swarm_lab)
         for name in names:
@@ -183,7 +183,7 @@ def test_churn_leaves_nothing(swarm_lab: Lab) -> None:
     for host in HOSTS:
         wait_left_over(swarm_lab, host, NOTHING)
         try:
-            until(lambda host=host: counted(swarm_lab, host) == before[host], timeout_s=20, what=f"{host} as before")  # type: ignore[misc]
+            until(lambda host=host: counted(swarm_lab, host) == before[host], what=f"{host} as before")  # type: ignore[misc]
         except LabError:
             pytest.fail(f"{host}: before {before[host]}, now {counted(swarm_lab, host)}")
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 import json
 
 from lab.lab import Lab
-from lab.wait import until
 from tests.e2e.client import Today
+from tests.support.waiting import until
 
 
 def settings(engine: Today, addresses: str) -> None:
@@ -37,9 +37,7 @@ def test_services_have_addresses_of_the_hosts_own_network(swarm_lab: Lab) -> Non
 
     assert "in use by service" in m1.bad("network", "rm", "lan").err
     m1.ok("service", "rm", "ads")
-    until(
-        lambda: "lan" not in w1.ok("network", "ls", "-f", "scope=swarm"), timeout_s=30, what="the network to leave w1"
-    )
+    until(lambda: "lan" not in w1.ok("network", "ls", "-f", "scope=swarm"), what="the network to leave w1")
     m1.ok("network", "rm", "lan")
     for engine in (w1, w2):
         engine.ok("network", "rm", "lan-settings")

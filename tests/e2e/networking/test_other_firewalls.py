@@ -17,9 +17,9 @@ from lab.dockerd import load
 from lab.image import archive, build
 from lab.lab import Lab, ping, running
 from lab.paths import tool_environment
-from lab.wait import until
 from tests.e2e.client import Docker
 from tests.e2e.conftest import RUN
+from tests.support.waiting import until
 
 BACK_S = 1
 """From a disturbance until everything goes through again."""
@@ -77,7 +77,7 @@ def _both() -> Iterator[Both]:
         launch = engines.launch("dockerd", mirror=False)
         hosts.start_in(lab.name, lab.host("m1"), launch.argv, env=launch.env)
         socket = engines.socket_outside(hosts.host_run(lab.name, "m1"), "dockerd")
-        until(lambda: ping(socket), timeout_s=60, what="dockerd to answer")
+        until(lambda: ping(socket), what="dockerd to answer")
         load(socket, archive(build(), "busybox:latest"))
         lab.start("m1")
         both = Both(lab, Docker(lab.socket("m1")), Docker(socket))
@@ -130,6 +130,7 @@ def test_what_the_other_program_says_keeps_its_meaning(both: Both) -> None:
     assert both.is_reached()
 
 
+@pytest.mark.timed
 @pytest.mark.parametrize(
     "disturbance",
     [

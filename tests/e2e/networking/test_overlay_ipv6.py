@@ -8,9 +8,9 @@ import re
 import pytest
 
 from lab.lab import Lab
-from lab.wait import until
 from tests.e2e.client import Today
 from tests.e2e.networks import check
+from tests.support.waiting import until
 
 SERVE = ("busybox", "sh", "-c", "hostname >/index.html; trap 'exit 0' TERM; httpd -f -p '[::]:80' -h / & wait")
 
@@ -22,7 +22,7 @@ class Member:
         self.engine = engine
         # An id may have these letters, too, and a container of the test before may still be about to end.
         listed = ("ps", "-q", "--filter", f"name=^{re.escape(name)}", "--filter", "network=six")
-        self.id: str = until(lambda: engine.ok(*listed) or None, timeout_s=30, what=f"{name} to run")
+        self.id: str = until(lambda: engine.ok(*listed) or None, what=f"{name} to run")
         self.address = str(engine.inspect(self.id)["NetworkSettings"]["Networks"]["six"]["GlobalIPv6Address"])
 
     def found(self, name: str) -> set[str]:
@@ -47,7 +47,7 @@ def test_containers_of_all_hosts_find_and_reach_each_other_by_ipv6(swarm_lab: La
     leads_to = {"rr": {near.address, far.address}, "tasks.web": {web.address}, "own": {own.address}}
     for asking in (own, near, far):
         for name, addresses in leads_to.items():
-            until(lambda: asking.found(name) == addresses, timeout_s=10, what=f"{name} to be found")  # noqa: B023
+            until(lambda: asking.found(name) == addresses, what=f"{name} to be found")  # noqa: B023
     (virtual,) = near.found("web")
     assert virtual != web.address
     for asking, address, there in (
@@ -56,7 +56,7 @@ def test_containers_of_all_hosts_find_and_reach_each_other_by_ipv6(swarm_lab: La
         (own, near.address, near),
         (near, virtual, web),
     ):
-        until(lambda: asking.hears_from(address) == there.id, timeout_s=10, what=f"{address} to answer")  # noqa: B023
+        until(lambda: asking.hears_from(address) == there.id, what=f"{address} to answer")  # noqa: B023
 
     (shown,) = json.loads(m1.ok("network", "inspect", "six"))
     assert shown["EnableIPv6"] is True
@@ -66,4 +66,4 @@ def test_containers_of_all_hosts_find_and_reach_each_other_by_ipv6(swarm_lab: La
     assert [(report["Repairs"], report["Failures"]) for report in reports] == [([], [])] * 3
     m1.ok("rm", "-f", "own")
     m1.ok("service", "rm", "rr", "web")
-    until(lambda: m1.run("network", "rm", "six").code == 0, timeout_s=30, what="six to be unused")
+    until(lambda: m1.run("network", "rm", "six").code == 0, what="six to be unused")

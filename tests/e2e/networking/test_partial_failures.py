@@ -12,7 +12,6 @@ import pytest
 
 from lab import swarm
 from lab.lab import Lab, running
-from lab.wait import until
 from tests.e2e.conftest import RUN
 from tests.e2e.network_faults import (
     CONTROL,
@@ -30,8 +29,9 @@ from tests.e2e.network_faults import (
 from tests.e2e.network_load import app
 from tests.e2e.networks import addresses, check, remove_services, wait_updated
 from tests.support.swarm_cli import cli, node_is, wait_running
+from tests.support.waiting import until
 
-pytestmark = [pytest.mark.thorough, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.thorough]
 SHOP = {"shop": 8080}
 ON_WORKERS = ("--mode", "global", "--constraint", "node.role==worker", "-p", "8080:80")
 
@@ -51,7 +51,7 @@ def lab(_three: Lab) -> Iterator[Lab]:
     yield _three
     swarm.wait_ready(_three, 3)
     remove_services(_three)
-    until(lambda: cli(_three).run("network", "rm", "net").code == 0, timeout_s=60, what="net to be unused")
+    until(lambda: cli(_three).run("network", "rm", "net").code == 0, what="net to be unused")
 
 
 def on(host: str) -> tuple[str, str]:
@@ -59,7 +59,7 @@ def on(host: str) -> tuple[str, str]:
 
 
 def wait_peer(lab: Lab, host: str, peer: str, *states: str) -> None:
-    until(lambda: peer_state(lab, host, peer) in states, timeout_s=30, what=f"{peer} to be {states} for {host}")
+    until(lambda: peer_state(lab, host, peer) in states, what=f"{peer} to be {states} for {host}")
 
 
 def doctor(lab: Lab, host: str) -> str:
@@ -74,7 +74,7 @@ def test_a_node_without_managers_never_reaches_the_next_owner_of_an_address(lab:
         stale.assert_recovers("shop", time.monotonic())
         with blocked(lab, "w1", CONTROL):
             cli(lab).ok("service", "rm", "shop")
-            until(lambda: len(cli(lab).http("GET", "/v1.44/tasks").value) <= 2, timeout_s=60, what="shop to be gone")
+            until(lambda: len(cli(lab).http("GET", "/v1.44/tasks").value) <= 2, what="shop to be gone")
             restart_daemon(lab, "m1")
             create_named(lab, "admin", "-p", "8081:80", "--replicas", "3", *on("w2"))
             wait_running(lab, "admin", 3, timeout_s=60)
@@ -85,10 +85,10 @@ def test_a_node_without_managers_never_reaches_the_next_owner_of_an_address(lab:
             wait_running(lab, "admin", 10, timeout_s=60)
             stale.wait_asked("shop", 3)
             stale.assert_right_services()
-        until(node_is(lab, "w1", "Ready"), timeout_s=60, what="w1 to return")
+        until(node_is(lab, "w1", "Ready"), what="w1 to return")
         fetch = "for each; do busybox timeout 2 busybox wget -q -O - http://$each/; done"
         argv = ("nsenter", "-t", str(stale.pid), "-n", "sh", "-c", fetch, "sh", *addresses(lab, "admin").values())
-        until(lambda: lab.run("w1", *argv).stdout.split() == ["admin"] * 10, timeout_s=60, what="w1 to reach admin")
+        until(lambda: lab.run("w1", *argv).stdout.split() == ["admin"] * 10, what="w1 to reach admin")
 
 
 def test_an_unreachable_node_stays_out_after_an_update_and_a_daemon_restart(lab: Lab) -> None:
@@ -112,12 +112,12 @@ def test_a_node_without_managers_responds_to_new_clients(lab: Lab) -> None:
     create_named(lab, "shop", "-p", "8080:80", *on("w2"))
     wait_running(lab, "shop", 1)
     with blocked(lab, "w2", CONTROL):
-        until(node_is(lab, "w2", "Down"), timeout_s=60, what="w2 to be down")
+        until(node_is(lab, "w2", "Down"), what="w2 to be down")
         with closing(Client(lab, "w1", "late", SHOP)) as late:
             late.assert_recovers("shop", time.monotonic())
-    until(node_is(lab, "w2", "Ready"), timeout_s=60, what="w2 to return")
+    until(node_is(lab, "w2", "Ready"), what="w2 to return")
     listing = 'for ns in /run/shoal/overlay/*; do nsenter --net="$ns" ip -d link show vxlan0; done'
-    until(lambda: lab.run("w2", "sh", "-c", listing).stdout.count(" nolearning ") == 2, timeout_s=30, what="its tables")
+    until(lambda: lab.run("w2", "sh", "-c", listing).stdout.count(" nolearning ") == 2, what="its tables")
     assert check(lab, "w2")["Repairs"] == []
 
 
@@ -125,7 +125,7 @@ def test_a_hung_host_loses_its_share_of_a_global_service(lab: Lab) -> None:
     create_named(lab, "shop", *ON_WORKERS)
     wait_running(lab, "shop", 2)
     with closing(Client(lab, "m1", "client", SHOP)) as client, frozen(lab, "w2"):
-        until(node_is(lab, "w2", "Down"), timeout_s=60, what="w2 to be down")
+        until(node_is(lab, "w2", "Down"), what="w2 to be down")
         client.assert_recovers("shop", time.monotonic())
 
 
@@ -182,20 +182,18 @@ def test_an_ended_task_does_not_keep_its_address_on_its_host(lab: Lab) -> None:
         wait_running(lab, "shop", 11)
         assert address in addresses(lab, "shop").values()
         fetch = ("nsenter", "-t", str(client.pid), "-n", "busybox", "timeout", "1", "busybox", "wget", "-qO-", address)
-        until(
-            lambda: lab.run("w1", *fetch).stdout == "shop\n", timeout_s=10, what="the address to lead to its new task"
-        )
+        until(lambda: lab.run("w1", *fetch).stdout == "shop\n", what="the address to lead to its new task")
 
 
 def test_a_lost_address_of_the_gateway_bridge_is_repaired(lab: Lab) -> None:
     create_named(lab, "shop", "-p", "8080:80", *on("w1"))
     wait_running(lab, "shop", 1)
     fetch = ("busybox", "timeout", "1", "busybox", "wget", "-q", "-O", "-", f"http://{lab.host('w1').address}:8080/")
-    until(lambda: lab.run("m1", *fetch).stdout == "shop\n", timeout_s=10, what="the port")
+    until(lambda: lab.run("m1", *fetch).stdout == "shop\n", what="the port")
     subnet = cli(lab, "w1").ok("network", "inspect", "-f", "{{(index .IPAM.Config 0).Subnet}}", "docker_gwbridge")
     _, bridge, _, address, *_ = lab.run("w1", "ip", "-o", "address", "show", "to", subnet).stdout.split()
     assert lab.run("w1", "ip", "address", "del", address, "dev", bridge).returncode == 0
-    until(lambda: lab.run("m1", *fetch).stdout == "shop\n", timeout_s=10, what="the port to work again")
+    until(lambda: lab.run("m1", *fetch).stdout == "shop\n", what="the port to work again")
 
 
 SEND_AS = """
@@ -225,7 +223,7 @@ def test_a_container_sends_only_from_its_own_address_on_the_ingress_network(lab:
     for source in (own, other, own):
         done = lab.run("w1", "nsenter", "-t", sender, "-n", sys.executable, "-I", "-c", SEND_AS, source, target)
         assert done.returncode == 0, done.stderr
-    until(lambda: arrived() >= 2, timeout_s=10, what="the datagrams")
+    until(lambda: arrived() >= 2, what="the datagrams")
     assert arrived() == 2
 
 
@@ -234,10 +232,10 @@ def test_the_managers_report_a_broken_path_between_workers(lab: Lab) -> None:
     wait_running(lab, "shop", 2)
     lab.partition(["w1"], ["w2"])
     try:
-        until(lambda: "Node w2 is unreachable" in doctor(lab, "m1"), timeout_s=40, what="the problem")
+        until(lambda: "Node w2 is unreachable" in doctor(lab, "m1"), what="the problem")
     finally:
         lab.heal()
-    until(lambda: "is unreachable" not in doctor(lab, "m1"), timeout_s=40, what="the problem to end")
+    until(lambda: "is unreachable" not in doctor(lab, "m1"), what="the problem to end")
 
 
 def test_a_lower_path_mtu_is_found_within_30_seconds(lab: Lab) -> None:

@@ -10,12 +10,12 @@ import time
 import pytest
 
 from lab.lab import Lab
-from lab.wait import until
 from tests.e2e.network_load import Load, app
 from tests.e2e.networks import LONG, NOTHING, check, remove_services, rounds, wait_left_over, wait_updated
 from tests.support.swarm_cli import HOSTS, cli, running_on
+from tests.support.waiting import DEADLINE_S, until
 
-pytestmark = pytest.mark.timeout(3 * 3600 if LONG else 120)
+pytestmark = pytest.mark.timeout(3 * 3600 if LONG else 600)
 
 PORT = 8100
 PROXY = ("--label", "shoal.mesh=proxy", "-p", f"{PORT}:80")
@@ -71,7 +71,7 @@ def refused(lab: Lab, host: str) -> bool:
         return not talk.own
 
 
-def wait_told(lab: Lab, host: str, target: str = "127.0.0.1", timeout_s: float = 10) -> None:
+def wait_told(lab: Lab, host: str, target: str = "127.0.0.1", timeout_s: float = DEADLINE_S) -> None:
     until(lambda: told(lab, host, target), timeout_s=timeout_s, what=f"an answer through {target} to {host}")
 
 
@@ -93,7 +93,7 @@ def test_the_server_learns_the_client_s_address_through_every_node(swarm_lab: La
         assert client.startswith(f"{own}:"), "a container of the same host is a client like any other"
     cli(swarm_lab).ok("service", "scale", "web=0")
     for host in HOSTS:
-        until(lambda: refused(swarm_lab, host), timeout_s=20, what=f"a refusal by {host}")  # noqa: B023
+        until(lambda: refused(swarm_lab, host), what=f"a refusal by {host}")  # noqa: B023
     remove_services(swarm_lab)
     for host in HOSTS:
         wait_left_over(swarm_lab, host, NOTHING)
@@ -109,7 +109,7 @@ def test_the_label_comes_and_goes_with_updates(swarm_lab: Lab) -> None:
         wait_told(swarm_lab, "m1", swarm_lab.host("w1").address)
         with Talk(swarm_lab, "m1", swarm_lab.host("w1").address) as talk:
             cli(swarm_lab).ok("service", "update", "--label-rm", "shoal.mesh", "web")
-            until(lambda: not told(swarm_lab, "m1", swarm_lab.host("w1").address), timeout_s=10, what="no header")
+            until(lambda: not told(swarm_lab, "m1", swarm_lab.host("w1").address), what="no header")
             assert talk.ask()[0] == talk.own, "open connections stay what they are"
     wrong = cli(swarm_lab).bad("service", "update", "--label-add", "shoal.mesh=porxy", "web")
     assert "'porxy' is neither local nor proxy" in wrong.err
@@ -125,7 +125,7 @@ def test_connections_outlive_the_daemon_and_a_killed_relay_is_replaced(swarm_lab
         assert talk.ask()[0] == talk.own
         assert told(swarm_lab, "m2", "127.0.0.1"), "new ones need no daemon either"
         swarm_lab.start("m2")
-        until(lambda: check(swarm_lab, "m2")["Lag"] == 0, timeout_s=20, what="m2 to be up to date")
+        until(lambda: check(swarm_lab, "m2")["Lag"] == 0, what="m2 to be up to date")
         assert talk.ask()[0] == talk.own
         assert relays(swarm_lab, "m2") == before
         swarm_lab.run("m2", "kill", "-9", *map(str, before))

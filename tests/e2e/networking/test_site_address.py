@@ -11,12 +11,12 @@ import pytest
 from lab import swarm
 from lab.lab import running
 from lab.paths import HTTP_TOOLS, KEEPALIVED, ROOT
-from lab.wait import until
 from tests.e2e.client import Today
 from tests.e2e.conftest import RUN
 from tests.e2e.network_load import app
 from tests.support.https import OUTSIDE, connect, labels, outside, send, wait_served
 from tests.support.swarm_cli import wait_running
+from tests.support.waiting import until
 
 pytestmark = [pytest.mark.thorough, pytest.mark.timeout(600)]
 NODES = ("m1", "m2", "m3")
@@ -42,7 +42,7 @@ def post(address):
 @contextlib.contextmanager
 def requests(lab, address):
     """Yields the results of one request after the other."""
-    until(lambda: outside(lab, lambda: post(address)) == 200, timeout_s=60, what=f"a response from {address}")
+    until(lambda: outside(lab, lambda: post(address)) == 200, what=f"a response from {address}")
     stop, results = threading.Event(), []
 
     def client():
@@ -88,12 +88,12 @@ def test_clients_of_both_recipes_are_served_throughout(tmp_path):
             staying = next(node for node in NODES if node != leaving)
             Today(lab.socket(staying)).ok("service", "update", "--detach", "--update-order=start-first", "shop")
             lab.docker(staying, "node", "update", "--availability=drain", leaving)
-            until(lambda: not lab.docker(leaving, "ps", "-q"), timeout_s=90, what="the end of the drain")
+            until(lambda: not lab.docker(leaving, "ps", "-q"), what="the end of the drain")
             lab.docker(leaving, "swarm", "leave", "--force")
             moves += 1
             assert holder() != leaving
             count = len(balanced)
-            until(lambda: len(balanced) > count + 20, timeout_s=60, what="requests after the departure")
+            until(lambda: len(balanced) > count + 20, what="requests after the departure")
     for process in processes:
         process.wait(30)
 

@@ -12,14 +12,13 @@ from lab import hosts, swarm
 from lab.lab import HOST_BIN, running
 from lab.network import GATEWAY
 from lab.paths import WIREGUARD_TOOLS, program, tool_environment
-from lab.wait import until
 from tests.e2e.client import Today, fetch
 from tests.e2e.conftest import RUN
 from tests.e2e.network_load import Load
 from tests.support.capture import captured
 from tests.support.laptop import SHOAL
+from tests.support.waiting import until
 
-pytestmark = pytest.mark.timeout(400)
 TEXT = "content-of-the-site"
 SERVER = f"mkdir /www; echo {TEXT} >/www/index.html; exec httpd -f -h /www"
 SEND = """
@@ -72,7 +71,7 @@ def in_client(lab, host, script):
 
 
 def wait_served(lab, host):
-    until(lambda: in_client(lab, host, "timeout 3 wget -qO- web") == TEXT, timeout_s=90, what=f"web to serve {host}")
+    until(lambda: in_client(lab, host, "timeout 3 wget -qO- web") == TEXT, what=f"web to serve {host}")
 
 
 def capture(lab, link, *enter):
@@ -139,7 +138,7 @@ def test_it_outlives_the_daemon_and_its_rules_are_repaired(lab):
     assert not is_readable(lab)
     lab.start("w1")
     nft(lab, "w1", "delete table inet shoal_wireguard")
-    until(lambda: "shoal_wireguard" in nft(lab, "w1", "list tables"), timeout_s=30, what="the rules to return")
+    until(lambda: "shoal_wireguard" in nft(lab, "w1", "list tables"), what="the rules to return")
     assert not accepts_plain_vxlan(lab)
 
 
@@ -167,12 +166,12 @@ def test_a_worker_behind_nat_is_relayed_and_loses_access_when_it_is_removed(lab)
     assert peers().count(f"{behind['Address']}/32") == 2
     assert "lose their overlay networks: w2" in wireguard(lab, "off", status=1)
     docker(lab, "m1", "node", "rm", "--force", "w2")
-    until(lambda: f"{behind['Address']}/32" not in peers(), timeout_s=10, what="the peer to be removed")
+    until(lambda: f"{behind['Address']}/32" not in peers(), what="the peer to be removed")
 
 
 def test_turning_it_off_fails_no_request(lab):
     with no_failed_request(lab):
         assert wireguard(lab, "off") == "WireGuard is off\n"
     assert is_readable(lab)
-    until(lambda: "shoal_wireguard" not in nft(lab, "w1", "list tables"), timeout_s=30, what="the rules to be removed")
+    until(lambda: "shoal_wireguard" not in nft(lab, "w1", "list tables"), what="the rules to be removed")
     assert not (hosts.host_lib(lab.name, "m1") / "shoal/wireguard.key").exists()

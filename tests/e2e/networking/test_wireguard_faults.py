@@ -9,12 +9,10 @@ import pytest
 from lab import hosts, swarm
 from lab.lab import HOST_BIN, running
 from lab.paths import program, tool_environment
-from lab.wait import until
 from tests.e2e.conftest import RUN
 from tests.support.laptop import SHOAL
+from tests.support.waiting import until
 
-pytestmark = pytest.mark.timeout(400)
-DEADLINE_S = 120
 BLOCK = "table inet provider { chain input { type filter hook input priority 0; udp dport 51820 drop; }; }"
 
 
@@ -43,7 +41,7 @@ def wait_for_worker(lab, state):
         workers = [node for node in json.loads(wireguard(lab, "--json"))["Nodes"] if node["Node"] == "w1"]
         return next((node for node in workers if node["State"] == state), None)
 
-    return until(find, timeout_s=DEADLINE_S, what=f"w1 to be {state}", interval_s=1)["Error"]
+    return until(find, what=f"w1 to be {state}", interval_s=1)["Error"]
 
 
 def join(lab):

@@ -13,7 +13,6 @@ from tests.support.laptop import SHOAL
 
 
 @pytest.mark.thorough
-@pytest.mark.timeout(600)
 def test_reboots_of_the_relay_fail_no_request_whether_or_not_it_leads():
     with running(f"{RUN}-relay", managers=3, workers=2, behind_nat=["w2"]) as lab:
         swarm.form(lab)

@@ -13,10 +13,10 @@ import pytest
 from lab import swarm
 from lab.lab import Lab, running
 from lab.paths import NEWER, ROOT, newer
-from lab.wait import until
 from tests.e2e.conftest import RUN
 from tests.support.deploy import SHOALD
 from tests.support.swarm_cli import wait_running
+from tests.support.waiting import until
 
 ON_THE_WORKER = """
 services:
@@ -99,7 +99,6 @@ def test_a_task_of_an_older_stack_stays_with_its_directory(tmp_path: Path) -> No
         lab.docker("m1", "node", "update", "--availability=drain", "w1")
         until(
             lambda: "shoal.volumes" in lab.docker("m1", "service", "ps", "--no-trunc", "shop_db") or None,
-            timeout_s=60,
             what="a task that waits",
         )
         assert lab.docker("m1", "ps", "-q") == ""
@@ -125,7 +124,7 @@ def test_an_app_from_source_runs_on_two_nodes(tmp_path: Path) -> None:
 
         (project / "index.html").write_text("new\n")
         assert "PinnedImage: sha256:" in shoald("deploy", "hello")
-        until(lambda: pages("m1") == pages("w1") == {"new\n"} or None, timeout_s=30, what="only the new build")
+        until(lambda: pages("m1") == pages("w1") == {"new\n"} or None, what="only the new build")
         assert lab.run("w1", "curl", "-sS", "http://127.0.0.1:8080/").stdout == "new\n"
         assert shoald("run", "hello_db", "--", "cat", "/data/table", "/www/index.html") == "row\nnew\n"
         assert "nothing would change" in shoald("deploy", "--dry-run", "hello")

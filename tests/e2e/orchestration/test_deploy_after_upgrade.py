@@ -10,13 +10,13 @@ import pytest
 
 from lab import swarm
 from lab.lab import running
-from lab.wait import until
 from tests.e2e.cluster.test_release_upgrade import MixedSwarm
 from tests.e2e.conftest import RUN
 from tests.integration.shoald import Api
 from tests.releases import START, V0_2_0, V0_3_0, V0_3_1, Release, unpack
 from tests.support.composefiles import SEED, draw_service, write
 from tests.support.deploy import Project
+from tests.support.waiting import until
 
 HOSTS = ("w1", "m1")
 
@@ -50,7 +50,6 @@ def state(api: Api) -> dict:
     return found
 
 
-@pytest.mark.timeout(400)
 @pytest.mark.parametrize(
     "release",
     [V0_2_0, V0_3_1, pytest.param(V0_3_0, marks=pytest.mark.thorough)],
@@ -85,7 +84,7 @@ def test_an_unchanged_file_restarts_nothing(tmp_path: Path, release: Release) ->
         for host in HOSTS:
             lab.stop(host)
             lab.start(host, program=[])
-        until(lambda: not project.shoald("deploy", "--dry-run", "s").returncode, timeout_s=60, what="the manager")
+        until(lambda: not project.shoald("deploy", "--dry-run", "s").returncode, what="the manager")
         output = project.deploy("s")
         assert state(api) == before, output
         if release == V0_2_0:

@@ -12,12 +12,12 @@ import pytest
 
 from lab import swarm
 from lab.lab import Lab, running
-from lab.wait import until
 from tests.e2e.client import Today
 from tests.e2e.conftest import RUN
 from tests.integration import shoald
 from tests.integration.cli import Cli
 from tests.support.deploy import SHOALD, Project
+from tests.support.waiting import until
 
 HOSTS = ("m1", "m2", "m3")
 FILES = {
@@ -118,9 +118,7 @@ def in_tasks(lab: Lab, stack: str) -> Exec:
 
 def seen(run: Exec, starts: int) -> dict[str, str]:
     """Compose does not wait for `web` to run its first command before it starts `cache`, nor does Shoal."""
-    order = until(
-        lambda: (found := run("db", "cat /data/starts").split())[starts - 1 :] and found, timeout_s=30, what="starts"
-    )
+    order = until(lambda: (found := run("db", "cat /data/starts").split())[starts - 1 :] and found, what="starts")
     rounds = [(order[at], sorted(order[at + 1 : at + 3])) for at in range(0, len(order), 3)]
     return {"starts": str(rounds), **{name: run(name, f"{script}\ntrue") for name, script in SCRIPTS.items()}}
 

@@ -10,11 +10,11 @@ import pytest
 from lab import swarm
 from lab.lab import Lab, running
 from lab.network import REGISTRY
-from lab.wait import until
 from tests.e2e.client import Docker, Today
 from tests.e2e.conftest import RUN
 from tests.e2e.services import Swarm, spec
 from tests.releases import V0_1_0, unpack
+from tests.support.waiting import until
 
 
 def build(docker: Docker, name: str, version: str) -> str:
@@ -62,7 +62,7 @@ def test_a_build_on_a_follower_is_deployed_updated_and_rolled_back(swarm_lab: La
     runs(api, "built_web", first, 2)
     assert docker.inspect("built_web")["PinnedImage"]["ID"] == first
     docker.ok("service", "rm", "built_web")
-    until(lambda: docker.run("network", "rm", "built_default").code == 0 or None, timeout_s=30, what="the removal")
+    until(lambda: docker.run("network", "rm", "built_default").code == 0 or None, what="the removal")
 
 
 @pytest.mark.thorough
@@ -82,7 +82,6 @@ def test_a_name_that_lives_in_a_registry_is_not_pinned(swarm_lab: Lab) -> None:
 
 
 @pytest.mark.thorough
-@pytest.mark.timeout(300)
 def test_a_task_moves_after_the_building_node_is_killed() -> None:
     with running(f"{RUN}-build", managers=3, workers=1) as lab:
         swarm.form(lab)
@@ -94,12 +93,12 @@ def test_a_task_moves_after_the_building_node_is_killed() -> None:
         image = build(docker, "moves", "1")
         docker.ok("service", "create", "-d", "--name", "moves", "moves")
         runs(api, "moves", image, 1)
-        until(lambda: holders(lab, image, "m2", "m3") or None, timeout_s=10, what="a second copy")
+        until(lambda: holders(lab, image, "m2", "m3") or None, what="a second copy")
         docker.ok("node", "update", "--availability", "active", "w1")
         lab.power_off("m1")
-        until(lambda: Docker(lab.socket("w1")).ok("ps", "-q") or None, timeout_s=60, what="the task to move")
+        until(lambda: Docker(lab.socket("w1")).ok("ps", "-q") or None, what="the task to move")
         assert [row["Image"] for row in Docker(lab.socket("w1")).rows("ps")] == ["moves:latest"]
-        until(lambda: holders(lab, image, "m2", "m3") == ["m2", "m3"] or None, timeout_s=30, what="a new second copy")
+        until(lambda: holders(lab, image, "m2", "m3") == ["m2", "m3"] or None, what="a new second copy")
 
 
 @pytest.mark.thorough
@@ -119,7 +118,6 @@ def test_a_replacement_starts_while_the_registry_is_down(swarm_lab: Lab) -> None
 
 
 @pytest.mark.thorough
-@pytest.mark.timeout(300)
 def test_a_worker_removes_the_builds_that_no_spec_needs() -> None:
     with running(f"{RUN}-gc", managers=1, workers=1, daemon_args=["--image-gc-max-age=1s"]) as lab:
         swarm.form(lab)
@@ -132,13 +130,12 @@ def test_a_worker_removes_the_builds_that_no_spec_needs() -> None:
             built.append(build(docker, "ages", version))
             docker.ok("service", "update", "-d", "--force", "ages")
         runs(api, "ages", built[-1], 1)
-        until(lambda: holders(lab, built[0], "m1", "w1") == ["m1"] or None, timeout_s=30, what="the oldest build to go")
+        until(lambda: holders(lab, built[0], "m1", "w1") == ["m1"] or None, what="the oldest build to go")
         assert [holders(lab, image, "m1", "w1") for image in built[1:]] == [["m1", "w1"]] * 2
         assert "task state" not in lab.log("w1").read_text()
 
 
 @pytest.mark.thorough
-@pytest.mark.timeout(300)
 def test_a_swarm_with_nodes_that_cannot_distribute_images(tmp_path: Path) -> None:
     old = unpack(V0_1_0, tmp_path)
     with running(f"{RUN}-mixed", managers=2, workers=1) as lab:
@@ -160,7 +157,7 @@ def test_a_swarm_with_nodes_that_cannot_distribute_images(tmp_path: Path) -> Non
         lab.stop("m1")
         lab.start("m1")
         version = ("node", "inspect", "--format", "{{.Description.Engine.EngineVersion}}", "m1", "m2")
-        until(lambda: len(set(docker.run(*version).out.split())) == 1 or None, timeout_s=60, what="the upgrade")
+        until(lambda: len(set(docker.run(*version).out.split())) == 1 or None, what="the upgrade")
         spread = ("--constraint-rm", "node.hostname==m2", "--replicas-max-per-node", "1", "--replicas", "3")
         assert "cannot be sent to w1" in docker.run("service", "update", "-d", *spread, "mixed").err
         api.until(lambda: sorted(images(api, "mixed")) == sorted([image, image, own]), "mixed", "a task on each", 60)

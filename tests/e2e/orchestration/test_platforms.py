@@ -14,10 +14,10 @@ import pytest
 from lab import swarm
 from lab.lab import Lab, running
 from lab.paths import NEWER, newer
-from lab.wait import until
 from tests.e2e.conftest import RUN
 from tests.integration.shoald import Api
 from tests.support.image_api import tar
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.thorough
 HOSTS = ("m1", "w1", "w2")
@@ -71,7 +71,7 @@ def serves(lab: Lab, name: str, page: str) -> None:
         found = [(host, task) for host in HOSTS for task in lab.docker(host, "ps", "-qf", f"name={name}\\.").split()]
         return [lab.run(host, "docker", "exec", task, "cat", "/www/index.html").stdout for host, task in found]
 
-    until(lambda: pages() == [f"{page}\n"] * 3, timeout_s=60, what=f"{page} on all nodes", interval_s=0.5)
+    until(lambda: pages() == [f"{page}\n"] * 3, what=f"{page} on all nodes", interval_s=0.5)
 
 
 def update(api: Api, name: str, image: str) -> None:
@@ -82,7 +82,6 @@ def update(api: Api, name: str, image: str) -> None:
     api.ok("POST", f"/services/{name}/update", found["Spec"], version=found["Version"]["Index"])
 
 
-@pytest.mark.timeout(300)
 def test_dokploy(lab: Lab, sh: Shell) -> None:
     api = Api(lab.socket("m1"), version="")  # dockerode names no version
     sh("""
@@ -125,7 +124,6 @@ curl -fsS --retry 9 --retry-all-errors 127.0.0.1:3000/hostname 127.0.0.1/hostnam
     sh("docker service rm shop panel panel-db; docker rm -f panel-proxy")
 
 
-@pytest.mark.timeout(300)
 def test_caprover(lab: Lab) -> None:
     api = Api(lab.socket("m1"), version="1.44")
     assert int(api.ok("GET", "/version")["Version"].partition(".")[0]) >= 25
@@ -154,13 +152,13 @@ def test_caprover(lab: Lab) -> None:
             "updating",
         )
 
-    until(updated, timeout_s=60, what="the update", interval_s=0.02)
+    until(updated, what="the update", interval_s=0.02)
     assert api.ok("GET", "/services/srv-captain--blog")["UpdateStatus"]["State"] == "completed"
     serves(lab, "srv-captain--blog", "v2")
     assert api("GET", "/services/srv-captain--blog/logs", stdout=1, stderr=1, tail=500, timestamps=1).status == 200
 
     proxy = api.run("", "sh", "-c", "trap 'echo reloaded; exit' HUP; touch /up; while :; do sleep 0.1; done")
-    until(lambda: api.exec(proxy, "ls", "/up")[0] == 0, timeout_s=10, what="the proxy")
+    until(lambda: api.exec(proxy, "ls", "/up")[0] == 0, what="the proxy")
     api.ok("POST", f"/containers/{proxy}/kill", signal="HUP")
     assert api.ok("POST", f"/containers/{proxy}/wait")["StatusCode"] == 0
     api.ok("DELETE", "/services/srv-captain--blog")

@@ -12,11 +12,11 @@ import yaml
 
 from lab.lab import Lab
 from lab.paths import VENV_BIN, LabError, newer
-from lab.wait import until
 from tests.e2e.client import Today, fetch
 from tests.e2e.managers import leader
 from tests.support.public_stacks import settled
 from tests.support.swarm_cli import HOSTS
+from tests.support.waiting import until
 
 STACKS = Path(__file__).parents[1] / "stacks"
 NAMES = sorted(path.stem for path in STACKS.glob("*.yaml"))
@@ -32,7 +32,7 @@ def today(swarm_lab: Lab) -> Iterator[Today]:
     client.ok("secret", "create", "shared", "-", stdin="SHOAL-SECRET-shared\n")
     yield client
     client.ok("stack", "rm", *client.ok("stack", "ls", "--format", "{{.Name}}").split())
-    until(lambda: client.run("secret", "rm", "shared").code == 0, timeout_s=20, what="the secret to be free")
+    until(lambda: client.run("secret", "rm", "shared").code == 0, what="the secret to be free")
 
 
 def deploy(client: Today, name: str, file: Path | None = None) -> None:
@@ -95,7 +95,7 @@ def test_stacks_as_people_have_them_run_and_move_only_what_changed(
     assert "secret new_db_password would be made" in fresh
     assert [line for line in fresh if "new_web" in line and "port '8091' is already in use" in line]
     deploy(today, "queue", changed)
-    until(lambda: not tasks(today, "queue")["queue_worker"] & before["queue_worker"], timeout_s=40, what="new workers")
+    until(lambda: not tasks(today, "queue")["queue_worker"] & before["queue_worker"], what="new workers")
     wait(today, "queue")
     assert tasks(today, "queue")["queue_broker"] == before["queue_broker"]
 
@@ -103,11 +103,11 @@ def test_stacks_as_people_have_them_run_and_move_only_what_changed(
 def test_a_stack_is_whole_though_the_leader_dies_while_it_is_deployed(today: Today, swarm_lab: Lab) -> None:
     argv = ("stack", "deploy", "--detach", "-c", str(STACKS / "shop.yaml"), "shop")
     with today.start(*argv) as deploying:
-        until(lambda: today.run("service", "inspect", "shop_cache").code == 0, timeout_s=20, what="its first service")
+        until(lambda: today.run("service", "inspect", "shop_cache").code == 0, what="its first service")
         lost = leader(swarm_lab, "m2") or "m1"
         swarm_lab.kill(lost)
         deploying.communicate(timeout=60)
     swarm_lab.start(lost)
-    until(lambda: today.run(*argv).code == 0, timeout_s=40, what="the same command to go through")
+    until(lambda: today.run(*argv).code == 0, what="the same command to go through")
     wait(today, "shop")
     assert len(today.rows("stack", "services", "shop")) == 3

@@ -18,13 +18,13 @@ from lab import swarm
 from lab.lab import Lab
 from lab.paths import LabError
 from lab.unixhttp import Answer, ask
-from lab.wait import until
 from tests.e2e.managers import LONG, MANAGERS
 from tests.e2e.networks import rounds
 from tests.e2e.services import NS, Json, spec
 from tests.support.swarm_cli import HOSTS
+from tests.support.waiting import until
 
-pytestmark = pytest.mark.timeout(3 * 3600 if LONG else 180)
+pytestmark = pytest.mark.timeout(3 * 3600 if LONG else 600)
 SEED = int(os.environ.get("SHOAL_SEED") or random.randrange(2**32))
 OPERATIONS = 50
 """Between two looks at the engines."""
@@ -131,7 +131,7 @@ class Users:
     def insist(self, tried: Callable[[bool], bool], what: str) -> None:
         """As a user does who was told of a fault, or of nothing; `tried` hears whether it is the first time."""
         first = iter([True])
-        until(lambda: tried(next(first, False)), timeout_s=60, what=what, interval_s=0.1)
+        until(lambda: tried(next(first, False)), what=what, interval_s=0.1)
 
     def available(self, host: str, availability: str) -> None:
         def tried(_first: bool) -> bool:
@@ -169,7 +169,7 @@ def test_random_users_and_faults_leave_what_was_asked_for(swarm_lab: Lab) -> Non
         swarm.wait_ready(swarm_lab, len(HOSTS))
         wanted = Counter({(name, edition): replicas for name, (edition, replicas) in users.wanted.items() if replicas})
         try:
-            until(lambda: running(swarm_lab) == wanted, timeout_s=60, what="what was asked for")  # noqa: B023
+            until(lambda: running(swarm_lab) == wanted, what="what was asked for")  # noqa: B023
         except LabError:
             pytest.fail(f"after {number + 1} rounds {running(swarm_lab)} run, asked for were {wanted}")
     print(dict(users.done))

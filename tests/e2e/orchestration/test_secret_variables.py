@@ -4,15 +4,11 @@ from __future__ import annotations
 
 import json
 
-import pytest
-
 from lab import swarm as swarms
 from lab.lab import running
-from lab.wait import until
 from tests.e2e.conftest import RUN
 from tests.e2e.services import NS, Swarm, spec
-
-pytestmark = pytest.mark.timeout(300)
+from tests.support.waiting import until
 
 
 def test_execs_and_health_checks_get_the_value_after_a_restart_without_a_manager() -> None:
@@ -30,7 +26,6 @@ def test_execs_and_health_checks_get_the_value_after_a_restart_without_a_manager
         assert lab.docker("w1", "exec", container, "sh", "-c", "echo $KEY").strip() == "planted-3f1a"
         checks = until(
             lambda: json.loads(lab.docker("w1", "inspect", container))[0]["State"]["Health"]["Log"] or None,
-            timeout_s=60,
             what="a health check of the new daemon",
         )
         assert {each["ExitCode"] for each in checks} == {0}

@@ -10,10 +10,10 @@ import pytest
 from base import faultpoint
 from lab.lab import Lab
 from lab.state import alive
-from lab.wait import until
 from tests.e2e.client import Today
 from tests.e2e.services import Swarm
 from tests.support.swarm_cli import containers
+from tests.support.waiting import until
 
 VALUE = "SHOAL-SECRET-77e1"
 STACK = """
@@ -53,7 +53,7 @@ def test_files_of_a_stack_through_crashes(stack: Today, swarm_lab: Lab, tmp_path
     swarm_lab.start("w2", env={faultpoint.VARIABLE: "files.handed"})
     stack.ok("stack", "deploy", "-c", str(tmp_path / "stack.yaml"), "shop")
     assert [row["Name"] for row in stack.rows("secret", "ls") if row["ID"] not in others["secret"]] == ["shop_key"]
-    until(lambda: not alive(swarm_lab.host("w2").daemon), timeout_s=20, what="the crash while the files are laid out")
+    until(lambda: not alive(swarm_lab.host("w2").daemon), what="the crash while the files are laid out")
     # The container was made and never ran: it is started when a manager has sent its files again.
     swarm_lab.start("w2")
     api = Swarm(swarm_lab, "m2")

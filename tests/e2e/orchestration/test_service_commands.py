@@ -14,9 +14,9 @@ import yaml
 
 from lab.lab import Lab
 from lab.paths import VENV_BIN, newer
-from lab.wait import until
 from tests.e2e.client import Today, fetch
 from tests.e2e.network_load import Load
+from tests.support.waiting import until
 
 SLEEPER = {"image": "busybox", "command": ["sleep", "1000"], "stop_grace_period": "100ms"}
 
@@ -114,13 +114,13 @@ def test_status_shows_a_canary_until_it_is_promoted(stack: Stack) -> None:
 
     write("1")
     stack.deploy()
-    until(lambda: stack.versions("s_web") == ["V=1"] * 2, timeout_s=40, what="the first version")
+    until(lambda: stack.versions("s_web") == ["V=1"] * 2, what="the first version")
     write("2")
     stack.deploy()
     stack.update("service", "scale", "--detach", "s_web=3")
-    until(lambda: stack.versions("s_web") == ["V=1", "V=1", "V=2"], timeout_s=40, what="one canary")
+    until(lambda: stack.versions("s_web") == ["V=1", "V=1", "V=2"], what="one canary")
     stack.deploy()
-    until(lambda: stack.versions("s_web") == ["V=1", "V=2"], timeout_s=40, what="the file's replica count")
+    until(lambda: stack.versions("s_web") == ["V=1", "V=2"], what="the file's replica count")
     title, backup, web = stack.shoald("status").stdout.splitlines()
     assert title.split()[:5] == ["NAME", "MODE", "TASKS", "ROLLOUT", "CANARY"]
     assert "03:00:00 UTC" in backup
@@ -130,7 +130,7 @@ def test_status_shows_a_canary_until_it_is_promoted(stack: Stack) -> None:
     assert [home["ScaledAway"] for home in report["Volumes"]["Homes"]] == [False, False, True]
 
     assert stack.shoald("promote", "s_web").returncode == 0
-    until(lambda: stack.versions("s_web") == ["V=2"] * 2, timeout_s=40, what="the new version everywhere")
+    until(lambda: stack.versions("s_web") == ["V=2"] * 2, what="the new version everywhere")
     assert "no canary that waits" in stack.shoald("promote", "s_web").stderr
     assert "not found" in stack.shoald("status", "no/such service").stderr
 
@@ -147,14 +147,14 @@ def test_an_undone_rotation_and_the_cause_of_a_rollback_are_reported(stack: Stac
     stack.write({"web": web}, secrets=secrets)
     stack.deploy()
     stack.docker.ok("secret", "create", "-l", "shoal.follow=true", "s_key.2", str(password))
-    until(lambda: secret() == "s_key.2", timeout_s=40, what="the rotation")
-    until(lambda: "completed" in stack.shoald("status", "s_web").stdout, timeout_s=40, what="the update")
+    until(lambda: secret() == "s_key.2", what="the rotation")
+    until(lambda: "completed" in stack.shoald("status", "s_web").stdout, what="the update")
     assert "Secrets.key: s_key.2 (0:0 0444) -> s_key (0:0 0444)" in stack.plan().stdout
 
     stack.write({"web": {**web, "command": ["sh", "-c", "exit 3"]}}, secrets=secrets)
     deployed = stack.docker.run("stack", "deploy", "--detach", "-c", str(stack.file), "s")
     assert "uses secret s_key, although s_key.2 has replaced it" in deployed.err
-    until(lambda: "rollback_completed" in stack.shoald("status", "s_web").stdout, timeout_s=60, what="the rollback")
+    until(lambda: "rollback_completed" in stack.shoald("status", "s_web").stdout, what="the rollback")
     assert "task: non-zero exit (3)" in stack.shoald("status", "s_web").stdout
     stack.docker.ok("service", "rm", "s_web")
     stack.docker.ok("secret", "rm", "s_key.2")
@@ -166,13 +166,13 @@ def test_a_drain_of_a_single_replica_with_start_first_fails_no_request(swarm_lab
     health = ("--health-cmd", "test -f /index.html", "--health-interval", "500ms", "--health-start-period", "30s")
     options = ("--update-order", "start-first", "--constraint", "node.role==worker", "-p", "8072:80", *health)
     today.ok("service", "create", "-d", "--name", "one", *options, "busybox", "sh", "-c", script)
-    until(lambda: "here" in fetch(swarm_lab, "m2", f"http://{address}:8072/"), timeout_s=60, what="the service")
+    until(lambda: "here" in fetch(swarm_lab, "m2", f"http://{address}:8072/"), what="the service")
     (node,) = (row["Node"] for row in today.rows("service", "ps", "one"))
     try:
         with Load(swarm_lab, "m2", (address, 8072)) as load:
             today.ok("node", "update", "--availability", "drain", node)
             containers = ("ps", "-q", "-f", "name=^one")
-            until(lambda: not Today(swarm_lab.socket(node)).ok(*containers), timeout_s=60, what="the drained node")
+            until(lambda: not Today(swarm_lab.socket(node)).ok(*containers), what="the drained node")
             load.clean(at_least=100)
     finally:
         today.ok("node", "update", "--availability", "active", node)
@@ -188,12 +188,12 @@ def test_tasks_that_nothing_replaced_outlast_the_absence_of_their_daemon(swarm_l
     def replicas() -> list[str]:
         return [row["Replicas"] for row in today.rows("service", "ls", "-f", "name=kept")]
 
-    until(lambda: replicas() == ["5/5", "1/1"], timeout_s=40, what="both services")
+    until(lambda: replicas() == ["5/5", "1/1"], what="both services")
     containers = worker.ok("ps", "-aq", "-f", "name=^kept")
     swarm_lab.kill("w1")
-    until(lambda: replicas() == ["4/4", "0/1"], timeout_s=60, what="the node to be down")
+    until(lambda: replicas() == ["4/4", "0/1"], what="the node to be down")
     assert "its node is down" in today.ok("service", "ps", "--no-trunc", "kept-pinned")
     swarm_lab.start("w1")
-    until(lambda: replicas() == ["5/5", "1/1"], timeout_s=60, what="the node to be back")
-    until(lambda: len(today.rows("service", "ps", "kept-pinned")) == 1, timeout_s=20, what="the successor to go")
+    until(lambda: replicas() == ["5/5", "1/1"], what="the node to be back")
+    until(lambda: len(today.rows("service", "ps", "kept-pinned")) == 1, what="the successor to go")
     assert worker.ok("ps", "-q", "-f", "name=^kept") == containers

@@ -14,12 +14,12 @@ import pytest
 from lab import swarm
 from lab.lab import Lab
 from lab.paths import VENV_BIN
-from lab.wait import until
 from tests.e2e.client import Docker, Today
 from tests.e2e.managers import leader
 from tests.e2e.services import Swarm, spec
 from tests.support.service_faults import replicas, total, until_exact
 from tests.support.swarm_cli import HOSTS, containers, node_is
+from tests.support.waiting import until
 
 SEED = random.randrange(2**32)
 
@@ -53,12 +53,12 @@ def test_a_worker_paused_for_longer_loses_its_tasks_and_has_no_duplicates_after(
     assert len(containers(brisk, "moved", ("w1",))["w1"]) == 2
     brisk.kill("w1", signal.SIGSTOP)
     try:
-        until(node_is(brisk, "w1", "Down"), timeout_s=20, what="w1 to be down")
+        until(node_is(brisk, "w1", "Down"), what="w1 to be down")
         others = tuple(host for host in HOSTS if host != "w1")
-        until(lambda: sum(map(len, containers(brisk, "moved", others).values())) == 10, timeout_s=20, what="ten others")
+        until(lambda: sum(map(len, containers(brisk, "moved", others).values())) == 10, what="ten others")
     finally:
         brisk.kill("w1", signal.SIGCONT)
-    until(node_is(brisk, "w1", "Ready"), timeout_s=20, what="w1 to be ready")
+    until(node_is(brisk, "w1", "Ready"), what="w1 to be ready")
     until_exact(brisk, "moved", 10)
     assert containers(brisk, "moved", ("w1",))["w1"] == []
 
@@ -73,21 +73,21 @@ def test_the_leader_killed_in_the_middle_of_an_update_a_scale_and_a_removal(swar
     assert first is not None
     via = Swarm(swarm_lab, next(host for host in ("m1", "m2", "m3") if host != first))
     via.update("updated", spec("updated", **replicas(4), **config, container={"Env": ["A=2"]}))
-    until(lambda: len(via.tasks("updated")) > 5, timeout_s=20, what="the update to be under way")
+    until(lambda: len(via.tasks("updated")) > 5, what="the update to be under way")
     via.update("scaled", spec("scaled", **replicas(12), **config))
     via.remove("removed")
     swarm_lab.kill(first)
     try:
-        until(lambda: leader(swarm_lab, via.host) not in (None, first), timeout_s=20, what="a new leader")
+        until(lambda: leader(swarm_lab, via.host) not in (None, first), what="a new leader")
     finally:
         swarm_lab.start(first)
     # First of all: between two slots of the update four tasks run as well.
-    until(lambda: via.update_state("updated") == "completed", timeout_s=60, what="the update to be completed")
+    until(lambda: via.update_state("updated") == "completed", what="the update to be completed")
     updated = until_exact(swarm_lab, "updated", 4, via.host)
     assert {tuple(task["Spec"]["ContainerSpec"]["Env"]) for task in updated} == {("A=2",)}
     scaled = {task["ID"] for task in until_exact(swarm_lab, "scaled", 12, via.host)}
     assert old["scaled"] <= scaled, "what ran runs on"
-    until(lambda: total(swarm_lab, "removed") == 0, timeout_s=30, what="no container to be left")
+    until(lambda: total(swarm_lab, "removed") == 0, what="no container to be left")
     swarm.wait_ready(swarm_lab, 5)
 
 
@@ -106,8 +106,8 @@ def test_all_hosts_lose_power_and_come_back_in_any_order(swarm_lab: Lab) -> None
     with ThreadPoolExecutor(2) as pool:
         list(pool.map(swarm_lab.start, order))
     swarm.wait_ready(swarm_lab, 5)
-    until_exact(swarm_lab, "kept", 7, timeout_s=60)
-    until_exact(swarm_lab, "everywhere", 5, timeout_s=60)
+    until_exact(swarm_lab, "kept", 7)
+    until_exact(swarm_lab, "everywhere", 5)
 
 
 def test_a_node_removed_while_its_tasks_run(brisk: Lab) -> None:
@@ -119,7 +119,7 @@ def test_a_node_removed_while_its_tasks_run(brisk: Lab) -> None:
     api.docker.ok("node", "rm", "--force", row["ID"])
     try:
         until_exact(brisk, "left", 5)
-        until(lambda: containers(brisk, "left", ("w2",)) == {"w2": []}, timeout_s=20, what="w2 to stop its containers")
+        until(lambda: containers(brisk, "left", ("w2",)) == {"w2": []}, what="w2 to stop its containers")
     finally:
         if worker.ok("info", "--format", "{{.Swarm.LocalNodeState}}") != "inactive":
             worker.ok("swarm", "leave", "--force")
@@ -135,12 +135,12 @@ def test_tasks_come_back_to_a_node_that_lost_its_power(brisk: Lab) -> None:
     api.create(spec("light", **replicas(10), **labels))
     until_exact(brisk, "light", 10)
     brisk.power_off("w1")
-    until(node_is(brisk, "w1", "Down"), timeout_s=20, what="w1 to be missed")
+    until(node_is(brisk, "w1", "Down"), what="w1 to be missed")
     assert {task["NodeID"] for task in api.running("light", 10)} == {
         row["ID"] for row in swarm.nodes(brisk, "m1") if row["Hostname"] != "w1"
     }
     brisk.start("w1")
-    until(lambda: len(containers(brisk, "light", ("w1",))["w1"]) == 2, timeout_s=40, what="two tasks on w1")
+    until(lambda: len(containers(brisk, "light", ("w1",))["w1"]) == 2, what="two tasks on w1")
 
 
 def test_tasks_come_back_to_a_node_that_was_away(swarm_lab: Lab) -> None:
@@ -150,7 +150,7 @@ def test_tasks_come_back_to_a_node_that_was_away(swarm_lab: Lab) -> None:
     until_exact(swarm_lab, "even", 10)
     api.docker.ok("node", "update", "--availability", "drain", "w1")
     try:
-        until(lambda: containers(swarm_lab, "even", ("w1",)) == {"w1": []}, timeout_s=20, what="w1 to be empty")
+        until(lambda: containers(swarm_lab, "even", ("w1",)) == {"w1": []}, what="w1 to be empty")
         until_exact(swarm_lab, "even", 10)
     finally:
         api.docker.ok("node", "update", "--availability", "active", "w1")
@@ -163,7 +163,7 @@ def test_tasks_come_back_to_a_node_that_was_away(swarm_lab: Lab) -> None:
     assert "shoal.rebalance: 'often' is not a number" in bad
     before = {task["ID"] for task in api.tasks("even", "running")}
     api.docker.ok("service", "update", "--label-add", "shoal.rebalance=60", "even")
-    until(lambda: len(containers(swarm_lab, "even", ("w1",))["w1"]) == 2, timeout_s=30, what="two tasks on w1")
+    until(lambda: len(containers(swarm_lab, "even", ("w1",))["w1"]) == 2, what="two tasks on w1")
     after = {task["ID"] for task in until_exact(swarm_lab, "even", 10)}
     assert len(after - before) == 2
     assert all(len(found) == 2 for found in containers(swarm_lab, "even").values())
@@ -180,16 +180,16 @@ def test_a_job_loses_its_leader_and_a_worker_in_the_middle(brisk: Lab) -> None:
     def job() -> str:
         return today.ok("service", "ls", "--format", "{{.Replicas}}", "--filter", "name=long")
 
-    until(lambda: "(0/" not in job(), timeout_s=20, what="the first to be done")
+    until(lambda: "(0/" not in job(), what="the first to be done")
     brisk.kill("w1", signal.SIGSTOP)
     brisk.kill(first)
     try:
-        until(lambda: today.run("service", "ls").code == 0, timeout_s=20, what="a new leader")
-        until(lambda: job().endswith("(12/12 completed)"), timeout_s=40, what="the job to end")
+        until(lambda: today.run("service", "ls").code == 0, what="a new leader")
+        until(lambda: job().endswith("(12/12 completed)"), what="the job to end")
     finally:
         brisk.kill("w1", signal.SIGCONT)
         brisk.start(first)
     swarm.wait_ready(brisk, 5)
-    until(lambda: total(brisk, "long") == 0, timeout_s=20, what="nothing to run any more")
+    until(lambda: total(brisk, "long") == 0, what="nothing to run any more")
     # The nodes tell their managers a moment after the end of a container.
-    until(lambda: job() == "0/6 (12/12 completed)", timeout_s=10, what="the managers to know")
+    until(lambda: job() == "0/6 (12/12 completed)", what="the managers to know")

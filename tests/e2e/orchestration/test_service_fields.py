@@ -181,6 +181,7 @@ def _check_container(one: Swarm, task: Json) -> None:
     assert "size=1024k" in one.inside(task, "sh", "-c", "grep ' /driven ' /proc/mounts")
 
 
+@pytest.mark.timed
 @pytest.mark.promise("services.create.b9", "services.update.b10", *named(CONTAINER + "StopGracePeriod"))
 def test_a_container_that_does_not_stop_is_killed_after_its_grace(one: Swarm) -> None:
     stubborn = ("sh", "-c", "trap '' TERM; while :; do sleep 0.1; done")

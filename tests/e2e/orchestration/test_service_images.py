@@ -13,11 +13,11 @@ import pytest
 from lab.lab import Lab
 from lab.network import REGISTRY
 from lab.paths import ROOT
-from lab.wait import until
 from tests.e2e.client import Docker
 from tests.e2e.services import NS, Json, Swarm, spec
 from tests.support.service_faults import replicas, until_exact
 from tests.support.swarm_cli import containers
+from tests.support.waiting import until
 from worker.exec.images import FRESH_S
 
 PAUSING = {"UpdateConfig": {"Parallelism": 1, "FailureAction": "pause"}}
@@ -153,12 +153,11 @@ def test_a_service_removed_and_created_again_at_once_fifty_times(api: Swarm) -> 
     for _ in range(50):
         api.remove("again")
         api.create(body)
-    until_exact(api.lab, "again", 3, timeout_s=90)
+    until_exact(api.lab, "again", 3)
     api.until(lambda: len(api.get("/tasks")) == 3, "again", "the tasks of those before to be forgotten", 60)
 
 
 @pytest.mark.skipif(not os.environ.get("SHOAL_LONG"), reason="a minute of silence: set SHOAL_LONG=1")
-@pytest.mark.timeout(300)
 def test_a_worker_paused_for_a_minute_at_the_default_heartbeat(api: Swarm) -> None:
     api.create(spec("minute", **replicas(10)))
     until_exact(api.lab, "minute", 10)
@@ -170,7 +169,7 @@ def test_a_worker_paused_for_a_minute_at_the_default_heartbeat(api: Swarm) -> No
             nodes = {node["ID"]: node["Description"]["Hostname"] for node in api.get("/nodes")}
             return sum(nodes[task["NodeID"]] != "w1" for task in api.tasks("minute", "running")) >= 10
 
-        until(moved, timeout_s=40, what="its tasks to run elsewhere")
+        until(moved, what="its tasks to run elsewhere")
         print(f"moved after {time.monotonic() - began:.1f} s")
         time.sleep(max(60 - (time.monotonic() - began), 0))
     finally:

@@ -10,10 +10,10 @@ import pytest
 
 from lab.lab import Lab
 from lab.paths import ROOT
-from lab.wait import until
 from tests.e2e.client import Today, fetch
 from tests.e2e.managers import leader
 from tests.e2e.services import seconds
+from tests.support.waiting import until
 
 ALLOWING = ("env", f"PYTHONPATH={ROOT}", sys.executable, "-m", "daemon.main", "--allow-service-options")
 
@@ -39,9 +39,9 @@ def test_no_run_by_the_clock_is_doubled_or_lost_with_the_leader(swarm_lab: Lab) 
     today = Today(swarm_lab.socket(other))
     job = ("--mode", "replicated-job", "--name", "ticks", "--label", "shoal.schedule=*/4 * * * * *")
     today.ok("service", "create", "--detach", *job, "busybox", "true")
-    until(lambda: len(created(today, "ticks")) >= 1, timeout_s=20, what="the first run")
+    until(lambda: len(created(today, "ticks")) >= 1, what="the first run")
     swarm_lab.kill(first)
-    until(lambda: len(created(today, "ticks")) >= 4, timeout_s=40, what="runs under another leader")
+    until(lambda: len(created(today, "ticks")) >= 4, what="runs under another leader")
     times = created(today, "ticks")
     assert len({int(time // 4) for time in times}) == len(times), f"two runs for the same time: {times}"
 
@@ -59,17 +59,17 @@ def test_services_come_back_in_their_order_with_their_data(swarm_lab: Lab) -> No
         rows = today.rows("service", "ps", "-f", "desired-state=running", service)
         return [row["Node"] for row in rows if row["CurrentState"].startswith("Running")]
 
-    until(lambda: len(nodes("store")) == len(nodes("shop")) == 1, timeout_s=40, what="both services")
+    until(lambda: len(nodes("store")) == len(nodes("shop")) == 1, what="both services")
     (home,) = nodes("store")
     today.ok("node", "update", "--availability", "drain", home)
-    until(lambda: not nodes("store"), timeout_s=30, what="the drained node to be empty")
+    until(lambda: not nodes("store"), what="the drained node to be empty")
 
     def reasons() -> str:
         return " ".join(row["Error"] for row in today.rows("service", "ps", "--no-trunc", "store"))
 
-    until(lambda: "no suitable node" in reasons(), timeout_s=20, what="the reason for the wait")
+    until(lambda: "no suitable node" in reasons(), what="the reason for the wait")
     today.ok("node", "update", "--availability", "active", home)
-    until(lambda: nodes("store") == [home], timeout_s=30, what="the service where its data is")
+    until(lambda: nodes("store") == [home], what="the service where its data is")
 
 
 @pytest.mark.thorough
@@ -82,12 +82,12 @@ def test_devices_go_to_the_node_that_allows_them_also_under_a_new_leader(swarm_l
     def told() -> str:
         return " ".join(row["Error"] for row in today.rows("service", "ps", "--no-trunc", "stick"))
 
-    until(lambda: "shoal.run.* are not allowed on 5 nodes" in told(), timeout_s=20, what="the reason for the wait")
+    until(lambda: "shoal.run.* are not allowed on 5 nodes" in told(), what="the reason for the wait")
     swarm_lab.kill(first)
     swarm_lab.stop("w1")
     swarm_lab.start("w1", program=ALLOWING)
     listed = ("ps", "-q", "--filter", "name=^stick")
-    container = until(lambda: worker.ok(*listed) or None, timeout_s=60, what="the task on the node that allows it")
+    container = until(lambda: worker.ok(*listed) or None, what="the task on the node that allows it")
     assert worker.ok("exec", container, "ls", "/dev/xfull") == "/dev/xfull"
     today.ok("service", "rm", "stick")
     swarm_lab.stop("w1")  # the fixture starts it again as it was
@@ -106,20 +106,20 @@ def test_an_update_waits_for_its_promotion_also_under_a_new_leader(swarm_lab: La
         running = [each["Spec"]["ContainerSpec"] for each in found if each["Status"]["State"] == "running"]
         return sorted("".join(each.get("Env") or ["V=1"]) for each in running)
 
-    until(lambda: versions() == ["V=1"] * 3, timeout_s=40, what="the first version")
+    until(lambda: versions() == ["V=1"] * 3, what="the first version")
     today.ok("service", "update", "--detach", "--env-add", "V=2", "trial")
-    until(lambda: versions() == ["V=1", "V=1", "V=2"], timeout_s=40, what="one task of the new version")
+    until(lambda: versions() == ["V=1", "V=1", "V=2"], what="one task of the new version")
     swarm_lab.kill(first)
 
     def message() -> str:
         status = today.http("GET", "/v1.44/services/trial").value.get("UpdateStatus") or {}
         return str(status.get("Message"))
 
-    until(lambda: leader(swarm_lab, other) not in (None, first), timeout_s=40, what="another leader")
+    until(lambda: leader(swarm_lab, other) not in (None, first), what="another leader")
     assert versions().count("V=2") == 1
     assert message().startswith("canary: 1 of 3 tasks are new")
     today.ok("service", "update", "--detach", "--label-add", "shoal.promote=2", "trial")
-    until(lambda: versions() == ["V=2"] * 3, timeout_s=60, what="the new version everywhere")
+    until(lambda: versions() == ["V=2"] * 3, what="the new version everywhere")
 
 
 @pytest.mark.thorough
@@ -140,13 +140,13 @@ def test_a_published_port_moves_with_its_address_and_answers_by_ipv6(swarm_lab: 
         site = ("--name", "site", "-p", "8090:80", "--label", "shoal.publish.8090=node.labels.front")
         script = "echo hello >/index.html; exec httpd -f -h /"
         today.ok("service", "create", "--detach", *site, "busybox", "sh", "-c", script)
-        until(lambda: answering() == [*places["w1"]], timeout_s=60, what="the port on the first worker alone")
+        until(lambda: answering() == [*places["w1"]], what="the port on the first worker alone")
         swarm_lab.kill(first)
-        until(lambda: not today.run("node", "update", "--label-rm", "front", "w1").code, timeout_s=40, what="a leader")
+        until(lambda: not today.run("node", "update", "--label-rm", "front", "w1").code, what="a leader")
         today.ok("node", "update", "--label-add", "front=eth0", "w2")
-        until(lambda: answering() == [*places["w2"]], timeout_s=60, what="the port on the second worker alone")
+        until(lambda: answering() == [*places["w2"]], what="the port on the second worker alone")
         today.ok("service", "update", "--detach", "--label-rm", "shoal.publish.8090", "site")
-        until(lambda: answering() == [*places["w1"], *places["w2"]], timeout_s=60, what="the port everywhere")
+        until(lambda: answering() == [*places["w1"], *places["w2"]], what="the port everywhere")
     finally:
         for host, address in six.items():
             swarm_lab.run(host, "ip", "address", "del", f"{address}/64", "dev", "eth0")
@@ -168,7 +168,7 @@ def test_busy_tasks_get_company_while_the_leader_is_killed(swarm_lab: Lab) -> No
 
     assert count() == 2, "the least number, for nobody named one"
     swarm_lab.kill(first)
-    until(lambda: count() == 3, timeout_s=120, what="a third task under another leader")
+    until(lambda: count() == 3, what="a third task under another leader")
     assert [row["Replicas"].split("/")[1] for row in today.rows("service", "ls")] == ["3"]
     scaling = today.http("GET", "/v1.44/services/busy").value["LastScaling"]
     assert (scaling["Before"], scaling["After"]) == (2, 3)

@@ -12,11 +12,11 @@ from pathlib import Path
 import pytest
 
 from lab.lab import Lab
-from lab.wait import until
 from tests.e2e.client import Docker, Today
 from tests.e2e.managers import leader
 from tests.e2e.services import Swarm
 from tests.support.swarm_cli import HOSTS
+from tests.support.waiting import until
 
 CONTEXT = "com.docker.swarm.node.id={},com.docker.swarm.service.id={},com.docker.swarm.task.id={} "
 
@@ -77,7 +77,7 @@ class Followed:
         def there() -> bool:
             return sum(line.endswith(f" {text}") for line in self.lines()) >= count
 
-        until(there, timeout_s=30, what=f"{count} lines {text!r} in {self.lines()}", interval_s=0.05)
+        until(there, what=f"{count} lines {text!r} in {self.lines()}", interval_s=0.05)
 
 
 @contextmanager
@@ -126,7 +126,7 @@ def test_who_follows_hears_all_at_once_whoever_leads(swarm_lab: Lab, tmp_path: P
         seen.until("scaled", 4)
         assert led is not None
         swarm_lab.kill(led)
-        until(lambda: leader(swarm_lab, via) not in (None, led), timeout_s=30, what="the next leader")
+        until(lambda: leader(swarm_lab, via) not in (None, led), what="the next leader")
         swarm_lab.start(led)
         swarm.docker = Docker(swarm_lab.socket(via))
         say("led", 4)
@@ -134,4 +134,4 @@ def test_who_follows_hears_all_at_once_whoever_leads(swarm_lab: Lab, tmp_path: P
         words = [line.rpartition(" ")[2] for line in seen.lines()]
         assert sorted(words) == sorted(["first"] * 2 + ["scaled"] * 4 + ["led"] * 4), "none twice"
         assert open_logs(swarm_lab) >= 4
-    until(lambda: open_logs(swarm_lab) == 0, timeout_s=15, what="the reading to end on all nodes")
+    until(lambda: open_logs(swarm_lab) == 0, what="the reading to end on all nodes")

@@ -21,8 +21,8 @@ from docker.types import (
 
 from lab import swarm
 from lab.lab import Lab, running
-from lab.wait import until
 from tests.e2e.conftest import RUN
+from tests.support.waiting import until
 
 SLEEP = ["sleep", "1d"]
 GRACE = 500_000_000
@@ -42,7 +42,7 @@ def client(_lab: Lab) -> Iterator[sdk.DockerClient]:
         yield made
         for service in made.services.list():
             service.remove()
-        until(lambda: not made.api.tasks(), timeout_s=30, what="the tasks to go")
+        until(lambda: not made.api.tasks(), what="the tasks to go")
     finally:
         made.close()
 
@@ -56,7 +56,7 @@ def wait_running(service: Service, count: int) -> None:
         wanted = states(service, **{"desired-state": "running"})
         return wanted == ["running"] * count
 
-    until(look, timeout_s=30, what=f"{count} running tasks")
+    until(look, what=f"{count} running tasks")
 
 
 def test_a_service_from_creation_to_removal(client: sdk.DockerClient) -> None:
@@ -97,7 +97,7 @@ def test_a_service_from_creation_to_removal(client: sdk.DockerClient) -> None:
         service.reload()
         return service.attrs.get("UpdateStatus", {}).get("State") == "completed"
 
-    until(updated, timeout_s=30, what="the update to end")
+    until(updated, what="the update to end")
     wait_running(service, 2)
     now = service.tasks(filters={"desired-state": "running"})
     assert {tuple(task["Spec"]["ContainerSpec"]["Env"]) for task in now} == {("A=2",)}
@@ -160,13 +160,13 @@ def test_nodes_are_listed_labelled_and_drained(client: sdk.DockerClient) -> None
     )
     client.api.create_service(template, name="placed", mode=ServiceMode("replicated", replicas=1))
     service = client.services.get("placed")
-    until(lambda: states(service) == ["pending"], timeout_s=20, what="a task that fits no node")
+    until(lambda: states(service) == ["pending"], what="a task that fits no node")
     assert worker.update({"Role": "worker", "Availability": "active", "Labels": {"disk": "ssd"}}) is True
     wait_running(service, 1)
     worker.reload()
     assert worker.attrs["Spec"]["Labels"] == {"disk": "ssd"}
     assert worker.update({"Role": "worker", "Availability": "drain", "Labels": {}}) is True
-    until(lambda: "shutdown" in states(service), timeout_s=20, what="the task to leave")
+    until(lambda: "shutdown" in states(service), what="the task to leave")
     worker.reload()
     assert worker.update({"Role": "worker", "Availability": "active", "Labels": {}}) is True
 

@@ -8,9 +8,9 @@ import pytest
 
 from lab import swarm
 from lab.lab import running
-from lab.wait import until
 from tests.e2e.conftest import RUN
 from tests.e2e.services import NS, Swarm, spec
+from tests.support.waiting import until
 
 WRITER = ("sh", "-c", "while true; do hostname >> /v/writers; sleep 0.05; done")
 """As process 1 the shell ignores SIGTERM, so it writes for the whole grace period."""
@@ -49,7 +49,7 @@ def test_a_new_task_starts_after_the_old_container_has_exited(cluster, monkeypat
         lines = Swarm(cluster, "w1").inside(third, "cat", "/v/writers").split()
         return [name for name, _ in itertools.groupby(lines)] if expected[-1] in lines else None
 
-    assert until(writers, timeout_s=30, what="the last task's first write") == expected
+    assert until(writers, what="the last task's first write") == expected
 
 
 def test_start_first_with_a_local_volume_prints_a_warning(cluster, monkeypatch):

@@ -5,11 +5,11 @@ from __future__ import annotations
 import pytest
 
 from lab.lab import Lab
-from lab.wait import until
 from tests.e2e.client import Today
 from tests.e2e.managers import MANAGERS
 from tests.e2e.services import Swarm
 from tests.support.swarm_cli import HOSTS, wait_running
+from tests.support.waiting import until
 
 SLEEP = ("sh", "-c", "trap 'exit 0' TERM; sleep 1d & wait")
 
@@ -49,9 +49,9 @@ def test_nodes_that_were_cut_off_get_the_new_secret(today: Today, swarm_lab: Lab
         names = client.ok("ps", "-q", "--filter", "label=com.docker.swarm.service.name=reads").split()
         return client.run("exec", names[0], "cat", "/run/secrets/key").out if names else ""
 
-    until(lambda: "second" in read(today), timeout_s=40, what="the others to have it")
+    until(lambda: "second" in read(today), what="the others to have it")
     assert "first" in read(there), "who hears nothing goes on as it was"
     swarm_lab.heal()
-    until(lambda: "second" in read(there), timeout_s=60, what="the node to have it, too")
+    until(lambda: "second" in read(there), what="the node to have it, too")
     today.ok("service", "rm", "reads")
-    until(lambda: today.run("secret", "rm", "key.1", "key.2").code == 0, timeout_s=20, what="the secrets to be free")
+    until(lambda: today.run("secret", "rm", "key.1", "key.2").code == 0, what="the secrets to be free")

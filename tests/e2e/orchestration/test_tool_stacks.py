@@ -16,15 +16,13 @@ import pytest
 from lab.engines import MIRROR
 from lab.lab import Lab
 from lab.paths import ROOT
-from lab.wait import until
 from tests.e2e.client import Today, fetch
 from tests.support.public_stacks import settled
 from tests.support.swarm_cli import HOSTS
+from tests.support.waiting import until
 
-pytestmark = pytest.mark.timeout(300)
 STACKS = Path(__file__).parents[1] / "stacks/tools"
 NAMES = sorted(path.stem for path in STACKS.glob("*.yaml"))
-WAIT_S = 90
 
 
 @pytest.fixture(scope="module")
@@ -55,7 +53,7 @@ def told(lab: Lab, url: str) -> Any:
         text = fetch(lab, "w1", url)
         return json.loads(text) if text.startswith(("{", "[")) else None
 
-    return until(look, timeout_s=20, what=f"an answer of {url}", interval_s=0.5)
+    return until(look, what=f"an answer of {url}", interval_s=0.5)
 
 
 @pytest.mark.thorough
@@ -64,7 +62,7 @@ def test_the_tools_of_a_swarm_do_their_work(tools: Today, swarm_lab: Lab) -> Non
         return all(settled(tools, name) for name in NAMES if name != "cronjob")
 
     try:
-        until(all_settled, timeout_s=WAIT_S, what="all stacks to run", interval_s=1)
+        until(all_settled, what="all stacks to run", interval_s=1)
     except Exception as error:
         raise AssertionError("\n".join(tools.run("stack", "ps", "--no-trunc", name).out for name in NAMES)) from error
 
@@ -75,22 +73,20 @@ def test_the_tools_of_a_swarm_do_their_work(tools: Today, swarm_lab: Lab) -> Non
     def forwarded() -> bool:
         return "Hostname:" in swarm_lab.run("w2", sys.executable, "-I", "-c", ask).stdout
 
-    until(forwarded, timeout_s=20, what="Traefik to forward a request", interval_s=0.5)
+    until(forwarded, what="Traefik to forward a request", interval_s=0.5)
 
     # Portainer finds the agent of each node, and these their engine's volumes.
     def agents() -> list[Any]:
         return list(told(swarm_lab, "http://127.0.0.1:9000/"))
 
-    until(lambda: sorted(each["node"] for each in agents()) == sorted(HOSTS), timeout_s=20, what="Portainer's agents")
+    until(lambda: sorted(each["node"] for each in agents()) == sorted(HOSTS), what="Portainer's agents")
     found = agents()
     assert {each["agents"] for each in found} == {len(HOSTS)}
     assert any("portainer_portainer_data" in each["volumes"] for each in found)
 
     # Swarmpit hears of each node, by its agents and from the manager.
     everybody = {"nodes": sorted(HOSTS), "told": sorted(HOSTS)}
-    until(
-        lambda: told(swarm_lab, "http://127.0.0.1:888/api") == everybody, timeout_s=20, what="Swarmpit to hear of all"
-    )
+    until(lambda: told(swarm_lab, "http://127.0.0.1:888/api") == everybody, what="Swarmpit to hear of all")
 
     # Prometheus, behind Caddy, finds all exporters, and these the host and the engine's containers.
     scraped = told(swarm_lab, "http://127.0.0.1:9090/")
@@ -99,13 +95,13 @@ def test_the_tools_of_a_swarm_do_their_work(tools: Today, swarm_lab: Lab) -> Non
     assert len({each["id"] for each in scraped["node-exporter"]}) == len(HOSTS)
 
     # swarm-cronjob starts a job again and again.
-    until(lambda: tools.ok("service", "logs", "--raw", "cronjob_date").count("\n") > 0, timeout_s=20, what="two runs")
+    until(lambda: tools.ok("service", "logs", "--raw", "cronjob_date").count("\n") > 0, what="two runs")
 
     # Shepherd names the present image of a tag, after a new one was pushed.
     script = f"from lab.image import build, push; push('{MIRROR}', 'library/site', build('second'), 'stable')"
     before = image(tools)
     assert swarm_lab.run("m1", "env", f"PYTHONPATH={ROOT}", sys.executable, "-c", script).returncode == 0
-    until(lambda: image(tools) != before, timeout_s=20, what="Shepherd to update the service")
+    until(lambda: image(tools) != before, what="Shepherd to update the service")
 
 
 def image(client: Today) -> str:

@@ -12,11 +12,11 @@ from lab.hosts import host_run
 from lab.lab import Lab, running
 from lab.network import REGISTRY
 from lab.paths import VENV_BIN
-from lab.wait import until
 from tests.e2e.client import Docker
 from tests.e2e.conftest import RUN
 from tests.e2e.plugins import TAR
 from tests.plugin_archive import archive, config
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.skipif(not os.environ.get("SHOAL_LONG"), reason="a lab of its own: SHOAL_LONG=1")
 
@@ -38,7 +38,7 @@ def shoald(dockerd: Lab) -> Iterator[Docker]:
     with subprocess.Popen(dockerd.command("m1", program), stderr=subprocess.DEVNULL) as process:
         docker = Docker(host_run(dockerd.name, "m1") / "sh.sock")
         try:
-            until(lambda: docker.run("version").code == 0, timeout_s=30, what="shoald to answer")
+            until(lambda: docker.run("version").code == 0, what="shoald to answer")
             yield docker
         finally:
             process.terminate()

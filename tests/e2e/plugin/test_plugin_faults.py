@@ -15,10 +15,10 @@ from base import faultpoint
 from lab.lab import Lab
 from lab.paths import ROOT
 from lab.state import alive
-from lab.wait import until
 from tests.e2e import plugins
 from tests.e2e.client import Docker
 from tests.e2e.plugins import FULL, NAME, create, inspect, installed, process, publish
+from tests.support.waiting import until
 
 ROUNDS = 60 if os.environ.get("SHOAL_LONG") else 3
 POINTS = ["records.plugins.before", "plugin.mounted", "plugin.running"]
@@ -47,10 +47,10 @@ def test_a_plugin_that_dies_is_started_again(single: Lab, docker: Docker) -> Non
     with installed(docker):
         docker.ok("volume", "create", "-d", NAME, "-o", "tmpfs=1", "ram")
         docker.ok("run", "-d", "--name", "user", "-v", "ram:/v", "busybox", "sh", "-c", "echo x >/v/f; sleep 99")
-        until(lambda: docker.run("exec", "user", "cat", "/v/f").out == "x\n", timeout_s=10, what="the file")
+        until(lambda: docker.run("exec", "user", "cat", "/v/f").out == "x\n", what="the file")
         before = process(single, docker)
         assert single.run("m1", "kill", "-9", str(before)).returncode == 0
-        until(lambda: process(single, docker) not in (0, before), timeout_s=20, what="another process")
+        until(lambda: process(single, docker) not in (0, before), what="another process")
         # Whoever asks meanwhile waits for it; what it had mounted is still there.
         docker.ok("volume", "create", "-d", NAME, "next")
         assert docker.ok("exec", "user", "cat", "/v/f") == "x"
@@ -65,7 +65,7 @@ def test_a_monitor_that_dies_takes_its_plugin_with_it_once(single: Lab, docker: 
         before = process(single, docker)
         monitor = int(single.run("m1", "cat", f"/run/shoal/p/m/{inspect(docker)['Id'][:12]}/monitor.pid").stdout)
         assert single.run("m1", "kill", "-9", str(monitor)).returncode == 0
-        until(lambda: process(single, docker) not in (0, before), timeout_s=20, what="another process")
+        until(lambda: process(single, docker) not in (0, before), what="another process")
         docker.ok("volume", "create", "-d", NAME, "vv")
         docker.ok("volume", "rm", "vv")
         assert single.run("m1", "kill", "-0", str(before)).returncode != 0
@@ -101,12 +101,12 @@ def test_after_a_power_loss_it_is_there_before_its_containers(single: Lab, docke
         command = ["sh", "-c", "echo x >>/v/f; sleep 99"]
         docker.ok("run", "-d", "--name", "user", "--restart", "always", "--volume-driver", NAME, "-v", "vv:/v",
                   "busybox", *command)  # fmt: skip
-        until(lambda: docker.run("exec", "user", "cat", "/v/f").out == "x\n", timeout_s=10, what="the first line")
+        until(lambda: docker.run("exec", "user", "cat", "/v/f").out == "x\n", what="the first line")
         single.power_off("m1")
         single.start("m1")
         assert inspect(docker)["Active"] is True
-        until(lambda: docker.state("user")["Running"], timeout_s=20, what="the container to run again")
-        until(lambda: docker.run("exec", "user", "cat", "/v/f").out == "x\nx\n", timeout_s=10, what="both lines")
+        until(lambda: docker.state("user")["Running"], what="the container to run again")
+        until(lambda: docker.run("exec", "user", "cat", "/v/f").out == "x\nx\n", what="both lines")
 
 
 def interrupted(lab: Lab, docker: Docker, request: tuple[str, str], delay_s: float) -> None:
@@ -196,7 +196,7 @@ def test_enabling_ends_at_a_point(single: Lab, docker: Docker, point: str) -> No
     single.start("m1", env={faultpoint.VARIABLE: point})
     with pytest.raises((OSError, http.client.HTTPException)):
         docker.http(*ENABLE)
-    until(lambda: not alive(single.host("m1").daemon), timeout_s=10, what="the engine to end")
+    until(lambda: not alive(single.host("m1").daemon), what="the engine to end")
     single.start("m1")
     plugins.check(single, docker)
     if not inspect(docker)["Active"]:
@@ -218,7 +218,7 @@ def test_an_upgrade_ends_at_a_point(single: Lab, docker: Docker, point: str) -> 
     single.start("m1", env={faultpoint.VARIABLE: point})
     with pytest.raises((OSError, http.client.HTTPException)):
         docker.http(*upgrade)
-    until(lambda: not alive(single.host("m1").daemon), timeout_s=10, what="the engine to end")
+    until(lambda: not alive(single.host("m1").daemon), what="the engine to end")
     single.start("m1")
     plugins.check(single, docker)
     assert (inspect(docker)["Manifest"]["Description"] == "the second") is point.endswith("after")

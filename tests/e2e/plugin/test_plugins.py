@@ -9,13 +9,13 @@ from collections.abc import Iterator
 import pytest
 
 from lab.lab import Lab
-from lab.wait import until
 from tests.e2e import plugins
 from tests.e2e.builds import basic_registry
 from tests.e2e.client import Docker
 from tests.e2e.fields import Kinds, assert_fields
 from tests.e2e.fields import promises as fields_of
 from tests.e2e.plugins import FULL, NAME, ask, create, inspect, installed, publish
+from tests.support.waiting import until
 
 NOTHING = type(None)
 MOUNT: dict[str, Kinds] = {
@@ -136,7 +136,7 @@ def test_its_volumes_in_containers(single: Lab, docker: Docker) -> None:
         assert FULL in docker.ok("info", "--format", "{{.Plugins.Volume}}")
         docker.ok("volume", "create", "-d", NAME, "-o", "tmpfs=1", "ram")
         docker.ok("run", "-d", "--name", "first", "-v", "ram:/v", "busybox", "sh", "-c", "echo x >/v/f; sleep 99")
-        until(lambda: docker.run("exec", "first", "cat", "/v/f").out == "x\n", timeout_s=10, what="the file")
+        until(lambda: docker.run("exec", "first", "cat", "/v/f").out == "x\n", what="the file")
         assert "tmpfs on /v type tmpfs" in docker.ok("run", "--rm", "-v", "ram:/v:ro", "busybox", "mount")
         shown = docker.http("GET", "/v1.24/volumes/ram").value
         place = f"/var/lib/shoal/plugins/installed/{inspect(docker)['Id']}/propagated-mount/volumes/ram/data"

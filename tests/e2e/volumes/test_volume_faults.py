@@ -11,10 +11,10 @@ from base import faultpoint
 from lab import swarm
 from lab.lab import running
 from lab.state import alive
-from lab.wait import until
 from tests.e2e.client import Today
 from tests.e2e.conftest import RUN
 from tests.support.volumes import CREDENTIALS, Writer, copies, volumes_root
+from tests.support.waiting import until
 
 pytestmark = [pytest.mark.thorough, pytest.mark.timeout(900)]
 MOVE = {"shoal.volumes": "move"}
@@ -45,7 +45,7 @@ def arm(lab, host, point):
 
 
 def crashed(lab, host, point):
-    until(lambda: not alive(lab.host(host).daemon), timeout_s=90, what=f"{host} to reach {point}")
+    until(lambda: not alive(lab.host(host).daemon), what=f"{host} to reach {point}")
 
 
 def interrupt(writer, host, point, *command, stay_down=False):
@@ -163,7 +163,7 @@ def test_a_daemon_that_dies_during_a_freeze_leaves_the_task_running(lab):
     crashed(lab, source, "copy.frozen")
     with log:
         log.read()
-        until(lambda: log.read() or None, timeout_s=20, what="the task to write again")
+        until(lambda: log.read() or None, what="the task to write again")
     lab.start(source)
     writer.until(lambda: writer.row()["Standby"]["Time"], "the standby copy")
     writer.until(lambda: [each["State"] for each in writer.containers(source)] == ["running"], "the container to run")

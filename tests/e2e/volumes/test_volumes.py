@@ -127,7 +127,6 @@ def test_a_move_goes_on_under_a_new_leader(lab):
         swarm.wait_ready(lab, 5)
 
 
-@pytest.mark.timeout(300)
 def test_a_failover_loses_no_more_than_it_says_and_the_old_data_is_kept(lab):
     writer = Writer(lab, "standby")
     source = writer.create(MOVE | {"shoal.volumes.standby": "5s"})
@@ -154,7 +153,6 @@ def test_a_failover_loses_no_more_than_it_says_and_the_old_data_is_kept(lab):
     assert writer.names(source) == []
 
 
-@pytest.mark.timeout(300)
 @pytest.mark.parametrize("fault", ["partition", pytest.param("dead daemon", marks=pytest.mark.thorough)])
 def test_an_exclusive_task_has_stopped_before_its_successor_starts(lab, fault):
     writer = Writer(lab, f"exclusive-{fault[0]}")
@@ -174,7 +172,6 @@ def test_an_exclusive_task_has_stopped_before_its_successor_starts(lab, fault):
 
 
 @pytest.mark.thorough
-@pytest.mark.timeout(300)
 def test_backups_are_consistent_pruned_restored_and_readable_by_plain_restic(lab, tmp_path):
     writer, repository = Writer(lab, "saved", "m3"), tmp_path / "repository"
     labels = backup_labels(lab, "saved", repository, keep="last=2", command="echo dump >/a/dump")

@@ -11,9 +11,9 @@ from pathlib import Path
 import pytest
 
 from base.clock import parse_time
-from lab.wait import until
 from tests.integration.cli import Cli
 from tests.integration.shoald import Api, running
+from tests.support.waiting import until
 
 pytestmark = [pytest.mark.root, pytest.mark.api_version("1.55")]
 
@@ -30,7 +30,7 @@ def test_containers(api: Api) -> None:
         found = [each["Health"] for each in api.ok("GET", "/containers/json")]
         return [(each["Status"], each["FailingStreak"] > 1) for each in found]
 
-    until(lambda: health() == [("unhealthy", True), ("none", False)], timeout_s=20, what="failed checks")
+    until(lambda: health() == [("unhealthy", True), ("none", False)], what="failed checks")
     assert "Health" not in api.at("1.51").ok("GET", "/containers/json")[0]
     assert api.ok("GET", f"/containers/{plain}/stats", stream=0, **{"one-shot": 1})["os_type"] == "linux"
     assert api.inspect(plain)["NetworkSettings"]["IPAddress"], "docker-py's users read it"
@@ -192,7 +192,7 @@ def test_swap_of_a_service_and_addresses_of_an_overlay() -> None:
         assert "no memory-limit" in refused.message
         limited = {"Resources": resources | {"Limits": {"MemoryBytes": 32 << 20}}}
         api.ok("POST", "/services/create", {"Name": "swaps", "TaskTemplate": task | limited})
-        (container,) = until(lambda: api.ok("GET", "/containers/json") or None, timeout_s=30, what="a task")
+        (container,) = until(lambda: api.ok("GET", "/containers/json") or None, what="a task")
         host = api.inspect(container["Id"])["HostConfig"]
         assert (host["MemorySwap"], host["MemorySwappiness"]) == (33 << 20, 0)
         assert in_use() == before + 2, "the task, and the virtual IP"

@@ -24,7 +24,7 @@ from api.types.volume import VolumeCreate
 from lab import cgroups
 from tests.integration.shoald import Api
 
-pytestmark = [pytest.mark.api_version("1.44"), pytest.mark.root, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.api_version("1.44"), pytest.mark.root]
 SEED = 20261218
 ODD = (
     "../../../../odd-escape",

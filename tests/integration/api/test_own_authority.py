@@ -11,9 +11,9 @@ from pathlib import Path
 
 import pytest
 
-from lab.wait import until
 from tests.integration.api.test_tls import PORT, Remote
 from tests.integration.shoald import NEWEST, Api, running
+from tests.support.waiting import until
 from tests.unit.authority import Authority
 
 pytestmark = pytest.mark.root
@@ -66,7 +66,7 @@ class Site:
 
     def reload(self) -> None:
         os.kill(self.api.pid, signal.SIGHUP)
-        until(lambda: "wait for a reload" not in self.warnings(), timeout_s=30, what="the reload")
+        until(lambda: "wait for a reload" not in self.warnings(), what="the reload")
 
 
 @pytest.fixture

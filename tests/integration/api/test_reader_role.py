@@ -21,12 +21,12 @@ from api.types.swarm import ContainerSpec, ServiceSpec, TaskSpec
 from api.wire import versions
 from cli.swarm.oneoff.spec import Overrides, one_off
 from lab.paths import base_environment, newer, tool
-from lab.wait import until
 from tests.browser import Browser, shown
 from tests.integration.api.test_tls import PORT, Remote
 from tests.integration.daemon.test_prometheus import ASK, PROMETHEUS, Prometheus
 from tests.integration.shoald import NEWEST, Api, running
 from tests.site.packages import copy_conda_program
+from tests.support.waiting import until
 from tests.unit.authority import Authority
 
 pytestmark = pytest.mark.root
@@ -118,14 +118,13 @@ def plant(site: Site) -> None:
         "RestartPolicy": {"Condition": "none"},
     }
     api.ok("POST", "/services/create", {"Name": "quoted", "TaskTemplate": quoted})
-    until(lambda: f'exec: \\"KEY={PLANTED}' in api("GET", "/tasks").body.decode(), timeout_s=60, what="a failed start")
+    until(lambda: f'exec: \\"KEY={PLANTED}' in api("GET", "/tasks").body.decode(), what="a failed start")
     tasks = until(
         lambda: [each for each in api.ok("GET", "/tasks") if each["Status"]["State"] == "running"] or None,
-        timeout_s=60,
         what="the task",
     )
     site.task = tasks[0]["ID"]
-    until(lambda: api.inspect("it")["State"]["Health"]["Log"] or None, timeout_s=60, what="a health check")
+    until(lambda: api.inspect("it")["State"]["Health"]["Log"] or None, what="a health check")
 
 
 @pytest.fixture(scope="module")
@@ -172,7 +171,6 @@ def keys(value: Any, path: str = "") -> set[str]:
     return {found for each in value for found in keys(each, path)} if isinstance(value, list) else set()
 
 
-@pytest.mark.timeout(600)  # thousands of requests, beside other stages
 def test_no_response_has_a_planted_value_or_loses_a_field_at_any_api_version(site: Site) -> None:
     planted_in = set()
     for route, path, query in list(requests(site)):
@@ -266,7 +264,7 @@ def test_the_output_of_shoal_run_is_only_for_administrators(site: Site) -> None:
     del body["TaskTemplate"]["ContainerSpec"]["WaitForAttach"]
     site.admin.ok("POST", "/services/create", body)
     try:
-        until(lambda: shows_output(site.admin, f"/services/{spec.name}/logs?"), timeout_s=60, what="the output")
+        until(lambda: shows_output(site.admin, f"/services/{spec.name}/logs?"), what="the output")
         (task,) = [found for found in site.admin.ok("GET", "/tasks") if found["Spec"]["ContainerSpec"].get("OpenStdin")]
         for path in (
             f"/services/{spec.name}/logs?",
@@ -341,7 +339,7 @@ def test_prometheus_discovers_tasks_services_nodes_and_containers(site: Site, tm
 
     with subprocess.Popen(command, stderr=subprocess.DEVNULL) as process:
         try:
-            targets = until(discovered, timeout_s=60, what="targets of all four jobs")
+            targets = until(discovered, what="targets of all four jobs")
         finally:
             process.terminate()
     assert site.task in {each.get("__meta_dockerswarm_task_id") for each in targets}
@@ -363,10 +361,10 @@ def test_traefik_finds_a_service_and_follows_its_changes(site: Site, tmp_path: P
 
     with subprocess.Popen([*enter, str(tmp_path / "traefik"), *flags], env=base_environment()) as process:
         try:
-            until(lambda: len(servers()) == 1 or None, timeout_s=60, what="one server")
+            until(lambda: len(servers()) == 1 or None, what="one server")
             service = site.admin.ok("GET", "/services/it")
             spec = service["Spec"] | {"Mode": {"Replicated": {"Replicas": 2}}}
             site.admin.ok("POST", "/services/it/update", spec, version=service["Version"]["Index"])
-            until(lambda: len(servers()) == 2 or None, timeout_s=60, what="two servers")
+            until(lambda: len(servers()) == 2 or None, what="two servers")
         finally:
             process.terminate()

@@ -11,8 +11,8 @@ import pytest
 
 from api.wire.versions import DOCKER_RELEASE
 from daemon import VERSION
-from lab.wait import until
 from tests.integration.shoald import NEWEST, Api, running
+from tests.support.waiting import until
 
 pytestmark = [pytest.mark.root, pytest.mark.api_version("1.44")]
 
@@ -115,7 +115,7 @@ def test_events(api: Api) -> None:
     began = time.time()
     container = api.run("web")
     assert api.exec(container, "sh", "-c", "exit 3")[0] == 3
-    (died,) = until(lambda: told(api, began, event=["exec_die"]) or None, timeout_s=10, what="the end of the command")
+    (died,) = until(lambda: told(api, began, event=["exec_die"]) or None, what="the end of the command")
     attributes = died["Actor"]["Attributes"]
     assert (died["Actor"]["ID"], attributes["exitCode"], len(attributes["execID"])) == (container, "3", 64)
     api.ok("POST", "/images/prune", filters={"until": ["2001-01-01"]})
@@ -139,5 +139,5 @@ def test_a_wrong_password(api: Api) -> None:
         login = {"username": "user", "password": password, "serveraddress": "127.0.0.1:5099"}
         return api("POST", "/auth", login).status
 
-    until(lambda: status("secret") == 200, timeout_s=20, what="the registry to take the password")
+    until(lambda: status("secret") == 200, what="the registry to take the password")
     assert status("wrong") == 401

@@ -17,8 +17,8 @@ from socketserver import UnixStreamServer
 import pytest
 
 from lab.paths import base_environment, newer
-from lab.wait import until
 from tests.integration.shoald import NEWEST, Api, running
+from tests.support.waiting import until
 from tests.unit.authority import Authority
 
 pytestmark = pytest.mark.root
@@ -114,7 +114,7 @@ def test_the_end_of_input_is_reported_and_output_goes_on(remote: Remote) -> None
 def test_shoal_uses_the_certificates_of_a_context(remote: Remote) -> None:
     remote.api.ok("POST", "/swarm/init", {"AdvertiseAddr": "127.0.0.1", "ListenAddr": "127.0.0.1"})
     assert remote.run("service", "create", "-d", "--init", "--name=app", "busybox", "sleep", "1d").returncode == 0
-    until(lambda: b"1/1" in remote.shoal("status").stdout or None, timeout_s=60, what="the task")
+    until(lambda: b"1/1" in remote.shoal("status").stdout or None, what="the task")
     data = os.urandom(3_000_000)
     done = remote.shoal("exec", "app", "--", "cat", data=data)
     assert (done.returncode, done.stdout == data) == (0, True), done.stderr

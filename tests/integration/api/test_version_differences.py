@@ -7,8 +7,8 @@ from typing import Any
 
 import pytest
 
-from lab.wait import until
 from tests.integration.shoald import NEWEST, Api
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.root
 
@@ -148,7 +148,7 @@ def test_a_health_check_runs_in_the_shell_that_was_named(newest: Api) -> None:
     def probes() -> Any:
         return newest.inspect(container)["State"]["Health"]["Log"] or None
 
-    assert until(probes, timeout_s=20, what="a health check")[0]["Output"] == "these words\n"
+    assert until(probes, what="a health check")[0]["Output"] == "these words\n"
     assert newest.inspect(container)["Config"]["Shell"] == ["echo", "these"]
 
 

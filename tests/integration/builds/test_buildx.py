@@ -10,15 +10,14 @@ import signal
 import subprocess
 import tarfile
 import time
-from collections.abc import Callable
 from pathlib import Path
 
 import pytest
 
 from lab.paths import TOOLS
-from lab.wait import until
 from tests.integration.cli import Cli
 from tests.integration.shoald import Api
+from tests.support.waiting import until
 from tests.unit.images.archives import files
 from worker.engine.containers.model import BUILD_LABEL
 
@@ -41,10 +40,6 @@ def home(tmp_path: Path) -> Path:
 @pytest.fixture
 def docker(images: Api, home: Path) -> Cli:
     return Cli(images, home)
-
-
-def soon(true: Callable[[], bool]) -> None:
-    until(true, timeout_s=20, what="the build's steps")
 
 
 def test_a_build_and_the_next(images: Api, docker: Cli, home: Path) -> None:
@@ -225,13 +220,13 @@ def test_a_client_that_leaves_ends_its_build(images: Api, docker: Cli, home: Pat
         try:
             while not process.stderr.readline().endswith(b" begun\n"):
                 assert process.poll() is None
-            soon(lambda: len(images.ok("GET", "/containers/json", filters={"label": [BUILD_LABEL]})) == 1)
+            until(lambda: len(images.ok("GET", "/containers/json", filters={"label": [BUILD_LABEL]})) == 1)
         finally:
             os.killpg(process.pid, how)
         said = process.stderr.read().decode()
     assert process.returncode != 0
     assert how != signal.SIGINT or "CANCELED" in said, said
-    soon(lambda: images.ok("GET", "/containers/json", all=1, filters={"label": [BUILD_LABEL]}) == [])
+    until(lambda: images.ok("GET", "/containers/json", all=1, filters={"label": [BUILD_LABEL]}) == [])
 
 
 def test_several_at_once(images: Api, docker: Cli, home: Path) -> None:
@@ -337,7 +332,7 @@ def test_neighbours_of_a_build_see_nothing_of_its_steps(images: Api, docker: Cli
     )
     try:
         steps = {"label": [BUILD_LABEL]}
-        soon(lambda: [each["State"] for each in images.ok("GET", "/containers/json", filters=steps)] == ["running"])
+        until(lambda: [each["State"] for each in images.ok("GET", "/containers/json", filters=steps)] == ["running"])
         step = images.ok("GET", "/containers/json", filters=steps)[0]["Id"]
         assert images.ok("GET", "/containers/json", all=1) == []
         info = images.ok("GET", "/info")
@@ -346,7 +341,7 @@ def test_neighbours_of_a_build_see_nothing_of_its_steps(images: Api, docker: Cli
         assert building.wait(20) == 1
     finally:
         building.kill()
-    soon(lambda: images("GET", f"/containers/{step}/json").status == 404)
+    until(lambda: images("GET", f"/containers/{step}/json").status == 404)
     span = {"since": f"{began / 1e9:.9f}", "until": f"{time.time():.9f}"}
     events = [json.loads(line) for line in images("GET", "/events", **span).body.splitlines()]
     assert [event for event in events if event["Type"] in ("container", "network")] == []

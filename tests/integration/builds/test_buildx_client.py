@@ -29,6 +29,7 @@ from api.types.system import SEVERAL_PLATFORMS
 from base.clock import SystemClock
 from lab.paths import TOOLS
 from tests.support.image_archives import docker_archive
+from tests.support.waiting import DEADLINE_S
 from tests.unit.images.archives import TestImage, digest_of, files
 from tests.unit.images.conftest import Host
 from tests.unit.registry.server import RegistryServer
@@ -89,7 +90,7 @@ class Buildx:
             program, *argv, cwd=self.home, env=self._environment, stdin=asyncio.subprocess.DEVNULL,
             stdout=asyncio.subprocess.PIPE, stderr=asyncio.subprocess.STDOUT,
         )  # fmt: skip
-        async with asyncio.timeout(60):
+        async with asyncio.timeout(DEADLINE_S):
             out, _ = await process.communicate()
         assert process.returncode == 0, out.decode()
         return out.decode()

@@ -14,6 +14,7 @@ import pytest
 import pytest_asyncio
 
 from tests.integration.shoald import NEWEST, Api
+from tests.support.waiting import DEADLINE_S
 
 pytestmark = [pytest.mark.root, pytest.mark.api_version("1.44")]
 ENDLESS = {"Image": "busybox", "Cmd": ["sh", "-c", "echo ready; exec sleep 1000"]}
@@ -68,7 +69,7 @@ async def test_containers(client: aiodocker.Docker) -> None:
         await client.containers.get("crate")
     assert missing.value.status == 404
     seen = []
-    async with asyncio.timeout(10):
+    async with asyncio.timeout(DEADLINE_S):
         while "destroy" not in seen:
             seen.append((await heard.get())["Action"])
     assert [action for action in seen if action in ("create", "start", "rename", "destroy")] == [

@@ -15,8 +15,9 @@ import docker.errors
 import pytest
 from docker.types import EndpointConfig, IPAMConfig, IPAMPool
 
-from tests.integration.dockerpy import ENDLESS, connected, eventually
+from tests.integration.dockerpy import ENDLESS, connected
 from tests.integration.shoald import NEWEST, Api
+from tests.support.waiting import until
 
 pytestmark = [
     pytest.mark.api_version("1.44"),
@@ -127,7 +128,7 @@ def test_looking_at_a_container(client: Any) -> None:
 
 def test_the_life_of_a_container(client: Any) -> None:
     box = client.containers.run("busybox", ENDLESS, name="box", detach=True, restart_policy={"Name": "always"})
-    eventually(lambda: box.logs() == b"ready\n")
+    until(lambda: box.logs() == b"ready\n")
     box.pause()
     assert client.containers.get("box").status == "paused"
     box.unpause()
@@ -142,7 +143,7 @@ def test_the_life_of_a_container(client: Any) -> None:
         "no",
     )
     box.restart(timeout=5)
-    eventually(lambda: box.logs(tail=2) == b"ready\nready\n")
+    until(lambda: box.logs(tail=2) == b"ready\nready\n")
     box.kill(signal="TERM")
     assert box.wait(timeout=20)["StatusCode"] in (0, 143)
     assert [one.status for one in client.containers.list(all=True, filters={"status": "exited", "name": "crate"})] == [

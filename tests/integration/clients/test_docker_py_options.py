@@ -9,8 +9,9 @@ from typing import Any
 import pytest
 from docker.types import DriverConfig, LogConfig, Mount, Ulimit
 
-from tests.integration.dockerpy import ENDLESS, connected, eventually
+from tests.integration.dockerpy import ENDLESS, connected
 from tests.integration.shoald import Api
+from tests.support.waiting import until
 
 pytestmark = [pytest.mark.root, pytest.mark.api_version("1.44")]
 
@@ -160,7 +161,7 @@ def test_health(client: Any) -> None:
         return str(box.health)
 
     assert health() in ("starting", "unhealthy")
-    eventually(lambda: health() == "unhealthy")
+    until(lambda: health() == "unhealthy")
     box.exec_run("touch /tmp/well")
-    eventually(lambda: health() == "healthy")
+    until(lambda: health() == "healthy")
     assert [one.id for one in client.containers.list(filters={"health": "healthy"})] == [box.id]

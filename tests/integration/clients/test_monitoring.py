@@ -9,9 +9,9 @@ from pathlib import Path
 
 import pytest
 
-from lab.wait import until
 from tests.integration.shoald import NEWEST, Api, running
 from tests.support import programs
+from tests.support.waiting import until
 
 pytestmark = [pytest.mark.root, pytest.mark.thorough, pytest.mark.timeout(900)]
 
@@ -58,9 +58,9 @@ def test_cadvisor_reports_containers_by_name(api: Api) -> None:
     assert "network_receive_bytes_total" in found
 
     api.run("late", Labels={"tier": "web"})
-    until(lambda: "memory_usage_bytes" in metrics("late"), timeout_s=120, what="a new container")
+    until(lambda: "memory_usage_bytes" in metrics("late"), what="a new container")
     api.ok("DELETE", "/containers/early", force=1)
-    until(lambda: not metrics("early"), timeout_s=120, what="the end of a container")
+    until(lambda: not metrics("early"), what="the end of a container")
 
 
 def test_rsyslog_ships_logs_from_the_api_and_from_the_files(api: Api, tmp_path: Path) -> None:
@@ -69,7 +69,7 @@ def test_rsyslog_ships_logs_from_the_api_and_from_the_files(api: Api, tmp_path: 
     binds = [f"{tmp_path}:/out", "/var/lib/docker/containers:/var/lib/docker/containers:ro", SOCKET]
     command = ("/usr/sbin/rsyslogd", "-n", "-iNONE", "-f", "/out/rsyslog.conf")
     api.run("shipper", *command, host={"Binds": binds, "NetworkMode": "none"}, Image="rsyslog")
-    until(lambda: (tmp_path / "api").exists(), timeout_s=60, what="the shipper's own first line")
+    until(lambda: (tmp_path / "api").exists(), what="the shipper's own first line")
     api.run("talker", "sh", "-c", "seq 50 | sed 's/^/line /'; seq 50 | sed 's/^/error /' >&2; exec sleep 1d")
     said = {(stream, f"{word} {n}") for stream, word in (("stdout", "line"), ("stderr", "error")) for n in range(1, 51)}
 
@@ -79,5 +79,5 @@ def test_rsyslog_ships_logs_from_the_api_and_from_the_files(api: Api, tmp_path: 
     def from_files() -> set[tuple[str, str]]:
         return {(entry["stream"], entry["log"].rstrip()) for entry in map(json.loads, lines("files"))}
 
-    until(lambda: said <= from_files(), timeout_s=60, what="all lines from the files")
-    until(lambda: {f"talker {line}" for _, line in said} <= lines("api"), timeout_s=60, what="all lines from the API")
+    until(lambda: said <= from_files(), what="all lines from the files")
+    until(lambda: {f"talker {line}" for _, line in said} <= lines("api"), what="all lines from the API")

@@ -10,11 +10,11 @@ from pathlib import Path
 import pytest
 
 from api.types.since import parse
-from lab.wait import until
 from tests.integration.cli import Cli
 from tests.integration.shoald import running
 from tests.site.packages import has_micromamba
 from tests.support import programs
+from tests.support.waiting import until
 
 pytestmark = [
     pytest.mark.root,
@@ -94,7 +94,7 @@ def test_containers_images_and_the_system(docker: Cli, tmp_path: Path) -> None:
     docker("network", "create", "--ipv6", "net")
     options = ("--name=web", "--network=net", "-p=8080:80", "-v=data:/data", "--health-cmd=true", "--stop-signal=KILL")
     docker("run", "-d", *options, "--health-interval=100ms", "busybox", "sh", "-c", "echo said; exec sleep 1d")
-    until(lambda: "(healthy)" in docker("ps"), timeout_s=60, what="a health check")
+    until(lambda: "(healthy)" in docker("ps"), what="a health check")
     assert docker("exec", "-i", "web", "cat", stdin=b"in\n") == "in\n"
     assert docker("logs", "web") == "said\n"
     assert docker("inspect", "-f", "{{.Storage.RootFS.Snapshot.Name}}", "web") == "overlay2\n"
@@ -134,7 +134,7 @@ def test_compose(docker: Cli, project: Path, tmp_path: Path) -> None:
     use_plugins(tmp_path, programs.conda("docker-compose") / "bin", buildx)
     compose = ("compose", "--project-directory", str(project))
     docker(*compose, "up", "--build", "--wait")
-    until(lambda: docker(*compose, "logs", "--no-log-prefix", "client") == "hi\n", timeout_s=60, what="the response")
+    until(lambda: docker(*compose, "logs", "--no-log-prefix", "client") == "hi\n", what="the response")
     assert "dev front0" in docker(*compose, "exec", "-T", "web", "ip", "route")
     docker(*compose, "cp", str(project / "key"), "client:/part")
     assert docker(*compose, "run", "--rm", "-T", "--no-deps", "client", "cat", "/part/key") == "hi\n"
@@ -155,7 +155,7 @@ def test_a_stack(docker: Cli, project: Path) -> None:
     docker("service", "update", "-q", "--limit-memory=32m", "--update-monitor=1s", "s_web")
     assert docker("inspect", "-f", "{{.HostConfig.Memory}}", *docker("ps", "-q").split()) == f"{32 << 20}\n" * 2
     docker("stack", "rm", "s")
-    until(lambda: not docker("ps", "-q"), timeout_s=60, what="the end of the tasks")
+    until(lambda: not docker("ps", "-q"), what="the end of the tasks")
     swap = ("--limit-memory=32m", "--memory-swap=1m", "--update-monitor=1s")
     docker("service", "create", "-q", "--no-resolve-image", *swap, "busybox", "sleep", "1d")
     assert docker("inspect", "-f", "{{.HostConfig.MemorySwap}}", docker("ps", "-q").strip()) == f"{33 << 20}\n"

@@ -17,6 +17,7 @@ import docker.errors
 import pytest
 
 from tests.integration.shoald import Api
+from tests.support.waiting import DEADLINE_S
 
 pytestmark = [
     pytest.mark.root,
@@ -187,7 +188,7 @@ def test_aiodocker(api: Api) -> None:
             await volume.delete()
             await network.delete()
             actions = set()
-            async with asyncio.timeout(10):
+            async with asyncio.timeout(DEADLINE_S):
                 while "destroy" not in actions or ("network", "destroy") not in actions:
                     event = await heard.get()
                     actions |= {event["Action"], (event["Type"], event["Action"])}

@@ -144,6 +144,7 @@ def test_a_platform(api: Api) -> None:
     assert create(api.at("1.40"), "linux/s390x").status == 201
 
 
+@pytest.mark.timed
 @pytest.mark.promise("1.41/containers.stats.query.one-shot")
 def test_one_reading_at_once(api: Api) -> None:
     container = api.run()

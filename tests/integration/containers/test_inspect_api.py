@@ -13,8 +13,8 @@ from typing import Any
 
 import pytest
 
-from lab.wait import until
 from tests.integration.shoald import Api, unframed
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.root
 
@@ -147,7 +147,7 @@ def test_top(api: Api) -> None:
     def commands() -> list[str]:
         return sorted(row[-1] for row in api.ok("GET", "/containers/one/top")["Processes"])
 
-    until(lambda: commands() == ["sleep 1000", "sleep 1001"], timeout_s=20, what="the shell to have become a sleep")
+    until(lambda: commands() == ["sleep 1000", "sleep 1001"], what="the shell to have become a sleep")
     shown = api.ok("GET", "/containers/one/top")
     assert shown["Titles"] == ["UID", "PID", "PPID", "C", "STIME", "TTY", "TIME", "CMD"]
     assert api.ok("GET", "/containers/one/top", ps_args="-ef")["Titles"] == shown["Titles"]

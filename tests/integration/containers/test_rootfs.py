@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from base.offload import Pool
+from tests.support.waiting import DEADLINE_S
 from worker.engine.containers.deps import Layout
 from worker.engine.containers.rootfs.rootfs import MAX_BEHIND, Rootfs
 
@@ -67,7 +68,7 @@ async def test_more_are_removed_than_may_wait(roots: Rootfs, layer: Path, tmp_pa
     for each in ids:
         await roots.create(each)
     await asyncio.gather(*(roots.mount(each, [layer]) for each in ids))
-    async with asyncio.timeout(60):
+    async with asyncio.timeout(DEADLINE_S):
         await asyncio.gather(*(roots.remove(each) for each in ids))
         await roots.close()
     assert mounts(tmp_path) == []

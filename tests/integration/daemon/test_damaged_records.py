@@ -11,9 +11,9 @@ from typing import Any
 import msgspec
 import pytest
 
-from lab.wait import until
 from tests import plugin_archive
 from tests.integration.shoald import Api, running
+from tests.support.waiting import until
 
 pytestmark = [pytest.mark.root, pytest.mark.skipif(os.geteuid() != 0, reason="containers need root")]
 
@@ -76,7 +76,7 @@ def test_the_rest_starts_when_one_record_of_each_kind_is_damaged(tmp_path: Path)
         for each in ("bad", worse):
             api.ok("DELETE", f"/containers/{each}")
         api.ok("DELETE", "/volumes/kept")
-        until(lambda: not (data / "containers" / bad).exists(), timeout_s=10, what="its files to go")
+        until(lambda: not (data / "containers" / bad).exists(), what="its files to go")
 
     with running("--data-root", str(data)) as api:
         assert names(api) == {"/good": "exited"}

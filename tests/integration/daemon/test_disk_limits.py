@@ -12,9 +12,9 @@ from pathlib import Path
 import pytest
 
 from daemon.newdefaults import ROTATE_LOGS
-from lab.wait import until
 from tests.integration.cli import Cli
 from tests.integration.shoald import running
+from tests.support.waiting import until
 
 pytestmark = [pytest.mark.root, pytest.mark.thorough]
 DOCKERFILE = """FROM busybox AS tools
@@ -49,7 +49,7 @@ def test_builder_gc_removes_cached_stages_and_no_result(data_root: Path, tmp_pat
         with running("--data-root", str(data_root), "--config-file", str(settings)) as api:
             docker = Cli(api, tmp_path)
             assert [docker("run", "--rm", image, "cat", "/result") for image in results] == ["0\n", "1\n", "2\n"]
-            until(lambda left=left: len(big_files()) == left or None, timeout_s=20, what="the collection")  # type: ignore[misc]
+            until(lambda left=left: len(big_files()) == left or None, what="the collection")  # type: ignore[misc]
 
 
 def test_logs_are_rotated_on_a_new_data_root_only(data_root: Path) -> None:

@@ -79,7 +79,6 @@ def provision(machine: Machine) -> None:
     machine.run("env", PATH, "HOME=/root", *here, f"/srv/shoal/{COMPOSE_TEST.name}/provision", timeout_s=200)
 
 
-@pytest.mark.timeout(300)
 def test_a_provisioned_machine_is_a_node_that_scenarios_can_break(machine: Machine) -> None:
     provision(machine)
     cluster = OneMachine(machine)

@@ -17,9 +17,9 @@ import pytest
 from base.chrooted import LATE_IMPORT
 from daemon import VERSION
 from lab.paths import ROOT, TOOLS
-from lab.wait import until
 from tests.integration.shoald import running
 from tests.support.doctor import inside
+from tests.support.waiting import until
 from tests.support.web_ui import VISIT, key_link
 
 pytestmark = [
@@ -72,9 +72,7 @@ def smoke_test(python: Path, shoald: list[str], directory: Path) -> None:
         spec = {"Name": "web", "TaskTemplate": {"ContainerSpec": container}, "EndpointSpec": ports}
         api.ok("POST", "/services/create", spec | {"Labels": {"shoal.mesh": "proxy"}})
         echo = [*inside(api), sys.executable, "-c", ECHO]
-        until(
-            lambda: subprocess.run(echo, capture_output=True).returncode == 0, timeout_s=60, what="the proxy's header"
-        )
+        until(lambda: subprocess.run(echo, capture_output=True).returncode == 0, what="the proxy's header")
         log = (api.path.parent / "log").read_text()
         assert [line for line in log.splitlines() if LATE_IMPORT in line or "DeprecationWarning" in line] == []
 

@@ -13,8 +13,8 @@ from typing import Any
 
 import pytest
 
-from lab.wait import until
 from tests.integration.shoald import Api, running
+from tests.support.waiting import until
 
 
 def events(api: Api, **filters: list[str]) -> list[dict[str, Any]]:
@@ -59,7 +59,6 @@ def test_reload(tmp_path: Path) -> None:
         os.kill(api.pid, signal.SIGHUP)
         until(
             lambda: "failed to reload the configuration" in log.read_text(),
-            timeout_s=10,
             what="the daemon to refuse it",
         )
         assert api.ok("GET", "/info")["Labels"] == ["rack=2"]
@@ -71,7 +70,7 @@ def test_the_daemon_tells_what_it_is_doing(tmp_path: Path) -> None:
     with running() as api:
         os.kill(api.pid, signal.SIGUSR1)
         log = api.path.with_name("log")
-        until(lambda: "stack dump path=" in log.read_text(), timeout_s=10, what="the daemon to say where")
+        until(lambda: "stack dump path=" in log.read_text(), what="the daemon to say where")
         path = Path(log.read_text().partition("stack dump path=")[2].split()[0])
         assert path.stat().st_mode & 0o777 == 0o600
         told = path.read_text()
@@ -93,7 +92,7 @@ def test_stacks_are_written_while_the_event_loop_is_blocked(tmp_path: Path) -> N
             os.kill(api.pid, signal.SIGUSR1)
             return dump.exists() and " in reload" in dump.read_text()
 
-        until(dumped, timeout_s=20, what="the blocked call to be in the dump")
+        until(dumped, what="the blocked call to be in the dump")
         assert dump.stat().st_mode & 0o777 == 0o600
 
 
@@ -110,4 +109,4 @@ def test_the_watchdog_is_fed_until_the_event_loop_is_blocked(tmp_path: Path) -> 
             os.mkfifo(settings)
             os.kill(api.pid, signal.SIGHUP)
             dump = api.path.with_name("run") / "thread-stacks.txt"
-            until(lambda: " in reload" in dump.read_text(), timeout_s=20, what="a dump before the limit")
+            until(lambda: " in reload" in dump.read_text(), what="a dump before the limit")

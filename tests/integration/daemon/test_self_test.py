@@ -13,9 +13,9 @@ import pytest
 
 from lab.lab import running as running_lab
 from lab.state import alive
-from lab.wait import until
 from tests.integration.shoald import Api, running
 from tests.support.doctor import doctor, inside
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.root
 
@@ -47,10 +47,10 @@ exec crun "$@"
         broken.rename(hold)
         command = [*inside(api)[:-1], sys.executable, "-m", "daemon.main", "doctor", "-H", f"unix://{api.path}"]
         with subprocess.Popen(command, stdout=subprocess.DEVNULL) as process:
-            until(lambda: objects(api)[0], timeout_s=30, what="the test container")
+            until(lambda: objects(api)[0], what="the test container")
             process.send_signal(signal.SIGKILL)
         hold.unlink()
-        until(lambda: objects(api) == before, timeout_s=30, what="the removal of the test's objects")
+        until(lambda: objects(api) == before, what="the removal of the test's objects")
 
 
 @pytest.mark.thorough
@@ -76,6 +76,6 @@ def test_the_next_daemon_removes_what_a_killed_one_left() -> None:
         lab.start("m1", env={"SHOAL_CRASH_AT": "netns.made"})
         with pytest.raises((OSError, HTTPException)):
             api("POST", "/debug/self-test")
-        until(lambda: not alive(lab.host("m1").daemon), timeout_s=20, what="the end of the daemon")
+        until(lambda: not alive(lab.host("m1").daemon), what="the end of the daemon")
         lab.start("m1")
         assert objects(api) == before

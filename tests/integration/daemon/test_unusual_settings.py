@@ -8,8 +8,8 @@ from collections.abc import Iterator
 
 import pytest
 
-from lab.wait import until
 from tests.integration.shoald import NEWEST, Api, running
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.root
 
@@ -57,7 +57,7 @@ def test_a_published_port_answers_a_link_local_client(api: Api) -> None:
     def answers() -> bool:
         return subprocess.run([*curl, "http://[fe80::9%25lan]:8080/hostname"], capture_output=True).stdout == b"here\n"
 
-    until(answers, timeout_s=10, what="a response")
+    until(answers, what="a response")
     api.ok("DELETE", f"/containers/{container}", force=1)
 
 

@@ -15,9 +15,9 @@ from api.errors import InvalidArgument
 from daemon.config import settings
 from daemon.main import main
 from lab.paths import TOOLS
-from lab.wait import until
 from tests.integration.shoald import NEWEST, Api, running
 from tests.support.doctor import doctor
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.root
 
@@ -146,7 +146,7 @@ def test_the_daemon_names_settings_that_fail_or_are_not_in_force(tmp_path: Path)
     def reload(content: dict[str, Any], expected: str) -> None:
         flags(tmp_path, FAIL_LATER | content)
         os.kill(api.pid, signal.SIGHUP)
-        until(lambda: any(expected in each for each in warnings()), timeout_s=20, what=expected)
+        until(lambda: any(expected in each for each in warnings()), what=expected)
 
     with running(*flags(tmp_path, FAIL_LATER)) as api:
         assert FAIL_LATER.keys() <= {each.partition(":")[0] for each in warnings()}

@@ -242,7 +242,6 @@ async def test_a_failed_backup_shows_in_the_volumes_and_in_doctor(page_api: Api,
 
 
 @pytest.mark.usefixtures("swarm")
-@pytest.mark.timeout(300)
 async def test_page_doctor_and_api_tell_the_same_problem(page_api: Api, browser: Browser) -> None:
     container = {"Image": "busybox", "Args": ["sh", "-c", "exit 3"]}
     template = {"ContainerSpec": container, "RestartPolicy": {"Delay": 100_000_000}}

@@ -15,6 +15,7 @@ import pytest
 
 from tests.support.image_archives import docker_archive
 from tests.support.image_server import DOCKER, Client, client, host, pull, registry
+from tests.support.waiting import DEADLINE_S
 from tests.unit.images.archives import TestImage, digest_of, files, two_layers
 from tests.unit.images.conftest import Host
 from tests.unit.registry.server import RegistryServer
@@ -80,7 +81,7 @@ class TestPull:
             asked = group.create_task(client.stream("POST", f"/images/create?fromImage={registry.host}/app&tag=v1"))
             await reached.wait()
             asked.cancel()
-        async with asyncio.timeout(10):
+        async with asyncio.timeout(DEADLINE_S):
             while await host.files() != (set(), set()) or host.store.pins:
                 await asyncio.sleep(0.01)
         release.set()
@@ -319,7 +320,7 @@ class TestTarballs:
         huge = tarfile.TarInfo("huge")
         huge.size = limits.UNPACKED_MAX + 1
         layer = huge.tobuf(tarfile.GNU_FORMAT) + bytes(1 << 16)
-        async with asyncio.timeout(20):
+        async with asyncio.timeout(DEADLINE_S):
             status, told = await client.stream(
                 "POST", "/images/load?quiet=1", data=docker_archive(TestImage([layer]), "huge:1")
             )

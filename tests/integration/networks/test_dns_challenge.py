@@ -33,7 +33,7 @@ from manager.httpproxy.settings import HttpSettings
 from manager.store.store import Store
 from tests.support.https import write_pebble_files
 from tests.support.manager_networks import fill
-from tests.support.proxynode import until
+from tests.support.waiting import eventually
 from worker.engine.networks.kernel.rtnl import RouteSocket
 from worker.engine.syscalls import netns
 
@@ -86,7 +86,7 @@ async def servers(directory: Path) -> AsyncIterator[bytes]:
         await runner.setup()
         stack.push_async_callback(runner.cleanup)
         await web.TCPSite(runner, "127.0.0.1", 8080).start()
-        await until(lambda: all(map(listens, (8053, 8055, 14000))))
+        await eventually(lambda: all(map(listens, (8053, 8055, 14000))))
         yield ca
 
 
@@ -114,7 +114,7 @@ def test_a_wildcard_is_issued_and_renewed_and_each_failure_has_its_reason(
     settings = HttpSettings(store)
 
     async def all_names(condition: Callable[[HttpCertificate], object]) -> HttpCertificate:
-        await until(
+        await eventually(
             lambda: all((each := store.view().get(HttpCertificate, host)) and condition(each) for host in HOSTS)
         )
         return store.view().get(HttpCertificate, HOSTS[0])

@@ -10,8 +10,8 @@ import pytest
 
 from lab.paths import TOOLS
 from tests.integration.shoald import NEWEST, Api, running
-from tests.support.container_cgroups import eventually
 from tests.support.doctor import doctor, inside
+from tests.support.waiting import until
 
 FILES = TOOLS / "firewalld"
 pytestmark = [
@@ -54,7 +54,7 @@ class Host:
         self.run(
             f"env -i PATH=/usr/bin $(command -v chroot) {ROOT} /usr/sbin/firewalld --log-target file >/dev/null 2>&1"
         )
-        eventually(lambda: self.firewall_cmd("--state 2>&1 || true") == "running")
+        until(lambda: self.firewall_cmd("--state 2>&1 || true") == "running")
 
     def stop_firewalld(self) -> None:
         self.run(
@@ -87,7 +87,7 @@ def test_containers_reach_other_hosts_and_their_own() -> None:
         host.api.run("on-host", "httpd", "-f", "-p", "9000", "-h", "/etc", host={"NetworkMode": "host"})
         host.start_firewalld()
         host.api.run("client")
-        eventually(lambda: host.reaches("client", "10.99.0.2"), 20)
+        until(lambda: host.reaches("client", "10.99.0.2"))
         assert host.reaches("client", "10.99.0.1:9000")
         assert not host.reaches("neighbor", "10.99.0.1:9000"), "firewalld still protects the host"
 
@@ -102,13 +102,13 @@ def test_reloads_restarts_and_new_networks(owner: str) -> None:
         address = api.inspect("web")["NetworkSettings"]["IPAddress"]
 
         def check() -> None:
-            eventually(lambda: host.reaches("web", "10.99.0.2"), 10)
+            until(lambda: host.reaches("web", "10.99.0.2"))
             assert host.reaches("web", "10.99.0.1:9000")
             assert host.reaches("neighbor", "10.99.0.1:8080")
             assert not host.reaches("neighbor", "10.99.0.1:9000"), "firewalld still protects the host"
 
         host.start_firewalld()
-        eventually(lambda: host.bridges() == {"shoal0"}, 20)
+        until(lambda: host.bridges() == {"shoal0"})
         check()
         assert api.exec("neighbor", "ping", "-c1", "-W1", address)[0] != 0, "containers are still isolated"
         assert "firewall" not in doctor(api)[1]
@@ -133,7 +133,7 @@ def test_reloads_restarts_and_new_networks(owner: str) -> None:
 def test_a_zone_that_the_administrator_chose_stays() -> None:
     with host_with({}) as host:
         host.start_firewalld()
-        eventually(lambda: host.bridges() == {"shoal0"}, 20)
+        until(lambda: host.bridges() == {"shoal0"})
         host.firewall_cmd("--zone dmz --add-interface theirs0")
         options = {"com.docker.network.bridge.name": "theirs0"}
         host.api.ok("POST", "/networks/create", {"Name": "theirs", "Options": options})

@@ -16,6 +16,7 @@ from pyroute2 import IPRoute
 from api.types.network import NetworkCreate
 from tests.integration.networking import alone, controller, request
 from tests.support.network_controller import Upstream, addresses, resolve
+from tests.support.waiting import DEADLINE_S
 from worker.engine.networks.config import NetworkConfig
 from worker.engine.syscalls import netns
 
@@ -34,7 +35,7 @@ def _namespaces(tmp_path: Path) -> Iterator[None]:
 
 
 async def until_in(file: Path, text: str) -> None:
-    async with asyncio.timeout(10):
+    async with asyncio.timeout(DEADLINE_S):
         while text not in file.read_text():
             await asyncio.sleep(0.02)
 

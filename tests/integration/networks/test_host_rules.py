@@ -65,6 +65,7 @@ async def right_again(networks: NetworkController, before: str) -> None:
             await asyncio.sleep(0.02)
 
 
+@pytest.mark.timed
 @pytest.mark.parametrize(
     "disturbance",
     [
@@ -95,6 +96,7 @@ def test_what_somebody_takes_out_of_our_tables_is_back_within_a_second(tmp_path:
     alone(body)
 
 
+@pytest.mark.timed
 def test_own_changes_start_no_check(tmp_path: Path) -> None:
     """A check reads all rules and links, and each stopped container deletes elements."""
 
@@ -129,6 +131,7 @@ def test_a_rule_that_somebody_puts_into_our_tables_is_found_by_the_check(tmp_pat
     alone(body)
 
 
+@pytest.mark.timed
 @pytest.mark.skipif(not (TOOLS / "bin").exists(), reason="iptables is not unpacked: script/bootstrap --test")
 def test_the_older_iptables_lets_containers_through(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Its tables are not among those of nftables, and nobody is told when they change."""
@@ -172,6 +175,7 @@ def lets_through(listing: str) -> bool:
     return bool(ours) and all(ours[0] < number for number in refusals)
 
 
+@pytest.mark.timed
 @pytest.mark.parametrize("rules", [REFUSING, FIREWALLD], ids=["iptables", "firewalld"])
 @pytest.mark.parametrize("first", [True, False], ids=["there before us", "started later"])
 def test_firewalls_that_refuse_by_default_let_containers_through(tmp_path: Path, rules: str, first: bool) -> None:

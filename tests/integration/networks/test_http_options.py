@@ -27,8 +27,9 @@ from lab.paths import HTTP_TOOLS, NEWER_HTTP_TOOLS
 from manager.httpproxy.routes import route_of
 from tests.support.manager_networks import fill
 from tests.support.manager_store import new_store
-from tests.support.proxynode import PORT, Node, Run, certificate, runner, service, until
+from tests.support.proxynode import PORT, Node, Run, certificate, runner, service
 from tests.support.users import BCRYPT, SHA512
+from tests.support.waiting import eventually
 from worker.engine.networks.httpproxy import config, policy, supervisor
 from worker.engine.networks.httpproxy.supervisor import HttpProxy
 
@@ -79,7 +80,7 @@ async def received_headers(node: Node, path: str, *options: str) -> list[list[st
 
 
 async def logged(node: Node, count: int, **query: Any) -> list[AccessEntry]:
-    await until(lambda: len(node.access_log.read(AccessQuery(**query)).entries) >= count)
+    await eventually(lambda: len(node.access_log.read(AccessQuery(**query)).entries) >= count)
     return node.access_log.read(AccessQuery(**query)).entries
 
 
@@ -127,7 +128,7 @@ def test_a_post_without_a_response_is_logged_once(run: Run) -> None:
             node.release.set()
             await logged(node, 3)
         await node.curl(f"{URL}/last")
-        await until(lambda: node.access_log.read(AccessQuery(tail=1)).entries[0].path == "/last")
+        await eventually(lambda: node.access_log.read(AccessQuery(tail=1)).entries[0].path == "/last")
         entries = await logged(node, 4)
         assert [each.path for each in entries] == ["/a", "/crash", "/slow", "/last"]
         assert (entries[1].status, entries[1].reason) == (502, "the task closed the connection without a response")
@@ -146,7 +147,7 @@ def test_the_log_has_the_requests_during_a_restart_of_the_daemon_and_can_be_turn
             probe.connect(config.LOG_SOCKET)  # HAProxy 2.6 would use a whole CPU if this were refused
         node.proxy = HttpProxy(node.directory, node.access_log)
         await shop(node, {})
-        await until(lambda: node.access_log.read(AccessQuery(tail=1)).entries[0].path == "/600")
+        await eventually(lambda: node.access_log.read(AccessQuery(tail=1)).entries[0].path == "/600")
         rest = node.access_log.read(AccessQuery())
         numbers = sorted(int(each.path[1:]) for each in rest.entries)
         assert numbers == [*range(1, 101), *range(numbers[100], 601)]
@@ -237,7 +238,7 @@ def test_new_rules_apply_to_open_connections_and_if_no_process_starts(
             patch.setattr(supervisor.shutil, "which", lambda *_, **__: "/bin/false")
             assert "exited with status 1" in await node.apply(await labelled({"tls": "off", "allow": "192.0.2.1"}, 2))
             assert await node.status("http://shop.test", *ANN) == 503
-        await until(lambda: not node.proxy.usage().error)
+        await eventually(lambda: not node.proxy.usage().error)
         assert await node.status("http://shop.test", *ANN) == 403
 
     run(test)
@@ -447,11 +448,11 @@ def test_each_route_of_a_service_has_its_port_and_survives_a_crash(run: Run) -> 
             await shop(node, {"route.console.host": "www.shop.test", "route.console.port": "9001"})
             assert (await node.curl("https://www.shop.test"), await node.task_of(f"{URL}/")) == ("console 200", 2)
             assert node.pid == pid
-            await until(lambda: node.proxy.usage().services.get("shop") == (2, 0))
+            await eventually(lambda: node.proxy.usage().services.get("shop") == (2, 0))
         await shop(node, {"basic-auth": "secret:users", "sticky": "true", "route.a.path": "/a"})
         assert "set-cookie: shoal_task_shopa=" in await node.curl(f"{URL}/a", "-i", *ANN)
         os.kill(pid := node.pid, signal.SIGKILL)
-        await until(lambda: not Path(f"/proc/{pid}/fd/0").exists())
+        await eventually(lambda: not Path(f"/proc/{pid}/fd/0").exists())
         assert (await node.status(URL), await node.status(URL, *ANN)) == (401, 200)
 
     run(test)
@@ -463,7 +464,7 @@ def test_limits_for_the_rate_and_the_body(run: Run, tmp_path: Path) -> None:
         name = uuid.uuid4().hex
         if status := await node.status(url, "-T", "upload", "-A", name, *options):
             return status
-        await until(lambda: any(each.user_agent == name for each in node.access_log.read(AccessQuery()).entries))
+        await eventually(lambda: any(each.user_agent == name for each in node.access_log.read(AccessQuery()).entries))
         return next(each.status for each in await logged(node, 1) if each.user_agent == name)
 
     async def test(node: Node) -> None:

@@ -19,7 +19,8 @@ from base.supervise import alongside
 from base.unprivileged import User
 from lab.paths import HTTP_TOOLS, NEWER_HTTP_TOOLS
 from manager.httpproxy import x509
-from tests.support.proxynode import CA, Node, Run, certificate, runner, service, until
+from tests.support.proxynode import CA, Node, Run, certificate, runner, service
+from tests.support.waiting import eventually
 from worker.engine.networks.httpproxy import config, runtimeapi, supervisor
 from worker.engine.networks.httpproxy.supervisor import HttpProxy
 
@@ -89,7 +90,7 @@ def test_forwarded_headers_are_kept_only_from_trusted_proxies(run: Run) -> None:
         await node.apply(service("shop", "shop.test", 2), trusted_proxies=["127.0.0.0/8"])
         assert node.pid != previous
         await node.proxy.close()
-        await until(lambda: not Path(f"/proc/{previous}/fd/0").exists())
+        await eventually(lambda: not Path(f"/proc/{previous}/fd/0").exists())
         node.proxy = HttpProxy(node.directory)
         assert {("x-forwarded-for", "192.0.2.1, 127.0.0.1"), ("x-forwarded-proto", "https")} <= set(
             await received(node)
@@ -149,7 +150,7 @@ def test_backends_follow_the_tasks(run: Run) -> None:
             node.release.set()
             assert await stream.read() == b"last\n"
         assert await node.task_of("http://shop.test/fail") == 500
-        await until(lambda: node.proxy.usage().services == {"shop": (14, 1)})
+        await eventually(lambda: node.proxy.usage().services == {"shop": (14, 1)})
         await node.apply(service("shop", "shop.test", 2))
         assert await tasks(node) == {2}
 
@@ -226,7 +227,7 @@ def test_a_shutdown_refuses_new_connections_and_waits_for_open_requests(run: Run
         async with asyncio.TaskGroup() as tasks, node.request("http://shop.test/stream") as stream:
             assert await stream.content.readline() == b"first\n"
             draining = tasks.create_task(node.proxy.drain())
-            await until(lambda: not accepts())
+            await eventually(lambda: not accepts())
             assert not draining.done()
             node.release.set()
             assert await stream.read() == b"last\n"
@@ -260,7 +261,7 @@ def test_the_proxy_outlives_the_daemon_and_is_restarted(run: Run) -> None:
             404,
         )
         os.kill(pid, signal.SIGKILL)
-        await until(lambda: not Path(f"/proc/{pid}/fd/0").exists())
+        await eventually(lambda: not Path(f"/proc/{pid}/fd/0").exists())
         assert await node.task_of("https://shop.test/") == 4
         await node.proxy.apply(None)
         assert not node.directory.exists()
@@ -276,7 +277,7 @@ def test_a_taken_port_is_reported_and_retried(run: Run) -> None:
         with socket.create_server(("0.0.0.0", 8443)):
             assert "cannot listen on port 8443: address already in use" in await node.apply(shop, https_port=8443)
             assert await node.task_of("https://shop.test/") == 2
-        await until(lambda: not node.proxy.usage().error)
+        await eventually(lambda: not node.proxy.usage().error)
         assert await node.task_of("https://shop.test:8443/") == 2
         socket.create_server(("0.0.0.0", 443)).close()
 
@@ -314,20 +315,20 @@ def test_a_departing_node_fails_its_health_path_and_serves_until_the_load_balanc
         assert await node.status(health) == 200
 
         async with alongside(node.proxy.announce_departure()) as departure:
-            await until(has_failing_configuration)
+            await eventually(has_failing_configuration)
             await node.apply(shop)  # returns when the old process accepts no more connections
             for _ in range(supervisor.FAILED_CHECKS):
                 assert await node.task_of("http://shop.test/") == 2
                 assert not departure.done()
                 assert await node.status(health) == 503
-            await until(departure.done)
+            await eventually(departure.done)
 
         await node.proxy.apply(None)  # it has left, and joins again
         assert not await node.apply(shop)
         assert await node.status(health) == 200
 
         async with alongside(node.proxy.announce_departure()):
-            await until(has_failing_configuration)
+            await eventually(has_failing_configuration)
         assert not await node.apply(shop)  # the departure was cancelled
         assert await node.status(health) == 200
 
@@ -407,7 +408,7 @@ def test_a_request_that_hangs_is_counted_apart_from_a_long_response(run: Run) ->
             node.request("http://shop.test/stream"),
             alongside(node.task_of("http://hung.test/")),
         ):
-            await until(lambda: node.proxy.usage().forwarded == {"shop": (1, 1), "hung": (1, 0)})
+            await eventually(lambda: node.proxy.usage().forwarded == {"shop": (1, 1), "hung": (1, 0)})
             node.release.set()
 
     run(test)
@@ -417,14 +418,14 @@ def test_tasks_that_refuse_connections_are_reported(run: Run) -> None:
     async def test(node: Node) -> None:
         await node.apply(service("shop", "shop.test", 5), service("other", "other.test", 2))
         assert (await node.task_of("http://other.test/fail"), await node.task_of("http://shop.test/")) == (500, 503)
-        await until(lambda: node.proxy.usage().unreachable == ["shop"])
+        await eventually(lambda: node.proxy.usage().unreachable == ["shop"])
         await node.apply(service("shop", "shop.test", idle=(5,)))
         await node.apply(service("shop", "shop.test", 6))
         await node.proxy._reconcile(check=True)
         await node.proxy._probe_unreachable()
         assert node.proxy.usage().unreachable == ["shop"], "nothing listens at the new task either"
         await node.apply(service("shop", "shop.test", 2))
-        await until(lambda: not node.proxy.usage().unreachable)
+        await eventually(lambda: not node.proxy.usage().unreachable)
 
     run(test)
 

@@ -17,7 +17,7 @@ from pathlib import Path
 
 import pytest
 
-from lab.wait import until
+from tests.support.waiting import DEADLINE_S, until
 from worker.engine.networks.proxy import client as program
 from worker.engine.networks.proxy.client import ProxyClient
 from worker.engine.networks.proxy.header import header
@@ -77,7 +77,7 @@ async def bench(tmp_path: Path) -> AsyncIterator[Bench]:
     for found in (await made.relays.find()).values():
         found.close()
     await made.relays.keep_only((), ())
-    async with asyncio.timeout(10):
+    async with asyncio.timeout(DEADLINE_S):
         while made.relays.present:
             await asyncio.sleep(0.01)
     await made.relays.close()
@@ -140,6 +140,7 @@ async def test_much_in_both_directions_while_others_take_nothing(bench: Bench) -
     assert _processor_s(bench.pid) - idle < 0.1, "stalled connections wake nobody"
 
 
+@pytest.mark.timed
 async def test_who_refuses_or_is_silent_is_passed_over(bench: Bench) -> None:
     server = bench.server("127.0.0.2")
     silent = bench.server("127.0.0.3", backlog=0)
@@ -162,7 +163,7 @@ async def test_a_killed_proxy_is_noticed_and_connections_wait_for_the_next(bench
     await bench.serve("127.0.0.2")
     client, _ = bench.pair(server)
     os.kill(bench.pid, signal.SIGKILL)
-    async with asyncio.timeout(15):
+    async with asyncio.timeout(DEADLINE_S):
         await bench.ended.wait()
     assert client.recv(1) == b""
     waiting = bench.client()
@@ -232,7 +233,7 @@ async def test_the_next_daemon_takes_it_over_or_lets_it_end(bench: Bench, monkey
     bench.ended.clear()
     client.close()
     taken.close()
-    async with asyncio.timeout(15):
+    async with asyncio.timeout(DEADLINE_S):
         await bench.ended.wait()
     assert bench.pid != first
 

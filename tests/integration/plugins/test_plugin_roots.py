@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from lab.wait import until
+from tests.support.waiting import until
 from worker.engine.plugins import roots
 from worker.engine.plugins.plan import PluginPaths
 from worker.engine.syscalls import mountns, mounts
@@ -86,7 +86,7 @@ def test_a_plugin_alone_leads_a_new_daemon_to_the_mounts_of_the_old(tmp_path: Pa
     with subprocess.Popen(["unshare", "--mount", "bash", "-c", script]) as monitor:
         try:
             command = Path(f"/proc/{monitor.pid}/cmdline")
-            until(lambda: command.read_bytes().startswith(b"zygote.py"), timeout_s=10, what="the monitor")
+            until(lambda: command.read_bytes().startswith(b"zygote.py"), what="the monitor")
             (tmp_path / "p/m/0123456789ab").mkdir(parents=True)
             (tmp_path / "p/m/0123456789ab/monitor.pid").write_text(str(monitor.pid))
             assert mountns._live_monitor(tmp_path) == monitor.pid

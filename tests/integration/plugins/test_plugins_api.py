@@ -12,10 +12,10 @@ from typing import Any
 import pytest
 
 from lab.paths import program, tool_environment
-from lab.wait import until
 from tests.integration.cli import Cli
 from tests.integration.shoald import Api
 from tests.plugin_archive import LOG_DRIVER, LOG_PROGRAM, archive, config
+from tests.support.waiting import until
 
 pytestmark = [pytest.mark.root, pytest.mark.api_version("1.44")]
 NAME = "127.0.0.1:5000/acme/vols"
@@ -48,7 +48,7 @@ def registry(api: Api, tmp_path: Path) -> Iterator[None]:
             [*argv, str(tmp_path / "registry.yml")], stdout=output, stderr=output, env=tool_environment()
         )
     try:
-        until(lambda: "listening on" in log.read_text(), timeout_s=20, what="the registry to listen")
+        until(lambda: "listening on" in log.read_text(), what="the registry to listen")
         yield
     finally:
         process.kill()
@@ -275,7 +275,7 @@ def test_a_log_driver(api: Api, tmp_path: Path) -> None:
         "echo a; echo b >&2; exec sleep 99",
     )
     lines = home / "propagated-mount/lines.log"
-    until(lambda: lines.exists() and len(lines.read_text().splitlines()) == 2, timeout_s=20, what="the lines to arrive")
+    until(lambda: lines.exists() and len(lines.read_text().splitlines()) == 2, what="the lines to arrive")
     assert sorted(lines.read_text().splitlines()) == ["/talks stderr b", "/talks stdout a"]
     assert cli("logs", "talks") == "a\n"
     in_use = cli.told("plugin", "disable", "acme/logs")

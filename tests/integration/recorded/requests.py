@@ -6,10 +6,10 @@ import time
 from collections.abc import Callable
 from typing import Any
 
-from lab.wait import until
 from tests.integration.recorded.play import Play, archive
 from tests.integration.recorded.refusals import refusals
 from tests.plugin_archive import archive as plugin
+from tests.support.waiting import until
 
 DOCKERFILE = (
     "FROM busybox",
@@ -93,7 +93,7 @@ def containers(ask: Play) -> None:
     ask("POST", "/containers/short/start")
     ask("POST", "/containers/short/wait")
     written = {"Path": "/new", "Kind": 1}
-    until(lambda: written in (ask.quietly("GET", "/containers/full/changes") or ()), timeout_s=20, what="its file")
+    until(lambda: written in (ask.quietly("GET", "/containers/full/changes") or ()), what="its file")
     ask("GET", "/containers/full/json", size=1)
     ask("GET", "/containers/short/json", note="ended")
     ask("GET", "/containers/json", all=1, size=1)
@@ -331,7 +331,7 @@ def swarm(ask: Play) -> None:
     """The last noun: an engine that has been in a swarm says so."""
     ask("POST", "/swarm/init", {"ListenAddr": "127.0.0.1", "AdvertiseAddr": "127.0.0.1"})
     ask("POST", "/swarm/init", {"ListenAddr": "127.0.0.1", "AdvertiseAddr": "127.0.0.1"}, note="again")
-    until(lambda: ask.quietly("GET", "/nodes")[0]["Status"]["State"] == "ready", timeout_s=30, what="the node")
+    until(lambda: ask.quietly("GET", "/nodes")[0]["Status"]["State"] == "ready", what="the node")
     ask("POST", "/swarm/leave")
     ask("GET", "/swarm", told={"vary": {"JoinTokens"}})
     node = ask("GET", "/nodes", told={"vary": OF_A_NODE}).value[0]["ID"]
@@ -341,7 +341,7 @@ def swarm(ask: Play) -> None:
     ask("POST", "/services/create", SERVICE)
     ask("POST", "/services/create", SERVICE, note="again")
     ask("POST", "/services/create", {"Name": "odd/name", "TaskTemplate": {}}, note="odd name")
-    until(lambda: ask.quietly("GET", "/tasks")[0]["Status"]["State"] == "running", timeout_s=30, what="the task")
+    until(lambda: ask.quietly("GET", "/tasks")[0]["Status"]["State"] == "running", what="the task")
     service = ask("GET", "/services/web").value
     ask("GET", "/services", filters={"name": ["web"]})
     task = ask("GET", "/tasks").value[0]

@@ -9,7 +9,7 @@ import pytest
 from lab.paths import TOOLS
 from tests.integration.shoald import NEWEST, running
 from tests.plugin_archive import archive
-from tests.support.container_cgroups import eventually
+from tests.support.waiting import until
 
 FILES = TOOLS / "newest-crun"
 pytestmark = [
@@ -40,7 +40,7 @@ def test_the_daemon_restarts_after_containers_and_a_plugin_have_run(tmp_path: Pa
             "POST", f"/containers/{container}/exec", {"Cmd": ["kill", (tmp_path / "pid").read_text().strip()]}
         )
         api.ok("POST", f"/exec/{stop['Id']}/start", {"Detach": True})
-        eventually(lambda: (api.path.parent / "log").read_text().count("daemon ready") == 2)
+        until(lambda: (api.path.parent / "log").read_text().count("daemon ready") == 2)
         assert api.exec(container, "ls", "/sys/firmware") == (0, ""), "masked by the empty directory"
         assert api.ok("GET", "/plugins/acme/volumes/json")["Enabled"]
         assert "no known container" not in (api.path.parent / "log").read_text()

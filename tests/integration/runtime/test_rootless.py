@@ -13,8 +13,8 @@ from pathlib import Path
 
 import pytest
 
-from lab.wait import until
 from tests.integration.shoald import APART, START_S, Api, _child
+from tests.support.waiting import until
 from worker.engine.files.tree import remove_tree
 
 pytestmark = pytest.mark.root
@@ -74,7 +74,7 @@ def api() -> Iterator[Api]:
             stderr=log,
         )
         try:
-            found = until(lambda: _inside(process.pid), timeout_s=20, what="the user namespace")
+            found = until(lambda: _inside(process.pid), what="the user namespace")
             for kind in ("uid", "gid"):
                 Path(f"/proc/{found}/{kind}_map").write_text(f"0 {USER} {IDS}\n")
             api = Api(directory / "s", found, "1.44")

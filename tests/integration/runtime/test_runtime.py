@@ -24,6 +24,7 @@ from base import taskhealth
 from base.supervise import alongside
 from tests.integration import containerlab
 from tests.integration.containerlab import Bench, collect, output
+from tests.support.waiting import DEADLINE_S, eventually
 from worker.engine.interfaces import CheckLimits, ProcessIO
 from worker.engine.logs.following import Follow, read_logs
 from worker.engine.runtime import frames, runtime, spec
@@ -52,7 +53,7 @@ async def bench(root: Path) -> AsyncIterator[Bench]:
     try:
         assert not left, "containers are left"
         assert not list((directory / "run/m").iterdir()), "monitor directories are left"
-        await wait_for(lambda: not monitors(directory), "monitors to leave")
+        await eventually(lambda: not monitors(directory))
         cgroups = [path for cid in made.ids for path in Path("/sys/fs/cgroup").glob(f"*/shoal/{cid}")]
         assert not cgroups, "cgroups are left"
     finally:
@@ -67,13 +68,6 @@ def monitors(directory: Path) -> list[int]:
         if needle in line:
             found.append(1)
     return found
-
-
-async def wait_for(condition, what: str, seconds: float = 10.0) -> None:  # type: ignore[no-untyped-def]
-    deadline = time.monotonic() + seconds
-    while not condition():
-        assert time.monotonic() < deadline, f"waited in vain for {what}"
-        await asyncio.sleep(0.01)
 
 
 async def test_every_byte_before_and_after_start_reaches_attacher_log_and_exit_file(bench: Bench) -> None:
@@ -151,7 +145,7 @@ async def test_a_container_whose_state_has_lost_its_configuration_is_removed(ben
     os.kill(int((bench.directory / "run/m" / cid[:12] / "monitor.pid").read_text()), signal.SIGKILL)
     await bench.runtime.delete(cid)
     assert await bench.runtime.known() == []
-    await wait_for(lambda: not Path(f"/proc/{process.pid}").exists(), "the process to be ended")
+    await eventually(lambda: not Path(f"/proc/{process.pid}").exists())
 
 
 async def test_signals_reach_the_process_and_name_its_exit_code(bench: Bench) -> None:
@@ -214,7 +208,7 @@ async def test_stdin_once_ends_when_the_client_that_gave_it_detaches(bench: Benc
     await bench.runtime.start(cid)
     await stream.write(b"x")
     await stream.close()
-    async with asyncio.timeout(10):
+    async with asyncio.timeout(DEADLINE_S):
         assert (await process.wait()).code == 0
     await bench.runtime.delete(cid)
 
@@ -272,14 +266,14 @@ async def test_health_checks_share_one_process(bench: Bench) -> None:
     with pytest.raises(InvalidArgument, match="executable file not found"):
         await check("nope")
     assert await check("sleep", "70", timeout_s=0.05) == (None, b"")
-    async with asyncio.timeout(10):
+    async with asyncio.timeout(DEADLINE_S):
         while len(await bench.runtime.pids(cid)) > 1:
             await asyncio.sleep(0.01)
     assert await check("sh", "-c", "sleep 70 & echo left") == (0, b"left\n"), "its child keeps the pipe open"
 
     (runner,) = [pid for pid in children(bench.runtime._zygote.pid) if not children(pid)]
     async with alongside(check("sleep", "70")) as running:
-        await wait_for(lambda: any(b"sleep" in cmdline(pid) for pid in children(runner)), "the check")
+        await eventually(lambda: any(b"sleep" in cmdline(pid) for pid in children(runner)))
         os.kill(runner, signal.SIGKILL)
         with pytest.raises(Internal, match="has exited"):
             await running
@@ -303,7 +297,7 @@ async def test_a_detached_exec_ends_though_nobody_reads_it(bench: Bench) -> None
     cid, _ = await bench.create(["sleep", "60"])
     await bench.runtime.start(cid)
     process = await bench.exec(cid, ["sh", "-c", "yes | head -c 5000000"], detached=True)
-    async with asyncio.timeout(10):
+    async with asyncio.timeout(DEADLINE_S):
         assert (await process.wait()).code == 0
     terminal = await bench.exec(
         cid, ["sh", "-c", 'until [ "$(stty size)" = "10 20" ]; do sleep 0.05; done; tty'], tty=True
@@ -355,7 +349,7 @@ async def test_the_cached_seccomp_program_confines_like_the_compiled_one(bench: 
 async def test_pause_pids_update(bench: Bench) -> None:
     cid, process = await bench.create(["sh", "-c", "sleep 60 & sleep 60 & wait"])
     await bench.runtime.start(cid)
-    async with asyncio.timeout(10):
+    async with asyncio.timeout(DEADLINE_S):
         while len(await bench.runtime.pids(cid)) < 3:
             await asyncio.sleep(0.01)
     assert process.pid in await bench.runtime.pids(cid)
@@ -368,23 +362,23 @@ async def test_pause_pids_update(bench: Bench) -> None:
 async def test_a_paused_container_stands_still_and_can_be_killed(bench: Bench) -> None:
     cid, process = await bench.create(["sh", "-c", "while :; do echo x; sleep 0.01; done"])
     await bench.runtime.start(cid)
-    await wait_for(lambda: bench.log(cid).stat().st_size > 0, "output")
+    await eventually(lambda: bench.log(cid).stat().st_size > 0)
     await bench.runtime.pause(cid)
     size = -1
-    async with asyncio.timeout(10):  # the monitor still writes down what came before the pause
+    async with asyncio.timeout(DEADLINE_S):  # the monitor still writes down what came before the pause
         while size != (size := bench.log(cid).stat().st_size):
             await asyncio.sleep(0.2)
     await bench.runtime.resume(cid)
-    await wait_for(lambda: bench.log(cid).stat().st_size > size, "more output")
+    await eventually(lambda: bench.log(cid).stat().st_size > size)
     await bench.runtime.pause(cid)
-    async with asyncio.timeout(10):
+    async with asyncio.timeout(DEADLINE_S):
         await bench.runtime.kill(cid, signal.SIGKILL)
         assert (await process.wait()).code == 137
     await bench.runtime.delete(cid)
     other, _ = await bench.create(["sleep", "60"])
     await bench.runtime.start(other)
     await bench.runtime.pause(other)
-    async with asyncio.timeout(10):
+    async with asyncio.timeout(DEADLINE_S):
         await bench.runtime.delete(other)
     await bench.runtime.resume(cid)  # whoever wakes the container may come too late
 
@@ -487,14 +481,14 @@ async def test_containers_outlive_a_killed_daemon_and_are_adopted(bench: Bench) 
     )
     assert daemon.stdout is not None
     ids = []
-    async with asyncio.timeout(30):
+    async with asyncio.timeout(DEADLINE_S):
         while (line := (await daemon.stdout.readline()).decode().strip()) != "ready":
             assert line, "the daemon failed"
             ids.append(line)
     daemon.kill()
     await daemon.wait()
     (bench.root / "go").touch()
-    await wait_for(bench.exit_file(ids[0]).exists, "the container that ends")
+    await eventually(bench.exit_file(ids[0]).exists)
 
     await bench.runtime.open()
     assert sorted(await bench.runtime.known()) == sorted(ids)
@@ -511,7 +505,7 @@ async def test_containers_outlive_a_killed_daemon_and_are_adopted(bench: Bench) 
     assert await anext(aiter(stream)) == (1, b"still alive\n")
     execs = list((bench.directory / "run/x").iterdir())
     assert len(execs) == 1
-    await wait_for((execs[0] / "exit").exists, "the exec")
+    await eventually((execs[0] / "exit").exists)
     exec_id = execs[0].name.split(".")[1]
     adopted = await bench.runtime.adopt_exec(ids[1], exec_id)
     assert adopted is not None
@@ -534,7 +528,7 @@ async def test_a_killed_monitor_ends_its_container_and_says_so(bench: Bench) -> 
     os.kill(monitor, signal.SIGKILL)
     ended = await process.wait()
     assert (ended.code, ended.error) == (255, "the container's monitor died")
-    await wait_for(lambda: not Path(f"/proc/{process.pid}").exists(), "the process to be ended")
+    await eventually(lambda: not Path(f"/proc/{process.pid}").exists())
     await bench.runtime.delete(cid)
 
 
@@ -549,7 +543,7 @@ async def test_a_container_ends_although_its_monitor_hangs(impatient: None, benc
     await bench.runtime.start(cid)
     os.kill(int((bench.directory / "run/m" / cid[:12] / "monitor.pid").read_text()), signal.SIGSTOP)
     os.kill(process.pid, signal.SIGKILL)
-    async with asyncio.timeout(30):
+    async with asyncio.timeout(DEADLINE_S):
         assert (await process.wait()).error == "the container's monitor died"
     await bench.runtime.delete(cid)
 
@@ -564,7 +558,7 @@ async def test_a_container_is_adopted_although_its_monitor_hangs(
     monitor = int((bench.directory / "run/m" / cid[:12] / "monitor.pid").read_text())
     os.kill(monitor, signal.SIGSTOP)
     await bench.runtime.open()
-    async with asyncio.timeout(30):
+    async with asyncio.timeout(DEADLINE_S):
         adopted = await bench.runtime.adopt(cid, ProcessIO(), bench.exit_file(cid))
         assert adopted is not None
         assert (adopted.pid, adopted.ended) == (before.pid, False)

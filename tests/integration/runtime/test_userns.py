@@ -10,9 +10,9 @@ from pathlib import Path
 
 import pytest
 
-from lab.wait import until
 from tests.integration.cli import Cli
 from tests.integration.shoald import NEWEST, Api, running
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.root
 
@@ -105,7 +105,7 @@ def test_what_needs_the_host_s_namespace_is_refused_without_it(api: Api) -> None
 
 def test_files_come_and_go_with_the_owners_that_containers_see(api: Api) -> None:
     container = api.run("files", "sh", "-c", "mkdir /d; echo a >/d/a; chown 7:8 /d/a; exec sleep 1000")
-    until(lambda: api.exec(container, "test", "-O", "/d")[0] == 0, timeout_s=60, what="the directory")
+    until(lambda: api.exec(container, "test", "-O", "/d")[0] == 0, what="the directory")
     buffer = io.BytesIO()
     with tarfile.open(fileobj=buffer, mode="w") as tar:
         program = tarfile.TarInfo("new/ping")
@@ -199,7 +199,7 @@ def test_a_task_has_its_secrets(api: Api, tmp_path: Path) -> None:
         *("--secret", "source=s,target=s,uid=7,mode=0400", "--config", "source=c,target=/etc/told"),
         *("busybox", "cat", "/run/secrets/s", "/etc/told"),
     )
-    until(lambda: docker("service", "logs", "--raw", "reads") == "hidden\ntold\n", timeout_s=30, what="its output")
+    until(lambda: docker("service", "logs", "--raw", "reads") == "hidden\ntold\n", what="its output")
     docker("swarm", "leave", "--force")
 
 

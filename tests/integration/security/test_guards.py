@@ -15,9 +15,9 @@ import pytest
 
 from base.privileges import Capability
 from daemon.process import USED as USED_BY_DAEMON
-from lab.wait import until
 from tests.integration.shoald import Api, running
 from tests.support.guards import tar
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.root
 MARKER = "a marker of the host"
@@ -180,7 +180,7 @@ def test_nobody_takes_the_host_s_null_device(api: Api) -> None:
     """crun gives a process's streams to the process's user, and one of them may be this device."""
     container = api.run("", User="4321:4321", Healthcheck={"Test": ["CMD", "true"], "Interval": 50_000_000})
     assert api.exec(container, "sh", "-c", "cat; echo out >/dev/null; readlink /proc/self/fd/0")[1] == "/dev/null\n"
-    until(lambda: api.inspect(container)["State"]["Health"]["Status"] == "healthy", timeout_s=10, what="a check")
+    until(lambda: api.inspect(container)["State"]["Health"]["Status"] == "healthy", what="a check")
     assert Path("/dev/null").stat().st_uid != 4321
 
 

@@ -14,10 +14,10 @@ from pathlib import Path
 
 import pytest
 
-from lab.wait import until
 from tests.integration.shoald import Api, running
 from tests.integration.sshhost import PORT, SshHost
 from tests.support.deploy import SHOALD, Project
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.root
 
@@ -123,7 +123,7 @@ def test_only_the_planned_build_runs(project: Project) -> None:
     command = [SHOALD, "deploy", "plan"]
     with subprocess.Popen(command, cwd=project.directory, env=project.environment, stdout=subprocess.DEVNULL) as first:
         try:
-            job = until(lambda: project.docker("ps", "-qf", "name=plan_migr") or None, timeout_s=90, what="the job")
+            job = until(lambda: project.docker("ps", "-qf", "name=plan_migr") or None, what="the job")
             project.write({"version": "other"})
             project.docker("build", "-qt", "plan-app", str(project.directory))
             project.docker("exec", "-d", job.strip(), "touch", "/done")
@@ -162,7 +162,7 @@ def test_anonymous_volumes_survive_an_update(project: Project, earlier_command: 
     assert in_task("echo $A; cat /data/a /db/b; true").split() == ["two", "1", "2"]
     assert "nothing would change" in project.deploy("--dry-run", stack)
     project.docker("stack", "rm", stack)
-    until(lambda: not project.docker("ps", "-qaf", f"name={stack}_app"), timeout_s=60, what="no task is left")
+    until(lambda: not project.docker("ps", "-qaf", f"name={stack}_app"), what="no task is left")
     project.deploy(stack)
     assert in_task("cat /data/a /db/b; true").split() == ["1", "2"]
 
@@ -348,7 +348,7 @@ def test_run_with_a_terminal_large_streams_signals_and_errors(api: Api, project:
     os.close(ours)
     os.close(theirs)
     assert names(api, "services") == ["one_app"]
-    until(lambda: len(api.ok("GET", "/containers/json")) == 1 or None, timeout_s=30, what="only the service's task")
+    until(lambda: len(api.ok("GET", "/containers/json")) == 1 or None, what="only the service's task")
 
 
 @pytest.mark.thorough

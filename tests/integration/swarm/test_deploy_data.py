@@ -9,11 +9,11 @@ import subprocess
 import pytest
 
 from api.types.volumelocations import LOCATION_LABEL
-from lab.wait import until
 from tests.integration.shoald import running
 from tests.integration.swarm import test_deploy_history
 from tests.releases import V0_2_0, V0_3_1, unpack
 from tests.support.deploy import Project
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.root
 api, project = test_deploy_history.api, test_deploy_history.project
@@ -157,7 +157,7 @@ def test_a_backup_reports_its_own_run_after_a_replica_was_removed(project, tmp_p
     project.deploy("bk")
     assert project.command("volume", "backup", "bk_web").count("made snapshot") == 2
     project.docker("service", "scale", "-d", "bk_web=1")
-    until(lambda: len(containers(project, "bk_web")) == 1 or None, timeout_s=60, what="one replica")
+    until(lambda: len(containers(project, "bk_web")) == 1 or None, what="one replica")
     (line,) = project.command("volume", "backup", "bk_web").splitlines()[:1]
     assert "of bk_web.1;" in line
     assert line.split()[2] in project.command("volume", "backups", "bk_web")

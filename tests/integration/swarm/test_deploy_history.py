@@ -11,10 +11,10 @@ from pathlib import Path
 
 import pytest
 
-from lab.wait import until
 from tests.integration.shoald import Api, running
 from tests.releases import V0_2_0, unpack
 from tests.support.deploy import SHOALD, Project
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.root
 
@@ -88,9 +88,7 @@ def deploying(project: Project, stack: str, **variables: str) -> Iterator[subpro
 
 
 def job_of(project: Project, stack: str) -> str:
-    return until(
-        lambda: project.docker("ps", "-qf", f"name={stack}_migr").strip() or None, timeout_s=90, what="the job"
-    )
+    return until(lambda: project.docker("ps", "-qf", f"name={stack}_migr").strip() or None, what="the job")
 
 
 def test_releases_are_listed_reverted_and_rolled_back(api: Api, project: Project) -> None:
@@ -155,7 +153,7 @@ def test_a_deployment_notices_that_it_was_superseded(api: Api, project: Project)
         project.docker("service", "update", "-d", "--force", "--stop-grace-period=0s", "old_migrate")
         assert "another command has changed it" in first.communicate(timeout=60)[0]
     project.docker("service", "rm", "old_migrate")
-    until(lambda: not project.docker("ps", "-qf", "name=old_migr") or None, timeout_s=60, what="the job to end")
+    until(lambda: not project.docker("ps", "-qf", "name=old_migr") or None, what="the job to end")
     with deploying(project, "old", UNTIL="[ -e /done ]") as first:
         job = job_of(project, "old")
         first.send_signal(signal.SIGSTOP)

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from lab.wait import until
 from tests.integration.swarm.test_deploy import SLEEPER, api, project
+from tests.support.waiting import until
 
 __all__ = ["api", "project"]
 pytestmark = pytest.mark.root
@@ -48,7 +48,6 @@ def test_a_login_service_stays_while_a_canary_waits(api, project):
     project.command("promote", "s_app")
     until(
         lambda: api.ok("GET", "/services/s_app")["UpdateStatus"]["State"] == "completed",
-        timeout_s=60,
         what="the update's end",
     )
     project.deploy("s", "--prune")
@@ -62,5 +61,5 @@ def test_a_dry_run_is_not_audited_as_an_unlock(project):
     project.write({"compose.yaml": SLEEPER})
     project.deploy("previewed", "--dry-run")
     project.deploy("deployed")
-    until(lambda: any("deployed" in line for line in unlocked()), timeout_s=60, what="the audit entry")
+    until(lambda: any("deployed" in line for line in unlocked()), what="the audit entry")
     assert not any("previewed" in line for line in unlocked())

@@ -7,13 +7,13 @@ import base64
 import pytest
 
 from lab.paths import TOOLS
-from lab.wait import until
 from tests.integration.cli import Cli
 from tests.integration.plugins.test_plugins_api import registry
 from tests.integration.shoald import Api
 from tests.integration.swarm.test_deploy import SLEEPER, api, project
 from tests.support.deploy import Project
 from tests.support.users import BCRYPT, SHA512
+from tests.support.waiting import until
 
 __all__ = ["api", "project", "registry"]
 pytestmark = pytest.mark.root
@@ -154,7 +154,7 @@ def test_the_secret_of_a_kept_revision_can_be_removed(api: Api, project: Project
 
 def test_a_change_of_privileged_replaces_the_tasks(api: Api, project: Project) -> None:
     def is_privileged() -> bool:
-        until(lambda: len(running(api)) == 1, timeout_s=30, what="one task")
+        until(lambda: len(running(api)) == 1, what="one task")
         container = running(api)[0]["Status"]["ContainerStatus"]["ContainerID"]
         return api.ok("GET", f"/containers/{container}/json")["HostConfig"]["Privileged"]
 

@@ -15,10 +15,10 @@ import pytest
 from api.client.client import Client
 from api.client.target import Target
 from api.errors import ShoalError
-from lab.wait import until
 from tests.integration.shoald import running
 from tests.integration.sshhost import PORT, SshHost
 from tests.support.deploy import Project
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.root
 
@@ -160,7 +160,7 @@ def test_a_canary_is_promoted(laptop):
     assert "shoal promote shop_web" in laptop.text("deploy", "shop")
     assert sorted(versions()) == ["one", "two"]
     laptop.run("promote", "shop_web")
-    until(lambda: finished() or None, timeout_s=60, what="the rollout")
+    until(lambda: finished() or None, what="the rollout")
     assert versions() == ["two", "two"]
 
 
@@ -184,7 +184,6 @@ def test_a_volume_is_restored(laptop, tmp_path):
     assert HOST.encode() in laptop.run("volume", "restore", "shop_db", "--replace").stderr
     until(
         lambda: laptop.api.ok("GET", "/swarm/status?service=shop_db")[0]["RunningTasks"] or None,
-        timeout_s=60,
         what="db",
     )
     assert laptop.text("exec", "shop_db", "--", "cat", "/data/row") == "saved\n"

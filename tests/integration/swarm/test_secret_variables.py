@@ -11,9 +11,9 @@ from typing import Any
 
 import pytest
 
-from lab.wait import until
 from tests.integration.shoald import NEWEST, Api, running
 from tests.support.deploy import Project
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.root
 PLANTED = "planted-c81e72"
@@ -64,7 +64,7 @@ def container_with(api: Api, name: str, value: str) -> str:
                     pass
         return None
 
-    return until(look, timeout_s=60, what=f"a task of {name} with the value")
+    return until(look, what=f"a task of {name} with the value")
 
 
 def test_the_value_reaches_the_task_its_execs_and_health_checks_and_nothing_else(api: Api) -> None:
@@ -95,7 +95,7 @@ def test_follow_rotates_it_and_a_rollback_returns_to_the_old_value(api: Api) -> 
     container_with(api, "shop_web", "two")
     found = api.ok("GET", "/services/shop_web")
     assert found["Spec"]["Labels"]["shoal.env.PASSWORD"] == "shop_token.2"
-    until(lambda: api.ok("GET", "/services/shop_web")["UpdateStatus"]["State"] == "completed", timeout_s=60, what="it")
+    until(lambda: api.ok("GET", "/services/shop_web")["UpdateStatus"]["State"] == "completed", what="it")
     version = api.ok("GET", "/services/shop_web")["Version"]["Index"]
     api.ok("POST", "/services/shop_web/update", found["Spec"], version=version, rollback="previous")
     container_with(api, "shop_web", "one")
@@ -110,7 +110,7 @@ def test_the_docker_cli_keeps_it_and_removes_it(api: Api, tmp_path: Path) -> Non
     assert "shoal.env.PASSWORD=kept" in docker("service", "inspect", "--pretty", "cli")
     assert container_with(api, "cli", "kept") == container
     docker("service", "update", "-d", "--label-rm=shoal.env.PASSWORD", "cli")
-    until(lambda: not api.inspect(container)["State"]["Running"], timeout_s=60, what="the task's replacement")
+    until(lambda: not api.inspect(container)["State"]["Running"], what="the task's replacement")
     assert api("DELETE", "/secrets/kept").status == 204
 
 
@@ -160,6 +160,6 @@ def test_a_node_whose_exec_root_is_on_a_disk_starts_no_such_task() -> None:
         api = form(found)
         secret(api, "key", PLANTED.encode())
         api.ok("POST", "/services/create", service("app", {"shoal.env.PASSWORD": "key"}))
-        until(lambda: "is no tmpfs" in json.dumps(api.ok("GET", "/tasks")), timeout_s=60, what="the task's error")
+        until(lambda: "is no tmpfs" in json.dumps(api.ok("GET", "/tasks")), what="the task's error")
         search = ["grep", "-rlF", "--devices=skip", PLANTED, str(api.path.parent)]
         assert subprocess.run(search, capture_output=True, text=True).stdout == ""

@@ -14,8 +14,8 @@ from typing import Any
 
 import pytest
 
-from lab.wait import until
 from tests.integration.shoald import Api
+from tests.support.waiting import until
 
 pytestmark = [pytest.mark.root, pytest.mark.api_version("1.44")]
 
@@ -84,7 +84,7 @@ def test_their_life(swarm: Api, kind: str) -> None:
     assert swarm("DELETE", f"{pages}/key").status == swarm("GET", f"{pages}/key").status == 404
     assert swarm.at("1.24").ok("GET", pages) == []
     wanted_events = [(kind, action, "key") for action in ("create", "update", "remove")]
-    until(lambda: told(swarm, began, **{kind: ["key"]}) == wanted_events, timeout_s=15, what="the events")
+    until(lambda: told(swarm, began, **{kind: ["key"]}) == wanted_events, what="the events")
 
 
 def test_what_is_refused_by_name(api: Api) -> None:
@@ -135,7 +135,7 @@ def test_files_in_a_service_and_nowhere_else(swarm: Api) -> None:
             None,
         )
 
-    container = until(running, timeout_s=20, what="the service's task")
+    container = until(running, what="the service's task")
     see = "cat /run/secrets/key; stat -c ' %u %g %a' /run/secrets/key; /conf/run; hostname; grep /run/se /proc/mounts"
     code, seen = swarm.exec(container, "sh", "-c", see)
     first, second, third, mount = seen.splitlines()
@@ -167,7 +167,7 @@ def test_files_in_a_service_and_nowhere_else(swarm: Api) -> None:
     assert [path for path in files(directory) if VALUE in path.read_bytes()] == []
 
     swarm.ok("DELETE", "/services/web")
-    until(lambda: not swarm.ok("GET", "/containers/json", all=1), timeout_s=20, what="the container to be gone")
+    until(lambda: not swarm.ok("GET", "/containers/json", all=1), what="the container to be gone")
     assert swarm("DELETE", "/secrets/key").status == 204
 
 

@@ -10,11 +10,10 @@ from typing import Any
 
 import pytest
 
-from lab.wait import until
 from tests.integration.shoald import Api, running
+from tests.support.waiting import DEADLINE_S, until
 
 pytestmark = pytest.mark.root
-WAIT_S = 30.0
 ONE, OTHER, SIX = "192.0.2.1", "192.0.2.2", "2001:db8::1"
 LINKS = f"""
 ip link add wan type bridge && ip link set wan up && ip address add {ONE}/24 dev wan
@@ -56,7 +55,7 @@ def answering(api: Api, port: int) -> list[str]:
 
 def answers(api: Api, port: int, wanted: list[str]) -> None:
     """In the end the port answers at these addresses, and at no other."""
-    until(lambda: answering(api, port) == wanted, timeout_s=WAIT_S, what=f"port {port} at {wanted}")
+    until(lambda: answering(api, port) == wanted, what=f"port {port} at {wanted}")
 
 
 def web(api: Api, name: str, port: int, mode: str = "ingress") -> dict[str, Any]:
@@ -105,7 +104,7 @@ def test_a_port_of_the_host_answers_on_its_address_alone(api: Api) -> None:
     api.ok("DELETE", "/services/wan")
     api.ok("POST", "/services/create", spec | {"Name": "no", "Labels": {"shoal.publish.8081": "eth7"}})
     why = "no address here for 'eth7'"
-    until(lambda: why in json.dumps(api.ok("GET", "/tasks")), timeout_s=WAIT_S, what="the reason")
+    until(lambda: why in json.dumps(api.ok("GET", "/tasks")), what="the reason")
     api.ok("DELETE", "/services/no")
 
 
@@ -130,7 +129,7 @@ def test_a_client_that_connects_while_a_port_is_published_does_not_hang(api: Api
         try:
             client.stdout.readline()
             web(api, f"early-{mode}", port, mode)
-            assert client.wait(2 * WAIT_S) == 0
+            assert client.wait(2 * DEADLINE_S) == 0
         finally:
             client.kill()
     api.ok("DELETE", f"/services/early-{mode}")

@@ -8,11 +8,10 @@ from typing import Any
 
 import pytest
 
-from lab.wait import until
 from tests.integration.shoald import Api, running
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.root
-WAIT_S = 30.0
 
 
 @pytest.fixture(scope="module")
@@ -39,7 +38,7 @@ def test_a_service_has_devices_and_the_like(api: Api) -> None:
     spec = {"Name": "options", "Labels": labels, "TaskTemplate": {"ContainerSpec": {"Image": "busybox"}}}
     spec["TaskTemplate"]["ContainerSpec"]["Args"] = ["sleep", "1000"]  # type: ignore[index]
     api.ok("POST", "/services/create", spec)
-    (task,) = until(lambda: tasks(api, "options", "running") or None, timeout_s=WAIT_S, what="a task")
+    (task,) = until(lambda: tasks(api, "options", "running") or None, what="a task")
     host = api.ok("GET", f"/containers/{task['Status']['ContainerStatus']['ContainerID']}/json")["HostConfig"]
     assert (host["ShmSize"], host["PidMode"]) == (128 << 20, "host")
     assert host["Devices"][0]["PathInContainer"] == "/dev/xfull"
@@ -52,14 +51,14 @@ def test_a_prune_keeps_the_container_of_a_task_that_is_about_to_start(api: Api) 
     template = {"ContainerSpec": {"Image": "busybox", "Args": ["false"]}, "RestartPolicy": {"Delay": 3600 * 10**9}}
     api.ok("POST", "/services/create", {"Name": "delayed", "TaskTemplate": template})
     found = [
-        until(lambda state=state: tasks(api, "delayed", state) or None, timeout_s=WAIT_S, what=f"a {state} task")[0]
+        until(lambda state=state: tasks(api, "delayed", state) or None, what=f"a {state} task")[0]
         for state in ("failed", "ready")
     ]
     exited, created = (task["Status"]["ContainerStatus"]["ContainerID"] for task in found)
     deleted = api.ok("POST", "/containers/prune")["ContainersDeleted"]
     assert (exited in deleted, created in deleted) == (True, False)
     api.ok("DELETE", "/services/delayed")
-    until(lambda: api("GET", f"/containers/{created}/json").status == 404, timeout_s=WAIT_S, what="its removal")
+    until(lambda: api("GET", f"/containers/{created}/json").status == 404, what="its removal")
 
 
 def test_an_overlay_without_ipv6_leaves_out_an_ipv6_subnet(api: Api) -> None:
@@ -107,7 +106,7 @@ def test_a_job_runs_by_the_clock_and_by_hand(api: Api) -> None:
         api.ok("POST", path, {**now["Spec"], **changes}, version=now["Version"]["Index"])
 
     update(TaskTemplate={**found["Spec"]["TaskTemplate"], "ForceUpdate": 1})
-    until(lambda: len(tasks(api, "nightly", "complete")) == 1, timeout_s=WAIT_S, what="a run by hand")
+    until(lambda: len(tasks(api, "nightly", "complete")) == 1, what="a run by hand")
     update(Labels={"shoal.schedule": "* * * * * *"})
-    until(lambda: len(tasks(api, "nightly", "complete")) >= 3, timeout_s=WAIT_S, what="runs by the clock")
+    until(lambda: len(tasks(api, "nightly", "complete")) >= 3, what="runs by the clock")
     api.ok("DELETE", "/services/nightly")

@@ -10,9 +10,9 @@ from pathlib import Path
 import pytest
 
 from base.unprivileged import User
-from lab.wait import until
 from tests.integration.shoald import NEWEST, Api, running
 from tests.support.doctor import doctor
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.root
 
@@ -27,7 +27,7 @@ def manager() -> Iterator[Api]:
 
 
 def wait_problem(api: Api, text: str, *, present: bool = True) -> None:
-    until(lambda: (text in str(api.ok("GET", "/swarm/troubles"))) == present, timeout_s=60, what=text, interval_s=0.2)
+    until(lambda: (text in str(api.ok("GET", "/swarm/troubles"))) == present, what=text, interval_s=0.2)
 
 
 def publish(api: Api, name: str, port: int, labels: dict[str, str]) -> None:

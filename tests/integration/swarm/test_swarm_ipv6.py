@@ -9,11 +9,10 @@ from typing import Any
 
 import pytest
 
-from lab.wait import until
 from tests.integration.shoald import Api, running
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.root
-WAIT_S = 60.0
 
 
 @pytest.fixture
@@ -35,7 +34,7 @@ def test_a_swarm_without_ipv4_between_its_hosts(hosts: tuple[Api, Api]) -> None:
     token = one.ok("GET", "/swarm")["JoinTokens"]["Manager"]
     join = {"JoinToken": token, "RemoteAddrs": ["[fd00::1]:2377"], "ListenAddr": "0.0.0.0:2377"}
     other.ok("POST", "/swarm/join", join)
-    nodes = until(lambda: len(found := ready(one)) == 2 and found, timeout_s=WAIT_S, what="two nodes that are ready")
+    nodes = until(lambda: len(found := ready(one)) == 2 and found, what="two nodes that are ready")
     assert sorted(node["ManagerStatus"]["Addr"] for node in nodes) == ["[fd00::1]:2377", "[fd00::2]:2377"]
 
     one.ok("POST", "/networks/create", {"Name": "between", "Driver": "overlay"})
@@ -53,14 +52,14 @@ def test_a_swarm_without_ipv4_between_its_hosts(hosts: tuple[Api, Api]) -> None:
             "EndpointSpec": {"Ports": [{"TargetPort": 80, "PublishedPort": 8080}]},
         },
     )
-    until(lambda: len(tasks(one)) == 2, timeout_s=WAIT_S, what="a task on each host")
+    until(lambda: len(tasks(one)) == 2, what="a task on each host")
     (container,) = (task for task in one.ok("GET", "/containers/json") if task["Names"][0].startswith("/web."))
     fetch = ["sh", "-c", "for i in 1 2 3 4 5 6 7 8; do wget -q -T 2 -O - http://web/name; done"]
 
     def heard() -> set[str]:
         return set(one.exec(container["Id"], *fetch)[1].split())
 
-    until(lambda: len(heard()) == 2, timeout_s=WAIT_S, what="answers of both hosts")
+    until(lambda: len(heard()) == 2, what="answers of both hosts")
 
 
 def ready(api: Api) -> list[dict[str, Any]]:

@@ -8,12 +8,12 @@ import sys
 import pytest
 
 from lab.paths import ROOT
-from lab.wait import until
 from tests.integration.shoald import running
 from tests.integration.sshhost import PORT, SSHD, SshHost
 from tests.site import packages
+from tests.support.waiting import until
 
-pytestmark = [pytest.mark.root, pytest.mark.thorough, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.root, pytest.mark.thorough]
 
 
 def volume(api, *words):
@@ -87,7 +87,7 @@ def test_s3(tmp_path):
         serve = [*enter, tmp_path / "env/bin/minio", "server", "--address", "127.0.0.1:9000", tmp_path / "buckets"]
         with subprocess.Popen(serve, env=os.environ | account, stdout=log, stderr=log) as server:
             try:
-                until(lambda: "API:" in (tmp_path / "log").read_text(), timeout_s=120, what="MinIO")
+                until(lambda: "API:" in (tmp_path / "log").read_text(), what="MinIO")
                 check_round_trip(api, "s3:http://127.0.0.1:9000/backups", credentials)
             finally:
                 server.kill()

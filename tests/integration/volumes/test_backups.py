@@ -25,6 +25,7 @@ from base.clock import NS
 from base.supervise import alongside
 from lab.paths import XFS_TOOLS
 from tests.integration.volumes.copies import described, fill, mounted, node_in, volume
+from tests.support.waiting import DEADLINE_S
 from worker.volumes import backups, programs
 from worker.volumes.backups import Observer
 from worker.volumes.filesystems import has_reflinks
@@ -255,7 +256,7 @@ async def test_a_node_runs_two_backups_at_a_time_and_one_that_has_its_turn(node,
     await ready.get()
     assert await ready.get() == backups.AT_ONCE == 2
     (granted := asyncio.Event()).set()  # before a restart of the daemon, and the others now wait for this run
-    async with asyncio.timeout(60):
+    async with asyncio.timeout(DEADLINE_S):
         assert (await node.backups.run(order(location, name="d"), Observer(turn=granted))).snapshot
     turn.set()
     assert len({each.snapshot for each in await runs}) == 3

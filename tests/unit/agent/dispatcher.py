@@ -30,6 +30,7 @@ from api.types.dispatch import (
 from api.types.objects import NodeDescription, Task, TaskState, TaskStatus
 from base.clock import NS
 from base.ids import swarm_id
+from tests.support.waiting import DEADLINE_S
 
 
 class Dispatcher:
@@ -83,7 +84,7 @@ class Dispatcher:
         self._session_queue.put_nowait(error)
 
     async def until(self, condition: Any) -> None:
-        async with asyncio.timeout(10), self._news:
+        async with asyncio.timeout(DEADLINE_S), self._news:
             await self._news.wait_for(condition)
 
     async def task_is(self, task_id: str, state: TaskState) -> TaskStatus:

@@ -23,6 +23,7 @@ from base.clock import SystemClock
 from ca.certificates import join_leaf
 from ca.tls import channel
 from ca.tokens import parse_token
+from tests.support.waiting import DEADLINE_S
 from tests.unit.agent.dispatcher import Dispatcher
 from tests.unit.ca.swarm import Manager, new_identity
 from tests.unit.exec.engine import FakeEngine
@@ -118,7 +119,7 @@ async def test_tasks_live_and_die_as_assigned(world: World) -> None:
         world.engine.exit("t2", 1)
         assert (await world.dispatcher.task_is("t2", S.FAILED)).err == "task: non-zero exit (1)"
         world.dispatcher.unassign("t1", "t2")
-        async with asyncio.timeout(5):
+        async with asyncio.timeout(DEADLINE_S):
             while agent.statuses():
                 await asyncio.sleep(0.01)
     assert world.engine.boxes == {}
@@ -168,7 +169,7 @@ async def test_without_its_records_a_node_keeps_what_it_is_assigned_and_removes_
         path.unlink()
     del world.dispatcher.tasks["t2"]
     world.dispatcher.statuses.clear()
-    async with world.up(), asyncio.timeout(5):
+    async with world.up(), asyncio.timeout(DEADLINE_S):
         await world.dispatcher.task_is("t1", S.RUNNING)
         while "t2" in world.engine.boxes:
             await asyncio.sleep(0.01)
@@ -185,11 +186,11 @@ async def test_cut_off_tasks_run_on_and_the_next_session_reconciles(tmp_path: Pa
         agent = await agent_up.__aenter__()
         await world.dispatcher.task_is("t1", S.RUNNING)
         await world.dispatcher.task_is("t2", S.RUNNING)
-    async with asyncio.timeout(5):
+    async with asyncio.timeout(DEADLINE_S):
         while agent.connected:
             await asyncio.sleep(0.01)
     world.engine.exit("t1", 3)
-    async with asyncio.timeout(5):
+    async with asyncio.timeout(DEADLINE_S):
         while agent.statuses()["t1"].state is not S.FAILED:
             await asyncio.sleep(0.01)
     assert world.engine.boxes["t2"].phase is Phase.RUNNING
@@ -197,7 +198,7 @@ async def test_cut_off_tasks_run_on_and_the_next_session_reconciles(tmp_path: Pa
     world.dispatcher.index += 1
     async with world.manager.serving(world.dispatcher.handlers(), port):
         await world.dispatcher.task_is("t1", S.FAILED)
-        async with asyncio.timeout(5):
+        async with asyncio.timeout(DEADLINE_S):
             while "t2" in agent.statuses():
                 await asyncio.sleep(0.01)
         await agent_up.__aexit__(None, None, None)
@@ -253,7 +254,7 @@ async def test_a_node_that_was_removed_stops_its_tasks(world: World) -> None:
         await asyncio.sleep(0.1)
         assert len(world.engine.boxes) == 2, "a refusal is not a removal"
         world.dispatcher.refusal = errors.Forbidden("node node1 was removed from the swarm")
-        async with asyncio.timeout(5):
+        async with asyncio.timeout(DEADLINE_S):
             while agent.statuses() or world.engine.boxes:
                 await asyncio.sleep(0.01)
 
@@ -287,7 +288,7 @@ async def test_managers_are_remembered_when_the_seed_is_gone(world: World) -> No
     world.dispatcher.managers = [ManagerPeer(node_id="m1", addr=world.manager.addr)]
     async with world.up() as agent:
         await world.dispatcher.until(lambda: world.dispatcher.heartbeats)
-        async with asyncio.timeout(5):
+        async with asyncio.timeout(DEADLINE_S):
             while not await agent._storage.managers():
                 await asyncio.sleep(0.01)
     async with world.up(["127.0.0.1:1"]):

@@ -16,6 +16,7 @@ from api.types.objects import Task, TaskState, TaskStatus
 from api.types.secret import Dependency, DependencySpec
 from api.types.swarm import ContainerSpec, FileTarget, SecretReference, TaskSpec
 from manager.dispatcher.statuses import StatusWriter
+from tests.support.waiting import DEADLINE_S
 from tests.unit.exec.engine import FakeEngine
 from tests.unit.manager.swarm import CLOCK, Swarm, service_spec
 from worker.agent import session, tasks
@@ -123,7 +124,7 @@ async def test_a_task_keeps_its_secret_until_it_knows_that_it_must_stop(tmp_path
     second = AssignmentsMessage(complete=False, sequence=1, index=2, update_tasks=[stop], remove_dependencies=["s"])
     await storage.open()
     try:
-        async with asyncio.timeout(10):
+        async with asyncio.timeout(DEADLINE_S):
             await manager.assign(first)
             await pulling.wait()
             await manager.assign(second)

@@ -9,6 +9,7 @@ import pytest
 from api.errors import Unavailable
 from api.types.dispatch import TaskStatusUpdate
 from api.types.objects import TaskState, TaskStatus
+from tests.support.waiting import DEADLINE_S
 from worker.agent.limits import ERROR_CHARACTERS_MAX
 from worker.agent.reporter import Reporter
 
@@ -40,7 +41,7 @@ class Wire:
             self.news.notify_all()
 
     async def settles(self, task_id: str, status: TaskStatus) -> None:
-        async with asyncio.timeout(5), self.news:
+        async with asyncio.timeout(DEADLINE_S), self.news:
             await self.news.wait_for(lambda: self.settled.get(task_id) == status)
 
 

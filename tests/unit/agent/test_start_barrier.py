@@ -12,6 +12,7 @@ from api.types.dispatch import AssignmentsMessage
 from api.types.objects import Task, TaskState, TaskStatus
 from api.types.swarm import ContainerSpec, Driver, Mount, TaskSpec, VolumeOptions
 from base.clock import SystemClock
+from tests.support.waiting import DEADLINE_S
 from tests.unit.exec.engine import Box, FakeEngine
 from worker.agent.storage import AgentStorage
 from worker.agent.tasks import TaskManager
@@ -66,7 +67,7 @@ class Node:
 
     async def until(self, task_id, condition):
         with self.tasks.watch() as changed:
-            async with asyncio.timeout(10):
+            async with asyncio.timeout(DEADLINE_S):
                 while not condition(status := self.tasks.statuses()[task_id]):
                     await changed.wait()
                     changed.clear()

@@ -16,6 +16,7 @@ from aiohttp import web
 
 from api.server.app import App
 from api.server.http import Route, hijack, read_json, reply
+from tests.support.waiting import DEADLINE_S
 from worker.engine.pluginclient.finder import Finder
 from worker.engine.plugins.authorization import AuthorizationPlugins
 
@@ -143,7 +144,7 @@ async def test_it_decides_on_grpc_without_an_upgrade(judge: Oracle, allow: bool)
     preface = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
     reader, writer = await asyncio.open_unix_connection(judge.directory / "api.sock")
     writer.write(preface)
-    async with asyncio.timeout(10):
+    async with asyncio.timeout(DEADLINE_S):
         response = await reader.read()
     writer.close()
     assert [(asked["RequestMethod"], asked["RequestUri"]) for _, asked in judge.asked] == [("POST", "/grpc")]

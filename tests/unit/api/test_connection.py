@@ -11,6 +11,7 @@ from aiohttp import web
 from api.server.app import App
 from api.server.connection import Connection
 from api.server.http import Route, empty, hijack, reply
+from tests.support.waiting import DEADLINE_S
 
 
 async def _length(request: web.Request) -> web.Response:
@@ -39,7 +40,7 @@ async def test_a_body_that_comes_some_turns_after_its_head(tmp_path: Path, turns
             for _ in range(turns):
                 await asyncio.sleep(0)
             made[0].data_received(b"12345")
-            async with asyncio.timeout(5):
+            async with asyncio.timeout(DEADLINE_S):
                 head = await reader.readuntil(b"\r\n\r\n")
                 assert b" 200 " in head.splitlines()[0]
                 assert await reader.readuntil(b"}") == b'{"Length":5}'
@@ -80,7 +81,7 @@ async def test_a_hijack_right_behind_another_request(tmp_path: Path) -> None:
         await asyncio.sleep(0.01)
         started.set()
         writer.write_eof()
-        async with asyncio.timeout(5):
+        async with asyncio.timeout(DEADLINE_S):
             assert b" 204 " in await reader.readuntil(b"\r\n\r\n")
             assert b" 101 " in await reader.readuntil(b"\r\n\r\n")
             assert await reader.read() == b"early"
@@ -102,7 +103,7 @@ async def test_a_client_that_asks_first_is_told_to_go_on(tmp_path: Path) -> None
             reader, writer = await asyncio.open_unix_connection(tmp_path / "s")
             writer.write(f"POST {path} HTTP/1.1\r\nHost: x\r\nContent-Length: 5\r\n".encode())
             writer.write(b"Expect: 100-continue\r\n\r\n")
-            async with asyncio.timeout(5):
+            async with asyncio.timeout(DEADLINE_S):
                 if path != "/nowhere":  # nobody wants a body that has no place to go
                     assert await reader.readuntil(b"\r\n\r\n") == b"HTTP/1.1 100 Continue\r\n\r\n"
                     writer.write(b"12345")
@@ -120,7 +121,7 @@ async def test_another_protocol_is_answered_at_once(tmp_path: Path) -> None:
     try:
         reader, writer = await asyncio.open_unix_connection(tmp_path / "s")
         writer.write(bytes.fromhex("16030100c8010000c40303"))
-        async with asyncio.timeout(5):
+        async with asyncio.timeout(DEADLINE_S):
             assert (await reader.read()).startswith(b"HTTP/1.0 400 ")
         writer.close()
     finally:

@@ -14,6 +14,7 @@ from api.rpc.client import CHANNEL_OPTIONS, Exchanges, call
 from api.rpc.methods import Method, Shape
 from api.rpc.server import new_server
 from base.supervise import alongside
+from tests.support.waiting import DEADLINE_S
 
 ADD = Method("/test/Add", int, int, Shape.EXCHANGE)
 
@@ -69,7 +70,7 @@ async def test_a_peer_that_was_away_is_called_on_a_new_stream() -> None:
     with pytest.raises(Unavailable):
         await ways.call(2, timeout=10)
     server = await adder.start()
-    async with asyncio.timeout(10):
+    async with asyncio.timeout(DEADLINE_S):
         while True:
             try:
                 assert await ways.call(3, timeout=10) == 4
@@ -101,7 +102,7 @@ async def test_one_caller_has_so_many_streams_and_no_more(monkeypatch: pytest.Mo
     async with grpc.aio.insecure_channel(f"127.0.0.1:{port}", options=CHANNEL_OPTIONS) as channel:
         await channel.channel_ready()
         calls = [channel.unary_unary("/test/Hold")(b"x") for _ in range(60)]
-        async with asyncio.timeout(10):
+        async with asyncio.timeout(DEADLINE_S):
             while len(begun) < 20:
                 await asyncio.sleep(0.01)
         assert len(begun) == 20

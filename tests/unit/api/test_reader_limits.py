@@ -15,6 +15,7 @@ from api.server.access.control import AccessControl
 from api.server.access.identity import Identity, Role
 from api.server.app import App
 from api.server.http import Route, raw_stream, reply
+from tests.support.waiting import DEADLINE_S
 from tests.unit.api.test_audit import Recorder
 
 Client = tuple[asyncio.StreamReader, asyncio.StreamWriter]
@@ -138,7 +139,7 @@ async def test_a_client_that_does_not_read_is_disconnected(server: Server, monke
     monkeypatch.setattr(readers, "SEND_S", 0.2)
     for _ in range(limits.RESPONSES_EACH):
         await (await server.send("/info")).readline()
-    async with asyncio.timeout(30):
+    async with asyncio.timeout(DEADLINE_S):
         assert b" 200 " in await server.get("/version")
 
 

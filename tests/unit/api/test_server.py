@@ -22,6 +22,7 @@ from api.types.base import Api
 from api.types.event import EventActor, EventMessage
 from api.types.system import SystemInfo, VersionInfo
 from api.wire import versions
+from tests.support.waiting import DEADLINE_S
 
 NEWEST = versions.text(versions.NEWEST)
 
@@ -355,7 +356,7 @@ async def test_a_change_runs_to_its_end_when_the_client_leaves(served: Served) -
     await writer.drain()
     await asyncio.sleep(0.01)
     writer.close()
-    async with asyncio.timeout(5):
+    async with asyncio.timeout(DEADLINE_S):
         while served.log != ["changed"]:
             await asyncio.sleep(0.01)
 
@@ -366,7 +367,7 @@ async def test_a_read_is_cancelled_when_the_client_leaves(served: Served) -> Non
     await writer.drain()
     await asyncio.sleep(0.02)
     writer.close()
-    async with asyncio.timeout(5):
+    async with asyncio.timeout(DEADLINE_S):
         while served.log != ["cancelled"]:
             await asyncio.sleep(0.01)
 

@@ -12,6 +12,7 @@ import pytest
 
 from api.rpc import server as rpc
 from api.rpc import wakeups
+from tests.support.waiting import DEADLINE_S
 from worker.engine.buildkit import server as buildkit
 from worker.engine.buildkit.http2 import Frames
 
@@ -90,7 +91,7 @@ async def test_calls_that_are_begun_and_dropped_wear_nobody_out(options: list[tu
         for _ in range(CALLS):
             exchange, begin = frames.open(HEAD)
             writer.write(begin + frames.forget(exchange))
-        async with asyncio.timeout(20), grpc.aio.insecure_channel(f"unix:{tmp_path}/s") as other:
+        async with asyncio.timeout(DEADLINE_S), grpc.aio.insecure_channel(f"unix:{tmp_path}/s") as other:
             assert await answered(other) == b"x"
         assert handler.most < CALLS
     finally:

@@ -12,7 +12,7 @@ from types import SimpleNamespace
 import pytest
 
 from base import starvation
-from lab.wait import until
+from tests.support.waiting import until
 
 SPIN = ["sh", "-c", "while :; do :; done"]
 
@@ -36,7 +36,7 @@ def test_a_process_that_gets_no_cpu_is_starved_for_a_limited_time(start, monkeyp
     starved = start(SPIN)
     os.setpriority(os.PRIO_PROCESS, starved.pid, 19)
     silence = starvation.Silence(starved.pid)
-    until(silence.is_starvation, timeout_s=30, what="the process to count as starved")
+    until(silence.is_starvation, what="the process to count as starved")
     monkeypatch.setattr(starvation, "PATIENCE_S", 0)
     assert not silence.is_starvation()
 
@@ -46,7 +46,7 @@ def test_a_process_that_runs_and_does_not_respond_hangs(start, monkeypatch):
     # The time stands still, so that the process gets its share on a busy machine too.
     soon = time.monotonic() + 0.05
     monkeypatch.setattr(starvation, "time", SimpleNamespace(monotonic=lambda: soon))
-    until(lambda: not silence.is_starvation(), timeout_s=30, what="the process to count as hung")
+    until(lambda: not silence.is_starvation(), what="the process to count as hung")
 
 
 @pytest.mark.parametrize("argv", [["sleep", "1d"], SPIN])
@@ -55,4 +55,4 @@ def test_a_sleeping_or_stopped_process_hangs(start, argv):
     if argv is SPIN:
         process.send_signal(signal.SIGSTOP)
     silence = starvation.Silence(process.pid)
-    until(lambda: not silence.is_starvation(), timeout_s=30, what="the process to count as hung")
+    until(lambda: not silence.is_starvation(), what="the process to count as hung")

@@ -9,6 +9,7 @@ import pytest
 from base import supervise, taskhealth
 from base.supervise import OnFailure, TaskFailed, TaskOwner, alongside, supervised
 from base.taskhealth import State, busy, isolated
+from tests.support.waiting import DEADLINE_S
 
 
 @pytest.fixture(autouse=True)
@@ -59,7 +60,7 @@ async def test_an_error_during_cancellation_does_not_restart_the_work() -> None:
 
     task = owner.supervise(work, name="work", on_failure=OnFailure.RESTART)
     await started.wait()
-    async with asyncio.timeout(5):
+    async with asyncio.timeout(DEADLINE_S):
         await owner.close()
     assert task.cancelled()
 

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from base.unprivileged import User
-from lab.wait import until
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="only root can become somebody else")
 PARENT = """
@@ -43,7 +43,7 @@ def _ready(parent: int) -> int | None:
 )
 def test_it_ends_with_its_parent(end: Callable[[subprocess.Popen[bytes]], None], tmp_path: Path) -> None:
     with subprocess.Popen([sys.executable, "-c", PARENT, str(tmp_path)], stdin=subprocess.PIPE) as parent:
-        child = until(lambda: _ready(parent.pid), timeout_s=60, what="the process")
+        child = until(lambda: _ready(parent.pid), what="the process")
         os.kill(child, signal.SIGSTOP)  # so it can't end by itself
         end(parent)
-        until(lambda: not Path(f"/proc/{child}").exists(), timeout_s=20, what="the end of the process")
+        until(lambda: not Path(f"/proc/{child}").exists(), what="the end of the process")

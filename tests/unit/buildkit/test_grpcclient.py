@@ -14,6 +14,7 @@ import pytest
 from api.errors import Cancelled, NotFound, NotSupported, Upstream
 from api.rpc import wakeups
 from api.wire.protobuf import decode, encode
+from tests.support.waiting import DEADLINE_S
 from worker.engine.buildkit import http2
 from worker.engine.buildkit.grpcclient import MESSAGES_AT_ONCE, Connection
 from worker.engine.buildkit.http2 import Broken, Frames
@@ -87,7 +88,7 @@ async def connection(tmp_path: Path) -> AsyncIterator[Connection]:
 
 
 async def test_messages_of_all_sizes_go_both_ways(connection: Connection) -> None:
-    async with asyncio.timeout(20), connection.call("/t/echo", BytesMessage) as call:
+    async with asyncio.timeout(DEADLINE_S), connection.call("/t/echo", BytesMessage) as call:
         for data in (b"", b"small", LARGE, b"x" * 70_000):
             await call.send(BytesMessage(data=data))
             assert [message.data for message in await call.receive()] == [data]
@@ -95,7 +96,7 @@ async def test_messages_of_all_sizes_go_both_ways(connection: Connection) -> Non
 
 
 async def test_many_messages_come_together_but_not_too_many(connection: Connection) -> None:
-    async with asyncio.timeout(20), connection.call("/t/count", BytesMessage) as call:
+    async with asyncio.timeout(DEADLINE_S), connection.call("/t/count", BytesMessage) as call:
         await call.send(*[BytesMessage(data=b"1000")] * 3, last=True)
         found = []
         while messages := await call.receive():
@@ -110,7 +111,7 @@ async def test_calls_side_by_side_and_one_that_nobody_reads(connection: Connecti
             await call.send(BytesMessage(data=LARGE[:size]), last=True)
             assert (await call.receive())[0].data == LARGE[:size]
 
-    async with asyncio.timeout(20), connection.call("/t/echo", BytesMessage) as unread:
+    async with asyncio.timeout(DEADLINE_S), connection.call("/t/echo", BytesMessage) as unread:
         await unread.send(BytesMessage(data=LARGE[: 1 << 20]))
         async with asyncio.TaskGroup() as group:
             for size in range(1, 3_000_000, 400_000):
@@ -124,14 +125,14 @@ async def test_calls_side_by_side_and_one_that_nobody_reads(connection: Connecti
 async def test_errors_come_in_the_clients_words(connection: Connection, code: str, kind: type[Exception]) -> None:
     with pytest.raises(kind, match="gone" if kind is Cancelled else "no: 100 % so é"):
         async with (
-            asyncio.timeout(20),
+            asyncio.timeout(DEADLINE_S),
             connection.call("/t/refuse", BytesMessage, [("with", code), ("why", "so")]) as call,
         ):
             await call.receive()
 
 
 async def test_a_method_that_there_is_not(connection: Connection) -> None:
-    async with asyncio.timeout(20), connection.call("/t/none", BytesMessage) as call:
+    async with asyncio.timeout(DEADLINE_S), connection.call("/t/none", BytesMessage) as call:
         await call.send(BytesMessage(), last=True)
         with pytest.raises(NotSupported):
             await call.receive()
@@ -139,7 +140,7 @@ async def test_a_method_that_there_is_not(connection: Connection) -> None:
 
 async def test_a_call_can_be_left_and_the_connection_goes_on(connection: Connection) -> None:
     for _ in range(20):
-        async with asyncio.timeout(20), connection.call("/t/hang", BytesMessage) as call:
+        async with asyncio.timeout(DEADLINE_S), connection.call("/t/hang", BytesMessage) as call:
             assert (await call.receive())[0].data == b"begun"
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(0.001):

@@ -21,6 +21,7 @@ from ca.identity import Identity
 from ca.server import CaServer
 from ca.tls import ServerTls
 from ca.tokens import new_tokens
+from tests.support.waiting import DEADLINE_S
 
 CLOCK = SystemClock()
 
@@ -94,6 +95,6 @@ class Manager:
 
 async def _calls_ended() -> None:
     """gRPC's tasks of aborted calls outlive `stop` by a moment."""
-    async with asyncio.timeout(5):
+    async with asyncio.timeout(DEADLINE_S):
         while any(task.get_name().startswith(("HandleExceptions[", "rpc_task")) for task in asyncio.all_tasks()):
             await asyncio.sleep(0.001)

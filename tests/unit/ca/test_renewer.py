@@ -14,6 +14,7 @@ from ca.certificates import DAY_NS
 from ca.client import join, renew_any
 from ca.identity import Identity
 from ca.renewer import RETRY_FIRST_S, RETRY_MAX_S, Renewer, renewal_at, retry_after_s
+from tests.support.waiting import DEADLINE_S
 from tests.unit.ca.swarm import CLOCK, Manager, new_cluster, new_identity
 
 CLUSTER = new_cluster()
@@ -75,7 +76,7 @@ class Node:
             self.news.notify_all()
 
     async def until(self, count: int) -> None:
-        async with asyncio.timeout(5), self.news:
+        async with asyncio.timeout(DEADLINE_S), self.news:
             await self.news.wait_for(lambda: len(self.renewed) >= count)
 
     @asynccontextmanager

@@ -312,9 +312,3 @@ class FakeVolumes:
         if any(held == name for held, _ in self.holds):
             raise Conflict(f"volume is in use: {name}")
         self.volumes.discard(name)
-
-
-async def until(condition: Callable[[], bool]) -> None:
-    async with asyncio.timeout(5):
-        while not condition():
-            await asyncio.sleep(0.005)

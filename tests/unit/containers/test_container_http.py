@@ -9,6 +9,7 @@ import pytest
 import yaml
 
 from tests.support.container_http import Client, client
+from tests.support.waiting import DEADLINE_S
 from tests.unit.containers.conftest import Bench
 
 __all__ = ["client"]  # fixtures
@@ -207,7 +208,7 @@ async def test_attach_before_the_start_misses_nothing(client: Client, bench: Ben
     writer.write(b"typed")
     writer.write_eof()
     assert await reader.readexactly(14) == b"\x01\x00\x00\x00\x00\x00\x00\x06hello\n"
-    async with asyncio.timeout(5):
+    async with asyncio.timeout(DEADLINE_S):
         while not process.stdin_closed:
             await asyncio.sleep(0.005)
     assert process.typed == b"typed"
@@ -298,7 +299,7 @@ async def test_exec(client: Client, bench: Bench) -> None:
     exec_id = answer["Id"]
     head, reader, writer = await client.hijack(f"/exec/{exec_id}/start", body=b'{"Detach": false, "Tty": false}')
     assert head.startswith("HTTP/1.1 101 ")
-    async with asyncio.timeout(5):
+    async with asyncio.timeout(DEADLINE_S):
         while f"exec {exec_id}" not in bench.runtime.processes:  # it is started behind the head
             await asyncio.sleep(0)
     process = bench.runtime.processes[f"exec {exec_id}"]

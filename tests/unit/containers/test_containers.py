@@ -11,8 +11,8 @@ from api.errors import Conflict, InvalidArgument, NotFound, NotModified
 from api.types.container import CreateBody, HostConfig, RestartPolicy, UpdateBody, WeightDevice
 from api.types.endpoint import EndpointSettings
 from api.types.exec import ExecBody
+from tests.support.waiting import eventually
 from tests.unit.containers.conftest import Bench
-from tests.unit.containers.fakes import until
 from worker.engine.containers.model import BUILD_LABEL, TABLE, ContainerRecord
 
 
@@ -78,7 +78,7 @@ async def test_stop_sends_the_stop_signal_and_cleans_up(bench: Bench) -> None:
     assert (state.status, state.exit_code, state.pid) == ("exited", 131, 0)
     with pytest.raises(NotModified):
         await bench.containers.stop(container_id, 5)
-    await until(lambda: not bench.networks.attached)
+    await eventually(lambda: not bench.networks.attached)
     assert bench.actions() == ["create", "start", "kill", "die", "stop"]
 
 
@@ -291,8 +291,8 @@ async def test_on_failure_restarts_so_many_times(bench: Bench) -> None:
     policy = RestartPolicy(name="on-failure", maximum_retry_count=2)
     container_id = await bench.run(host={"restart_policy": policy})
     for run in range(1, 4):
-        await until(lambda run=run: len(bench.runtime.started) == run)  # type: ignore[misc]
-        await until(lambda: bench.containers.get(container_id).running)
+        await eventually(lambda run=run: len(bench.runtime.started) == run)  # type: ignore[misc]
+        await eventually(lambda: bench.containers.get(container_id).running)
         bench.runtime.processes[container_id].ends(3)
     assert await bench.containers.wait(container_id) == 3
     inspected = await bench.containers.inspect(container_id)
@@ -303,7 +303,7 @@ async def test_on_failure_restarts_so_many_times(bench: Bench) -> None:
 async def test_without_a_policy_nothing_restarts(bench: Bench) -> None:
     container_id = await bench.run()
     bench.runtime.processes[container_id].ends(1)
-    await until(lambda: not bench.containers.get(container_id).live)
+    await eventually(lambda: not bench.containers.get(container_id).live)
     assert bench.containers.get(container_id).restart_task is None
 
 
@@ -311,8 +311,8 @@ async def test_without_a_policy_nothing_restarts(bench: Bench) -> None:
 async def test_always_goes_on_until_it_is_stopped(bench: Bench) -> None:
     container_id = await bench.run(host={"restart_policy": RestartPolicy(name="always")})
     bench.runtime.processes[container_id].ends(0)
-    await until(lambda: len(bench.runtime.started) == 2)
-    await until(lambda: bench.containers.get(container_id).running)
+    await eventually(lambda: len(bench.runtime.started) == 2)
+    await eventually(lambda: bench.containers.get(container_id).running)
     await bench.containers.stop(container_id, 1)
     assert not bench.containers.get(container_id).live
 
@@ -320,7 +320,7 @@ async def test_always_goes_on_until_it_is_stopped(bench: Bench) -> None:
 async def test_stop_calls_off_a_restart_that_is_due(bench: Bench) -> None:
     container_id = await bench.run(host={"restart_policy": RestartPolicy(name="always")})
     bench.runtime.processes[container_id].ends(0)
-    await until(lambda: bench.containers.get(container_id).record.status == "restarting")
+    await eventually(lambda: bench.containers.get(container_id).record.status == "restarting")
     await bench.containers.stop(container_id, 1)
     assert (await bench.containers.inspect(container_id)).state.status == "exited"
     await asyncio.sleep(0.15)
@@ -333,7 +333,7 @@ async def test_a_start_leaves_a_restart_that_is_due_as_it_is(bench: Bench) -> No
     await container.run_ended.wait()
     with pytest.raises(NotModified):
         await bench.containers.start(container.id)
-    await until(lambda: container.running)
+    await eventually(lambda: container.running)
     assert (container.record.failures, container.record.restart_count) == (1, 1)
 
 

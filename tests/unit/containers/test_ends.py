@@ -9,6 +9,7 @@ import pytest
 
 from api.errors import Conflict, NotModified
 from api.types.container import RestartPolicy
+from tests.support.waiting import DEADLINE_S
 from tests.unit.containers.conftest import Bench
 from worker.engine.containers.states import Status
 
@@ -45,7 +46,7 @@ class Gate:
 
 
 async def finish(*work: Awaitable[object]) -> list[object]:
-    async with asyncio.timeout(5):
+    async with asyncio.timeout(DEADLINE_S):
         return await asyncio.gather(*work, return_exceptions=True)
 
 

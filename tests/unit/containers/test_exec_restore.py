@@ -1,7 +1,7 @@
 """Execs after a crash of the daemon."""
 
 from api.types.exec import ExecBody
-from tests.unit.containers.fakes import until
+from tests.support.waiting import eventually
 
 
 async def test_a_crash_after_the_exit_code_is_saved_leaves_nothing_in_the_runtime(bench, monkeypatch):
@@ -16,7 +16,7 @@ async def test_a_crash_after_the_exit_code_is_saved_leaves_nothing_in_the_runtim
     with monkeypatch.context() as patch:
         patch.setattr(bench.runtime, "forget_exec", crash_before_cleanup)
         bench.runtime.processes[f"exec {made.id}"].ends(3)
-        await until(lambda: skipped)
+        await eventually(lambda: skipped)
 
     after = await bench.again()
     assert after.execs.inspect(made.id).exit_code == 3

@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from api.types.container import HealthConfig
 from base.supervise import alongside
+from tests.support.waiting import DEADLINE_S
 from tests.unit.containers.conftest import Bench
 from worker.engine.containers.lifecycle.health import (
     HEALTHY,
@@ -56,7 +57,7 @@ def test_a_run_that_starts_is_asked_more_often() -> None:
 
 
 async def next_check(bench: Bench, number: int) -> None:
-    async with asyncio.timeout(5):
+    async with asyncio.timeout(DEADLINE_S):
         while len(bench.runtime.execs) < number:
             await asyncio.sleep(0.002)
 

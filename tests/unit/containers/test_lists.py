@@ -8,8 +8,8 @@ import pytest
 from api.errors import InvalidArgument, NotFound
 from api.types.container import ContainerSummary
 from api.types.endpoint import PortBinding
+from tests.support.waiting import eventually
 from tests.unit.containers.conftest import Bench
-from tests.unit.containers.fakes import until
 
 
 @pytest.mark.promise(
@@ -36,7 +36,7 @@ async def test_list(bench: Bench) -> None:
     await bench.run("mid", labels={"tier": "web"}, host={"binds": ["data:/data"]})
     await bench.run("new", host={"binds": [f"{bench.directory}:/there"]})
     bench.runtime.processes[bench.containers.get("new").id].ends(3)
-    await until(lambda: not bench.containers.get("new").live)
+    await eventually(lambda: not bench.containers.get("new").live)
 
     async def names(**query: object) -> list[str]:
         return [item.names[0] for item in await bench.containers.list(**query)]  # type: ignore[arg-type]

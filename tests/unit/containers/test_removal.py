@@ -10,6 +10,7 @@ import pytest
 from api.errors import Conflict, Internal
 from base.supervise import alongside
 from tests.support.container_http import client
+from tests.support.waiting import DEADLINE_S
 from tests.unit.containers.conftest import Bench
 
 __all__ = ["client"]
@@ -54,7 +55,7 @@ async def test_a_removal_whose_caller_was_cancelled_comes_to_its_end(
 
     await bench.create("web")
     monkeypatch.setattr(bench.runtime, "delete", slow)
-    async with asyncio.timeout(10), alongside(bench.containers.remove("web")) as removing:
+    async with asyncio.timeout(DEADLINE_S), alongside(bench.containers.remove("web")) as removing:
         await begun.wait()
         removing.cancel()
         go_on.set()
@@ -76,6 +77,6 @@ async def test_who_waits_hears_why_a_removal_failed(
     answers = [await client.session.post(url.format(version)) for version in ("1.44", "1.33")]
     with pytest.raises(Internal):
         await bench.containers.remove("web")
-    async with asyncio.timeout(10):
+    async with asyncio.timeout(DEADLINE_S):
         assert await answers[0].json() == {"StatusCode": 125, "Error": {"Message": "the disk is on fire"}}
         assert (answers[1].status, await answers[1].read()) == (200, b"")

@@ -11,8 +11,8 @@ from api.errors import NotFound
 from api.types.container import RestartPolicy
 from api.types.endpoint import EndpointSettings
 from daemon.enginedb import engine_records
+from tests.support.waiting import eventually
 from tests.unit.containers.conftest import Bench
-from tests.unit.containers.fakes import until
 from worker.engine.containers.deps import ABOUT
 from worker.engine.containers.lifecycle import restore
 from worker.engine.containers.model import TABLE, ContainerRecord
@@ -42,14 +42,14 @@ async def test_after_a_crash_the_running_are_adopted_and_the_rest_is_cleaned(ben
 
     after = bench.containers = await bench.make()
     assert set(bench.networks.kept) == {stays, ended}
-    await until(lambda: not after.get(ended).live and not after.get(gone).live)
+    await eventually(lambda: not after.get(ended).live and not after.get(gone).live)
     assert (await after.inspect("ended")).state.exit_code == 7
     assert (await after.inspect("gone")).state.exit_code == 255
     assert (await after.inspect("stays")).state.running
     assert half not in bench.runtime.processes
     assert not (bench.directory / "data/containers" / half).exists()
     await after.stop(stays, 1)
-    await until(lambda: not bench.volumes.mounted)
+    await eventually(lambda: not bench.volumes.mounted)
 
 
 async def test_the_api_waits_for_containers_that_their_policies_bring_back(bench: Bench) -> None:
@@ -78,7 +78,7 @@ async def test_a_start_that_hangs_keeps_the_api_away_for_a_while_only(
     await after.returned()
     assert not after.get(container_id).running
     goes_on.set()
-    await until(lambda: after.get(container_id).running)
+    await eventually(lambda: after.get(container_id).running)
 
 
 async def test_containers_of_another_user_namespace_end(bench: Bench) -> None:

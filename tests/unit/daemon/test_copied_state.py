@@ -11,7 +11,8 @@ from msgspec.structs import replace
 from base.clock import NS
 from daemon.swarm.state import read_state, write_state
 from manager.cluster.logfiles import logs_set_aside
-from tests.unit.daemon.nodes import Node, join_as_manager, until
+from tests.support.waiting import eventually
+from tests.unit.daemon.nodes import Node, join_as_manager
 from tests.unit.manager.swarm import Swarm, free_addr, service_spec
 
 pytestmark = pytest.mark.virtual_time
@@ -31,13 +32,13 @@ async def test_a_manager_whose_disk_was_rolled_back_joins_again_under_a_new_id(t
             before = membership.manager().raft.raft_id
         shutil.copytree(node.root, snapshot)
         async with node.up() as membership:
-            await until(lambda: membership.info().control_available)
+            await eventually(lambda: membership.info().control_available)
             await swarm.first.control().create_service(service_spec(replicas=0))
             await membership.manager().control.get_service("web")
         shutil.rmtree(node.root)
         snapshot.rename(node.root)
         async with node.up() as membership:
-            await until(lambda: bool(logs_set_aside(node.directory)) and membership.info().control_available)
+            await eventually(lambda: bool(logs_set_aside(node.directory)) and membership.info().control_available)
             assert membership.manager().raft.raft_id != before
             assert (await membership.manager().control.get_service("web")).spec.name == "web"
             assert membership.info().error == ""
@@ -55,11 +56,13 @@ async def test_a_cloned_manager_stays_off_until_the_original_is_gone(tmp_path: P
         assert state is not None
         write_state(clone.directory, replace(state, listen_addr=elsewhere, requested_listen=elsewhere))
         async with original.up() as first:
-            await until(lambda: first.clock() is not None)
+            await eventually(lambda: first.clock() is not None)
             async with clone.up(elsewhere) as second:
-                await until(lambda: "is cloned" in problems(swarm))
+                await eventually(lambda: "is cloned" in problems(swarm))
                 assert f"another host, at {addr}, runs as this node" in second.info().error
                 assert (first.info().control_available, second.info().control_available) == (True, False)
                 await first.close()
                 members = swarm.first.control_raft().status
-                await until(lambda: any(m.addr == elsewhere and m.recent_active for m in members().members.values()))
+                await eventually(
+                    lambda: any(m.addr == elsewhere and m.recent_active for m in members().members.values())
+                )

@@ -23,7 +23,8 @@ from manager import logarchive
 from manager.cluster import raftkeys
 from manager.cluster.logfiles import logs_set_aside
 from manager.recovery import check_log
-from tests.unit.daemon.nodes import Node, join_as_manager, until
+from tests.support.waiting import eventually
+from tests.unit.daemon.nodes import Node, join_as_manager
 from tests.unit.manager.swarm import CLOCK, Swarm, free_addr, service_spec
 
 pytestmark = pytest.mark.virtual_time
@@ -61,7 +62,7 @@ async def test_a_new_cluster_is_refused_beside_a_leader_and_harmless_when_overri
         (node.directory / OVERRIDE_FILE).touch()
         await membership.init(force)
         assert not (node.directory / OVERRIDE_FILE).exists()
-        await until(lambda: bool(membership.manager().rival_addr()))
+        await eventually(lambda: bool(membership.manager().rival_addr()))
         assert "old swarm was still running" in membership.manager().problems()[0].what
         await second.control().create_service(service_spec("after"))
         assert [each.spec.name for each in await swarm.first.control().list_services({})] == ["after"]
@@ -116,9 +117,9 @@ async def test_a_manager_demoted_while_offline_becomes_a_worker_and_keeps_its_lo
             node_id = membership.info().node_id
         record = await control.get_node(node_id)
         await control.update_node(node_id, replace(record.spec, role="worker"), record.meta.version)
-        await until(lambda: len(swarm.first.control_raft().status().members) == 2)
+        await eventually(lambda: len(swarm.first.control_raft().status().members) == 2)
         async with node.up() as membership:
-            await until(lambda: bool(logs_set_aside(node.directory)))
+            await eventually(lambda: bool(logs_set_aside(node.directory)))
             assert not membership.info().control_available
         (aside,) = logs_set_aside(node.directory)
         assert open_log(aside, tmp_path / "scratch") > 1

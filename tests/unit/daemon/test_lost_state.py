@@ -18,7 +18,8 @@ from api.types.objects import NodeState as NodeStatus
 from daemon.swarm import state as files
 from daemon.swarm.membership import Membership
 from daemon.swarm.state import NodeState, read_state, repair_state, write_state
-from tests.unit.daemon.nodes import Node, until
+from tests.support.waiting import eventually
+from tests.unit.daemon.nodes import Node
 from tests.unit.manager.swarm import Swarm, free_addr, service_spec
 
 pytestmark = pytest.mark.virtual_time
@@ -34,12 +35,12 @@ async def node(tmp_path: Path) -> Node:
     async with node.up() as membership:
         await membership.init(SwarmInit(listen_addr=addr, advertise_addr=addr))
         await membership.manager().control.create_service(service_spec())
-        await until(lambda: len(node.engine.boxes) == 1)
+        await eventually(lambda: len(node.engine.boxes) == 1)
     return node
 
 
 async def is_back(membership: Membership) -> None:
-    await until(lambda: membership.info().local_node_state != "pending")
+    await eventually(lambda: membership.info().local_node_state != "pending")
     info = membership.info()
     assert (info.local_node_state, info.error) == ("active", "")
     assert (await membership.manager().control.get_service("web")).spec.name == "web"
@@ -111,7 +112,7 @@ async def test_a_daemon_that_is_killed_while_it_enters_a_swarm(tmp_path: Path, w
     assert files.half_made(node.directory)
     assert (node.directory / "raft.db").exists()
     async with node.up() as membership:
-        await until(lambda: membership.info().local_node_state != "pending")
+        await eventually(lambda: membership.info().local_node_state != "pending")
         assert membership.info().local_node_state == state
     assert node.directory.exists() == (state == "active")
     assert not files.half_made(node.directory)
@@ -174,11 +175,11 @@ async def test_without_any_state_json_a_worker_finds_its_managers_in_its_records
                 SwarmJoin(join_token=token, remote_addrs=[swarm.first.addr], advertise_addr="127.0.0.1")
             )
             await swarm.first.control().create_service(service_spec(replicas=2))
-            await until(lambda: len(node.engine.boxes) == 1)
+            await eventually(lambda: len(node.engine.boxes) == 1)
         for path in node.directory.glob("state.json*"):
             path.unlink()
         async with node.up() as membership:
-            await until(lambda: membership.info().local_node_state != "pending")
+            await eventually(lambda: membership.info().local_node_state != "pending")
             assert (membership.info().local_node_state, membership.info().error) == ("active", "")
             node_id = membership.info().node_id
             await swarm.until(lambda: membership.clock() is not None)
@@ -235,7 +236,7 @@ async def test_the_only_manager_without_its_log_says_so_and_its_tasks_run_on(nod
     if how != "removed":
         path.write_bytes(whole[: len(whole) // 2] if how == "cut" else b"")
     async with node.up() as membership:
-        await until(lambda: membership.info().local_node_state != "pending")
+        await eventually(lambda: membership.info().local_node_state != "pending")
         info = membership.info()
         assert info.local_node_state == "error"
         assert str(path) in info.error
@@ -254,10 +255,10 @@ async def test_an_older_log_is_used_only_when_the_user_says_so(node: Node) -> No
     async with node.up() as membership:
         await is_back(membership)
         await membership.manager().control.create_service(service_spec("later"))
-        await until(lambda: len(node.engine.boxes) == 2)
+        await eventually(lambda: len(node.engine.boxes) == 2)
     path.write_bytes(older)
     async with node.up() as membership:
-        await until(lambda: membership.info().local_node_state != "pending")
+        await eventually(lambda: membership.info().local_node_state != "pending")
         assert "raft.db is older than the entries that this manager has acknowledged" in membership.info().error
         assert len(node.engine.boxes) == 2, "an older log does not know the later task"
         await membership.init(SwarmInit(force_new_cluster=True))

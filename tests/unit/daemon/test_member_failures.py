@@ -10,7 +10,8 @@ import pytest
 from api.types.cluster import SwarmInit
 from api.types.objects import NodeDescription, NodeState
 from base import taskhealth
-from tests.unit.daemon.nodes import Node, until
+from tests.support.waiting import eventually
+from tests.unit.daemon.nodes import Node
 from tests.unit.manager.swarm import Swarm, free_addr, service_spec
 
 pytestmark = pytest.mark.virtual_time
@@ -26,11 +27,11 @@ async def test_the_manager_starts_again_after_an_error_in_raft(tmp_path: Path, m
             raise OverflowError("too large")
 
         monkeypatch.setattr(first.raft, "_maybe_yield_leadership", fail)
-        await until(lambda: "OverflowError: too large" in membership.info().error)
+        await eventually(lambda: "OverflowError: too large" in membership.info().error)
         assert any(each.task == "swarm-member/manager" for each in taskhealth.problems())
-        await until(lambda: membership.info().control_available and not membership.info().error)
+        await eventually(lambda: membership.info().control_available and not membership.info().error)
         await membership.manager().control.create_service(service_spec())
-        await until(lambda: bool(host.engine.boxes))
+        await eventually(lambda: bool(host.engine.boxes))
 
 
 async def test_the_agent_survives_a_description_that_cannot_be_read(

@@ -25,6 +25,7 @@ from daemon.ui.allowed import is_allowed
 from daemon.ui.backend import UiBackend
 from daemon.ui.server import HEADER, UiServer, read_files
 from daemon.ui.sessions import IDLE_S, KEY_S, Grant, Sessions
+from tests.support.waiting import DEADLINE_S
 from tests.unit.authority import Authority
 
 
@@ -172,7 +173,7 @@ async def test_a_session_and_its_streams_end_with_the_access_of_the_client_that_
     refusals = [""]
     key = world.backend.sessions.new_key("ann", Grant(refusal=lambda: refusals[-1]))
     assert (await world.ask("POST", "/session", json={"Key": key}))[0] == 204
-    async with world.client.get(f"{world.url}/feed", headers={HEADER: "1"}) as feed, asyncio.timeout(5):
+    async with world.client.get(f"{world.url}/feed", headers={HEADER: "1"}) as feed, asyncio.timeout(DEADLINE_S):
         assert await feed.content.readline()
         refusals.append("revoked")
         with pytest.raises(aiohttp.ClientPayloadError):
@@ -308,7 +309,7 @@ async def test_the_feed_outlives_the_daemon(world: World, tmp_path: Path) -> Non
     async with world.client.get(f"{world.url}/feed", headers={HEADER: "1"}) as answer:
 
         async def told(wanted: str) -> None:
-            async with asyncio.timeout(10):
+            async with asyncio.timeout(DEADLINE_S):
                 while wanted not in json.loads(await answer.content.readline()):
                     pass
 

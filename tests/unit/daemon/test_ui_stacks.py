@@ -20,6 +20,7 @@ from daemon.ui import wire
 from daemon.ui.backend import UiBackend
 from daemon.ui.stacks import StackFile, Stacks
 from lab.paths import newer
+from tests.support.waiting import DEADLINE_S
 
 FILE = "services: {web: {image: busybox}}\n"
 
@@ -85,14 +86,14 @@ class Pipe:
     @contextlib.asynccontextmanager
     async def blocking(self):
         """Wait until the CLI reads the pipe, and keep it waiting during the block."""
-        async with asyncio.timeout(30):
+        async with asyncio.timeout(DEADLINE_S):
             while (writer := self.open()) is None:
                 await asyncio.sleep(0.01)
         with writer:
             yield
 
     async def reader_gone(self):
-        async with asyncio.timeout(10):
+        async with asyncio.timeout(DEADLINE_S):
             while (writer := self.open()) is not None:
                 writer.close()
                 await asyncio.sleep(0.01)

@@ -23,6 +23,7 @@ from api.types.imagetransfer import (
 )
 from api.types.peers import PeerAddress
 from base.supervise import alongside
+from tests.support.waiting import DEADLINE_S
 from tests.unit.distribution.cluster import Cluster, Member
 from tests.unit.images.archives import TestImage, digest_of, files
 from worker.distribution import client
@@ -99,7 +100,7 @@ async def test_a_layer_is_passed_on_while_it_arrives(cluster: Cluster, rest: byt
 
     m1.peers.serve(IMAGES_SERVICE, serve)
     cluster.deploy("app", pin, w1, w2)
-    async with asyncio.timeout(20), AsyncExitStack() as stack:
+    async with asyncio.timeout(DEADLINE_S), AsyncExitStack() as stack:
         fetches = []
         for member in (w1, w2):
             fetches.append(await stack.enter_async_context(alongside(member.source.pinned("app", pin))))
@@ -164,7 +165,7 @@ async def test_a_cancelled_transfer_leaves_nothing(cluster: Cluster, monkeypatch
     await damage("stalled", m1, monkeypatch)
     monkeypatch.setattr(client, "SILENCE_S", 60)
     cluster.deploy("app", pin, w1)
-    async with asyncio.timeout(20), asyncio.TaskGroup() as group:
+    async with asyncio.timeout(DEADLINE_S), asyncio.TaskGroup() as group:
         fetch = group.create_task(w1.source.pinned("app", pin))
         while not (await w1.files())[0]:
             await asyncio.sleep(0.01)

@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from api.errors import Internal, InvalidArgument, NotFound
 from api.types.objects import Task, TaskState, TaskStatus
 from tests.support.task_controller import TASK, Driven, S, running
+from tests.support.waiting import DEADLINE_S
 from tests.unit.exec.engine import Box, FakeEngine
 from worker.exec.step import Phase
 
@@ -25,7 +26,7 @@ async def test_a_whole_life() -> None:
         assert driven.engine.graces == [10_000_000_000]
         assert "t1" in driven.engine.boxes, "kept for its logs"
         driven.controller.retire()
-        async with asyncio.timeout(5):
+        async with asyncio.timeout(DEADLINE_S):
             await work
     assert driven.engine.calls == [("prepare", "t1"), ("start", "t1"), ("stop", "t1"), ("remove", "t1")]
     assert driven.engine.boxes == {}

@@ -9,6 +9,7 @@ import threading
 import pytest
 
 from api.errors import Unavailable
+from tests.support.waiting import eventually
 from worker.engine.files import pathcalls
 
 
@@ -23,18 +24,12 @@ def server(monkeypatch):
     back.set()
 
 
-async def until(condition):
-    async with asyncio.timeout(10):
-        while not condition():
-            await asyncio.sleep(0.005)
-
-
 async def test_blocked_calls_fail_at_the_deadline_and_name_their_path(server):
     errors = await asyncio.gather(*(pathcalls.run("/nas", server.wait) for _ in range(50)), return_exceptions=True)
     assert all(isinstance(each, Unavailable) and "/nas has not responded" in each.message for each in errors)
     assert [each.path for each in pathcalls.stalled()] == ["/nas"]
     server.set()
-    await until(lambda: not pathcalls.in_progress("/nas"))
+    await eventually(lambda: not pathcalls.in_progress("/nas"))
     assert pathcalls.stalled() == []
 
 
@@ -59,7 +54,7 @@ async def test_a_result_that_comes_too_late_is_undone(server):
     with pytest.raises(Unavailable):
         await pathcalls.run("/nas", lambda: server.wait() and "mount", undo=undone.append)
     server.set()
-    await until(lambda: undone)
+    await eventually(lambda: undone)
     assert undone == ["mount"]
 
 

@@ -10,7 +10,7 @@ from collections.abc import AsyncIterator
 import pytest
 
 from base.supervise import TaskOwner
-from lab.wait import until
+from tests.support.waiting import until
 from tests.unit.images.archives import digest_of, files
 from tests.unit.images.conftest import Host
 from worker.engine.files import limits

@@ -1,16 +1,20 @@
-"""script/test tries once more what failed: a copy of it runs tests made for this, as if it were root."""
+"""script/test tries a listed test once more: a copy of it runs tests made for this, as if it were root."""
 
 from __future__ import annotations
 
 import os
+import re
 import shutil
 import subprocess
 import sys
+import tomllib
 from pathlib import Path
 
 import pytest
 
 from lab.paths import ROOT
+from tests import failures
+from tests.support.waiting import DEADLINE_S
 
 PASSES = """
 def test_passes():
@@ -111,13 +115,20 @@ def test_continues(client):
 def test_later(daemon):
     pass
 """
-ELEVEN_FAIL = """
+TIMED = """
+import pathlib
 import pytest
 
-@pytest.mark.parametrize("number", range(11))
-def test_fails(number):
-    assert number < 0
+\x40pytest.mark.timed
+def test_in_time():
+    with open("ran", "a") as file:
+        print("timed", file=file)
+
+def test_happens():
+    with open("ran", "a") as file:
+        print("untimed", file=file)
 """
+"""The escape keeps this file out of the stage timed."""
 
 
 @pytest.fixture
@@ -140,7 +151,10 @@ def tree(tmp_path: Path) -> Path:
     return tmp_path
 
 
-def add(tree: Path, path: str, text: str) -> None:
+def add(tree: Path, path: str, text: str, *, listed: bool = True) -> None:
+    with (tree / "tests/flaky.toml").open("a") as flaky:
+        if listed:
+            flaky.writelines(f'"tests/{path}::{name}" = "a cause"\n' for name in re.findall(r"def (test_\w+)", text))
     file = tree / "tests" / path
     file.parent.mkdir(exist_ok=True)
     file.write_text(text)
@@ -155,7 +169,7 @@ def run(tree: Path, *words: str) -> tuple[int, str, list[str]]:
         stdout=subprocess.PIPE,
         stderr=subprocess.STDOUT,
         text=True,
-        timeout=100,
+        timeout=DEADLINE_S,
     )
     summary = done.stdout.partition("== summary")[2].splitlines()[1:]
     return done.returncode, done.stdout, [line.partition(", ")[0] for line in summary if "second try: " not in line]
@@ -224,7 +238,6 @@ def test_what_fails_twice_is_named_with_both_outputs(tree: Path) -> None:
 @pytest.mark.parametrize(
     ("text", "words"),
     [
-        pytest.param(ELEVEN_FAIL, (), id="too many"),
         pytest.param(FAILS_ONCE + PASSES, ("--", "-x"), id="tests that never ran"),
         pytest.param(
             "import nothing_of_that_name\n",
@@ -240,6 +253,28 @@ def test_no_second_try(tree: Path, text: str, words: tuple[str, ...]) -> None:
     assert code == 1
     assert summary == ["integration: FAILED", "FAILED"]
     assert "== second try" not in said
+
+
+@pytest.mark.parametrize(("stage", "listed"), [("integration", False), ("transcripts", True)])
+def test_only_a_listed_test_that_needs_a_machine_gets_a_second_try(tree: Path, stage: str, listed: bool) -> None:
+    add(tree, f"{stage}/test_one.py", FAILS_ONCE, listed=listed)
+    code, said, summary = run(tree, "--only", stage)
+    assert (code, summary) == (1, [f"{stage}: FAILED", "FAILED"])
+    assert "== second try" not in said
+
+
+def test_each_listed_test_exists() -> None:
+    for node_id, cause in tomllib.loads(failures.FLAKY.read_text()).items():
+        path, _, name = node_id.partition("::")
+        assert f"def {name}(" in (ROOT / path).read_text()
+        assert failures.gets_second_try(node_id), cause
+
+
+def test_a_timed_test_runs_once_and_after_the_others(tree: Path) -> None:
+    add(tree, "integration/test_one.py", TIMED)
+    code, said, summary = run(tree, "--only", "integration,timed")
+    assert (code, summary) == (0, ["integration: ok", "timed: ok", "all ok"]), said
+    assert (tree / "ran").read_text().split() == ["untimed", "timed"]
 
 
 def test_fail_fast_goes_on_after_an_flaky_test_and_stops_after_a_failed_one(tree: Path) -> None:

@@ -7,11 +7,14 @@ import os
 import time
 from pathlib import Path
 
+import pytest
+
 from worker.engine.logs import following
 from worker.engine.logs.jsonfile import JsonFileLog
 from worker.engine.syscalls.inotify import Directories
 
 
+@pytest.mark.timed
 async def test_a_follower_is_reported(tmp_path: Path) -> None:
     before = len(os.listdir("/proc/self/fd"))
     path, directories, ended = tmp_path / "log", Directories(), asyncio.Event()

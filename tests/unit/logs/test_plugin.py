@@ -13,6 +13,7 @@ from msgspec.structs import replace
 
 from tests.log_plugin import fields
 from tests.support.log_drivers import ABOUT, entry
+from tests.support.waiting import DEADLINE_S
 from worker.engine.logs.drivers.plugin import Entries, PluginDriver
 from worker.engine.logs.jsonfile import PART_BYTES
 from worker.engine.pluginclient.finder import Finder
@@ -60,7 +61,7 @@ class Bench:
 
     async def lines(self, count: int) -> list[str]:
         path = self.root / "lines.log"
-        async with asyncio.timeout(10):
+        async with asyncio.timeout(DEADLINE_S):
             while not path.exists() or len(found := path.read_text().splitlines()) < count:
                 await asyncio.sleep(0.01)
         return found

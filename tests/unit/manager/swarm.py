@@ -38,7 +38,7 @@ from manager.manager import Manager, ManagerConfig
 from manager.store.store import Store
 from raft.node import RaftNode
 from tests.ports import free_port
-from tests.support.waiting import eventually
+from tests.support.waiting import DEADLINE_S, eventually
 from tests.unit.exec.engine import FakeEngine
 from worker.agent.agent import Agent
 
@@ -81,7 +81,7 @@ class Host:
         self.manager = Manager(config, self.identity, CLOCK, **arguments)
         ready = asyncio.Event()
         self._tasks["manager"] = self.swarm.owner.spawn(self.manager.run(ready), name=f"{self.name}/manager")
-        async with asyncio.timeout(20):
+        async with asyncio.timeout(DEADLINE_S):
             await ready.wait()
         return self.manager
 

@@ -30,6 +30,7 @@ from manager.dispatcher.statuses import merged
 from manager.store.store import Store
 from manager.store.transitions import Component
 from tests.support.manager_store import new_store
+from tests.support.waiting import DEADLINE_S
 from tests.unit.manager import make
 
 replace = msgspec.structs.replace
@@ -212,7 +213,7 @@ async def first(stream: Any) -> Any:
 
 async def rest(stream: Any) -> None:
     """Read on until the stream ends or fails."""
-    async with asyncio.timeout(5):
+    async with asyncio.timeout(DEADLINE_S):
         async for _ in stream:
             pass
 

@@ -32,6 +32,7 @@ from manager.store.proposer import MemoryProposer
 from manager.store.store import Store
 from manager.store.transitions import Component
 from tests.support.manager_store import put
+from tests.support.waiting import DEADLINE_S
 
 MINUTE = 60 * NS
 MIDNIGHT = 1_800_057_600 * NS
@@ -91,7 +92,7 @@ async def test_a_new_leader_corrects_an_idle_swarm(store):
     store.clock.now += 30 * MINUTE
     await add_task(store, "task")
     store.clock.now = MIDNIGHT
-    async with store.watch(("tasks",)) as watch, alongside(clockwatch.run(store)), asyncio.timeout(20):
+    async with store.watch(("tasks",)) as watch, alongside(clockwatch.run(store)), asyncio.timeout(DEADLINE_S):
         (change,) = (await watch.next()).changes
     assert change.new.meta.created_at < MIDNIGHT + NS
 

@@ -32,6 +32,7 @@ from manager.store.view import View
 from tests.support.acme import AcmeServer, abort, running
 from tests.support.certificates import self_signed
 from tests.support.manager_networks import fill
+from tests.support.waiting import DEADLINE_S
 
 DAY_NS = 86400 * NS
 HOST = "shop.test"
@@ -62,7 +63,7 @@ async def leader(
 async def stored(
     store: Store, condition: Callable[[HttpCertificate | None], object], host: str = HOST
 ) -> HttpCertificate:
-    async with asyncio.timeout(30), store.watch(("http_certificates",)) as watch:
+    async with asyncio.timeout(DEADLINE_S), store.watch(("http_certificates",)) as watch:
         while not condition(certificate := store.view().get(HttpCertificate, host)):
             await watch.next()
     return certificate
@@ -288,7 +289,7 @@ def test_an_acme_certificate_outlasts_its_route() -> None:
 async def test_a_slow_validation_is_answered_once(ca: AcmeServer, answered_before: int, monkeypatch) -> None:
     monkeypatch.setattr(acmeclient, "POLL_S", 0.01)
     ca.statuses[HOST], ca.answers = "pending", answered_before
-    async with ordering(ca, HOST) as store, asyncio.timeout(30):
+    async with ordering(ca, HOST) as store, asyncio.timeout(DEADLINE_S):
         while ca.polls < 4:
             await asyncio.sleep(0.01)
         assert store.view().get(HttpCertificate, HOST).order.failures == 0

@@ -30,6 +30,7 @@ from tests.support import manager_networks as nets
 from tests.support.controlapi import api, spec
 from tests.support.manager_store import new_store
 from tests.support.users import BCRYPT, SHA512
+from tests.support.waiting import DEADLINE_S
 
 
 def routed(options: dict[str, str], name: str = "web") -> ServiceSpec:
@@ -186,7 +187,7 @@ async def test_a_table_that_older_managers_cannot_read_exists_while_a_route_is_p
     await nets.fill(store, Service(id="web", spec=routed({})))
     async with alongside(CertificateLoop(store, lambda _: None, lambda _: True).run()):
         for options, expected in (({"allow": "::1"}, True), ({"compress": "true"}, False)):
-            async with asyncio.timeout(30), store.watch(("http_access_control",)) as watch:
+            async with asyncio.timeout(DEADLINE_S), store.watch(("http_access_control",)) as watch:
                 await nets.fill(store, replace(store.view().get(Service, "web"), spec=routed(options)))
                 await watch.next()
             assert bool(store.view().all(HttpAccessControl)) == expected

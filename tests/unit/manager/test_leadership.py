@@ -11,6 +11,7 @@ from api.errors import Unavailable
 from base.supervise import alongside
 from manager.leadership import Leadership
 from raft.node import LeadershipChange
+from tests.support.waiting import DEADLINE_S
 
 
 class FakeRaft:
@@ -48,7 +49,7 @@ async def test_a_loop_that_fails_as_its_term_ends_does_not_outlive_it() -> None:
         finally:
             running -= 1
 
-    async with asyncio.timeout(5), asyncio.TaskGroup() as group:
+    async with asyncio.timeout(DEADLINE_S), asyncio.TaskGroup() as group:
         work = group.create_task(Leadership(cast(Any, raft), lambda: asyncio.sleep(0), {"loop": loop}).run())
         for turns in range(5):  # between the two: in some of these the loop has failed when it is cancelled
             lost.clear()
@@ -80,7 +81,7 @@ async def test_a_failing_loop_restarts_alone() -> None:
         await asyncio.Event().wait()
 
     leadership = Leadership(cast(Any, raft), lambda: asyncio.sleep(0), {"failing": failing, "healthy": healthy})
-    async with asyncio.timeout(10), alongside(leadership.run()):
+    async with asyncio.timeout(DEADLINE_S), alongside(leadership.run()):
         raft.lead(1, leads=True)
         await restarted.wait()
     assert starts == {"failing": 3, "healthy": 1}

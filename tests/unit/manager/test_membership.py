@@ -18,6 +18,7 @@ from raft.errors import LeadershipLost
 from raft.node import RaftNode
 from raft.status import Member
 from tests.support.manager_store import new_store, put
+from tests.support.waiting import DEADLINE_S
 
 
 class BusyRaft:
@@ -80,7 +81,7 @@ async def test_a_learner_that_died_keeps_nobody_from_being_demoted(monkeypatch: 
     await put(store, *nodes, by=membership.Component.MANAGER)
     waiting, raft = asyncio.Event(), WithLearner()
     keeping = asyncio.get_running_loop().create_task(Membership(store, cast(RaftNode, cast(Any, raft))).run())
-    async with asyncio.timeout(10):
+    async with asyncio.timeout(DEADLINE_S):
         await waiting.wait()
 
         def demote(batch: Any) -> None:

@@ -15,6 +15,7 @@ from manager.orchestrator.reaper import LINGER_S, Reaper, reap
 from manager.orchestrator.slots import Slot, make_task
 from manager.store.transitions import Component
 from tests.support.manager_store import new_store
+from tests.support.waiting import DEADLINE_S
 from tests.unit.manager import make
 
 
@@ -60,7 +61,7 @@ async def test_a_new_task_pushes_out_the_oldest_where_all_others_have_failed() -
     failed = [await create() for _ in range(3)]
     for each in failed:
         await fail(each)
-    async with asyncio.timeout(5), asyncio.TaskGroup() as group:
+    async with asyncio.timeout(DEADLINE_S), asyncio.TaskGroup() as group:
         running = group.create_task(Reaper(store).run())
         await asyncio.sleep(0)
         await create()

@@ -20,6 +20,7 @@ from api.server.authorization import AuthzRequest
 from api.server.http import Route, hijack
 from api.server.routers import task_container
 from manager import tunnels
+from tests.support.waiting import DEADLINE_S
 from tests.unit.manager.swarm import Host, Swarm, service_spec
 
 
@@ -131,7 +132,7 @@ async def test_a_client_who_leaves_ends_the_stream(world: World) -> None:
     async with world.client.get(f"http://x/containers/task/{world.task_id}/stats") as answer:
         for _ in range(20):
             assert len(await answer.content.readexactly(100_001)) == 100_001
-    async with asyncio.timeout(10):
+    async with asyncio.timeout(DEADLINE_S):
         await world.node.left.wait()
 
 
@@ -140,7 +141,7 @@ async def test_a_command_with_input(world: World) -> None:
     body = b'{"Tty": true}'
     head = f"POST /exec/task/{world.task_id}/abc/start HTTP/1.1\r\nHost: x\r\nContent-Length: {len(body)}\r\n\r\n"
     writer.write(head.encode() + body)
-    async with asyncio.timeout(10):
+    async with asyncio.timeout(DEADLINE_S):
         assert b" 200 " in await reader.readuntil(b"\r\n\r\n")
         for word in (b"one", b"two"):
             writer.write(word)
@@ -182,7 +183,7 @@ async def test_a_lost_node_ends_the_stream(world: World) -> None:
         await answer.content.readexactly(10)
         await world.worker.kill()
         with pytest.raises(aiohttp.ClientError):
-            async with asyncio.timeout(10):
+            async with asyncio.timeout(DEADLINE_S):
                 await answer.read()
 
 

@@ -11,6 +11,7 @@ from msgspec.structs import replace
 
 from api.types.dataplane import OverlayTask
 from tests.support.overlay_state import service, task
+from tests.support.waiting import DEADLINE_S
 from worker.engine.networks.dns import protocol
 from worker.engine.networks.dns.index import NameIndex
 from worker.engine.networks.dns.protocol import SetContainer, SetService, Sync
@@ -28,7 +29,7 @@ async def test_a_process_that_reads_late_gets_the_last_version_of_each_entry_in_
             queue.put("sync", lambda number=number: (Sync(number), ()), last=True)
             queue.put("web", lambda: (SetService("web", None), ()))
         received, data = [], b""
-        async with asyncio.timeout(10):
+        async with asyncio.timeout(DEADLINE_S):
             while Sync(999) not in received:
                 packet = await asyncio.get_running_loop().sock_recv(theirs, protocol.PACKET_BYTES + 1)
                 data += packet[1:]

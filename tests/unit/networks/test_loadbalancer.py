@@ -14,7 +14,7 @@ from functools import partial
 import pytest
 
 from api import errors
-from lab.wait import until
+from tests.support.waiting import until
 from worker.engine.networks.kernel import nftelements
 from worker.engine.networks.kernel.conntrack import forget_backends, forget_ended
 from worker.engine.networks.kernel.nft import Context, apply_here, list_here
@@ -162,7 +162,7 @@ def test_a_virtual_ipv6_address_leads_to_who_serves_it_now_and_refuses_without()
             route.up(1)
             for address in places:
                 route.add_address6(1, address, 128)
-        until(lambda: all(map(usable, places)), timeout_s=5, what="the kernel to take packets for the addresses")
+        until(lambda: all(map(usable, places)), what="the kernel to take packets for the addresses")
         old, new, client = (socket.socket(socket.AF_INET6, socket.SOCK_DGRAM) for _ in range(3))
         with old, new, client:
             for each, address in ((old, first), (new, second)):

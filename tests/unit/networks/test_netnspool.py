@@ -7,6 +7,7 @@ from typing import BinaryIO
 
 import pytest
 
+from tests.support.waiting import DEADLINE_S
 from worker.engine.networks.kernel import links, netnspool
 from worker.engine.networks.kernel.netnspool import SPARES_MAX, NetnsPool
 
@@ -24,7 +25,7 @@ def made(monkeypatch: pytest.MonkeyPatch) -> list[BinaryIO]:
 
 
 async def ready(made: list[BinaryIO], count: int) -> None:
-    async with asyncio.timeout(10):
+    async with asyncio.timeout(DEADLINE_S):
         while len(made) < count:
             await asyncio.sleep(0.001)
 
@@ -45,13 +46,13 @@ async def test_a_namespace_is_taken_once_or_given_up(made: list[BinaryIO], monke
     monkeypatch.setattr(netnspool, "GOOD_S", 0.05)
     kept = NetnsPool()
     kept.expect()
-    async with asyncio.timeout(10):
+    async with asyncio.timeout(DEADLINE_S):
         while (taken := kept.take()) is None:
             await asyncio.sleep(0.001)
     assert kept.take() is None
     kept.expect()
     await ready(made, 2)
-    async with asyncio.timeout(10):
+    async with asyncio.timeout(DEADLINE_S):
         while not made[1].closed:
             await asyncio.sleep(0.001)
     assert kept.take() is None

@@ -13,6 +13,7 @@ from msgspec.structs import replace
 from api.errors import NotSupported
 from api.types.dataplane import Overlay, OverlayChange, OverlayPool
 from base.clock import SystemClock
+from tests.support.waiting import DEADLINE_S
 from worker.engine.database.records import Delete, Put, Records
 from worker.engine.networks.model import EndpointRecord, SandboxRecord
 from worker.engine.networks.overlay import vxlan
@@ -94,7 +95,7 @@ async def test_a_change_of_the_managers_waits_for_no_namespace(
             work = group.create_task(overlays.join(sandbox) if slow == "ensure" else overlays.leave(sandbox))
             try:
                 await asyncio.to_thread(begun.wait, 60)
-                async with asyncio.timeout(30):
+                async with asyncio.timeout(DEADLINE_S):
                     assert await overlays.apply(OverlayChange(index=2, update=[_network("other")]))
                 assert not work.done()
                 assert "other" in overlays.state.networks
@@ -129,7 +130,7 @@ async def test_a_removed_network_goes_in_the_background_but_before_the_next_of_i
     overlays.state.networks["old"] = _network("old")
     (tmp_path / "old").touch()
     try:
-        async with asyncio.timeout(30):
+        async with asyncio.timeout(DEADLINE_S):
             assert await overlays.apply(OverlayChange(index=2, remove=["old"], update=[_network("new")]))
         async with asyncio.TaskGroup() as group:
             group.create_task(overlays.join(sandbox))

@@ -16,6 +16,7 @@ from base.clock import SystemClock
 from base.supervise import alongside
 from ca import certificates
 from ca.identity import Identity
+from tests.support.waiting import DEADLINE_S
 from tests.unit.daemon.nodes import Node
 from tests.unit.manager.swarm import free_addr
 from worker.peers import channel
@@ -178,7 +179,7 @@ async def test_a_silent_manager_does_not_hide_a_node_that_is_reachable_again(mon
             with pytest.raises(TimeoutError):  # as during a partition
                 async with asyncio.timeout(0.5), client.connect(PeerAddress(node_id="b", addr="127.0.0.2"), "echo"):
                     pass
-            async with asyncio.timeout(15), client.connect(B, "echo") as stream:
+            async with asyncio.timeout(DEADLINE_S), client.connect(B, "echo") as stream:
                 assert (await stream.receive(PeerHello)).service == "a"
 
 
@@ -186,7 +187,7 @@ async def test_a_released_port_is_free_at_once_and_is_taken_back_later(monkeypat
     monkeypatch.setattr(channel, "LISTEN_RETRY_S", 0.01)
     port = int(free_addr().rpartition(":")[2])
     server = PeerChannel(None, list, None, CLOCK, port)
-    async with asyncio.timeout(10), alongside(server.run("127.0.0.1")):
+    async with asyncio.timeout(DEADLINE_S), alongside(server.run("127.0.0.1")):
         await server.listening.wait()
         server.listening.clear()
         server.release_port(port)

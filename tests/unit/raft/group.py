@@ -18,6 +18,7 @@ from raft.interfaces import Applied
 from raft.node import RaftConfig, RaftNode
 from raft.storage.sqlite import SqliteStorage
 from raft.transport.grpc import GrpcTransport
+from tests.support.waiting import DEADLINE_S
 from tests.unit.raft.certificates import Authority, Identity
 
 CONFIG = RaftConfig(tick_s=0.02, limits=Limits(), snapshot_interval=50, log_entries_for_slow_followers=5)
@@ -25,7 +26,7 @@ CONFIG = RaftConfig(tick_s=0.02, limits=Limits(), snapshot_interval=50, log_entr
 
 async def handlers_ended() -> None:
     """grpc's server may return from `stop` a moment before the tasks of its cancelled calls are gone."""
-    async with asyncio.timeout(5):
+    async with asyncio.timeout(DEADLINE_S):
         while any(task.get_name() == "rpc_task" for task in asyncio.all_tasks()):
             await asyncio.sleep(0.001)
 
@@ -127,7 +128,7 @@ class Group:
 
     async def leader(self) -> Host:
         """Wait for a member that leads and says so."""
-        async with asyncio.timeout(20):
+        async with asyncio.timeout(DEADLINE_S):
             while True:
                 for host in self.up():
                     if host.node.status().is_leader:
@@ -136,14 +137,14 @@ class Group:
 
     async def propose(self, data: bytes) -> Applied:
         """Propose to the leader, and again when leadership moves meanwhile, as it may on a busy disk."""
-        async with asyncio.timeout(20):
+        async with asyncio.timeout(DEADLINE_S):
             while True:
                 with contextlib.suppress(NotLeader, LeadershipLost):
                     return await (await self.leader()).node.propose(data)
 
     async def agree(self, key: str, value: str, hosts: list[Host] | None = None) -> None:
         """Wait until members hold a value."""
-        async with asyncio.timeout(20):
+        async with asyncio.timeout(DEADLINE_S):
             for host in hosts or self.up():
                 while host.machine.values.get(key) != value:
                     await asyncio.sleep(0.01)

@@ -20,6 +20,7 @@ from raft.errors import NotLeader
 from raft.interfaces import RaftConfig
 from raft.storage.sqlite import SqliteStorage
 from raft.transport.methods import MESSAGES, Envelope
+from tests.support.waiting import DEADLINE_S
 from tests.unit.raft.group import Group, Host
 
 
@@ -91,7 +92,7 @@ async def test_a_new_leader_takes_nothing_before_it_has_applied_what_was_agreed(
     await founder.stop()
     await founder.start()
     refused = 0
-    async with asyncio.timeout(20):
+    async with asyncio.timeout(DEADLINE_S):
         while True:
             try:
                 _, outcome = founder.node.submit(b"b=1")
@@ -113,6 +114,7 @@ async def test_a_follower_refuses_proposals_and_names_the_leader(group: Group) -
     assert (refusal.value.leader_id, refusal.value.leader_addr) == (leader.raft_id, leader.addr)
 
 
+@pytest.mark.timed
 async def test_a_dead_leader_is_replaced_before_the_election_timeout(group: Group) -> None:
     await group.grow(3)
     leader = await group.leader()
@@ -176,7 +178,7 @@ async def test_a_removal_that_would_cost_the_majority_is_refused(group: Group) -
     leader = await group.leader()
     dead, alive = (host for host in group.hosts if host is not leader)
     await dead.stop()
-    async with asyncio.timeout(10):
+    async with asyncio.timeout(DEADLINE_S):
         while leader.node.status().members[dead.raft_id].recent_active:
             await asyncio.sleep(0.01)
     with pytest.raises(Conflict, match="loss of quorum"):
@@ -301,7 +303,7 @@ async def test_a_leader_whose_disk_hangs_lets_another_lead(group: Group) -> None
     storage.save = hang  # type: ignore[assignment, method-assign]
     proposal = asyncio.get_running_loop().create_task(leader.node.propose(b"a=1"))
     try:
-        async with asyncio.timeout(10):
+        async with asyncio.timeout(DEADLINE_S):
             while (await group.leader()) is leader:
                 await asyncio.sleep(0.01)
         await (await group.leader()).node.propose(b"b=1")
@@ -343,7 +345,7 @@ async def test_a_leader_keeps_its_term_if_all_disks_are_slow(group: Group) -> No
         host.node._storage.save = slowed(host.node._storage.save)  # type: ignore[method-assign]
     proposal = asyncio.get_running_loop().create_task(leader.node.propose(b"a=1"))
     try:
-        async with asyncio.timeout(30):
+        async with asyncio.timeout(DEADLINE_S):
             while leader.node._logged_stall is None:
                 await asyncio.sleep(0.01)
         assert leader.node._logged_stall[1] == "no other member has a faster disk"

@@ -10,6 +10,7 @@ import pytest
 
 from raft.core.messages import ReadState
 from raft.reads import ReadPoints
+from tests.support.waiting import DEADLINE_S
 
 TICK_S = 0.01
 
@@ -27,7 +28,7 @@ class Leader:
 
     async def next_question(self) -> int:
         self.asked.clear()
-        async with asyncio.timeout(5):
+        async with asyncio.timeout(DEADLINE_S):
             await self.asked.wait()
         return self.questions[-1]
 
@@ -56,7 +57,7 @@ async def test_an_answer_that_takes_longer_than_the_next_question_is_an_answer(
         await leader.next_question()
         await leader.next_question()
         reads.answered(ReadState(context=first, index=7))
-        async with asyncio.timeout(5):
+        async with asyncio.timeout(DEADLINE_S):
             assert await caller == 7
 
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator
 from dataclasses import dataclass, field
 
 import grpc
@@ -16,6 +16,7 @@ from raft.core.messages import Heartbeat, InstallSnapshot, Message, Snapshot
 from raft.transport import link
 from raft.transport.grpc import MANAGERS, GrpcTransport
 from raft.transport.methods import QUEUE_MESSAGES, SNAPSHOT, Ack, SnapshotChunk
+from tests.support.waiting import eventually
 from tests.unit.raft.certificates import Authority
 from tests.unit.raft.group import handlers_ended
 
@@ -81,12 +82,6 @@ async def ends() -> AsyncIterator[tuple[End, End]]:
     await handlers_ended()
 
 
-async def until(condition: Callable[[], object]) -> None:
-    async with asyncio.timeout(10):
-        while not condition():
-            await asyncio.sleep(0.005)
-
-
 def beat(number: int, *, to: int = 2, sender: int = 1) -> Heartbeat:
     return Heartbeat(to=to, sender=sender, term=1, commit=number)
 
@@ -95,7 +90,7 @@ async def test_messages_arrive_in_order(ends: tuple[End, End]) -> None:
     one, two = ends
     sent = [beat(number) for number in range(700)]
     one.transport.send(sent)
-    await until(lambda: len(two.events.received) == 700)
+    await eventually(lambda: len(two.events.received) == 700)
     assert two.events.received == sent
 
 
@@ -104,7 +99,7 @@ async def test_a_dead_peer_costs_a_bounded_queue(ends: tuple[End, End]) -> None:
     await two.stop()
     one.transport.send(beat(number) for number in range(QUEUE_MESSAGES + 100))
     assert one.events.dropped == [2] * 100
-    await until(lambda: len(one.events.dropped) > 100)  # and what was queued is given up
+    await eventually(lambda: len(one.events.dropped) > 100)  # and what was queued is given up
     assert not one.transport._links[2]._queue
 
 
@@ -112,9 +107,9 @@ async def test_a_broken_connection_is_reported_on_both_sides(ends: tuple[End, En
     one, two = ends
     one.transport.send([beat(1), beat(2)])
     two.transport.send([beat(1, to=1, sender=2)])
-    await until(lambda: two.events.received and one.events.received)
+    await eventually(lambda: two.events.received and one.events.received)
     await two.stop()
-    await until(lambda: one.events.lost)
+    await eventually(lambda: one.events.lost)
     assert set(one.events.lost) == {2}
 
 
@@ -124,7 +119,7 @@ async def test_a_snapshot_larger_than_a_message_arrives_whole(ends: tuple[End, E
         to=2, sender=1, term=3, snapshot=Snapshot(index=9, term=2, data=bytes(range(256)) * 40_000)
     )
     one.transport.send([message])
-    await until(lambda: one.events.snapshots)
+    await eventually(lambda: one.events.snapshots)
     assert one.events.snapshots == [(2, True)]
     assert two.events.received == [message]
 
@@ -133,7 +128,7 @@ async def test_a_snapshot_to_a_dead_peer_is_reported(ends: tuple[End, End]) -> N
     one, two = ends
     await two.stop()
     one.transport.send([InstallSnapshot(to=2, sender=1, term=3, snapshot=Snapshot(index=9, term=2, data=b"x"))])
-    await until(lambda: one.events.snapshots)
+    await eventually(lambda: one.events.snapshots)
     assert one.events.snapshots == [(2, False)]
 
 
@@ -154,7 +149,7 @@ async def test_a_snapshot_that_stands_still_is_given_up(ends: tuple[End, End], m
     await stuck.start()
     one.transport.set_peers({2: f"127.0.0.1:{port}"})
     one.transport.send([InstallSnapshot(to=2, sender=1, term=3, snapshot=Snapshot(index=9, term=2, data=b"x"))])
-    await until(lambda: one.events.snapshots)
+    await eventually(lambda: one.events.snapshots)
     assert (len(taken), one.events.snapshots) == (1, [(2, False)])
     await stuck.stop(None)
 
@@ -175,9 +170,9 @@ async def test_a_member_without_an_address_is_answered_where_it_calls_from(ends:
     one, two = ends
     two.transport.set_peers({})
     one.transport.send([beat(1)])
-    await until(lambda: two.events.received)
+    await eventually(lambda: two.events.received)
     two.transport.send([beat(5, to=1, sender=2)])
-    await until(lambda: one.events.received)
+    await eventually(lambda: one.events.received)
 
 
 async def test_a_call_that_the_end_of_its_server_meets_is_no_fault_of_ours(caplog: pytest.LogCaptureFixture) -> None:

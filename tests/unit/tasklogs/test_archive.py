@@ -12,6 +12,7 @@ from api.errors import Unavailable
 from api.types.container import TASK_ID_LABEL, ContainerConfig, HostConfig, LogConfig
 from api.types.logsearch import LogSearch
 from base.clock import SystemClock, parse_time
+from tests.support.waiting import DEADLINE_S
 from worker.engine.containers.model import ContainerRecord
 from worker.engine.logs.jsonfile import JsonFileLog
 from worker.tasklogs import files
@@ -145,7 +146,7 @@ async def test_a_pattern_that_never_ends_blocks_nothing_and_ends_with_its_reader
     monkeypatch.setattr(searching, "KEEPALIVE_S", 0.05)
     monkeypatch.setattr(searching, "SEARCHES_MAX", 1)
     node.run("a", "a" * 80 + "!")
-    async with asyncio.timeout(60):
+    async with asyncio.timeout(DEADLINE_S):
         async with aclosing(node.searcher.search(LogSearch(services=["web"], pattern="(a+)+$"))) as endless:
             assert [(await anext(endless)).task for _ in range(15)] == [None] * 15
             with pytest.raises(Unavailable, match="already running"):
