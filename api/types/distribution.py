@@ -2,7 +2,12 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
+from typing import Any
+
 import msgspec
+
+from api.types.swarm import HealthCheck
 
 
 class ContentDescriptor(msgspec.Struct, kw_only=True, rename="camel"):
@@ -27,6 +32,19 @@ class ImageVolumes(msgspec.Struct, rename="pascal"):
     """The response of `GET /distribution/{name}/volumes`."""
 
     volumes: list[str]
+    healthcheck: HealthCheck | None = None
+    """The image's own. Absent from releases before 0.4.0."""
+
+    @classmethod
+    def of(cls, config: Mapping[str, Any]) -> ImageVolumes:
+        """From the configuration of an image."""
+        # Some builders write null for what is not set.
+        check = {key: value for key, value in (config.get("Healthcheck") or {}).items() if value is not None}
+        try:
+            healthcheck = msgspec.convert(check, HealthCheck) if check else None
+        except msgspec.ValidationError:
+            healthcheck = None  # the engine reports that when it creates a container
+        return cls(volumes=sorted(config.get("Volumes") or ()), healthcheck=healthcheck)
 
 
 class Distribution(msgspec.Struct, kw_only=True, rename="pascal"):

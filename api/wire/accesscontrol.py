@@ -126,13 +126,19 @@ def password_files(spec: ServiceSpec) -> list[Reference]:
     return [reference for reference in references.in_labels(spec.labels) if reference.label.endswith(f".{BASIC_AUTH}")]
 
 
-def notes(present: ServiceSpec, restored: ServiceSpec) -> list[str]:
-    """For the user: what protects the service less after a rollback from `present` to `restored`."""
+def lost_protections(present: ServiceSpec, other: ServiceSpec) -> list[str]:
+    """For the user. A protection that was set by hand is in no file, so a deployment removes it too."""
     found = []
-    for loss in losses(present.labels, restored.labels):
+    for loss in losses(present.labels, other.labels):
         if not loss.is_other_file:
             place = loss.host + loss.path.rstrip("/")
             found.append(f"{place} loses its present {loss.option} protection. To keep it, deploy or set it again")
+    return list(dict.fromkeys(found))
+
+
+def notes(present: ServiceSpec, restored: ServiceSpec) -> list[str]:
+    """For the user: what protects the service less after a rollback from `present` to `restored`."""
+    found = lost_protections(present, restored)
     in_use = {reference.name for reference in password_files(present)}
     replaced = {
         loss.other.policy.users_secret for loss in losses(present.labels, restored.labels) if loss.is_other_file

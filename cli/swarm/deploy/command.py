@@ -15,6 +15,7 @@ from api.types.stacks import RevisionBody
 from api.types.swarm import ServiceSpec
 from api.types.swarm_views import NodeView
 from api.types.system import SystemInfo
+from api.wire import accesscontrol
 from cli import output
 from cli.parser import STACK, Parser
 from cli.swarm.connection import connect
@@ -30,7 +31,9 @@ from cli.swarm.deploy.stack import translate
 from cli.swarm.deploy.swarm import Deployed, Json, services_of
 from cli.swarm.deploy.versions import versioning_of
 
-RESTARTED = 'is restarted whenever it exits, unlike under Compose. If it should run once, set restart: "no"'
+RESTARTED = (
+    'is restarted whenever it exits, unlike under Compose. Set restart: always, or restart: "no" if it should run once'
+)
 PROJECT_PATHS = (
     "For the project's paths, deploy on the manager, or use named volumes or absolute paths of the nodes. "
     "Configuration below 500 KiB is copied if it has :ro, or with --copy-project-mounts"
@@ -113,6 +116,9 @@ def _deploy(client: Client, given: argparse.Namespace) -> str:
                 deployment.notes += kept.file_modes(service, before)
                 with kept.container_labels(service, before):
                     deployment.notes += kept.volumes(client, service, before, last.get(service.spec.name))
+                if before is not None:
+                    lost = accesscontrol.lost_protections(before.spec, service.spec)
+                    deployment.notes += [f"{service.spec.name}: {text}" for text in lost]
                 if service.may_be_one_shot and before is None:
                     deployment.notes.append(f"{service.spec.name}: {RESTARTED}")
                 if given.no_build and service.build and before and _build_of(before.spec) == _build_of(service.spec):
@@ -143,7 +149,7 @@ def _fit_to_nodes(client: Client, stack: Stack, current: Mapping[str, Deployed],
     nodes = client.get("/nodes", list[NodeView])
     availability = {node.id: node.spec["Availability"] for node in nodes}
     notes += hostnetworks.pin(client, stack, current, this_node, availability)
-    return [*notes, *differences.notes(stack, current, len(nodes))]
+    return [*notes, *differences.notes(stack, current, len(nodes), images.health_checks(client, stack, current))]
 
 
 def _check_references(

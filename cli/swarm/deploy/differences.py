@@ -9,15 +9,19 @@ import re
 from collections.abc import Collection, Iterator, Mapping
 from typing import Final
 
-from api.types.swarm import DIRECTORY, HOST_NETWORK, ServiceSpec
+from api.types.swarm import DIRECTORY, HOST_NETWORK, HealthCheck, ServiceSpec
 from api.wire import httplabels, publishing
 from base.clock import NS
-from cli.swarm.deploy.model import STACK, Stack
+from cli.swarm.deploy.model import STACK, Stack, pinned_image
 from cli.swarm.deploy.swarm import Deployed
 
 HEALTH: Final = (
     "takes no connections until its health check passes, and is stopped and replaced whenever it becomes unhealthy, "
     "unlike under Compose. Let the check test only the service itself, and give a slow start a start_period"
+)
+IMAGE_HEALTH: Final = (
+    "has the HEALTHCHECK of its image. It takes no connections until that passes, and is stopped and replaced whenever "
+    "it becomes unhealthy, unlike under Compose. The key healthcheck changes or disables it"
 )
 COPIED: Final = (
     "gets copies of its secrets, configs and :ro project files, so it does not see an edit, unlike under Compose. "
@@ -61,18 +65,20 @@ _DOCKER_RANGE: Final = re.compile(r"(?<![\d.])172\.(1[6-9]|2\d|3[01])\.(\d+\.\d+
 _PROXY_LABEL: Final = re.compile(r"traefik\.(enable|http\.|tcp\.|udp\.|frontend\.)|caddy(_\d+)?(\.|$)")
 
 
-def notes(stack: Stack, current: Mapping[str, Deployed], nodes: int) -> Iterator[str]:
-    """`nodes`: how many the swarm has."""
+def notes(
+    stack: Stack, current: Mapping[str, Deployed], nodes: int, image_checks: Mapping[str, HealthCheck]
+) -> Iterator[str]:
+    """`nodes`: how many the swarm has. `image_checks`: from `images.health_checks`."""
     internal = {network.name for network in stack.networks if network.internal}
-    checked = {service.spec.name for service in stack.services if _has_health_check(service.spec)}
+    checked = {service.spec.name for service in stack.services if _health_check(service.spec, image_checks)}
     readers = [service.spec for service in stack.services if _reads_socket(service.spec)]
     has_new_reader = any(spec.name not in current or not _reads_socket(current[spec.name].spec) for spec in readers)
     own_files = {file.spec.name for file in stack.files if not file.external}
     with_subnet = {network.name for network in stack.networks if network.ipam and network.ipam.config}
     for service in stack.services:
         spec, before = service.spec, current.get(service.spec.name)
-        known = set(_of_spec(before.spec, nodes)) if before is not None else set()
-        found = [text for text in _of_spec(spec, nodes) if text not in known]
+        known = set(_of_spec(before.spec, nodes, image_checks)) if before is not None else set()
+        found = [text for text in _of_spec(spec, nodes, image_checks) if text not in known]
         if before is None and checked & set(service.started_after):
             found.append(WAITS)
         targets = {attachment.target for attachment in spec.task_template.networks}
@@ -105,10 +111,10 @@ def unchanged_jobs(stack: Stack, changed: Collection[str]) -> Iterator[str]:
             )
 
 
-def _of_spec(spec: ServiceSpec, nodes: int) -> Iterator[str]:
-    check = spec.task_template.container_spec.healthcheck
-    if check is not None and _has_health_check(spec):
-        yield HEALTH
+def _of_spec(spec: ServiceSpec, nodes: int, image_checks: Mapping[str, HealthCheck]) -> Iterator[str]:
+    check = _health_check(spec, image_checks)
+    if check is not None:
+        yield HEALTH if spec.task_template.container_spec.healthcheck is not None else IMAGE_HEALTH
         if not check.start_period and check.interval > LATE_CHECK_S * NS:
             yield (
                 f"a new task takes no connections for {check.interval // NS} s, until its first health check. "
@@ -194,9 +200,19 @@ def constraints_of(spec: ServiceSpec) -> list[str]:
     return placement.constraints if placement is not None else []
 
 
-def _has_health_check(spec: ServiceSpec) -> bool:
-    check = spec.task_template.container_spec.healthcheck
-    return check is not None and check.test != ["NONE"] and not spec.mode.is_job
+def _health_check(spec: ServiceSpec, image_checks: Mapping[str, HealthCheck]) -> HealthCheck | None:
+    """The one that decides whether a task serves. What the file leaves out comes from the image."""
+    own, inherited = spec.task_template.container_spec.healthcheck, image_checks.get(pinned_image(spec))
+    check = own or inherited
+    if own is not None and inherited is not None:
+        check = HealthCheck(
+            test=own.test or inherited.test,
+            interval=own.interval or inherited.interval,
+            start_period=own.start_period or inherited.start_period,
+        )
+    if check is None or check.test == ["NONE"] or spec.mode.is_job:
+        return None
+    return check
 
 
 def _reads_socket(spec: ServiceSpec) -> bool:

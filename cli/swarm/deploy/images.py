@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from contextlib import suppress
 from typing import Final
 from urllib.parse import quote
 
@@ -13,10 +14,10 @@ from api.errors import InvalidArgument, NotFound, NotSupported, ShoalError
 from api.types.auth import LOGIN_REFUSED
 from api.types.distribution import Distribution, ImageVolumes
 from api.types.image import ImageBrief
-from api.types.swarm import ServiceSpec
+from api.types.swarm import HealthCheck, ServiceSpec
 from api.types.volumeviews import Images
 from base.clock import rfc3339nano
-from cli.swarm.deploy.model import IMAGE, IMAGE_ID, StackService, tagged
+from cli.swarm.deploy.model import IMAGE, IMAGE_ID, Stack, StackService, pinned_image, tagged
 from cli.swarm.deploy.swarm import Deployed
 from cli.swarm.logins import auth_header
 
@@ -79,11 +80,34 @@ def why_unavailable(client: Client, image: str) -> str:
 
 def volumes_of(client: Client, spec: ServiceSpec) -> list[str]:
     """The paths of the pinned image's `VOLUME` instructions. Raises ShoalError."""
+    return _instructions(client, spec).volumes
+
+
+def health_checks(client: Client, stack: Stack, current: Mapping[str, Deployed]) -> dict[str, HealthCheck]:
+    """By `pinned_image`: the `HEALTHCHECK` of each image that a service gets or loses. An unchanged service needs no
+    registry."""
+    specs: dict[str, ServiceSpec] = {}
+    for service in stack.services:
+        before = current.get(service.spec.name)
+        if before is None:
+            specs[pinned_image(service.spec)] = service.spec
+        elif pinned_image(before.spec) != pinned_image(service.spec):
+            specs |= {pinned_image(spec): spec for spec in (before.spec, service.spec)}
+    checks = {}
+    for image, spec in specs.items():
+        with suppress(ShoalError):  # the search for its volumes has reported that
+            check = _instructions(client, spec).healthcheck
+            if check is not None:
+                checks[image] = check
+    return checks
+
+
+def _instructions(client: Client, spec: ServiceSpec) -> ImageVolumes:
     container = spec.task_template.container_spec
-    if (local := local_image(client, container.labels.get(IMAGE_ID, container.image))) is not None:
-        return list(local.config.get("Volumes") or ())
+    if (local := local_image(client, pinned_image(spec))) is not None:
+        return ImageVolumes.of(local.config)
     path = f"/distribution/{quote(container.image, safe='/:@')}/volumes"
-    return client.get(path, ImageVolumes, auth_header(spec.labels[IMAGE])).volumes
+    return client.get(path, ImageVolumes, auth_header(spec.labels.get(IMAGE, container.image)))
 
 
 def local_image(client: Client, name: str) -> ImageBrief | None:

@@ -35,6 +35,10 @@ from cli.swarm.services import tasks_of
 
 POLL_S: Final = 0.1
 POLL_MAX_S: Final = 1.0
+BESIDE_OLD_TASK: Final = (
+    "an update reserves resources for the new task beside the old one. If they do not fit, set "
+    "deploy.update_config.order: stop-first"
+)
 UNSCHEDULABLE_S: Final = 20.0
 LOG_LINES: Final = 20
 TRIES: Final = 5
@@ -311,7 +315,13 @@ class Rollout:
             lines += [f"  {line}" for line in self._protection_after_failure(name)]
             if progress.task is not None:
                 lines += [f"  {line}" for line in self._explain(progress.task)]
+                if "insufficient resources" in reason(progress.task) and self._runs_beside_old_task(name):
+                    lines.append(f"  {BESIDE_OLD_TASK}")
         return InvalidArgument("\n".join(map(printable, [*lines, *self._skipped()])))
+
+    def _runs_beside_old_task(self, name: str) -> bool:
+        config = self._watches[name].planned.update_config
+        return name in self._changes.current and config is not None and config.order == "start-first"
 
     def _protection_after_failure(self, name: str) -> list[str]:
         """Managers of earlier releases roll passwords and protections back too."""

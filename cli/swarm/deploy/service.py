@@ -133,10 +133,9 @@ def _checks_own_name(container: ContainerSpec, name: str, networks: list[Network
 
 
 def _may_be_one_shot(service: Section, spec: ServiceSpec) -> bool:
-    """It has no restart policy, and no sign of a server. Its command may be that of its image."""
+    """It has no restart policy, so Compose would leave it stopped. A file with a route is not written for Compose."""
     told = "restart" in service or service.section("deploy").section("restart_policy") or spec.mode.is_job
-    serves = any(key in service for key in ("ports", "expose", "healthcheck")) or httplabels.HOST in spec.labels
-    return not (told or serves)
+    return not told and httplabels.HOST not in spec.labels
 
 
 def _report(service: Section) -> None:

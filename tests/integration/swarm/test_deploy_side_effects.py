@@ -303,3 +303,13 @@ def test_an_external_bridge_network_gets_advice_that_fits(project: Project) -> N
     services = "services: {app: {image: busybox, networks: [proxy]}}"
     project.write({"compose.yaml": f"{services}\nnetworks: {{proxy: {{external: true}}}}"})
     assert "docker network create -d overlay --attachable proxy" in project.deploy("s", "--dry-run", status=1)
+
+
+def test_the_plan_names_the_health_check_of_an_image_and_a_protection_that_it_removes(project: Project) -> None:
+    route = '{shoal.http.host: shop.test, shoal.http.port: "80", shoal.http.tls: "off"}'
+    compose = f"services: {{app: {{build: ., init: true, command: sleep 1d, deploy: {{labels: {route}}}}}}}"
+    project.write({"compose.yaml": compose, "Dockerfile": "FROM busybox\nHEALTHCHECK --interval=1s CMD true\n"})
+    assert "has the HEALTHCHECK of its image" in project.deploy("shop")
+    project.docker("service", "update", "--detach", "--label-add", "shoal.http.allow=10.0.0.0/8", "shop_app")
+    second = project.deploy("shop")
+    assert ("HEALTHCHECK" in second, "shop.test loses its present allow protection" in second) == (False, True)

@@ -151,9 +151,9 @@ class Registries:
         return await distribution(image_reference.parse(name).tagged(), auth, self.config)
 
     async def image_volumes(self, name: str, auth: AuthConfig | None) -> ImageVolumes:
-        """The paths of the image's `VOLUME` instructions, without a pull."""
+        """The paths of the image's `VOLUME` instructions, and its health check, without a pull."""
         image, _ = await self.puller.look(image_reference.parse(name).tagged(), auth, HOST)
-        return ImageVolumes(volumes=sorted((image.config or {}).get("Volumes") or ()))
+        return ImageVolumes.of(image.config or {})
 
     async def search(
         self, term: str, limit: int, filters: Mapping[str, Sequence[str]], auth: AuthConfig | None = None

@@ -6,7 +6,8 @@ import pytest
 from msgspec.structs import replace
 
 from api.types.network import IPAM, IPAMConfig
-from api.types.swarm import Placement, ResourceRequirements, Resources
+from api.types.swarm import HealthCheck, Placement, ResourceRequirements, Resources
+from base.clock import NS
 from cli.swarm.deploy import differences, hostnetworks
 from cli.swarm.deploy.notes import grouped
 from cli.swarm.deploy.swarm import Deployed
@@ -23,8 +24,8 @@ def notes(services: dict, nodes: int = 3, **top) -> list[str]:
     """Also checks that a second deployment has none."""
     stack, _ = stack_of(services, **top)
     current = {service.spec.name: Deployed("id", 1, service.spec) for service in stack.services}
-    assert not list(differences.notes(stack, current, nodes))
-    return list(differences.notes(stack, {}, nodes))
+    assert not list(differences.notes(stack, current, nodes, {}))
+    return list(differences.notes(stack, {}, nodes, {}))
 
 
 @pytest.mark.parametrize(
@@ -168,3 +169,20 @@ def test_a_service_on_the_host_network_stays_on_its_node_while_that_is_a_member(
     current = {"s_a": Deployed("id", 1, first.services[0].spec)}
     list(hostnetworks.pin(None, second, current, "w1", nodes | {"w1": "active"}))
     assert differences.constraints_of(second.services[0].spec) == (["node.id==m1"] if kept else [])
+
+
+def test_the_health_check_of_an_image_is_named_once_with_its_delay():
+    checks = {"old": HealthCheck(test=["CMD", "true"], interval=300 * NS)}
+    checks["new"] = checks["old"]
+
+    def notes_for(image, present_image=None, **keys):
+        stack, _ = stack_of({"a": {"image": image, **keys}})
+        current = {"s_a": Deployed("id", 1, spec_of(image=present_image))} if present_image else {}
+        return [note.removeprefix("s_a: ") for note in differences.notes(stack, current, 1, checks)]
+
+    first, second = notes_for("new")
+    assert (first, "no connections for 300 s" in second) == (differences.IMAGE_HEALTH, True)
+    assert notes_for("new", "plain") == [first, second]
+    assert notes_for("new", "old") == []
+    assert notes_for("new", healthcheck={"disable": True}) == []
+    assert notes_for("new", healthcheck={"start_period": "1m"}) == [differences.HEALTH]

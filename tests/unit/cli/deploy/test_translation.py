@@ -250,7 +250,7 @@ def test_a_health_check_by_name_reaches_its_own_task(url: str, label: str | None
 def test_a_possible_one_shot_service_is_marked() -> None:
     keys = {"a": {}, "b": {"restart": "no"}, "c": {"ports": [{"target": 80}]}}
     stack, _ = stack_of({name: {"command": ["seed"], **each} for name, each in keys.items()})
-    assert [each.may_be_one_shot for each in stack.services] == [True, False, False]
+    assert [each.may_be_one_shot for each in stack.services] == [True, False, True]
 
 
 def test_selected_services_come_with_their_dependencies_and_files() -> None:
