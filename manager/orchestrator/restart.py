@@ -14,6 +14,7 @@ from api.types.mountsharing import is_local_volume, shared_mount
 from api.types.objects import Node, NodeState, Task, TaskState
 from api.types.swarm import RESTART_DELAY_NS, RestartPolicy
 from base.clock import NS
+from base.diskerrors import NO_SPACE
 from manager.cron.schedule import is_labelled
 from manager.labels.exclusive import fenced_at
 from manager.labels.stopdelay import stop_delay_ns
@@ -63,7 +64,7 @@ def should_restart(task: Task, history: Sequence[Task]) -> bool:
         return True
     if policy.condition == "on-failure" and completed:
         return False
-    if not policy.max_attempts:
+    if not policy.max_attempts or _found_no_space(task):
         return True
     window = policy.window or 0
     attempts = [
@@ -73,9 +74,15 @@ def should_restart(task: Task, history: Sequence[Task]) -> bool:
         and other.spec_version == task.spec_version
         and other.status.state in SELF_ENDED
         and not lost_with_node(other)
+        and not _found_no_space(other)
         and (not window or task.status.timestamp - other.status.timestamp < window)
     ]
     return len(attempts) < policy.max_attempts
+
+
+def _found_no_space(task: Task) -> bool:
+    """Its program never started, because another task may have filled the disk. That is no attempt of its own."""
+    return task.status.state is TaskState.REJECTED and NO_SPACE in task.status.err
 
 
 def attempts_to_remember(task: Task) -> int:

@@ -21,8 +21,8 @@ BEHIND = 1000
 CLOCK_MS, CLOCK_BAD_MS = 1_000, 60_000
 LATER = frozenset({"disk", "certificates", "raft", "labels", "mtu", "memory"})
 """Problems that harm nobody yet."""
-FROM_DAEMON = frozenset({"volume-disk", "memory", "pids", "cpu", "slow-disk"})
-"""The daemon's checks of its host that this command does not repeat."""
+FROM_DAEMON = frozenset({"disk", "volume-disk", "memory", "pids", "cpu", "slow-disk"})
+"""The daemon's checks of its host that this command does not repeat. Only the daemon knows who fills the disk."""
 
 
 class Reached(msgspec.Struct, frozen=True):
@@ -90,9 +90,10 @@ def judge(facts: SwarmFacts) -> Iterator[Finding]:
                 "overlay", f"WireGuard does not work here: {facts.check.wireguard_error}", "see shoal wireguard"
             )
         yield from datapath.judge(facts.check.peers)
-        for each in facts.check.findings:
-            if each.check in FROM_DAEMON:
-                yield warning(HOST_CHECKS[each.check].about, each.what, each.hint)
+        for finding in facts.check.findings:
+            if finding.check in FROM_DAEMON:
+                text = f"{finding.what}; {finding.why}" if finding.why else finding.what
+                yield warning(HOST_CHECKS[finding.check].about, text, finding.hint)
     if facts.unkeyed:
         yield warning(
             "secrets",

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import msgspec
 import pytest
+from msgspec.structs import replace
 
 from api.server.convert.swarm import task_view
 from api.types.genericresource import counted
@@ -148,6 +149,13 @@ def test_max_attempts(attempts: int, failures: int, restarts: bool) -> None:
     tasks = [make.task(service, 1, state=S.FAILED, desired=S.SHUTDOWN) for _ in range(failures - 1)]
     tasks.append(make.task(service, 1, state=S.FAILED))
     assert (len(plan(service, tasks).groups[0]) == 2) is restarts
+
+
+def test_rejections_for_a_full_disk_use_up_no_attempts() -> None:
+    service = make.service(task=make.template(restart=RestartPolicy(max_attempts=1)))
+    rejected = [make.task(service, 1, state=S.REJECTED, desired=S.SHUTDOWN) for _ in range(3)]
+    rejected = [replace(task, status=replace(task.status, err="no space left on /var/lib/shoal")) for task in rejected]
+    assert len(plan(service, [*rejected, make.task(service, 1, state=S.FAILED)]).groups[0]) == 2
 
 
 @pytest.mark.promise("services.create.b13", "services.update.b14")

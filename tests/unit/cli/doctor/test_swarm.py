@@ -17,6 +17,7 @@ from api.types.swarm_views import (
     Version,
 )
 from api.types.system import SwarmInfo
+from api.types.usage import HostFinding
 from base.clock import NS
 from cli.host.doctor.findings import Finding, Level
 from cli.host.doctor.swarm import Reached, SwarmFacts, judge
@@ -63,6 +64,12 @@ def bad(facts: SwarmFacts) -> list[Finding]:
 def test_nothing_is_wrong_with_a_swarm_that_is_well() -> None:
     assert bad(WELL) == []
     assert bad(replace(WELL, swarm=SwarmInfo(local_node_state="active"), nodes=[])) == []  # seen from a worker
+
+
+def test_the_largest_users_of_a_full_disk_are_named() -> None:
+    full = HostFinding(check="disk", what="the disk is nearly full", why="the largest users are fill (434MB)")
+    (found,) = bad(replace(WELL, check=replace(CHECK, findings=[full])))
+    assert "fill (434MB)" in str(found)
 
 
 def test_a_host_without_a_swarm_is_well() -> None:
