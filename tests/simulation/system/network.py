@@ -66,9 +66,14 @@ class Network:
         self.loop, self._rng = loop, rng
         self.nodes = {}
         """Their computers, by address."""
+        self.tunnels = {}
+        """The same by their addresses in WireGuard, which passes whatever the network does."""
         self.listeners = {}
         """By address and port: the process, and a function that takes the server's end of a new connection."""
         self.ends = {}
+
+    def node_at(self, address):
+        return self.nodes.get(address) or self.tunnels.get(address)
 
     def latency_s(self, one, other):
         return (one.computer.latency_s + other.computer.latency_s) * (0.5 + self._rng.random())
@@ -92,7 +97,7 @@ class Network:
     def connect(self, address, port):
         """The client's end. If there is no server, it gets CLOSED as late as a real client would learn that."""
         client = current_process()
-        target = client.computer if address == "127.0.0.1" else self.nodes.get(address)
+        target = client.computer if address == "127.0.0.1" else self.node_at(address)
         silent = target is None or not self.passes(client.computer, target)
         server, accept = (None, None) if silent else self.listeners.get((target.address, port), (None, None))
         if server is None or not server.alive:

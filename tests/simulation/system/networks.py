@@ -33,6 +33,8 @@ class Networks:
         }
         if change.complete or change.wireguard is not None:
             before, self.wireguard_plan = self.wireguard_report(), change.wireguard
+            if self.wireguard_plan is not None and self.wireguard_plan.address:
+                self._host.network.tunnels[self.wireguard_plan.address.partition("/")[0]] = self._host
             if self.wireguard_report() != before:
                 self.refresh_description()
         self._world.observer.routes_changed(self._host)
@@ -76,8 +78,8 @@ class Networks:
         """What the probes between nodes find."""
         network = self._host.network
         backends = {task.node for service in self.services.values() for task in service.tasks}
-        others = (network.nodes.get(address) for address in sorted(backends))
-        return [other.address for other in others if other is not None and not network.passes(self._host, other)]
+        others = {address: network.node_at(address) for address in sorted(backends)}
+        return [address for address, other in others.items() if other and not network.passes(self._host, other)]
 
     def network_usage(self):
         return usage.NetworkUsage()

@@ -38,6 +38,7 @@ FOUND_BY_SEARCH = {
         "--seed 3035 --steps change_during_bad_update:1006131356 toggle_drain:482264996 wait:873696570 "
         "rollback:820832261"
     ),
+    "a new host fetches a build through WireGuard": "--seed 4253 --steps wireguard:970825704 replace_worker:103498462",
     "a site that crashes without a quorum": "--seed 4099",
 }
 
