@@ -7,18 +7,24 @@ from __future__ import annotations
 
 import asyncio
 import inspect
+from collections.abc import Callable
+from typing import Any, TypeVar
 
 from lab import wait
+
+T = TypeVar("T")
 
 DEADLINE_S = 120
 
 
-def until(look, *, what="a condition", timeout_s=DEADLINE_S, interval_s=0.05):
+def until(
+    look: Callable[[], T | None], *, what: str = "a condition", timeout_s: float = DEADLINE_S, interval_s: float = 0.05
+) -> T:
     """Calls `look` until it returns something other than None or False, and returns that. Raises LabError."""
     return wait.until(look, timeout_s=timeout_s, what=what, interval_s=interval_s)
 
 
-async def eventually(condition, *, interval_s=0.01):
+async def eventually(condition: Callable[[], Any], *, interval_s: float = 0.01) -> Any:
     """Calls a function or a coroutine function until its result is true, and returns that. Raises TimeoutError."""
     async with asyncio.timeout(DEADLINE_S):
         while True:

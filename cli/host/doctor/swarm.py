@@ -92,8 +92,7 @@ def judge(facts: SwarmFacts) -> Iterator[Finding]:
         yield from datapath.judge(facts.check.peers)
         for finding in facts.check.findings:
             if finding.check in FROM_DAEMON:
-                text = f"{finding.what}; {finding.why}" if finding.why else finding.what
-                yield warning(HOST_CHECKS[finding.check].about, text, finding.hint)
+                yield warning(HOST_CHECKS[finding.check].about, finding.what, finding.hint)
     if facts.unkeyed:
         yield warning(
             "secrets",

@@ -7,7 +7,7 @@ from msgspec import UNSET
 from msgspec.structs import replace
 from msgspec.structs import replace as changed
 
-from api.types.debug import ClockCheck, MemberCheck, NodeCheck
+from api.types.debug import ClockCheck, HostCheck, MemberCheck, NodeCheck
 from api.types.overview import Problem
 from api.types.swarm_views import (
     DescriptionView,
@@ -17,7 +17,6 @@ from api.types.swarm_views import (
     Version,
 )
 from api.types.system import SwarmInfo
-from api.types.usage import HostFinding
 from base.clock import NS
 from cli.host.doctor.findings import Finding, Level
 from cli.host.doctor.swarm import Reached, SwarmFacts, judge
@@ -67,7 +66,7 @@ def test_nothing_is_wrong_with_a_swarm_that_is_well() -> None:
 
 
 def test_the_largest_users_of_a_full_disk_are_named() -> None:
-    full = HostFinding(check="disk", what="the disk is nearly full", why="the largest users are fill (434MB)")
+    full = HostCheck(check="disk", what="the disk is nearly full: the largest users are fill (434MB)", hint="")
     (found,) = bad(replace(WELL, check=replace(CHECK, findings=[full])))
     assert "fill (434MB)" in str(found)
 
