@@ -194,7 +194,7 @@ class Site:
 
 
 def test_new_hosts_become_an_encrypted_site(package, tmp_path):
-    """a needs a password for sudo, b has the package in its apt sources, and c is Debian 12."""
+    """a needs a password for sudo, b has the package in its apt sources, and c is Debian 12 and builds its own."""
     with contextlib.ExitStack() as stack:
         site = Site(stack, tmp_path, c="bookworm")
         laptop, (a, b, c) = site.laptop, ADDRESSES.values()
@@ -206,8 +206,9 @@ def test_new_hosts_become_an_encrypted_site(package, tmp_path):
         assert "Use a terminal, or root" in laptop.shoal(*first, status=1)
         assert "cannot use sudo" in laptop.shoal_with_password("wrong-word", *first, status=1)
         laptop.shoal_with_password(PASSWORD, *first)
-        site.node("add", f"root@{b}", "--manager")
-        site.node("add", f"ann@{c}", "--package", str(package), "--manager")
+        assert "building the package" not in site.node("add", f"root@{b}", "--manager")
+        assert "building the package" in site.node("add", f"ann@{c}", "--manager")
+        assert site.shell("c", "ls /var/cache/shoal").split() == ["build.lock"]
         assert site.shell("c", "systemctl is-enabled docker.service || true").strip() == "masked"
         site.deploy()
 

@@ -206,7 +206,8 @@ class _Addition:
         if not found.has_socket and not found.package:
             if reasons := list(facts.obstacles(found)):
                 raise InvalidArgument(f"cannot add {host.name}, and nothing was changed: {'; '.join(reasons)}")
-            yield f"install {file or 'shoal'} with apt, and HAProxy, rsync, bubblewrap, restic and wg", self._install
+            package = packages.describe(file, host.name, found.architecture)
+            yield f"install {package}, and HAProxy, rsync, bubblewrap, restic and wg", self._install
         elif not found.has_socket:
             yield "start shoald", self._start
         if self.role == "manager" and not found.has_docker and found.has_apt:
@@ -220,8 +221,7 @@ class _Addition:
         return self._client or self._host.daemon
 
     def _install(self) -> None:
-        packages.offer(self._host, self._given.package)
-        packages.install(self._host, self._given.package)
+        packages.Offer(self._host, self._given.package).install()
         self._start()
 
     def _start(self) -> None:

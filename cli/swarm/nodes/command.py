@@ -36,8 +36,8 @@ def _parser() -> Parser:
         "add",
         add,
         "install Shoal on a host, and join it to the swarm or create one",
-        "root@m1.example.com --package shoal.deb",
-        "ubuntu@m2.example.com --package shoal.deb --manager",
+        "root@m1.example.com",
+        "ubuntu@m2.example.com --manager",
     )
     adding.add_argument("destination", metavar="USER@HOST[:PORT]", help="root, or a user who may use sudo")
     adding.add_argument("--manager", action="store_true", help="join as a manager, or promote the node")
@@ -45,11 +45,11 @@ def _parser() -> Parser:
     adding.add_argument("--new-swarm", action="store_true", help="create a swarm even if you already use one")
     adding.add_argument("--no-wireguard", action="store_true", help="leave a new swarm's traffic unencrypted")
     adding.add_argument("--name", default="shoal", help="the docker context for a new swarm (default shoal)")
-    upgrading = command("upgrade", rolling.upgrade, "upgrade Shoal, one node at a time", "--package shoal.deb", "w1")
+    upgrading = command("upgrade", rolling.upgrade, "upgrade Shoal, one node at a time", "w1 w2", "--package shoal.deb")
     rebooting = command("reboot", rolling.reboot, "reboot hosts, one at a time", "w1 w2", "--if-required")
     rebooting.add_argument("--if-required", action="store_true", help="only hosts that have /run/reboot-required")
     for each in (adding, upgrading):
-        each.add_argument("--package", metavar="FILE", help="Shoal's Debian package (default: from the host's apt)")
+        each.add_argument("--package", metavar="FILE", help="a Debian package (default: this client's version)")
     for each in (upgrading, rebooting):
         each.add_argument("nodes", nargs="*", metavar=NODE, help="names or IDs (default: all nodes)")
     removing = command("remove", remove, "drain a node, and take it out of the swarm", "w2")

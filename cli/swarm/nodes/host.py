@@ -11,7 +11,6 @@ import subprocess
 import sys
 import tempfile
 from collections.abc import Sequence
-from pathlib import Path
 from typing import Final, Self
 from urllib.parse import urlsplit
 
@@ -110,16 +109,16 @@ class Host:
         if (done := self._call(["true"])).returncode:
             raise Forbidden(f"{self.user} cannot use sudo on {self.name}: {_last_lines(done)}")
 
-    def run(self, script: str, *arguments: str, what: str, stdin: Path | None = None) -> str:
+    def run(self, script: str, *arguments: str, what: str, stdin: bytes = b"") -> str:
         """The output of a shell script. `what` continues "failed to". Raises Unavailable or Upstream."""
         done = self.attempt(script, *arguments, stdin=stdin)
         if done.returncode:
             raise Upstream(f"failed to {what} on {self.name}: {_last_lines(done)}")
         return done.stdout.decode(errors="replace")
 
-    def attempt(self, script: str, *arguments: str, stdin: Path | None = None) -> subprocess.CompletedProcess[bytes]:
+    def attempt(self, script: str, *arguments: str, stdin: bytes = b"") -> subprocess.CompletedProcess[bytes]:
         """Raises Unavailable if ssh fails."""
-        return self._call(["sh", "-c", _PRELUDE + script, "sh", *arguments], stdin.read_bytes() if stdin else b"")
+        return self._call(["sh", "-c", _PRELUDE + script, "sh", *arguments], stdin)
 
     def _call(self, words: Sequence[str], data: bytes = b"") -> subprocess.CompletedProcess[bytes]:
         command = self._ssh.command_line(shlex.join([*self._sudo, *words]))

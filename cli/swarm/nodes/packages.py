@@ -1,24 +1,38 @@
-"""Installs and upgrades Shoal's Debian package on a host."""
+"""Installs and upgrades Shoal's Debian package on a host.
+
+The package is the file of `--package`, or else the one in the host's apt sources, or else the client's own version. The
+host builds that itself, so the client needs no tools of Debian, and its system and architecture do not matter.
+"""
 
 from __future__ import annotations
 
 import hashlib
+import io
+import re
+import tarfile
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
-from api.errors import InvalidArgument
+import zstandard
+
+from api.errors import InvalidArgument, Upstream
+from cli import output
 from cli.swarm.nodes.host import Host
+from daemon.source import archive, is_complete, package_version
 
 LOG: Final = "/var/log/shoal-install.log"
+BUILD_MB: Final = 1024
+"""The free space that a build needs."""
 _DIRECTORY: Final = "/var/cache/shoal"
 _FILE: Final = f"{_DIRECTORY}/shoal.deb"
+_AR_START: Final = b"!<arch>\ndebian-binary"
+_AR_HEADER_BYTES: Final = 60
+_ARCHITECTURES: Final = {"x86_64": "amd64", "aarch64": "arm64"}
 _UPLOAD: Final = f"""
 install -d -m 755 {_DIRECTORY}
 cat >{_FILE}
 chmod 644 {_FILE}
 echo "$1  {_FILE}" | sha256sum --check --quiet >&2
-dpkg-deb --show --showformat '${{Package}} ${{Version}} ${{Architecture}} ' {_FILE}
-dpkg --print-architecture
 """
 # It goes on if the connection ends. A new host often runs its own upgrade, so apt waits for the lock. That
 # option does not cover the lock of the lists, so their update is repeated. Ubuntu's needrestart would restart unrelated
@@ -40,9 +54,44 @@ update() {{
 if command -v cloud-init; then timeout 300 cloud-init status --wait || true; fi
 candidate() {{ apt-cache policy "$1" | sed -n 's/^ *Candidate: \\([0-9]\\)/\\1/p'; }}
 """
+# The candidate alone does not tell: an installed package is one too, also if no source has it. A source that fails
+# matters here only if Shoal comes from apt.
 _CANDIDATE: Final = f"""{_APT}
-update
-candidate shoal >&3
+if update; then updated=true; else updated=false; fi
+if apt-cache madison shoal | grep -q ' Packages$'; then
+    $updated
+    candidate shoal >&3
+fi
+"""
+# The build of an interrupted command may still run, so it takes a lock. It avoids /tmp, which may be in memory, and it
+# yields the CPU and the memory to the host's services.
+_BUILD: Final = f"""
+umask 022
+install -d -m 755 {_DIRECTORY}
+exec 9>{_DIRECTORY}/build.lock
+flock 9
+work={_DIRECTORY}/build
+rm -rf $work
+free=$(df -Pk {_DIRECTORY} | awk 'NR == 2 {{ print int($4 / 1024) }}')
+if [ "$free" -lt {BUILD_MB} ]; then
+    echo "{_DIRECTORY} has $free MiB free, but the build needs {BUILD_MB}" >&2
+    exit 1
+fi
+mkdir -p $work/source $work/tmp
+tar -C $work/source -xzm --no-same-owner
+{_APT}
+trap '[ $? = 0 ] || tail -n 12 {LOG} >&4; rm -rf $work' EXIT
+dpkg --configure -a 9>&- || true
+add python3-venv ca-certificates 9>&-
+renice -n 10 -p $$ || true
+echo 1000 >/proc/self/oom_score_adj || true
+cd $work/source
+export TMPDIR=$work/tmp PIP_CACHE_DIR=$work/cache
+python3 -m venv $work/venv
+$work/venv/bin/python -m pip install --quiet --disable-pip-version-check --no-compile --only-binary=:all: \\
+    --require-hashes -r requirements/build.txt -r requirements/run.txt
+script/package --venv $work/venv
+mv dist/shoal_*.deb {_FILE}
 """
 _INSTALL: Final = f"""{_APT}
 dpkg --configure -a || true
@@ -61,35 +110,86 @@ fi
 """
 
 
-def checked_file(path: str) -> Path:
+class PackageFile(NamedTuple):
+    """The value of `--package`."""
+
+    path: Path
+    version: str
+    architecture: str
+
+
+def checked_file(path: str) -> PackageFile:
     """Raises InvalidArgument."""
     try:
-        with open(path, "rb") as file:
-            if file.read(21) == b"!<arch>\ndebian-binary":
-                return Path(path)
+        fields = _control_fields(Path(path))
+        name, version, architecture = fields["Package"], fields["Version"], fields["Architecture"]
     except OSError as error:
-        raise InvalidArgument(f"cannot read the package {path}: {error.strerror}") from None
-    raise InvalidArgument(f"{path} is not a Debian package: script/package builds one")
-
-
-def offer(host: Host, file: Path | None) -> str:
-    """Copies the file to the host, or updates apt's lists. Returns the version that `install` would install."""
-    if file is None:
-        if version := host.run(_CANDIDATE, what="update apt's lists").strip():
-            return version
-        raise InvalidArgument(f"apt on {host.name} has no package shoal: pass --package FILE")
-    digest = hashlib.sha256(file.read_bytes()).hexdigest()
-    name, version, built_for, needed = host.run(_UPLOAD, digest, what="copy the package", stdin=file).split()[-4:]
+        raise InvalidArgument(f"cannot read the package {path}: {error.strerror or error}") from None
+    except (ValueError, KeyError, EOFError, tarfile.TarError, zstandard.ZstdError):
+        raise InvalidArgument(f"{path} is not a Debian package: script/package builds one") from None
     if name != "shoal":
-        raise InvalidArgument(f"{file} is the package {name}, not shoal")
-    if built_for != needed:
-        raise InvalidArgument(f"{file} is for {built_for}, but {host.name} needs a package for {needed}")
-    return version
+        raise InvalidArgument(f"{path} is the package {name}, not shoal")
+    return PackageFile(Path(path), version, architecture)
 
 
-def install(host: Host, file: Path | None) -> None:
-    """After `offer`. The package starts or restarts the daemon."""
-    host.run(_INSTALL, _FILE if file else "shoal", what=f"install Shoal (see {LOG})")
+def _control_fields(path: Path) -> dict[str, str]:
+    """A package is an ar file, whose second member is a tar file with these fields: see deb(5)."""
+    with path.open("rb") as file:
+        if file.read(len(_AR_START)) != _AR_START:
+            raise ValueError("not an ar file")
+        file.seek(len(b"!<arch>\n") + _AR_HEADER_BYTES + len(b"2.0\n"))
+        header = file.read(_AR_HEADER_BYTES)
+        member = file.read(int(header[48:58]))
+    if header.startswith(b"control.tar.zst"):
+        member = zstandard.ZstdDecompressor().decompressobj().decompress(member)
+    with tarfile.open(fileobj=io.BytesIO(member)) as tar:
+        control = tar.extractfile("./control")
+        text = control.read().decode() if control else ""
+    return dict(re.findall(r"^(\S+): *(.*)$", text, re.MULTILINE))
+
+
+def describe(file: PackageFile | None, host_name: str, architecture: str) -> str:
+    """What a host will get, for a plan. `architecture`: as dpkg or uname names it. Raises InvalidArgument."""
+    if file is None:
+        return f"Shoal {package_version()} (or the version in its apt sources, if they have one)"
+    needed = _ARCHITECTURES.get(architecture, architecture)
+    if needed and file.architecture != needed:
+        raise InvalidArgument(
+            f"{file.path} is for {file.architecture}, but {host_name} needs a package for {needed}. "
+            "Without --package, each host builds its own"
+        )
+    return str(file.path)
+
+
+class Offer:
+    """The package that a host can get. Without a file, the constructor updates apt's lists."""
+
+    def __init__(self, host: Host, file: PackageFile | None) -> None:
+        self._host, self._file = host, file
+        self._in_apt = "" if file else host.run(_CANDIDATE, what="update apt's lists").strip()
+        self.version = file.version if file else self._in_apt or package_version()
+        self.has_changes = file is None and not self._in_apt and self.version.endswith(".dirty")
+        """The client's clone has uncommitted changes, so an installed package of the same version may differ."""
+
+    def install(self) -> None:
+        """The package starts or restarts the daemon."""
+        if self._file is not None:
+            content = self._file.path.read_bytes()
+            self._host.run(_UPLOAD, hashlib.sha256(content).hexdigest(), what="copy the package", stdin=content)
+        elif not self._in_apt:
+            self._build()
+        options = ["--reinstall"] if self.has_changes else []
+        self._host.run(_INSTALL, *options, "shoal" if self._in_apt else _FILE, what=f"install Shoal (see {LOG})")
+
+    def _build(self) -> None:
+        if not is_complete():
+            raise InvalidArgument("this installation of shoal lacks parts of its source: pass --package FILE")
+        output.note(f"  building the package on {self._host.name}, which can take a few minutes")
+        try:
+            self._host.run(_BUILD, what=f"build Shoal's package (see {LOG})", stdin=archive())
+        except Upstream as error:
+            hint = "The host has to reach its apt sources and PyPI. If it cannot, pass --package FILE"
+            raise Upstream(f"{error.message}\n{hint}") from None
 
 
 def install_docker_cli(host: Host) -> None:

@@ -26,7 +26,8 @@ _MARKER: Final = "/run/shoal-reboot"
 def upgrade(given: argparse.Namespace) -> str:
     def plan(state: State, node: NodeView) -> str:
         version = node.description.engine.engine_version
-        return f"upgrade {name_of(node)} from {version} to {given.package or 'the newest package in apt'}"
+        package = packages.describe(given.package, name_of(node), node.description.platform.architecture)
+        return f"upgrade {name_of(node)} from {version} to {package}"
 
     return _roll(given, plan, _Turn.upgrade, "upgraded")
 
@@ -96,15 +97,16 @@ class _Turn:
             raise InvalidArgument(
                 "Shoal's package is not completely installed. Run dpkg --configure -a, or upgrade by hand"
             )
-        version = packages.offer(self._host, self._given.package)
-        if version == installed and is_build_of(version, self._info().shoal_version):
+        offer = packages.Offer(self._host, self._given.package)
+        version = offer.version
+        if version == installed and not offer.has_changes and is_build_of(version, self._info().shoal_version):
             output.say(f"{self._name}: already has {version}")
             return False
         if self._host.attempt('dpkg --compare-versions "$1" lt "$2"', version, installed).returncode == 0:
             raise InvalidArgument(f"{version} is older than its {installed}. See docs/installing.md for downgrades")
         output.note(f"{self._name}: installing {version}")
-        packages.install(self._host, self._given.package)
-        if version == installed:
+        offer.install()
+        if version == installed and not offer.has_changes:
             self._host.run("systemctl restart shoald.service", what="restart shoald")
         self._await_health()
         running = self._info().shoal_version

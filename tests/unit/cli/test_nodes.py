@@ -168,7 +168,7 @@ def test_the_update_of_apt_s_lists_waits_for_their_lock(tmp_path):
     busy = "E: Could not get lock /var/lib/apt/lists/lock"
     programs = {
         "apt-get": f'[ -e {tmp_path}/tried ] && exit; : >{tmp_path}/tried; echo "{busy}" >&2; exit 100',
-        "apt-cache": "echo '  Candidate: 1.2'",
+        "apt-cache": "echo '  Candidate: 1.2'; echo 'shoal | 1.2 | file:/srv ./ Packages'",
         "sleep": ":",
         "cloud-init": ":",
     }
@@ -178,3 +178,36 @@ def test_the_update_of_apt_s_lists_waits_for_their_lock(tmp_path):
     script = packages._CANDIDATE.replace(packages.LOG, str(tmp_path / "log"))
     done = subprocess.run(["sh", "-euc", script], env={"PATH": f"{tmp_path}:/usr/bin:/bin"}, capture_output=True)
     assert (done.returncode, done.stdout) == (0, b"1.2\n")
+
+    # A package that is only installed is apt's candidate too.
+    (tmp_path / "apt-cache").write_text("#!/bin/sh\n[ $1 = madison ] || echo '  Candidate: 1.2'\n")
+    done = subprocess.run(["sh", "-euc", script], env={"PATH": f"{tmp_path}:/usr/bin:/bin"}, capture_output=True)
+    assert (done.returncode, done.stdout) == (0, b"")
+
+
+def package_file(directory, compression="zstd", name="shoal"):
+    (directory / "tree/DEBIAN").mkdir(parents=True, mode=0o755)
+    fields = f"Package: {name}\nVersion: 1.2+3\nArchitecture: arm64\nMaintainer: a\nDescription: b\n c: d\n"
+    (directory / "tree/DEBIAN/control").write_text(fields)
+    subprocess.run(["dpkg-deb", f"-Z{compression}", "--build", directory / "tree", directory / "a.deb"], check=True)
+    return directory / "a.deb"
+
+
+@pytest.mark.parametrize("compression", ["zstd", "xz", "gzip", "none"])
+def test_the_plan_refuses_a_package_for_another_architecture(tmp_path, compression):
+    file = packages.checked_file(str(package_file(tmp_path, compression)))
+    assert file.version == "1.2+3"
+    assert packages.describe(file, "w1", "aarch64") == packages.describe(file, "w1", "arm64") == str(file.path)
+    with pytest.raises(InvalidArgument, match="is for arm64, but w1 needs a package for amd64"):
+        packages.describe(file, "w1", "x86_64")
+
+
+def test_other_and_damaged_packages_are_refused(tmp_path):
+    path = package_file(tmp_path, name="other")
+    with pytest.raises(InvalidArgument, match="is the package other"):
+        packages.checked_file(str(path))
+    content = path.read_bytes()
+    for size in (0, 30, 100, 150):
+        path.write_bytes(content[:size])
+        with pytest.raises(InvalidArgument, match="is not a Debian package"):
+            packages.checked_file(str(path))

@@ -17,7 +17,8 @@ from daemon import VERSION, version
 from lab.paths import ROOT
 
 pytestmark = pytest.mark.skipif(not shutil.which("git"), reason="needs git")
-FILES = ("setup.py", "pyproject.toml", "README.md", ".gitattributes", "daemon/__init__.py", "daemon/version.py")
+FILES = ("setup.py", "pyproject.toml", "README.md", ".gitattributes")
+FILES += ("daemon/__init__.py", "daemon/source.py", "daemon/version.py")
 NOON = "2026-12-26T12:00:00Z"
 
 

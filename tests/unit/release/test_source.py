@@ -1,0 +1,49 @@
+"""A client that pip has installed can give a host the same source as the clone that it came from."""
+
+from __future__ import annotations
+
+import io
+import subprocess
+import sys
+import tarfile
+import zipfile
+
+import pytest
+
+from daemon import source
+from lab.paths import ROOT
+
+
+def files(archive):
+    with tarfile.open(fileobj=io.BytesIO(archive)) as tar:
+        return {entry.name: (entry.mode, tar.extractfile(entry).read()) for entry in tar}
+
+
+def python(directory, code):
+    return subprocess.run([sys.executable, "-c", code], cwd=directory, capture_output=True, check=True).stdout
+
+
+def unpack(archive, directory):
+    subprocess.run(["tar", "-xz", "-C", directory], input=archive, check=True)
+
+
+@pytest.mark.timeout(300)
+def test_a_wheel_from_a_source_distribution_has_the_source_of_the_clone(tmp_path):
+    archive = source.archive()
+    expected = files(archive)
+    assert expected["script/package"][0] == 0o755
+    assert not [name for name in expected if "__pycache__" in name or name.startswith("tests")]
+
+    unpack(archive, tmp_path)
+    (tmp_path / "MANIFEST.in").write_text((ROOT / "MANIFEST.in").read_text())
+    python(tmp_path, "from setuptools import build_meta; build_meta.build_sdist('dist')")
+    (sdist,) = (tmp_path / "dist").iterdir()
+    unpack(sdist.read_bytes(), tmp_path / "dist")
+    tree = sdist.with_name(sdist.name.removesuffix(".tar.gz"))
+    python(tree, "from setuptools import build_meta; build_meta.build_wheel('dist')")
+    with zipfile.ZipFile(next((tree / "dist").iterdir())) as wheel:
+        wheel.extractall(tmp_path / "installed")
+
+    assert source.is_complete(tmp_path / "installed")
+    assert files(source.archive(tmp_path / "installed")) == expected
+    assert source.package_version(tmp_path / "installed") == source.package_version(tmp_path)
