@@ -100,6 +100,9 @@ class ControlBackend(Protocol):
         """Raises Conflict unless a canary waits."""
         ...
 
+    async def program_warnings(self, spec: ServiceSpec) -> list[str]:
+        """About labels that need a program on the managers."""
+
     def warnings(self, spec: ServiceSpec) -> list[str]:
         """About labels of an accepted spec."""
         ...

@@ -22,6 +22,7 @@ from api.types.servicestatus import ServiceReport
 from api.types.swarm import NetworkSpec, NodeSpec, ServiceSpec, SwarmSpec
 from api.types.tunnel import TunnelStream
 from api.types.wireguard import WireGuardChange, WireGuardStatus
+from api.wire import httplabels
 from ca.rotation import signers, waiting_for
 from manager import operations as ops
 from manager.controlapi import secrets
@@ -31,6 +32,7 @@ from manager.controlapi.lookup import Filters, find_node, find_service, find_tas
 from manager.controlapi.networks import find_network
 from manager.controlapi.pendingreasons import waiting
 from manager.cron.runs import next_run
+from manager.httpproxy import dnssettings, legoprogram
 from manager.httpproxy.checks import warnings as route_warnings
 from manager.labels import follow, revisions
 from manager.labels import names as label_names
@@ -236,6 +238,18 @@ class Control:
             *route_warnings(spec),
             *follow.warnings(self._store.view(), spec),
         ]
+
+    async def program_warnings(self, spec: ServiceSpec) -> list[str]:
+        """About labels that this manager's lego cannot serve. No error, because lego can be installed later."""
+        found = []
+        for secret in sorted({httplabels.dns_secret(route.tls) for route in httplabels.routes(spec.labels)} - {""}):
+            try:
+                settings = dnssettings.named(self._store.view(), secret)
+            except ValueError:  # the checks of the spec report that
+                continue
+            if obstacle := await legoprogram.obstacle(settings):
+                found.append(f"label {httplabels.TLS}=dns:{secret}: {obstacle}")
+        return found
 
     async def service_reports(self, ref: str = "") -> list[ServiceReport]:
         """Of one service, or of all by name."""

@@ -1,4 +1,4 @@
-"""Gets a certificate by the DNS-01 challenge, through the distribution's `lego` and its DNS providers.
+"""Gets a certificate by the DNS-01 challenge, through `lego` 4 or 5 and its DNS providers.
 
 lego runs as an unprivileged user, in a directory in memory. It gets the swarm's account key and a signing request, so
 it never sees the certificate's key.
@@ -7,28 +7,32 @@ it never sees the certificate's key.
 from __future__ import annotations
 
 import asyncio
+import contextlib
+import json
 import os
 import re
 import shutil
 import subprocess
 import tempfile
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 from urllib.parse import urlsplit
 
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 
 from api.types.httpproxy import HttpConfig
 from base.unprivileged import User
-from manager.httpproxy import x509
-from manager.httpproxy.acmeclient import AcmeError
+from manager.httpproxy import legoprogram, x509
+from manager.httpproxy.acmeclient import AcmeClient, AcmeError
 from manager.httpproxy.dnssettings import DnsSettings
+from manager.httpproxy.legoprogram import MEMORY
 
 RUN_S: Final = 3600.0
 """Some providers take half an hour to publish a record."""
-MEMORY: Final = "/dev/shm"
 _PROXIES: Final = ("HTTP_PROXY", "HTTPS_PROXY", "NO_PROXY", "http_proxy", "https_proxy", "no_proxy")
 _LOG_LINE: Final = re.compile(r"^\d{4}/\d\d/\d\d \d\d:\d\d:\d\d ", re.MULTILINE)
+_COLOR: Final = re.compile(r"\x1b\[[0-9;]*m")
+_ERROR_OF_5: Final = re.compile(r'\bERROR\b.*? error=(".*")')
 _CREDENTIAL_CHARACTERS_MIN: Final = 6
 
 
@@ -36,42 +40,73 @@ async def obtain(config: HttpConfig, settings: DnsSettings, request_pem: bytes) 
     """Returns the chain. Raises AcmeError."""
     program = shutil.which("lego")
     if program is None:
-        raise AcmeError("lego is not installed. Install it on every manager: apt install lego", refused=False)
+        raise AcmeError(legoprogram.MISSING, refused=False)
     if not config.acme.email or "/" in config.acme.email:  # lego uses it as a file name
         raise AcmeError("lego needs a contact address: shoal http set --acme-email ADDRESS", refused=False)
+    try:
+        return await _order(program, config, settings, request_pem)
+    except legoprogram.LegoFailed as error:
+        raise AcmeError(str(error), refused=False) from None
+    except subprocess.TimeoutExpired as error:
+        raise AcmeError(f"lego did not finish within {error.timeout:g} s", refused=error.timeout >= RUN_S) from None
+
+
+async def _order(program: str, config: HttpConfig, settings: DnsSettings, request_pem: bytes) -> bytes:
+    is_4 = await legoprogram.is_version_4(program)
+    variables = dict(settings.variables)
+    if not is_4:
+        for name in legoprogram.withheld(settings):
+            del variables[name]
+        # Version 5 only looks up the account of a key that it is given, so the account has to exist.
+        with contextlib.closing(AcmeClient(config.acme, config.acme_key_pem)) as client:
+            await asyncio.to_thread(client.log_in)
     with tempfile.TemporaryDirectory(prefix="shoal-lego-", dir=MEMORY) as temporary:
         directory = Path(temporary)
-        _write_files(directory, config, request_pem)
-        environment = {name: os.environ[name] for name in _PROXIES if name in os.environ} | settings.variables
-        environment |= {"PATH": os.defpath, "HOME": temporary}
+        _write_files(directory, config, request_pem, is_4=is_4)
+        environment = {name: os.environ[name] for name in _PROXIES if name in os.environ} | variables
+        environment["HOME"] = temporary
         if config.acme.ca_pem:
             environment["LEGO_CA_CERTIFICATES"] = str(directory / "roots.pem")
-        argv = [
-            *(program, "--accept-tos", f"--server={config.acme.directory}", f"--email={config.acme.email}"),
-            *(f"--path={directory}", f"--csr={directory / 'request.pem'}", f"--dns={settings.provider}"),
-            *(f"--dns.resolvers={each}" for each in settings.resolvers),
-            *(() if settings.checks_propagation else ("--dns.disable-cp",)),
-            "run",
-        ]
-        output = await _run(argv, environment)
+        argv = [program, *_arguments(directory, config, settings, is_4=is_4)]
+        output = await legoprogram.run(argv, environment, RUN_S)
         if chain_pem := _read_chain(directory):
             return chain_pem
     raise AcmeError(f"lego: {_reason(output, settings)}", refused="Could not create client" not in output)
 
 
-def _write_files(directory: Path, config: HttpConfig, request_pem: bytes) -> None:
-    """With a key and no account file, lego registers the key, and the CA returns the existing account."""
+def _arguments(directory: Path, config: HttpConfig, settings: DnsSettings, *, is_4: bool) -> list[str]:
+    flags = [
+        *("--accept-tos", f"--server={config.acme.directory}", f"--email={config.acme.email}"),
+        *(f"--path={directory}", f"--csr={directory / 'request.pem'}", f"--dns={settings.provider}"),
+        *(f"--dns.resolvers={resolver}" for resolver in settings.resolvers),
+    ]
+    if not settings.checks_propagation:
+        flags.append("--dns.disable-cp" if is_4 else "--dns.propagation.disable-ans")
+    if is_4:
+        return [*flags, "run"]
+    # Version 4 does not wait for the resolvers either. They may have cached the record's absence for an hour.
+    return ["run", *flags, "--dns.propagation.disable-rns"]
+
+
+def _write_files(directory: Path, config: HttpConfig, request_pem: bytes, *, is_4: bool) -> None:
+    """With a key and no account file, version 4 registers the key, and the CA returns the existing account. Version 5
+    would replace that key, so it gets an account file without a registration."""
     email, server = config.acme.email, urlsplit(config.acme.directory).netloc.replace(":", "_")
-    keys = directory / "accounts" / server / email / "keys"
+    account = directory / "accounts" / server / email
+    keys = account / "keys" if is_4 else account
     keys.mkdir(parents=True)
+    if not is_4:
+        fields = {"id": email, "email": email, "keyType": "EC256", "server": config.acme.directory}
+        (account / "account.json").write_text(json.dumps(fields))
     key = x509.load_key(config.acme_key_pem)
     (keys / f"{email}.key").write_bytes(
         key.private_bytes(Encoding.PEM, PrivateFormat.TraditionalOpenSSL, NoEncryption())
     )
     (directory / "request.pem").write_bytes(request_pem)
     (directory / "roots.pem").write_bytes(config.acme.ca_pem)
-    for path in (*directory.rglob("*"), directory) if os.geteuid() == 0 else ():
-        os.chown(path, User.LEGO, User.LEGO)
+    if os.geteuid() == 0:
+        for path in (*directory.rglob("*"), directory):
+            os.chown(path, User.LEGO, User.LEGO)
 
 
 def _read_chain(directory: Path) -> bytes:
@@ -79,32 +114,15 @@ def _read_chain(directory: Path) -> bytes:
     return next((path.read_bytes() for path in found if not path.is_symlink()), b"")
 
 
-async def _run(argv: list[str], environment: dict[str, str]) -> str:
-    """Returns its output."""
-    user: dict[str, Any] = {"user": User.LEGO, "group": User.LEGO, "extra_groups": []} if os.geteuid() == 0 else {}
-    with tempfile.TemporaryFile(dir=MEMORY) as output:
-        try:
-            # uvloop's subprocesses cannot change the user.
-            process = subprocess.Popen(  # noqa: ASYNC220
-                argv, env=environment, cwd="/", stdin=subprocess.DEVNULL, stdout=output, stderr=output, **user
-            )
-        except OSError as error:
-            raise AcmeError(f"cannot run {argv[0]}: {error.strerror}", refused=False) from None
-        try:
-            await asyncio.to_thread(process.wait, RUN_S)
-        except subprocess.TimeoutExpired:
-            raise AcmeError(f"lego did not finish within {RUN_S:g} s", refused=True) from None
-        finally:
-            process.kill()
-            await asyncio.to_thread(process.wait)
-        output.seek(0)
-        return output.read().decode(errors="replace")
-
-
 def _reason(output: str, settings: DnsSettings) -> str:
     """The last message. A provider may quote its credentials in it."""
-    reason = _LOG_LINE.split(output)[-1]
+    reason = _LOG_LINE.split(_COLOR.sub("", output))[-1]
+    if quoted := _ERROR_OF_5.findall(reason):
+        reason = quoted[-1]
+        with contextlib.suppress(ValueError):  # Go has a few escapes that JSON lacks
+            reason = json.loads(reason)
     for name, value in sorted(settings.variables.items(), key=lambda item: -len(item[1])):
         if len(value) >= _CREDENTIAL_CHARACTERS_MIN:
-            reason = reason.replace(value, f"${name}")
+            escaped = json.dumps(value, ensure_ascii=False)[1:-1]
+            reason = reason.replace(escaped, f"${name}").replace(value, f"${name}")
     return reason

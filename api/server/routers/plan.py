@@ -90,7 +90,7 @@ class _Planner:
             after = await sandbox.get_service(change.ref)
             result.before, result.after, result.effect = before.spec, after.spec, sandbox.effect(before, after)
         result.no_node = sandbox.why_no_node(spec)
-        result.warnings = warnings_of(sandbox, spec, warnings) or []
+        result.warnings = await warnings_of(sandbox, spec, warnings) or []
 
     async def _dependency(self, kind: Kind, change: PlannedChange, result: PlannedResult) -> None:
         sandbox = self._sandbox

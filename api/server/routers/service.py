@@ -43,8 +43,9 @@ def _auth(request: web.Request) -> str:
         return ""
 
 
-def warnings_of(control: ControlBackend, spec: ServiceSpec, more: Sequence[str] = ()) -> list[str] | None:
-    return [*filter(None, [start_first_warning(spec)]), *control.warnings(spec), *more] or None
+async def warnings_of(control: ControlBackend, spec: ServiceSpec, more: Sequence[str] = ()) -> list[str] | None:
+    of_labels = [*control.warnings(spec), *await control.program_warnings(spec)]
+    return [*filter(None, [start_first_warning(spec)]), *of_labels, *more] or None
 
 
 def _rollback_warnings(before: Service, restored: ServiceSpec) -> list[str] | None:
@@ -80,7 +81,8 @@ def routes(backend: ClusterBackend, images: ImagePinner) -> list[Route]:
         spec, warnings = await images.pin(spec, None, auth, local=flag(request, "localImage"))
         service_id = await control.create_service(spec, auth)
         await images.stored(spec)
-        return reply(request, ServiceCreated(id=service_id, warnings=warnings_of(control, spec, warnings)), status=201)
+        created = ServiceCreated(id=service_id, warnings=await warnings_of(control, spec, warnings))
+        return reply(request, created, status=201)
 
     async def inspect(request: web.Request) -> web.StreamResponse:
         control = backend.control()
@@ -137,7 +139,7 @@ def routes(backend: ClusterBackend, images: ImagePinner) -> list[Route]:
             if back:
                 restored = await control.get_service(before.id)
                 return reply(request, ServiceUpdated(warnings=_rollback_warnings(before, restored.spec)))
-            return reply(request, ServiceUpdated(warnings=warnings_of(control, spec, warnings)))
+            return reply(request, ServiceUpdated(warnings=await warnings_of(control, spec, warnings)))
         return empty(200)
 
     async def promote(request: web.Request) -> web.StreamResponse:

@@ -24,9 +24,9 @@ from api.types.secret import DependencySpec, Secret
 from api.types.swarm import ServiceSpec
 from base.clock import SystemClock
 from base.supervise import alongside
-from lab.paths import HTTP_TOOLS
+from lab.paths import HTTP_TOOLS, ROOT
 from manager import operations as ops
-from manager.httpproxy import lego, x509
+from manager.httpproxy import dnssettings, lego, legoprogram, x509
 from manager.httpproxy.loop import CertificateLoop
 from manager.httpproxy.report import service_problems
 from manager.httpproxy.settings import HttpSettings
@@ -45,6 +45,7 @@ DNS_RESOLVERS=127.0.0.1:8053
 DNS_PROPAGATION_CHECK=false
 HTTPREQ_ENDPOINT=http://127.0.0.1:8080
 HTTPREQ_POLLING_INTERVAL=1
+LEGO_DEPLOY_HOOK=/bin/false
 HTTPREQ_USERNAME=ann
 HTTPREQ_PASSWORD={}
 """
@@ -90,12 +91,16 @@ async def servers(directory: Path) -> AsyncIterator[bytes]:
         yield ca
 
 
-@pytest.fixture
-def programs() -> Iterator[str]:
+@pytest.fixture(params=[4, 5])
+def programs(request) -> Iterator[str]:
     """A directory with lego that its user can enter, unlike a clone under /root."""
     with tempfile.TemporaryDirectory() as directory:
         Path(directory).chmod(0o755)
         shutil.copy(HTTP_TOOLS.parent / "usr/bin/lego", directory)
+        if request.param == 5:
+            Path(directory, "lego").rename(Path(directory, "lego4"))
+            shutil.copyfile(ROOT / "tests/support/lego5.py", Path(directory, "lego"))
+            Path(directory, "lego").chmod(0o755)
         yield directory
 
 
@@ -154,3 +159,27 @@ def test_a_wildcard_is_issued_and_renewed_and_each_failure_has_its_reason(
     log = (tmp_path / "log").read_text()
     assert (log.count("Issued certificate serial"), log.count("accounts in memory")) == (2, 1)
     assert not list(Path(lego.MEMORY).glob("shoal-lego-*"))
+
+
+@pytest.mark.parametrize(
+    ("secret", "expected"),
+    [
+        ("DNS_PROVIDER=digitalocean\nDO_AUTH_TOKEN=hidden", ""),
+        ("DNS_PROVIDER=route53", ""),
+        ("DNS_PROVIDER=cloudfare\nCF_DNS_API_TOKEN=hidden", "has no DNS provider cloudfare"),
+        ("DNS_PROVIDER=hetzner\nHETZNER_API_TOKEN=hidden", "lists none of the secret's variables"),
+    ],
+)
+async def test_the_provider_is_checked(programs, monkeypatch, secret, expected):
+    monkeypatch.setenv("PATH", programs)
+    found = await legoprogram.obstacle(dnssettings.read(secret.encode()))
+    assert expected in found
+    assert bool(found) == bool(expected), found
+    assert "hidden" not in found
+
+
+async def test_a_provider_that_debian_leaves_out_and_withheld_variables_are_named(programs, monkeypatch):
+    monkeypatch.setenv("PATH", programs)
+    found = await legoprogram.obstacle(dnssettings.read(b"DNS_PROVIDER=cloudflare\nLEGO_PRE_HOOK=id"))
+    is_5 = Path(programs, "lego4").exists()
+    assert ("does not get these variables: LEGO_PRE_HOOK" if is_5 else "has no DNS provider cloudflare") in found

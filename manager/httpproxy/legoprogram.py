@@ -1,0 +1,97 @@
+"""Runs this manager's `lego` as an unprivileged user, and finds out what it supports."""
+
+from __future__ import annotations
+
+import asyncio
+import mmap
+import os
+import shutil
+import subprocess
+import tempfile
+from collections.abc import Mapping, Sequence
+from typing import Any, Final
+
+from base.unprivileged import User
+from manager.httpproxy.dnssettings import DnsSettings
+
+MEMORY: Final = "/dev/shm"
+HELP_S: Final = 10.0
+INSTALL: Final = "Put a release from https://github.com/go-acme/lego/releases into /usr/local/bin on every manager"
+MISSING: Final = f"lego is not installed. {INSTALL}, or for some providers: apt install lego"
+_PROVIDER_PACKAGES: Final = b"/providers/dns/"
+_SAFE_SETTINGS: Final = ("LEGO_DISABLE_CNAME_SUPPORT", "LEGO_EXPERIMENTAL_DNS_TCP_ONLY", "LEGO_DNS_TIMEOUT")
+
+
+class LegoFailed(Exception):
+    """It could not be started."""
+
+
+async def run(argv: Sequence[str], environment: Mapping[str, str], timeout_s: float) -> str:
+    """Returns its output. Raises LegoFailed, subprocess.TimeoutExpired."""
+    user: dict[str, Any] = {"user": User.LEGO, "group": User.LEGO, "extra_groups": []} if os.geteuid() == 0 else {}
+    environment = {**environment, "PATH": os.defpath}
+    with tempfile.TemporaryFile(dir=MEMORY) as output:
+        try:
+            # uvloop's subprocesses cannot change the user.
+            process = subprocess.Popen(  # noqa: ASYNC220
+                argv, env=environment, cwd="/", stdin=subprocess.DEVNULL, stdout=output, stderr=output, **user
+            )
+        except OSError as error:
+            raise LegoFailed(f"cannot run {argv[0]}: {error.strerror}") from None
+        try:
+            await asyncio.to_thread(process.wait, timeout_s)
+        finally:
+            process.kill()
+            await asyncio.to_thread(process.wait)
+        output.seek(0)
+        return output.read().decode(errors="replace")
+
+
+async def is_version_4(program: str) -> bool:
+    """Version 5 has moved the flags to the commands. Debian's builds print no version number. Raises as `run`."""
+    return "--accept-tos" in await run([program, "--help"], {}, HELP_S)
+
+
+def withheld(settings: DnsSettings) -> list[str]:
+    """The variables that version 5 must not get. It reads each of its flags from one, also those for hooks, so a
+    secret could run programs on the manager."""
+    return [name for name in settings.variables if name.startswith("LEGO_") and name not in _SAFE_SETTINGS]
+
+
+async def obstacle(settings: DnsSettings) -> str:
+    """What is wrong with these settings for this manager's lego; empty if nothing is known."""
+    program = shutil.which("lego")
+    if program is None:
+        return MISSING
+    try:
+        is_4 = await is_version_4(program)
+        # Version 4 creates its directory for every command, unless it exists.
+        flags = ["--path=/"] if is_4 else []
+        help_text = await run([program, *flags, "dnshelp", "-c", settings.provider], {}, HELP_S)
+        is_left_out = is_4 and await asyncio.to_thread(_is_left_out, program, settings.provider)
+    except (LegoFailed, subprocess.TimeoutExpired, OSError) as error:
+        return f"cannot check lego: {error}"
+    if is_left_out or "is not yet supported" in help_text:
+        return f"{program} has no DNS provider {settings.provider}. Check the name. {INSTALL}"
+    if "Configuration for" not in help_text:
+        return f"cannot check lego: its help for {settings.provider} is {help_text.strip()[:200]!r}"
+    # Providers accept some names that their help omits, so a single known one is enough.
+    own = [name for name in settings.variables if not name.startswith("LEGO_")]
+    if own and not any(f'"{name}"' in help_text for name in own):
+        return (
+            f"{program} lists none of the secret's variables for {settings.provider}. "
+            f"See lego dnshelp -c {settings.provider}, or use a newer lego"
+        )
+    if not is_4 and withheld(settings):
+        return f"lego does not get these variables: {', '.join(withheld(settings))}"
+    return ""
+
+
+def _is_left_out(program: str, provider: str) -> bool:
+    """Debian builds lego without many providers, but keeps their help. A Go program names the packages in it."""
+    with open(program, "rb") as file:
+        if file.read(4) != b"\x7fELF":
+            return False
+        with mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ) as content:
+            package = _PROVIDER_PACKAGES + provider.replace("-", "").encode()
+            return content.find(_PROVIDER_PACKAGES) >= 0 and content.find(package + b".") < 0
