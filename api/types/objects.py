@@ -101,6 +101,8 @@ class NodeDescription(Record, frozen=True, kw_only=True):
     """The node's level of specs (api.types.levels)."""
     data_path_addr: str = ""
     """The node's address for overlay traffic, if different from its other address."""
+    advertised_host: str = ""
+    """Where the other managers would connect to it as a manager; empty from earlier releases."""
     generic_resources: list[GenericResource] = []
     service_options: bool = False
     """Whether services may have options of `docker run` here (api.wire.runoptions)."""

@@ -27,7 +27,7 @@ from api.types.peers import PEER_PORT
 from api.types.usage import HostFinding
 from base import diskerrors, taskhealth
 from base.clock import Clock
-from base.hostport import split
+from base.hostport import host_of, split
 from base.preallocation import spare_bytes
 from base.supervise import OnFailure, TaskOwner, cancel_and_wait
 from ca import client
@@ -137,7 +137,10 @@ class SwarmMember:
         self.agent = Agent(
             node_id=identity.node_id,
             description=lambda: msgspec.structs.replace(
-                description(), root_digest=self.identity.root_digest, data_path_addr=self.state.data_path_addr
+                description(),
+                root_digest=self.identity.root_digest,
+                data_path_addr=self.state.data_path_addr,
+                advertised_host=host_of(self.state.advertise_addr),
             ),
             managers=seeds,
             connect=self.connect,

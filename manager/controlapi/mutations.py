@@ -31,6 +31,7 @@ from manager.store.store import SPEC_BYTES_MAX, Batch, Store
 from manager.store.tables import encode
 from manager.store.transitions import Component
 from manager.store.view import View
+from manager.wireguard.plans import check_promotion
 
 T = TypeVar("T")
 
@@ -168,6 +169,7 @@ class Mutations:
                 self._check_demotion(batch.view, node)
             if node.spec.role == "worker" and operation.spec.role == "manager":
                 check_joiner(batch.view, node.description.level if node.description is not None else 0)
+                check_promotion(node)
             batch.put(msgspec.structs.replace(node, spec=operation.spec))
 
         await self._update(change)

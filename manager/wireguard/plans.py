@@ -78,6 +78,18 @@ def _is_behind_nat(node: Node) -> bool:
     return report_of(node).behind_nat and node.manager_status is None and not chosen
 
 
+def check_promotion(node: Node) -> None:
+    """Raises Conflict for a worker behind NAT. One that advertises its public address may have it forwarded, as hosts
+    in a cloud do."""
+    advertised = node.description.advertised_host if node.description is not None else ""
+    if _is_behind_nat(node) and advertised not in ("", node.status.addr):
+        raise Conflict(
+            f"node {node.shown_name} is behind NAT, so it cannot be a manager: the managers see it as "
+            f"{node.status.addr}, and would connect to {advertised}. If an address does lead to it, make it leave, "
+            "and join again with that address in --advertise-addr and --data-path-addr"
+        )
+
+
 def _members(view: View) -> list[Node]:
     return [each for each in view.all(Node) if each.wireguard is not None and report_of(each).public_key]
 

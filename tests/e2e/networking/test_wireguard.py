@@ -159,6 +159,8 @@ def test_a_worker_behind_nat_is_relayed_and_loses_access_when_it_is_removed(lab)
     *_, behind = status["Nodes"]
     assert (status["Relay"], behind["Endpoint"], behind["BehindNat"]) == ("m1", GATEWAY, True)
     assert not is_readable(lab)
+    refused = Today(lab.socket("m1")).bad("node", "promote", "w2")
+    assert "w2 is behind NAT, so it cannot be a manager" in refused.err
 
     def peers():
         return "".join(lab.run(each, str(WIREGUARD_TOOLS / "wg"), "show", "shoal-wg").stdout for each in ("m1", "w1"))

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import base64
+import contextlib
 
 import pytest
 from msgspec.structs import replace
@@ -185,3 +186,14 @@ async def test_a_node_is_ready_only_if_the_nodes_that_are_up_respond_to_it():
     assert shown() == ("failed", "no response from w2: firewalls must allow UDP port 51820")
     await fill(swarm.store, replace(swarm.node("w2"), status=replace(swarm.node("w2").status, state=NodeState.DOWN)))
     assert shown() == ("ready", "")
+
+
+@pytest.mark.parametrize(
+    ("name", "advertised", "is_refused"),
+    [("n1", "192.168.0.7", True), ("n1", "5.5.5.5", False), ("n1", "", False), ("w1", "192.168.0.7", False)],
+)
+async def test_a_worker_behind_nat_is_promoted_only_with_its_public_address(name, advertised, is_refused):
+    found = (await turned_on({"m1": "10.0.0.1", "w1": "10.0.0.2", "n1": "5.5.5.5"})).node(name)
+    worker = replace(found, description=replace(found.description, advertised_host=advertised))
+    with pytest.raises(Conflict, match="behind NAT") if is_refused else contextlib.nullcontext():
+        plans.check_promotion(worker)
