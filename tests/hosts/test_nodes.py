@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import re
 import shutil
 import subprocess
 import threading
@@ -33,6 +34,7 @@ services:
       update_config: {order: start-first}
       labels: {shoal.http.host: shop.test, shoal.http.port: "80", shoal.http.tls: internal}
 """
+FLOATING = "10.0.0.200"
 PASSWORD = "ann's pass word"
 APT_SOURCE = """
 cd /var/local
@@ -49,7 +51,7 @@ ExecStartPost=sh -c 'until [ -S /run/wireguard/shoal-wg.sock ]; do sleep 0.1; do
 """In place of the kernel's WireGuard."""
 AT_BOOT = """
 [Unit]
-Wants=wireguard-go.service systemd-networkd.service ssh.service ufw.service firewalld.service
+Wants=wireguard-go.service systemd-networkd.service ssh.service ufw.service firewalld.service keepalived.service
 After=wireguard-go.service systemd-networkd.service ufw.service
 """
 """A machine in namespaces starts only Shoal's units."""
@@ -157,14 +159,14 @@ class Site:
         return b"GET /hostname" in packets or b"200 OK" in packets
 
     def get(self, *names):
-        """The status, from the first of these machines that accepts the connection."""
-        resolve = f"shop.test:443:{','.join(ADDRESSES[name] for name in names)}"
+        """The status, from the first of these machines or addresses that accepts the connection."""
+        resolve = f"shop.test:443:{','.join(ADDRESSES.get(name, name) for name in names)}"
         options = (
             "-sk",
             "-m",
             "20",
             "--connect-timeout",
-            "6",
+            "15" if FLOATING in names else "6",
             "-o",
             "/dev/null",
             "-w",
@@ -235,7 +237,8 @@ def test_a_site_of_the_last_release_is_upgraded_and_rebooted(package, old_packag
 
         before = versions()
         with site.without_failed_requests(*ADDRESSES):
-            assert "upgraded 3 of 3" in site.node("upgrade", "--package", str(package))
+            assert "upgraded 2 of 2" in site.node("upgrade", "--package", str(package), "a", "b")
+            assert "building the package" in site.node("upgrade", "c")
         assert not versions() & before
         assert "upgraded 0 of 3" in site.node("upgrade", "--package", str(package))
         assert "is older than" in laptop.shoal("node", "upgrade", "--package", str(old_package), "--yes", status=1)
@@ -256,3 +259,22 @@ def test_a_site_of_the_last_release_is_upgraded_and_rebooted(package, old_packag
         assert all(ADDRESSES["c"] in each for each in rules())
         site.node("remove", "c")
         assert not any(ADDRESSES["c"] in each for each in rules())
+
+
+def test_a_floating_address_fails_no_request_while_all_nodes_reboot(package, tmp_path):
+    recipe = re.findall(r"```\n(.*?)```", (ROOT / "docs/site-address.md").read_text(), re.DOTALL)[1]
+    with contextlib.ExitStack() as stack:
+        site = Site(stack, tmp_path, **dict.fromkeys(ADDRESSES, "bookworm"))
+        for name, address in ADDRESSES.items():
+            site.node("add", f"root@{address}", "--package", str(package), "--manager")
+            site.shell(name, "apt-get install -y --no-install-recommends keepalived curl")
+            site.machines[name].write("/etc/keepalived/keepalived.conf", recipe.replace("192.0.2.10", FLOATING))
+            site.shell(name, "systemctl restart keepalived")
+        site.deploy()
+        until(lambda: site.get(FLOATING) == "200", timeout_s=60, what="the floating address")
+
+        with site.restarting() as order, contextlib.ExitStack() as clients:
+            for _ in range(3):
+                clients.enter_context(site.without_failed_requests([FLOATING]))
+            assert "rebooted 3 of 3" in site.node("reboot", "--timeout=300")
+        assert sorted(order) == [*ADDRESSES]

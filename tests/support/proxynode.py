@@ -75,6 +75,12 @@ class Node:
     def pid(self) -> int:
         return int((self.directory / config.PID_FILE).read_text())
 
+    def has_replaced(self, pid: int) -> bool:
+        """The file is missing or empty for a moment while HAProxy starts."""
+        with contextlib.suppress(FileNotFoundError, ValueError):
+            return self.pid != pid
+        return False
+
     def request(self, url: str, method: str = "GET", **headers: str) -> Any:
         scheme, _, host, path = url.split("/", 3)
         name, _, port = host.partition(":")

@@ -4,10 +4,12 @@ import contextlib
 import re
 import subprocess
 import threading
+from concurrent.futures import ThreadPoolExecutor
 from http.client import HTTPException
 
 import pytest
 
+from api.wire.httplabels import HEALTH_PATH
 from lab import swarm
 from lab.lab import running
 from lab.paths import HTTP_TOOLS, KEEPALIVED, ROOT
@@ -18,7 +20,7 @@ from tests.support.https import OUTSIDE, connect, labels, outside, send, wait_se
 from tests.support.swarm_cli import wait_running
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.thorough, pytest.mark.timeout(600)]
+pytestmark = pytest.mark.timeout(600)
 NODES = ("m1", "m2", "m3")
 FLOATING = "10.99.0.200"
 LOAD_BALANCER, FLOATING_ADDRESS = re.findall(r"```\n(.*?)```", (ROOT / "docs/site-address.md").read_text(), re.DOTALL)
@@ -58,6 +60,33 @@ def requests(lab, address):
         thread.join()
 
 
+def test_a_shutdown_and_leaving_the_swarm_fail_the_health_path_while_the_site_is_served():
+    def status(path):
+        with contextlib.closing(connect(lab.host("m1").address, 80, "shop.test", "", 30)) as connection:
+            connection.request("GET", path, headers={"Host": "shop.test"})
+            return connection.getresponse().status
+
+    with running(f"{RUN}-health", managers=1, workers=0) as lab, ThreadPoolExecutor() as pool:
+        swarm.form(lab)
+        app(lab, "shop", *labels("shop.test", tls="off"), replicas=1)
+
+        def check_departure(depart):
+            wait_served(lab, "m1", "shop.test")
+            assert outside(lab, lambda: status(HEALTH_PATH)) == 200
+            departure = pool.submit(depart)
+            until(lambda: outside(lab, lambda: status(HEALTH_PATH)) == 503, timeout_s=60, what="a failed check")
+            assert outside(lab, lambda: post(lab.host("m1").address)) == 200
+            assert outside(lab, lambda: [status(HEALTH_PATH), status(HEALTH_PATH)]) == [503, 503]
+            departure.result()
+
+        check_departure(lambda: lab.shut_down("m1"))
+        lab.start("m1")
+        swarm.wait_ready(lab, 1)
+        wait_running(lab, "shop", 1)
+        check_departure(lambda: lab.docker("m1", "swarm", "leave", "--force"))
+
+
+@pytest.mark.thorough
 def test_clients_of_both_recipes_are_served_throughout(tmp_path):
     (tmp_path / "haproxy.cfg").write_text(LOAD_BALANCER.replace("192.0.2.", "10.99.0."))
     (tmp_path / "keepalived.conf").write_text(FLOATING_ADDRESS.replace("192.0.2.10", FLOATING))
@@ -74,9 +103,7 @@ def test_clients_of_both_recipes_are_served_throughout(tmp_path):
             return next(node for node in NODES if FLOATING in lab.run(node, "ip", "address").stdout)
 
         with requests(lab, lab.host(OUTSIDE).address) as balanced, requests(lab, FLOATING) as floating:
-            moves = 0
             for node in sorted(NODES, key=lambda name: name != holder()):
-                moves += holder() == node
                 lab.shut_down(node)
                 lab.start(node)
                 swarm.wait_ready(lab, len(NODES))
@@ -90,16 +117,11 @@ def test_clients_of_both_recipes_are_served_throughout(tmp_path):
             lab.docker(staying, "node", "update", "--availability=drain", leaving)
             until(lambda: not lab.docker(leaving, "ps", "-q"), what="the end of the drain")
             lab.docker(leaving, "swarm", "leave", "--force")
-            moves += 1
             assert holder() != leaving
             count = len(balanced)
             until(lambda: len(balanced) > count + 20, what="requests after the departure")
     for process in processes:
         process.wait(30)
 
-    assert [result for result in balanced if result != 200] == []
-    # A connection that is open when the address moves is reset, and this client has one at a time.
-    failed = [result for result in floating if result != 200]
-    assert len(failed) <= moves, failed
-    assert all(isinstance(result, ConnectionResetError) for result in failed), failed
-    print(f"load balancer: {len(balanced)} requests; floating address: {len(floating)}, {len(failed)} reset")
+    assert [result for result in [*balanced, *floating] if result != 200] == []
+    print(f"load balancer: {len(balanced)} requests; floating address: {len(floating)}")

@@ -8,6 +8,7 @@ import os
 import signal
 import socket
 import ssl
+import subprocess
 from pathlib import Path
 
 import aiohttp
@@ -21,7 +22,7 @@ from lab.paths import HTTP_TOOLS, NEWER_HTTP_TOOLS
 from manager.httpproxy import x509
 from tests.support.proxynode import CA, Node, Run, certificate, runner, service
 from tests.support.waiting import eventually
-from worker.engine.networks.httpproxy import config, runtimeapi, supervisor
+from worker.engine.networks.httpproxy import config, floating, runtimeapi, supervisor
 from worker.engine.networks.httpproxy.supervisor import HttpProxy
 
 pytestmark = pytest.mark.root
@@ -331,6 +332,43 @@ def test_a_departing_node_fails_its_health_path_and_serves_until_the_load_balanc
             await eventually(has_failing_configuration)
         assert not await node.apply(shop)  # the departure was cancelled
         assert await node.status(health) == 200
+
+    run(test)
+
+
+@pytest.mark.parametrize("address", ["127.0.0.9", "fd00::9"])
+def test_a_floating_address_has_no_connections_when_the_health_path_fails(run, monkeypatch, address):
+    health = f"http://192.0.2.1/.well-known/shoal/health?floating={address}"
+    monkeypatch.setattr(supervisor, "NOTICE_S", 600)
+    monkeypatch.setattr(supervisor, "SWITCH_S", 0)
+    monkeypatch.setattr(floating, "FINISH_S", 600)
+
+    async def test(node: Node) -> None:
+        subprocess.run(["ip", "address", "add", address, "dev", "lo"], check=True)
+        assert not await node.apply(service("shop", "shop.test", 2))
+        assert await node.status(health) == 200
+        assert await node.status(health.replace(address, "no-address")) == 200
+        await node.proxy._replace_process()  # the new process has seen no check
+        reader, writer = await asyncio.open_connection(address, 80)
+        writer.write(b"GET /stream HTTP/1.1\r\nHost: shop.test\r\nConnection: close\r\n\r\n")
+        await reader.readuntil(b"first")
+
+        before = node.pid
+        async with alongside(node.proxy.announce_departure()) as departure:
+            await eventually(lambda: node.has_replaced(before))
+            async with alongside(asyncio.open_connection(address, 80)) as held:
+                assert await node.task_of("http://shop.test/") == 2  # the node's own address
+                assert await node.status(health) == 200
+                assert not held.done()
+
+                node.release.set()
+                assert b"last" in await reader.read()
+                writer.close()
+                while not departure.done():
+                    await node.status(health)
+                assert await node.status(health) == 503
+                await eventually(held.done)  # the address is still here
+                held.result()[1].close()
 
     run(test)
 

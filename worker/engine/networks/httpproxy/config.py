@@ -115,8 +115,11 @@ frontend web
 
   acl health path -m str {health_path}
 
-  stick-table type ipv6 size 1k expire {checker_s}s store http_req_cnt
+  stick-table type ipv6 size 1k expire {checker_s}s store http_req_cnt,gpt0
   http-request track-sc0 src if health
+  acl from_this_host src 127.0.0.0/8 ::1
+  http-request track-sc1 url_param(floating),ipmask(32,128) if health from_this_host
+  http-request sc-set-gpt0(1) 1 if health from_this_host
   http-request set-log-level silent if health || challenge
   http-request return status {health} if health
   http-request return status 200 content-type text/plain lf-string {key_authorization} if challenge token

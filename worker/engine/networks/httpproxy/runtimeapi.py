@@ -6,6 +6,7 @@ import asyncio
 import csv
 import os
 import re
+from ipaddress import IPv4Address, IPv6Address
 from pathlib import Path
 from typing import NamedTuple
 
@@ -34,6 +35,15 @@ class Counters(NamedTuple):
     """Requests that were passed to its present servers."""
     begun: int = 0
     """Responses that these servers have begun. The counts above include a response only when it has ended."""
+
+
+class HealthChecks(NamedTuple):
+    """The recent requests for the health path."""
+
+    counts: dict[str, int]
+    """By the address of each client."""
+    floating: set[IPv4Address | IPv6Address]
+    """The addresses that, as a client on this host has said, move to another node when the check fails."""
 
 
 class RuntimeApi:
@@ -117,10 +127,16 @@ class RuntimeApi:
             return None
         return {Path(line.split()[0]).stem for line in lines if line.startswith(config.CERTIFICATE_DIRECTORY + "/")}
 
-    async def health_checks(self) -> dict[str, int]:
-        """The numbers of requests for the health path, by the address of each recent client."""
-        entries = re.findall(r"key=(\S+) .*http_req_cnt=(\d+)", await self.request("show table web"))
-        return {address: int(count) for address, count in entries}
+    async def health_checks(self) -> HealthChecks:
+        checks = HealthChecks({}, set())
+        table = await self.request("show table web")
+        for key, is_floating, count in re.findall(r"key=(\S+) .*gpt0=(\d+) .*http_req_cnt=(\d+)", table):
+            if is_floating == "1":
+                address = IPv6Address(key)
+                checks.floating.add(address.ipv4_mapped or address)
+            else:
+                checks.counts[key] = int(count)
+        return checks
 
     async def counters(self) -> dict[str, Counters]:
         """By backend."""

@@ -29,13 +29,13 @@ from api.types.usage import ForwardedCounts, ProxyUsage, RequestCounts
 from base.supervise import OnFailure, TaskOwner
 from base.taskhealth import busy
 from base.unprivileged import User
-from worker.engine.networks.httpproxy import config, probe
+from worker.engine.networks.httpproxy import config, floating, probe
 from worker.engine.networks.httpproxy.certificates import CertificateFiles
 from worker.engine.networks.httpproxy.desired import Desired, derive, service_of
 from worker.engine.networks.httpproxy.logfiles import LogFiles
 from worker.engine.networks.httpproxy.logreceiver import LogReceiver, listen
 from worker.engine.networks.httpproxy.process import HaproxyProcess, launch
-from worker.engine.networks.httpproxy.runtimeapi import Counters
+from worker.engine.networks.httpproxy.runtimeapi import Counters, HealthChecks
 from worker.engine.networks.httpproxy.users import UserFiles
 
 log = logging.getLogger(__name__)
@@ -131,36 +131,52 @@ class HttpProxy:
     async def announce_departure(self) -> None:
         """Before the host shuts down or leaves the swarm: fail the health path, and keep serving until the load
         balancers have noticed. Returns at once if none checks this node."""
-        checkers = await self._health_checks()
-        if not checkers:
+        checks = await self._health_checks(of_replaced=True)
+        if not checks.counts or self._assignment is None:
             return
-        log.info("failing the HTTP proxy's health path, and waiting for load balancers count=%d", len(checkers))
-        self._departing_until_s = time.monotonic() + DEPARTURE_S
+        log.info("failing the HTTP proxy's health path, and waiting for load balancers count=%d", len(checks.counts))
+        deadline_s = time.monotonic() + NOTICE_S - SWITCH_S
+        ports = {self._assignment.listeners.http_port, self._assignment.listeners.https_port}
         try:
-            # The new process counts from zero, so it has only the checks that failed.
-            await asyncio.shield(self._owner.spawn(self._reconcile(), name="reconcile"))
-            await self._await_failed_checks(checkers.keys())
+            async with floating.new_connections_held(checks.floating, ports):
+                if await floating.has_connections(checks.floating, ports):
+                    await self._replace_process()  # a replaced one closes each connection after its next response
+                    await floating.finish_connections(checks.floating, ports)
+                self._departing_until_s = time.monotonic() + DEPARTURE_S
+                # The new process counts from zero, so it has only the checks that failed.
+                await self._replace_process()
+                await self._await_failed_checks(checks.counts.keys(), deadline_s)
         except asyncio.CancelledError:
             self._departing_until_s = 0.0  # the node stays
             raise
 
-    async def _await_failed_checks(self, checkers: Collection[str]) -> None:
-        deadline_s = time.monotonic() + NOTICE_S - SWITCH_S
+    async def _replace_process(self) -> None:
+        async with self._lock:
+            if self._current is not None:
+                self._current.signature = ""
+        await asyncio.shield(self._owner.spawn(self._reconcile(), name="reconcile"))
+
+    async def _await_failed_checks(self, checkers: Collection[str], deadline_s: float) -> None:
         while time.monotonic() < deadline_s:
             checks = await self._health_checks()
-            if all(checks.get(address, 0) >= FAILED_CHECKS for address in checkers):
+            if all(checks.counts.get(address, 0) >= FAILED_CHECKS for address in checkers):
                 break
             await asyncio.sleep(RESTART_S)
         await asyncio.sleep(SWITCH_S)
 
-    async def _health_checks(self) -> dict[str, int]:
+    async def _health_checks(self, *, of_replaced: bool = False) -> HealthChecks:
+        """`of_replaced`: a process that has only just started has seen no check yet, so ask the earlier ones too."""
+        found = HealthChecks({}, set())
         async with self._lock:
-            if self._current is None:
-                return {}
-            try:
-                return await self._current.api.health_checks()
-            except OSError:  # the monitor replaces a process that does not respond
-                return {}
+            processes = list(self._replaced) if of_replaced else []
+            if self._current is not None:
+                processes.append(self._current)
+            for process in processes:
+                with contextlib.suppress(OSError):  # the monitor replaces a process that does not respond
+                    checks = await process.api.health_checks()
+                    found.counts.update(checks.counts)
+                    found.floating.update(checks.floating)
+        return found
 
     async def drain(self) -> None:
         """Before the host shuts down: refuse new connections, so that clients try another node, and wait for the open
