@@ -16,14 +16,15 @@ from api.client.target import resolve
 from api.errors import Conflict, InvalidArgument, NotFound, NotInSwarm, NotSupported, ShoalError, Unavailable
 from api.types.swarm_views import ManagerStatusView, NodeView, SwarmView
 from api.types.system import SwarmInfo, SystemInfo
-from api.types.wireguard import LINK, PORT, WireGuardChange, WireGuardStatus
+from api.types.wireguard import LINK, PORT, WireGuardChange, WireGuardNode, WireGuardStatus
 from api.wire.iptables import WEB_PORTS, accept_command
 from cli import output
 from cli.swarm import wireguard
 from cli.swarm.connection import connect
 from cli.swarm.nodes import contexts, facts, firewall, packages, swarm
 from cli.swarm.nodes.host import SOCKET, Host
-from cli.swarm.nodes.state import FIREWALL, SSH, address_of, is_healthy, is_manager, name_of
+from cli.swarm.nodes.remove import undo_join
+from cli.swarm.nodes.state import FIREWALL, RESTORE, SSH, address_of, is_healthy, is_manager, labels_of, name_of
 
 CLOCK_S: Final = 30
 CONNECT_S: Final = 3.0
@@ -74,6 +75,10 @@ def _wireguard_of(client: Client) -> WireGuardStatus | None:
         return None
 
 
+def _awaits_activation(node: NodeView) -> bool:
+    return bool(node.spec["Availability"] == "pause" and labels_of(node).get(RESTORE) == "active")
+
+
 def _port_state(hostname: str, port: int) -> str:
     try:
         socket.create_connection((hostname, port), timeout=CONNECT_S).close()
@@ -96,6 +101,7 @@ class _Addition:
         self._encrypts = not given.no_wireguard if client is None else self._wireguard.state in ("on", "turning on")
         self._skew_s = abs(self.facts.time - time.time())
         self._node_id = self._membership() if self.facts.has_socket else ""
+        self._joined_paused = False
         self._node = next((each for each in self._nodes if each.id == self._node_id), None)
         self._others = [each for each in self._nodes if each.id != self._node_id and address_of(each)]
         known = address_of(self._node) if self._node is not None else ""
@@ -195,6 +201,9 @@ class _Addition:
         yield f"record {host.name} in the node's label {SSH}, and wait until the node is ready", self._record
         if self._encrypts:
             yield "turn on WireGuard" if self._client is None else "wait for its WireGuard link", self._encrypt
+        is_waiting = self._node is not None and _awaits_activation(self._node)
+        if is_waiting or (self._encrypts and self._client is not None and not self._node_id):
+            yield "let it take tasks", self._activate
         if self._client is None:
             text = f"make the docker context {self._given.name} for it your current one"
             yield text, lambda: contexts.use(self._given.name, host.url)
@@ -247,6 +256,9 @@ class _Addition:
             statuses = (each.manager_status for each in self._nodes if is_healthy(each))
             body["RemoteAddrs"] = [each.addr for each in statuses if isinstance(each, ManagerStatusView)]
             body["JoinToken"] = tokens.manager if self.role == "manager" else tokens.worker
+            if self._encrypts:  # a task would be cut off on a node whose tunnel does not work
+                body["Availability"] = "pause"
+                self._joined_paused = True
             try:
                 self._host.daemon.request("POST", "/swarm/join", body)
             except ShoalError as error:
@@ -265,7 +277,10 @@ class _Addition:
                 swarm.update(self._manager, self._node_id, Role=self.role)
             return [] if is_healthy(node) and node.spec["Role"] == self.role else [f"node {name_of(node)}"]
 
-        swarm.update(self._manager, self._node_id, {SSH: self._host.name, FIREWALL: self.facts.firewall})
+        labels = {SSH: self._host.name, FIREWALL: self.facts.firewall}
+        if self._joined_paused:  # for the next command, if this one is interrupted
+            labels[RESTORE] = "active"
+        swarm.update(self._manager, self._node_id, labels)
         swarm.wait(missing, self._given.timeout)
         for each in self._others:
             if each.id != self._node_id and address_of(each) == self._address and not is_healthy(each):
@@ -274,18 +289,37 @@ class _Addition:
             output.warn("a swarm with two managers needs both. Add a third one")
 
     def _encrypt(self) -> None:
+        own: list[WireGuardNode] = []
+
         def missing() -> list[str]:
-            own = [each for each in wireguard.status_of(self._manager).nodes if each.node_id == self._node_id]
-            if errors := [each.error for each in own if each.error]:
-                raise Conflict(f"{self.facts.hostname} has joined, but WireGuard does not work there: {errors[0]}")
-            return [] if [each.state for each in own] == ["ready"] else ["WireGuard"]
+            own[:] = [node for node in wireguard.status_of(self._manager).nodes if node.node_id == self._node_id]
+            return [] if any(node.error or node.state == "ready" for node in own) else ["WireGuard"]
 
         if self._client is not None:
             swarm.wait(missing, self._given.timeout)
+            if own[0].error:
+                raise self._without_tunnel(own[0].error)
         elif _wireguard_of(self._manager) is None:
             output.warn("this release has no WireGuard. After shoal node upgrade, run shoal wireguard on")
         else:
             wireguard.switch(self._manager, WireGuardChange(enabled=True))
+
+    def _without_tunnel(self, reason: str) -> ShoalError:
+        """Undoes this command's join, unless the cause may be a node that had failed before."""
+        name = self.facts.hostname
+        if not self._joined_paused or any(node.error for node in self._wireguard.nodes):
+            return Conflict(
+                f"{name} has joined, but WireGuard does not work there: {reason}. Repair that, and repeat this command"
+            )
+        node = self._manager.get(f"/nodes/{self._node_id}", NodeView)
+        shares_address = self._address in map(address_of, self._others)
+        guarded = [] if shares_address else swarm.with_firewalls(self._others)
+        undo_join(self._manager, node, self._host, guarded, self._given.timeout)
+        return Conflict(f"WireGuard does not work on {name}, so it has left the swarm again: {reason}")
+
+    def _activate(self) -> None:
+        if _awaits_activation(self._manager.get(f"/nodes/{self._node_id}", NodeView)):
+            swarm.update(self._manager, self._node_id, {RESTORE: ""}, Availability="active")
 
     def _try_web_ports(self) -> None:
         """No fault: a node behind a load balancer or a jump host cannot be reached from here."""

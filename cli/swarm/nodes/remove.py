@@ -36,13 +36,7 @@ def remove(given: argparse.Namespace) -> str:
         earlier_logs = _unused_logs(host) if host is not None else set()
         if is_up:
             _drain(client, state, node, given)
-        if is_manager(node) or node.spec["Role"] == "manager":
-            swarm.update(client, node.id, Role="worker")
-            swarm.wait(lambda: _not_demoted(client, node, host), given.timeout)
-        if host is not None and host.daemon.get("/info", SystemInfo).swarm.node_id:
-            host.daemon.request("POST", "/swarm/leave")
-        swarm.change_firewalls(guarded, address_of(node), swarm.data_port(client), remove=True)
-        client.request("DELETE", f"/nodes/{node.id}", force=True)
+        _take_out(client, node, host, guarded, given.timeout)
         if host is not None:
             _delete_raft_logs(host, name, earlier_logs)
         elif is_manager(node):
@@ -51,6 +45,23 @@ def remove(given: argparse.Namespace) -> str:
                 "swarm/ and raft.db.unused-* in its data root, /var/lib/shoal by default"
             )
         return f"removed {name}. Its images and volumes are still on the host"
+
+
+def undo_join(client: Client, node: NodeView, host: Host, guarded: list[NodeView], timeout_s: int) -> None:
+    """For a node that has had no tasks. `guarded`: the nodes whose firewalls were opened for it."""
+    earlier_logs = _unused_logs(host)
+    _take_out(client, node, host, guarded, timeout_s)
+    _delete_raft_logs(host, name_of(node), earlier_logs)
+
+
+def _take_out(client: Client, node: NodeView, host: Host | None, guarded: list[NodeView], timeout_s: int) -> None:
+    if is_manager(node) or node.spec["Role"] == "manager":
+        swarm.update(client, node.id, Role="worker")
+        swarm.wait(lambda: _not_demoted(client, node, host), timeout_s)
+    if host is not None and host.daemon.get("/info", SystemInfo).swarm.node_id:
+        host.daemon.request("POST", "/swarm/leave")
+    swarm.change_firewalls(guarded, address_of(node), swarm.data_port(client), remove=True)
+    client.request("DELETE", f"/nodes/{node.id}", force=True)
 
 
 def _log_in(stack: contextlib.ExitStack, node: NodeView) -> Host:

@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+import shlex
 import subprocess
+from ipaddress import IPv4Network
 
 import pytest
 
 from lab import hosts
 from lab.lab import running
-from lab.paths import VENV_BIN, tool_environment
+from lab.paths import VENV_BIN, program, tool_environment
 from tests.e2e.conftest import RUN
 from tests.integration.sshhost import SSHD
 from tests.support.laptop import Laptop
@@ -39,7 +41,7 @@ def lab():
 @pytest.fixture
 def laptop(lab, tmp_path):
     made = Laptop(tmp_path, lab.host("registry").init.pid)
-    path = f"{VENV_BIN}:{lab.environment()['PATH']}"
+    path = f"/run/bin:{VENV_BIN}:{lab.environment()['PATH']}"
     for name in lab.state().hosts:
         lab.provide_wireguard(name)
         command = lab.command(name, ["unshare", "--mount", "sh", "-c", _SSHD, str(SSHD), made.public_key, path])
@@ -98,3 +100,67 @@ def test_hosts_are_added_and_removed_without_losing_data(lab, laptop):
     assert list(hosts.host_lib(lab.name, "w1").rglob("raft.db*")) == [other]
     assert (nodes(), read()) == (["m1:Leader"], "kept")
     assert lab.docker("w1", "info", "-f", "{{.Swarm.LocalNodeState}}") == "inactive\n"
+
+
+def run(lab, name, *lines):
+    for line in lines:
+        tool, *words = line.split()
+        path = str(program(tool)) if tool in ("iptables", "nft") else tool
+        hosts.run_in(lab.name, lab.host(name), [path, *words], env=tool_environment())
+
+
+@pytest.mark.timeout(600)
+def test_hosts_of_real_providers_work_or_are_refused_with_the_cause(lab, laptop):
+    w1 = f"root@{lab.host('w1').address}"
+
+    def add(*words, status=0):
+        return laptop.shoal("node", "add", *words, "--yes", status=status)
+
+    def assert_w1_is_outside():
+        assert laptop.run("docker", "node", "ls", "--format", "{{.Hostname}}").split() == ["m1"]
+        assert lab.docker("w1", "info", "-f", "{{.Swarm.LocalNodeState}}") == "inactive\n"
+
+    # SSH over IPv6, and a private network.
+    run(lab, "registry", "ip address add fd99::1/64 dev eth0 nodad")
+    run(lab, "m1", "ip address add fd99::2/64 dev eth0 nodad", "ip address add 10.0.0.2/32 dev eth0")
+    run(lab, "m1", "ip route add 10.0.0.0/16 dev eth0")
+    assert f"with the address {lab.host('m1').address}" in add("root@[fd99::2]")
+    laptop.run("docker", "network", "create", "-d", "overlay", "back")
+    subnet = laptop.run("docker", "network", "inspect", "-f", "{{(index .IPAM.Config 0).Subnet}}", "back")
+    assert not IPv4Network(subnet.strip()).overlaps(IPv4Network("10.0.0.0/16"))
+
+    launcher = hosts.host_run(lab.name, "w1") / "bin/iptables"
+    launcher.parent.mkdir()
+    settings = [f"{name}={tool_environment()[name]}" for name in ("LD_LIBRARY_PATH", "XTABLES_LIBDIR")]
+    launcher.write_text(f'#!/bin/sh\nexec env {shlex.join([*settings, str(program("iptables"))])} "$@"\n')
+    launcher.chmod(0o755)
+    accepted = ("-m state --state RELATED,ESTABLISHED", "-i lo", "-p tcp --dport 22")
+    run(lab, "w1", *(f"iptables -A INPUT {match} -j ACCEPT" for match in accepted), "iptables -A INPUT -j REJECT")
+    refusal = add(w1, status=1)
+    assert "nothing was changed: its iptables rules refuse 51820/udp" in refusal
+    assert_w1_is_outside()
+    run(lab, "w1", *(line for line in map(str.strip, refusal.splitlines()) if line.startswith("iptables -I")))
+
+    # The provider's firewall drops UDP.
+    run(lab, "switch", "nft add table bridge provider")
+    run(lab, "switch", "nft add chain bridge provider forward { type filter hook forward priority 0 ; }")
+    run(lab, "switch", "nft add rule bridge provider forward udp dport 51820 drop")
+    assert "left the swarm again: no response from m1: firewalls must allow UDP port 51820" in add(w1, status=1)
+    assert_w1_is_outside()
+    run(lab, "switch", "nft delete table bridge provider")
+
+    # Its path drops larger packets without a word, and the provider's router lowers the size of TCP segments.
+    run(lab, "switch", "ip link set w1 mtu 1400")
+    for name in ("m1", "w1", "registry"):
+        run(lab, name, "ip route replace 10.99.0.0/24 dev eth0 advmss 1360")
+    run(lab, "w1", "iptables -I INPUT -p tcp -m multiport --dports 80,443 -j ACCEPT")
+    assert "w1 is a worker of the swarm" in add(w1)
+    assert laptop.run("docker", "node", "inspect", "-f", "{{.Spec.Availability}}", "w1") == "active\n"
+    create = ("service", "create", "-q", "--init", "--name=db", "--label=shoal.volumes=move", "--update-monitor=1ms")
+    laptop.run("docker", "node", "update", "--availability=pause", "w1")
+    laptop.run("docker", *create, "--mount=src=data,dst=/data", "busybox", "sleep", "1d")
+    laptop.run("docker", "node", "update", "--availability=active", "w1")
+    digest = laptop.shoal("exec", "db", "--", "sh", "-c", "head -c 4000000 /dev/urandom | tee /data/a | md5sum")
+    laptop.shoal("volume", "move", "db", "w1")
+    until(lambda: lab.docker("w1", "ps", "-q"), what="the task on w1")
+    assert lab.docker("w1", "exec", lab.docker("w1", "ps", "-q").strip(), "md5sum", "/data/a")[:32] in digest
