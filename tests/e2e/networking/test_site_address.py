@@ -74,7 +74,7 @@ def test_a_shutdown_and_leaving_the_swarm_fail_the_health_path_while_the_site_is
             wait_served(lab, "m1", "shop.test")
             assert outside(lab, lambda: status(HEALTH_PATH)) == 200
             departure = pool.submit(depart)
-            until(lambda: outside(lab, lambda: status(HEALTH_PATH)) == 503, timeout_s=60, what="a failed check")
+            until(lambda: outside(lab, lambda: status(HEALTH_PATH)) == 503, what="a failed check")
             assert outside(lab, lambda: post(lab.host("m1").address)) == 200
             assert outside(lab, lambda: [status(HEALTH_PATH), status(HEALTH_PATH)]) == [503, 503]
             departure.result()
