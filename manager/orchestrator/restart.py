@@ -26,6 +26,8 @@ SELF_ENDED: Final = frozenset({TaskState.COMPLETE, TaskState.FAILED, TaskState.R
 FAILURES: Final = frozenset({TaskState.FAILED, TaskState.REJECTED})
 LOST: Final = "the container ended while the daemon was away"
 """The end of a task's error if its node lost power (worker/engine/containers/lifecycle/restore.py)."""
+WORKED_NS: Final = 10 * NS
+"""A task that has run for this long is restarted at once, unless its spec gives a delay."""
 REPORT_NS: Final = 10 * NS
 """A node that returns reports within this time what ended while it was down."""
 
@@ -135,4 +137,9 @@ def _release_time(task: Task, before: Sequence[Task], nodes: Mapping[str, Node])
     if last.status.state not in SELF_ENDED or last.spec_version != task.spec_version or lost_with_node(last):
         return 0
     delay = policy_of(task).delay
-    return task.meta.created_at + (RESTART_DELAY_NS if delay is None else delay)
+    if delay is not None:
+        return task.meta.created_at + delay
+    # The default delay slows down a program that keeps crashing. One that has worked should serve again at once.
+    if last.status.ran_at and last.status.timestamp - last.status.ran_at >= WORKED_NS:
+        return 0
+    return task.meta.created_at + RESTART_DELAY_NS

@@ -98,6 +98,16 @@ def test_the_default_delay_is_five_seconds() -> None:
     assert plan(service, [ended, waiting], now=101).wake_at == 105 * NS
 
 
+@pytest.mark.parametrize(
+    ("ran_s", "delay", "desired"), [(10, None, "running"), (9, None, "ready"), (3600, 5 * NS, "ready")]
+)
+def test_a_task_that_has_worked_restarts_at_once_unless_a_delay_is_given(ran_s, delay, desired) -> None:
+    service = make.service(task=make.template(restart=RestartPolicy(delay=delay)))
+    failed = make.task(service, 1, state=S.FAILED, at=5000)
+    failed = replace(failed, status=replace(failed.status, ran_at=failed.status.timestamp - ran_s * NS))
+    assert summary(plan(service, [failed], now=5000))[0][1] == ("new", 1, desired)
+
+
 def test_no_delay_starts_at_once() -> None:
     service = make.service(task=make.template(restart=RestartPolicy(delay=0)))
     found = plan(service, [make.task(service, 1, state=S.COMPLETE)])
