@@ -39,6 +39,11 @@ class Command(NamedTuple):
 GROUPS: Final = {
     "Stacks and services": {
         "deploy": Command("build a Compose file's images, deploy it, and wait", "swarm.deploy.command:main"),
+        "ls": Command("list the stacks", "swarm.stacks.lists:stacks"),
+        "ps": Command("list the tasks of a stack or service", "swarm.stacks.lists:tasks"),
+        "scale": Command("set the number of replicas of services", "swarm.stacks.updates:scale"),
+        "restart": Command("replace the tasks of a stack or service", "swarm.stacks.updates:restart"),
+        "rm": Command("remove a stack, and with --volumes its data", "swarm.stacks.remove:stack"),
         "history": Command("list a stack's deployments, and show what they changed", "swarm.deploy.history:main"),
         "rollback": Command("return a whole stack to an earlier deployment", "swarm.deploy.rollback:main"),
         "status": Command("show services: rollouts, canaries, schedules, problems", "swarm.status:main"),
@@ -51,8 +56,8 @@ GROUPS: Final = {
         "plan": Command("preview what `docker stack deploy` would change", "swarm.plan:main"),
     },
     "The swarm": {
-        "node": Command("add, upgrade, reboot and remove hosts over SSH", "swarm.nodes.command:main"),
-        "volume": Command("list, move, back up and restore volumes; fail over", "swarm.volume:main"),
+        "node": Command("list nodes; add, upgrade, reboot and remove hosts", "swarm.nodes.command:main"),
+        "volume": Command("list, move, back up, restore and remove volumes", "swarm.volume:main"),
         "http": Command("show and configure the HTTP proxy and its certificates", "swarm.httpproxy:main"),
         "open": Command("serve the web UI", "host.open:main"),
         "access": Command("issue, list and revoke client certificates", "swarm.access.command:main"),
@@ -72,6 +77,7 @@ GROUPS: Final = {
         ),
         "recover": Command("list or remove containers that have lost their record", "host.recover:main"),
         "debug": Command("repair overlay networks, or preview rebalancing", "host.debug:main"),
+        "version": Command("print the versions of this program and of the daemon", "version:main"),
         "completion": Command("print the completion script for bash or zsh", "completion:main"),
     },
 }

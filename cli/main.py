@@ -58,10 +58,12 @@ def _dispatch(words: list[str]) -> int:
         output.say(f"{output.program} {with_commit()}")
         return 0
     if name not in COMMANDS:
+        from cli import dockerhints
         from cli.parser import suggestion
 
         kind = "option" if name.startswith("-") else "command"
-        output.error(f"unknown {kind} {name}{suggestion(name, COMMANDS)}\nRun '{output.program} help' for a list.")
+        hint = dockerhints.hint(name, output.program) or suggestion(name, COMMANDS)
+        output.error(f"unknown {kind} {name}{hint}\nRun '{output.program} help' for a list.")
         return USAGE_STATUS
     command = COMMANDS[name]
     if command.is_for_this_host:

@@ -94,6 +94,8 @@ class RestoreOrder(Record, frozen=True, kw_only=True):
 
 IMAGES_LEVEL: Final = 5
 """The first level whose nodes answer `Query.images`."""
+REMOVAL_LEVEL: Final = 5
+"""The first level whose nodes obey `Query.remove`. Earlier ones would only list their volumes."""
 
 
 class Query(Record, frozen=True, kw_only=True):
@@ -107,6 +109,8 @@ class Query(Record, frozen=True, kw_only=True):
     """List those of these paths that have data, in place of volumes. For nodes of level 4."""
     images: list[str] = []
     """List those of these image IDs that the node has, in place of volumes. For nodes of `IMAGES_LEVEL`."""
+    remove: str = ""
+    """Remove the volume with this name. For nodes of `REMOVAL_LEVEL`."""
 
 
 class QueryResult(Record, frozen=True, kw_only=True):

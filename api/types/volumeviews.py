@@ -84,6 +84,8 @@ class SwarmVolume(Api, kw_only=True):
     """For such a copy, the slots whose data it is: `db.1`."""
     path: str = ""
     """For a directory, its name without symbolic links. For a volume with the option `bind`, its device."""
+    stack: str = ""
+    """The stack that has created it."""
     standby: StandbyView | None = None
     transfer: TransferView | None = None
 
@@ -91,6 +93,12 @@ class SwarmVolume(Api, kw_only=True):
 class SwarmVolumes(Api, kw_only=True):
     volumes: list[SwarmVolume]
     warnings: list[str] = []
+
+
+class RemovalBody(Api, kw_only=True):
+    name: str = ""
+    node: str = ""
+    """Its name or ID."""
 
 
 class PathsBody(Api, kw_only=True):

@@ -30,10 +30,10 @@ def main(words: Sequence[str]) -> NoReturn:
     parser = Parser(
         "exec",
         "Run a command in a running task of a service, on any node.",
-        ["shop_web", "shop_db -- psql -U postgres", "shop_web --slot 2 -- cat /etc/hosts"],
+        ["web", "shop_db -- psql -U postgres", "shop_web --slot 2 -- cat /etc/hosts"],
     )
     add = parser.add_argument
-    add("service", metavar=SERVICE, help="name or ID, such as shop_web")
+    add("service", metavar=SERVICE, help="name or ID; in a project, web stands for STACK_web")
     add("command", nargs="*", help="after -- (default: a shell)")
     add("-e", "--env", action="append", default=[], help="NAME=VALUE, or NAME to pass on your own value; repeatable")
     add("-u", "--user", default="", help="instead of the service's user")

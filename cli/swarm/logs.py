@@ -24,7 +24,7 @@ from api.types.swarm_views import NodeView, ServiceView, TaskView
 from base.clock import NS, parse_moment, parse_time, rfc3339nano
 from cli import output
 from cli.parser import SERVICE, STACK, Parser
-from cli.swarm import accesslog
+from cli.swarm import accesslog, project
 from cli.swarm.connection import connect
 from cli.swarm.services import services_named
 
@@ -46,10 +46,10 @@ def _parser() -> Parser:
         "logs",
         "Print the logs of all tasks of a stack or service, from all nodes, in the order of time. With --since or "
         "--grep, and for a removed stack or service, also the logs that nodes have kept of removed tasks.",
-        ["shop --since 1h", "shop_web -f --tail 10", "shop --grep '(?i)error|timeout' -t", "shop --access"],
+        ["", "shop --since 1h", "shop_web -f --tail 10", "shop --grep '(?i)error|timeout' -t", "shop --access"],
     )
     add = parser.add_argument
-    add("name", metavar=f"{STACK}|{SERVICE}", help="a stack's name, or a service's name or ID")
+    add("name", nargs="?", metavar=f"{STACK}|{SERVICE}", help="default: the stack of this directory's Compose file")
     add("-f", "--follow", action="store_true", help="also print new lines, until Ctrl-C")
     add("--since", metavar="TIME", help="a duration such as 90m or 2d, or a time such as 2026-01-31T14:00:00Z")
     add("--grep", metavar="PATTERN", help="only lines that match this regular expression")
@@ -68,6 +68,7 @@ def main(words: Sequence[str]) -> str:
     if given.json and not given.access:
         raise InvalidArgument("--json needs --access")
     with connect(given, changes=False) as client:
+        given.name = project.full_name(client, given.name)
         try:
             services = services_named(client, given.name)
         except NotFound:

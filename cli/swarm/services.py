@@ -10,6 +10,7 @@ from api.types.swarm_views import NodeView, ServiceView, TaskView
 from base.clock import parse_time
 from cli import output
 from cli.parser import NODE, Parser, suggestion
+from cli.swarm import project
 from cli.swarm.connection import not_empty, service_path
 from cli.swarm.deploy.model import STACK
 
@@ -53,7 +54,7 @@ def add_task_arguments(parser: Parser) -> None:
 
 def running_task(client: Client, given: argparse.Namespace) -> TaskView:
     """Raises NotFound or Conflict."""
-    service = service_named(client, given.service)
+    service = service_named(client, project.full_name(client, given.service))
     node = client.get(f"/nodes/{segment(given.node)}", NodeView).id if given.node else None
     tasks = [
         task

@@ -2,16 +2,19 @@
 
 from __future__ import annotations
 
+import argparse
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from typing import Final
 
+from api.client.client import Client
 from api.client.responses import decode
 from api.types.httpproxy import CertificateReport, NamedRouteReport, RouteReport
 from api.types.servicestatus import HomeReport, ServiceReport, WaitReport
 from cli import output
 from cli.output import moment, printable
 from cli.parser import SERVICE, STACK, Parser
+from cli.swarm import project
 from cli.swarm.connection import connect, service_path
 from cli.swarm.services import services_of_stack
 
@@ -30,20 +33,33 @@ def main(words: Sequence[str]) -> str:
         "name",
         nargs="?",
         metavar=f"{STACK}|{SERVICE}",
-        help="a stack for a table of its services, or a service for its details (default: all services)",
+        help="a stack for a table of its services, or a service for its details (default: the stack of this "
+        "directory's Compose file; otherwise, and with --json, all services)",
     )
+    parser.add_argument("-a", "--all", action="store_true", help="all services, also in a project's directory")
     parser.add_argument("--json", action="store_true", help="print JSON, with one object per service")
     parser.add_target()
     given = parser.parse(words)
     with connect(given, changes=False) as client:
-        stack = {each.id for each in services_of_stack(client, given.name)} if given.name is not None else set()
-        content = client.request("GET", "/swarm/status", service=None if stack else given.name)
+        name = _chosen_name(client, given)
+        stack = {each.id for each in services_of_stack(client, name)} if name is not None else set()
+        content = client.request("GET", "/swarm/status", service=None if stack else name)
     reports = decode(content, list[ServiceReport])
     if stack:
         reports = [each for each in reports if each.id in stack]
     if given.json:
         return output.as_json(reports if stack else content)
-    return table(reports) if stack or given.name is None else details(reports[0])
+    return table(reports) if stack or name is None else details(reports[0])
+
+
+def _chosen_name(client: Client, given: argparse.Namespace) -> str | None:
+    """None for all services."""
+    if given.name is not None:
+        return project.full_name(client, given.name)
+    # Programs that were written before commands knew the project expect all services.
+    if given.all or given.json:
+        return None
+    return project.deployed_stack_here(client) or None
 
 
 def promote(words: Sequence[str]) -> str:
@@ -52,6 +68,7 @@ def promote(words: Sequence[str]) -> str:
     parser.add_target()
     given = parser.parse(words)
     with connect(given, changes=True) as client:
+        given.service = project.full_name(client, given.service)
         client.request("POST", f"{service_path(given.service)}/promote")
     return f"{given.service} is promoted; {output.program} status {given.service} shows the rollout"
 

@@ -24,9 +24,11 @@ from cli import output
 from cli.output import printable
 from cli.parser import NODE, SERVICE, Parser
 from cli.progress import Progress, waiting
+from cli.swarm import project
 from cli.swarm import volumetext as text
 from cli.swarm.connection import connect
 from cli.swarm.services import service_named
+from cli.swarm.stacks import remove
 from cli.swarm.volumestart import lacks_build, onward_move, start_failure
 
 T = TypeVar("T")
@@ -42,6 +44,11 @@ def main(words: Sequence[str]) -> str:
     run: Callable[[Client, argparse.Namespace], str] = given.run
     try:
         with connect(given, changes=run not in (_ls, _backups) and not getattr(given, "dry_run", False)) as client:
+            if getattr(given, "service", ""):
+                given.service = project.full_name(client, given.service)
+            # With a repository, the name may be that of a backup without a service.
+            if getattr(given, "name", "") and not given.repository:
+                given.name = project.full_name(client, given.name)
             return run(client, given)
     except KeyboardInterrupt:
         raise Unavailable(f"interrupted; {output.program} volume ls shows what continues in the background") from None
@@ -50,7 +57,7 @@ def main(words: Sequence[str]) -> str:
 def _parser() -> Parser:
     parser = Parser(
         "volume",
-        "List, move, back up and restore local volumes. On a manager this covers the whole swarm.",
+        "List, move, back up, restore and remove local volumes. On a manager this covers the whole swarm.",
         ["ls", "backup shop_db", "restore shop_db --replace"],
     )
     commands = parser.add_subparsers(metavar="COMMAND", required=True)
@@ -65,6 +72,10 @@ def _parser() -> Parser:
     ls = command("ls", _ls, "list volumes with node, size, service, last backup and standby age", "", "shop_db")
     ls.add_argument("service", nargs="?", default="", metavar=SERVICE, help="only the volumes of this service")
     ls.add_argument("--json", action="store_true", help="print JSON")
+    rm = command("rm", remove.volumes, "remove volumes that no service uses, on any node", "shop_data --node w2")
+    rm.add_argument("names", nargs="+", metavar="VOLUME", help="as listed by volume ls")
+    rm.add_argument("--node", default="", metavar=NODE, help="only the copy on this node (default: all copies)")
+    remove.add_consent(rm)
     move = command("move", _move, "move a service's volumes to another node, with its task", "shop_db w2")
     failover = command("failover", _failover, "start a service from its standby copy", "shop_db --dry-run", "shop_db")
     adopt = command("adopt", _adopt, "make the volumes on a node the data of a service", "shop_db w2")

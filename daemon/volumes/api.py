@@ -20,6 +20,7 @@ from api.types.volumeviews import (
     BackupBody,
     Images,
     PathsBody,
+    RemovalBody,
     Restored,
     SnapshotView,
     SwarmVolume,
@@ -33,6 +34,7 @@ from base.ids import swarm_id
 from daemon.swarm.node import SwarmMember
 from daemon.volumes import adoption, listing
 from daemon.volumes.directories import require_files
+from daemon.volumes.removal import check_removal
 from manager import operations as ops
 from manager.controlapi.lookup import find_node, find_service
 from manager.labels.volumelabels import MAX_FREEZE, duration_of, volume_names
@@ -130,6 +132,14 @@ class VolumeApi:
 
         await asyncio.gather(*map(ask, node_ids))
         return inventories, sorted(warnings)
+
+    async def remove(self, body: RemovalBody) -> None:
+        if not body.name or not body.node:
+            raise InvalidArgument("a removal needs a Name and a Node")
+        view = await self._manager().current_view()
+        node = find_node(view, body.node)
+        check_removal(view, node, body.name)
+        await self._ask(view, node.id, Query(remove=body.name))
 
     async def missing_images(self, body: Images) -> Images:
         """Those that no node that is up has. If such a node does not answer, it may have any of them."""

@@ -7,6 +7,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from msgspec.structs import replace
 
 from api.types.objects import BackupStatus, Node, Service
+from api.types.stacks import STACK_LABEL
 from api.types.volumelocations import NODE_IS
 from api.types.volumepeers import VolumeInfo
 from api.types.volumesets import OldCopy, OldCopyKind, Progress, Standby, Transfer, TransferKind, VolumeSet
@@ -37,6 +38,7 @@ def listed(view: View, inventories: Mapping[str, Sequence[VolumeInfo]]) -> list[
             empty=each.empty,
             writers=each.writers,
             path=each.path,
+            stack=each.labels.get(STACK_LABEL, ""),
         )
         for node_id, volumes in inventories.items()
         for each in volumes

@@ -60,6 +60,9 @@ class NodeVolumes:
                     id=report.snapshot, name=query.backup.name, time=report.taken_at, volumes=query.backup.volumes
                 )
                 return QueryResult(snapshots=[made], freeze_ns=report.freeze_ns, notice=report.notice)
+            if query.remove:
+                await self.local.store.remove(query.remove)
+                return QueryResult()
             if query.images:
                 return QueryResult(images=[image for image in query.images if self._has_image(image)])
             if query.paths:

@@ -235,6 +235,7 @@ AUDITED: Final[dict[str, str]] = {
     "POST /swarm/volumes/failover": "volume.failover",
     "POST /swarm/volumes/locations": "volume.locate",
     "POST /swarm/volumes/move": "volume.move",
+    "POST /swarm/volumes/remove": "volume.remove",
     "POST /swarm/volumes/restore": "volume.restore",
     "POST /ui/keys": "ui.create-link",
     "POST /volumes/create": "volume.create",

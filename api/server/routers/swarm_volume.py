@@ -7,12 +7,13 @@ from typing import Protocol
 
 from aiohttp import web
 
-from api.server.http import Route, flag, read_json, reply, text
+from api.server.http import Route, empty, flag, read_json, reply, text
 from api.types.volumelocations import Locations
 from api.types.volumeviews import (
     BackupBody,
     Images,
     PathsBody,
+    RemovalBody,
     Restored,
     SnapshotView,
     SwarmVolumes,
@@ -31,6 +32,8 @@ class SwarmVolumeBackend(Protocol):
     async def locations(self, stack: str) -> Locations: ...
 
     async def record_locations(self, body: Locations) -> Locations: ...
+
+    async def remove(self, body: RemovalBody) -> None: ...
 
     async def move(self, body: TransferBody) -> TransferView: ...
 
@@ -65,6 +68,10 @@ def routes(backend: Callable[[], Awaitable[SwarmVolumeBackend]]) -> list[Route]:
     async def record_locations(request: web.Request) -> web.StreamResponse:
         return reply(request, await (await backend()).record_locations(await read_json(request, Locations)))
 
+    async def remove(request: web.Request) -> web.StreamResponse:
+        await (await backend()).remove(await read_json(request, RemovalBody))
+        return empty()
+
     async def move(request: web.Request) -> web.StreamResponse:
         return reply(request, await (await backend()).move(await read_json(request, TransferBody)))
 
@@ -92,6 +99,7 @@ def routes(backend: Callable[[], Awaitable[SwarmVolumeBackend]]) -> list[Route]:
         Route("POST", "/swarm/missing-images", missing_images),
         Route("GET", "/swarm/volumes/locations", locations),
         Route("POST", "/swarm/volumes/locations", record_locations),
+        Route("POST", "/swarm/volumes/remove", remove),
         Route("POST", "/swarm/volumes/move", move),
         Route("POST", "/swarm/volumes/failover", failover),
         Route("POST", "/swarm/volumes/adopt", adopt),

@@ -137,6 +137,10 @@ class Project:
                 return dict(json.loads(done.stdout).get("services", {}))
         raise InvalidArgument(f"cannot read the Compose file with all profiles: {done.stderr.strip()}")
 
+    def name(self) -> str:
+        """The project's. Raises as `config`."""
+        return str(self._config(show_warnings=False)["name"])
+
     def commit(self) -> str:
         """Of the project's git repository, with + after uncommitted changes; empty without one."""
         command = ["git", "describe", "--always", "--abbrev=12", "--dirty=+", "--exclude=*"]
@@ -146,7 +150,7 @@ class Project:
             return ""
         return "" if done.returncode else done.stdout.strip()
 
-    def _config(self) -> dict[str, Any]:
+    def _config(self, *, show_warnings: bool = True) -> dict[str, Any]:
         done = self._run("config", "--format=json")
         if done.returncode and self._run("version", options=False).returncode:
             raise NotFound(
@@ -155,7 +159,8 @@ class Project:
             )
         if done.returncode:
             raise InvalidArgument(f"cannot read the Compose file: {done.stderr.strip()}")
-        sys.stderr.write(done.stderr)  # warnings, such as for a variable that is not set
+        if show_warnings:  # such as for a variable that is not set
+            sys.stderr.write(done.stderr)
         return dict(json.loads(done.stdout.replace("$$", "$")))  # Compose escapes its output for a second reading
 
     def build(self, changes: Mapping[str, str], options: Sequence[str]) -> None:

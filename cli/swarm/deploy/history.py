@@ -15,6 +15,7 @@ from api.types.swarm import ServiceSpec
 from api.wire.specdiff import differences
 from cli import output
 from cli.parser import STACK, Parser
+from cli.swarm import project
 from cli.swarm.connection import connect
 from cli.swarm.deploy.changes import remove_old_versions
 from cli.swarm.deploy.lock import history_of, stack_path
@@ -31,22 +32,23 @@ def main(words: Sequence[str]) -> str:
     parser = Parser(
         "history",
         "List the deployments of a stack, show what one of them changed, or compare two.",
-        ["shop", "shop 7", "shop 5 7"],
+        ["", "shop 7", "shop 5 7"],
     )
     add = parser.add_argument
-    add("name", metavar=STACK, help="the stack's name")
+    add("name", nargs="?", metavar=STACK, help="default: the stack of this directory's Compose file")
     add("numbers", nargs="*", type=int, metavar="REVISION", help="one to see what it changed, or two to compare them")
     add("--show-values", action="store_true", help="also print the values of variables and arguments")
     add("--json", action="store_true", help="print JSON, with one object per revision or changed service")
     add("--clear", action="store_true", help="remove all revisions, previous specs, and old secrets and configs")
     parser.add_target()
     given = parser.parse(words)
-    if len(given.numbers) > (0 if given.clear else 2):
-        raise InvalidArgument("name at most two revisions, and none with --clear")
     with connect(given, changes=given.clear) as client:
+        given.name, given.numbers = project.stack_and_numbers(client, given.name, given.numbers)
+        if len(given.numbers) > (0 if given.clear else 2):
+            raise InvalidArgument("name at most two revisions, and none with --clear")
         history = history_of(client, given.name)
         if not history.revisions and not history.present and history.lock is None:
-            raise NotFound(f"stack {given.name} not found: docker stack ls lists the names")
+            raise NotFound(f"stack {given.name} not found: {output.program} ls lists the names")
         if given.clear:
             return _clear(client, given.name)
     if not given.numbers:

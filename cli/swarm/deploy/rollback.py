@@ -5,11 +5,13 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from api.client.client import Client
+from api.errors import InvalidArgument
 from api.types.stacks import STACK_LABEL, RevisionBody
 from api.types.swarm_views import SpecView
 from api.wire.references import VERSION_OF
 from cli import output
 from cli.parser import STACK, Parser
+from cli.swarm import project
 from cli.swarm.connection import connect
 from cli.swarm.deploy import passwords
 from cli.swarm.deploy.deployment import Deployment, add_arguments, manager_info
@@ -21,9 +23,9 @@ def main(words: Sequence[str]) -> str:
     parser = Parser(
         "rollback",
         "Return all services of a stack to an earlier revision, and wait for them. No job runs, and no data changes.",
-        ["shop", "shop 7 --dry-run"],
+        ["", "shop 7 --dry-run"],
     )
-    parser.add_argument("name", metavar=STACK, help="the stack's name")
+    parser.add_argument("name", nargs="?", metavar=STACK, help="default: the stack of this directory's Compose file")
     parser.add_argument(
         "revision",
         nargs="?",
@@ -34,6 +36,11 @@ def main(words: Sequence[str]) -> str:
     add_arguments(parser)
     given = parser.parse(words)
     with connect(given, changes=not given.dry_run) as client:
+        numbers = [] if given.revision is None else [given.revision]
+        given.name, numbers = project.stack_and_numbers(client, given.name, numbers)
+        if len(numbers) > 1:
+            raise InvalidArgument("name at most one revision")
+        given.revision = numbers[0] if numbers else None
         node_id = manager_info(client, given).swarm.node_id
         with locked(client, given.name, timeout_s=given.timeout, dry_run=given.dry_run) as lock:
             history = history_of(client, given.name)

@@ -13,12 +13,17 @@ from cli.parser import NODE, Parser
 from cli.swarm.nodes import packages, rolling
 from cli.swarm.nodes.add import add
 from cli.swarm.nodes.remove import remove
+from cli.swarm.stacks import lists
 
 TIMEOUT_S: Final = 900
 
 
 def _parser() -> Parser:
-    parser = Parser("node", "Add, upgrade, reboot and remove hosts over SSH.", ["add root@m1.example.com", "reboot"])
+    parser = Parser(
+        "node",
+        "List nodes. Add, upgrade, reboot and remove hosts over SSH.",
+        ["ls", "add root@m1.example.com", "reboot"],
+    )
     commands = parser.add_subparsers(metavar="COMMAND", required=True)
 
     def command(name: str, run: Callable[[argparse.Namespace], str], purpose: str, *examples: str) -> Parser:
@@ -32,6 +37,10 @@ def _parser() -> Parser:
         made.add_target()
         return made
 
+    listing = commands.add_parser("ls", help="list the nodes", description="List the nodes.", examples=["", "--json"])
+    listing.set_defaults(run=lists.nodes, timeout=TIMEOUT_S)
+    listing.add_argument("--json", action="store_true", help="print JSON, with one object per node")
+    listing.add_target()
     adding = command(
         "add",
         add,

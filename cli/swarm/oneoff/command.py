@@ -18,6 +18,7 @@ from api.types.swarm_views import NodeView, ServiceCreated, ServiceView, TaskVie
 from api.wire.taskerrors import non_zero_exit
 from cli import output
 from cli.parser import SERVICE, Parser
+from cli.swarm import project
 from cli.swarm.connection import connect, service_path
 from cli.swarm.deploy.images import local_image
 from cli.swarm.deploy.model import IMAGE_ID
@@ -76,7 +77,7 @@ def main(words: Sequence[str]) -> NoReturn:
 def _run(client: Client, given: argparse.Namespace) -> int:
     if given.entrypoint == "" and not given.command:
         raise InvalidArgument("an empty --entrypoint needs a command")
-    view = client.get(service_path(given.service), ServiceView)
+    view = client.get(service_path(project.full_name(client, given.service)), ServiceView)
     service = deployed(view)
     container = service.spec.task_template.container_spec
     build = view.pinned_image.id if view.pinned_image else container.labels.get(IMAGE_ID, "")

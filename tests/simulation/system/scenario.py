@@ -13,7 +13,7 @@ from tests.simulation.system import convergence, kernel
 from tests.simulation.system.faults import FAULTS
 from tests.simulation.system.observer import INTERNAL_ERROR
 from tests.simulation.system.outages import Monitor
-from tests.simulation.system.steps import LATER_SEEDS, LATER_STEPS, STEPS, set_up
+from tests.simulation.system.steps import FIRST_SEEDS, STEPS, set_up
 from tests.simulation.system.user import User
 from tests.simulation.system.world import World
 
@@ -37,7 +37,7 @@ def draw(seed):
     enough to reach deep states."""
     rng = random.Random(f"steps {seed}")
     share, with_faults = rng.choice([0.2, 0.35, 0.6]), rng.random() < 0.65
-    known = [name for name in STEPS if seed >= LATER_SEEDS or name not in LATER_STEPS]
+    known = [name for name in STEPS if seed >= FIRST_SEEDS[name]]
     names = [name for name in known if rng.random() < share and (with_faults or name not in FAULTS)] or ["deploy"]
     chosen = rng.choices(names, [STEPS[name][1] for name in names], k=rng.randint(4, STEPS_MAX))
     return [(name, rng.randrange(1 << 30)) for name in chosen]

@@ -12,16 +12,14 @@ from tests.simulation.system.project import ANONYMOUS, EXTERNAL, STACK, Project,
 PLAIN_IMAGE = "plain:1"
 STEPS = {}
 """By name: the function, and its weight in the runs that use it."""
-LATER_STEPS = set()
-"""The names of those that only seeds from `LATER_SEEDS` on draw, so that each recorded seed keeps its sequence."""
-LATER_SEEDS = 3000
+FIRST_SEEDS = {}
+"""By name: the first seed that may draw it. A new step gets a high one, so each recorded seed keeps its sequence."""
 
 
-def step(weight, *, later=False):
+def step(weight, *, since=0):
     def register(function):
         STEPS[function.__name__] = function, weight
-        if later:
-            LATER_STEPS.add(function.__name__)
+        FIRST_SEEDS[function.__name__] = since
         return function
 
     return register
@@ -87,7 +85,7 @@ async def bad_build(user, rng):
     await _edit(user, rng, _pick(user, rng, "web", "worker", "db", "job"), build=rng.randrange(2, 1000), broken=True)
 
 
-@step(2, later=True)
+@step(2, since=3000)
 async def change_during_bad_update(user, rng):
     """Another command scales or labels a service while its update to a crashing build is under way."""
     world, service = user.world, _pick(user, rng, "web", "worker")
@@ -140,14 +138,14 @@ async def rename_volume(user, rng):
         await _edit(user, rng, service, volume=f"data{rng.randrange(1000)}")
 
 
-@step(1, later=True)
+@step(1, since=3000)
 async def rename_service_and_volume(user, rng):
     service, number = _pick(user, rng, "db"), rng.randrange(1000)
     if service is not None and service.volume != ANONYMOUS:
         await _edit(user, rng, service, name=f"db{number}", volume=f"data{number}")
 
 
-@step(2, later=True)
+@step(2, since=3000)
 async def rename_with_anonymous_volume(user, rng):
     """As the refusal advises, the new service mounts the volume as an external one. A rollback often follows."""
     world, name = user.world, f"db{rng.randrange(1000)}"
@@ -246,6 +244,21 @@ async def docker_scale(user, rng):
             "service", "scale", "--detach", f"{service.full_name}={count}", host=_manager(user, rng)
         )
         await user.world.until_quiet()
+
+
+@step(2, since=5000)
+async def shoal_scale(user, rng):
+    service, count = _pick(user, rng, "web", "worker"), rng.randint(1, 8)
+    async with user.without_side_effects("shoal scale", resized=service.full_name), user.spreading():
+        user.scaled = True
+        await user.scale(service, count, host=_manager(user, rng))
+
+
+@step(2, since=5000)
+async def shoal_restart(user, rng):
+    service = _pick(user, rng, "web", "worker", "db")
+    async with user.without_side_effects("shoal restart", replaced=service.full_name), user.spreading():
+        await user.restart(service, host=_manager(user, rng))
 
 
 @step(2)

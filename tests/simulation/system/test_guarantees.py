@@ -14,7 +14,7 @@ from tests.releases import V0_3_1, unpack
 from tests.simulation.system import dataloss, directories
 
 SEEDS = (1, 2, 3, 4, 5, 7, 8, 9, 10, 11, 3005, 3016)
-"""The last two draw the steps with `later=True`."""
+"""The last two also draw the steps with `since=3000`."""
 FOUND_IN_0_3_1 = {
     "one writer": "--seed 24 --steps rename_service:73085434",
     "data stays": "--seed 17 --steps rename_volume:1056111127",
@@ -38,6 +38,7 @@ FOUND_BY_SEARCH = {
         "--seed 3035 --steps change_during_bad_update:1006131356 toggle_drain:482264996 wait:873696570 "
         "rollback:820832261"
     ),
+    "scaling and a restart after a rollback": "--seed 6 --steps new_build:1 rollback:1 shoal_scale:1 shoal_restart:1",
     "a new host fetches a build through WireGuard": "--seed 4253 --steps wireguard:970825704 replace_worker:103498462",
     "a site that crashes without a quorum": "--seed 4099",
 }

@@ -11,6 +11,7 @@ from tests.simulation.system.observer import Dataset, route_for
 from tests.simulation.system.project import STACK
 
 IMAGE_ID_LABEL = "com.docker.compose.image"
+_SETS_REPLICAS = "docker service (scale|rollback)|shoal scale"
 TIMEOUT = "--timeout=90"
 CALM_S = 45.0
 """After the last fault, the managers have noticed its end within this time."""
@@ -107,9 +108,27 @@ class User:
             if project is not None:
                 project = replace(project, password=self._password_in_force(project))
             # A rollback keeps a count that the user has set with the docker CLI.
-            by_hand = any(re.search("docker service (scale|rollback)", entry.line) for entry in self.world.transcript)
+            by_hand = any(re.search(_SETS_REPLICAS, entry.line) for entry in self.world.transcript)
             self._check_deployed(command, project, was_calm, sets_replicas=not by_hand)
         return command
+
+    async def scale(self, service, count, *, host):
+        was_calm, name = self.is_calm(), service.full_name
+        command = await self.world.shoal("scale", f"{name}={count}", TIMEOUT, host=host)
+        self.had_trouble |= command.status != 0
+        # A canary that waits is all that the command can wait for.
+        if command.status == 0 and was_calm and self.is_calm() and "canary" not in command.output:
+            running = len(self.world.containers(name))
+            self.require(running == count, "success is true", f"{name} was scaled to {count}, and runs {running} tasks")
+
+    async def restart(self, service, *, host):
+        was_calm, name = self.is_calm(), service.full_name
+        before = self.world.containers(name)
+        command = await self.world.shoal("restart", name, TIMEOUT, host=host)
+        self.had_trouble |= command.status != 0
+        if command.status == 0 and was_calm and self.is_calm() and "canary" not in command.output:
+            for container in before:
+                self.require(not container.serving, "success is true", f"{container} still serves after a restart")
 
     def _password_in_force(self, project):
         """A rollback keeps the last deployed password, so that no revoked one becomes valid. All nodes must agree."""

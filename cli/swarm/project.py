@@ -1,0 +1,77 @@
+"""The stack that a command means in a directory with a Compose file."""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+
+from api.client.client import Client
+from api.errors import InvalidArgument, ShoalError
+from api.types.stacks import STACK_LABEL
+from api.types.swarm_views import SpecView
+from cli import output
+from cli.swarm.deploy.compose import FILE_NAMES, Project
+
+
+def stack_here(client: Client) -> str:
+    """The name that `shoal deploy` gives this directory's stack; empty without a Compose file. Raises ShoalError for
+    a file that Compose cannot read."""
+    return Project(None, client.environment).name() if _has_file() else ""
+
+
+def deployed_stack_here(client: Client) -> str:
+    """As `stack_here`, but also empty if the swarm has no such stack. For a command that has a meaning without a
+    project, so that a broken Compose file does not make it fail."""
+    try:
+        name = stack_here(client)
+    except ShoalError:
+        return ""
+    exists = bool(name) and bool(client.get("/services", list[SpecView], filters={"label": [f"{STACK_LABEL}={name}"]}))
+    return name if exists else ""
+
+
+def required_stack(client: Client) -> str:
+    """For a command that was given no name. Raises InvalidArgument outside a project."""
+    name = stack_here(client)
+    if not name:
+        raise InvalidArgument(
+            f"name a stack, or run this in a directory with a Compose file. {output.program} ls lists the stacks"
+        )
+    return name
+
+
+def full_name(client: Client, name: str | None) -> str:
+    """`web` stands for `shop_web` in the project of the stack `shop`, and None for that stack. A service or a stack
+    with exactly this name comes first, so that a command means the same in every directory if it can."""
+    if name is None:
+        return required_stack(client)
+    if not name or not _has_file():
+        return name
+    specs = [service.spec for service in client.get("/services", list[SpecView])]
+    stacks = {spec["Name"]: (spec.get("Labels") or {}).get(STACK_LABEL, "") for spec in specs}
+    if name in stacks or name in stacks.values():
+        return name
+    candidates = {stack: service for service, stack in stacks.items() if service == f"{stack}_{name}"}
+    return candidates.get(stack_here(client), name) if candidates else name
+
+
+def stack_and_numbers(client: Client, name: str | None, numbers: list[int]) -> tuple[str, list[int]]:
+    """For `history 7` and `rollback 7`, where the first argument is a revision, unless a stack has that name."""
+    if name is None:
+        return required_stack(client), numbers
+    if not (name.isascii() and name.isdigit()) or not _has_file():
+        return name, numbers
+    if client.get("/services", list[SpecView], filters={"label": [f"{STACK_LABEL}={name}"]}):
+        return name, numbers
+    return required_stack(client), [int(name), *numbers]
+
+
+def _has_file() -> bool:
+    """Compose also looks in the parent directories."""
+    if os.environ.get("COMPOSE_FILE"):
+        return True
+    try:
+        here = Path.cwd()
+    except OSError:  # the directory was removed
+        return False
+    return any(os.path.exists(directory / name) for directory in (here, *here.parents) for name in FILE_NAMES)

@@ -1,0 +1,1 @@
+"""The everyday commands for deployed stacks: `ls`, `ps`, `scale`, `restart` and `rm`."""

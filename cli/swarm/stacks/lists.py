@@ -1,0 +1,173 @@
+"""`shoal ls`, `shoal ps` and `shoal node ls`."""
+
+from __future__ import annotations
+
+import argparse
+import time
+from collections import Counter
+from collections.abc import Sequence
+
+from api.types.base import Api
+from api.types.servicestatus import ServiceReport
+from api.types.stacks import STACK_LABEL
+from api.types.swarm_views import NodeView, ServiceView, SpecView, TaskView
+from base.clock import parse_time
+from cli import output
+from cli.parser import SERVICE, STACK, Parser
+from cli.swarm import project
+from cli.swarm.connection import connect
+from cli.swarm.services import services_named
+from cli.swarm.volumetext import age
+
+ERROR_MAX = 100
+"""Characters in the table; `--json` has all of them."""
+
+
+class StackRow(Api, kw_only=True):
+    name: str
+    services: int = 0
+    running_tasks: int = 0
+    desired_tasks: int = 0
+    urls: list[str] = []
+
+
+class TaskRow(Api, kw_only=True):
+    id: str
+    name: str
+    node: str
+    state: str
+    desired_state: str
+    since: str
+    error: str
+
+
+def stacks(words: Sequence[str]) -> str:
+    parser = Parser("ls", "List the stacks, with their tasks and addresses.", ["", "--json"])
+    parser.add_argument("--json", action="store_true", help="print JSON, with one object per stack")
+    parser.add_target()
+    given = parser.parse(words)
+    with connect(given, changes=False) as client:
+        services = client.get("/services", list[SpecView])
+        reports = client.get("/swarm/status", list[ServiceReport])
+    stack_of = {service.id: (service.spec.get("Labels") or {}).get(STACK_LABEL, "") for service in services}
+    rows = {name: StackRow(name=name) for name in sorted(set(stack_of.values()) - {""})}
+    for report in reports:
+        row = rows.get(stack_of.get(report.id, ""))
+        if row is None:
+            continue
+        row.services += 1
+        if not report.mode.endswith("job"):  # a job that has ended is not missing
+            row.running_tasks += report.running_tasks
+            row.desired_tasks += report.desired_tasks
+        if report.http is not None:
+            row.urls = [*row.urls, *report.http.urls[:1]]
+    if given.json:
+        return output.as_json(list(rows.values()))
+    if not rows:
+        return f"the swarm has no stacks: {output.program} deploy creates one"
+    cells = [
+        (row.name, str(row.services), f"{row.running_tasks}/{row.desired_tasks}", " ".join(row.urls))
+        for row in rows.values()
+    ]
+    return output.table([("STACK", "SERVICES", "TASKS", "URL"), *cells])
+
+
+def tasks(words: Sequence[str]) -> str:
+    parser = Parser("ps", "List the tasks of a stack or service, on all nodes.", ["", "shop", "shop_web --all"])
+    parser.add_argument(
+        "name",
+        nargs="?",
+        metavar=f"{STACK}|{SERVICE}",
+        help="default: the stack of this directory's Compose file, or else all services",
+    )
+    parser.add_argument("-a", "--all", action="store_true", help="also list earlier tasks, with their errors")
+    parser.add_argument("--json", action="store_true", help="print JSON, with one object per task")
+    parser.add_target()
+    given = parser.parse(words)
+    with connect(given, changes=False) as client:
+        name = project.deployed_stack_here(client) if given.name is None else project.full_name(client, given.name)
+        is_swarm = given.name is None and not name
+        services = client.get("/services", list[ServiceView]) if is_swarm else services_named(client, name)
+        found = client.get("/tasks", list[TaskView], filters={} if is_swarm else {"service": [s.id for s in services]})
+        nodes = client.get("/nodes", list[NodeView])
+    rows = task_rows(services, found if given.all else _present(found), nodes)
+    if given.json:
+        return output.as_json(rows)
+    now = time.time_ns()
+    cells = [(row.name, row.node, row.state, f"{age(row.since, now)} ago", _shortened(row.error)) for row in rows]
+    return output.table([("TASK", "NODE", "STATE", "SINCE", "ERROR"), *cells])
+
+
+def _present(found: Sequence[TaskView]) -> list[TaskView]:
+    """Those that run or should run. A replica that has neither shows its last task, which says why."""
+    by_replica: dict[tuple[object, object], list[TaskView]] = {}
+    for task in sorted(found, key=lambda task: parse_time(task.created_at)):
+        by_replica.setdefault((task.service_id, task.slot or task.node_id), []).append(task)
+    present = []
+    for history in by_replica.values():
+        wanted = [task for task in history if task.desired_state in ("ready", "running")]
+        ended = [task for task in history if task.status.state in ("complete", "failed", "rejected")]
+        if any(task.status.state == "running" for task in wanted):
+            present += wanted
+        else:
+            present += [task for task in ended[-1:] if task not in wanted and task.desired_state != "remove"] + wanted
+    return present
+
+
+def task_rows(services: Sequence[ServiceView], found: Sequence[TaskView], nodes: Sequence[NodeView]) -> list[TaskRow]:
+    """By service and replica, the newest task first."""
+    names = {service.id: str(service.spec["Name"]) for service in services}
+    hosts = {node.id: _name(node) for node in nodes}
+    known = [task for task in found if task.service_id in names]
+    known.sort(key=lambda task: (names[task.service_id or ""], task.slot or 0, -parse_time(task.created_at)))
+    return [
+        TaskRow(
+            id=task.id,
+            name=names[task.service_id or ""] + (f".{task.slot}" if task.slot else ""),
+            node=hosts.get(task.node_id or "", task.node_id or ""),
+            state=task.status.state,
+            desired_state=task.desired_state,
+            since=task.status.timestamp,
+            error=task.status.err or "",
+        )
+        for task in known
+    ]
+
+
+def _shortened(error: str) -> str:
+    return error if len(error) <= ERROR_MAX else error[: ERROR_MAX - 3] + "..."
+
+
+def nodes(given: argparse.Namespace) -> str:
+    with connect(given, changes=False) as client:
+        found = sorted(client.get("/nodes", list[NodeView]), key=_name)
+        if given.json:
+            return output.as_json(found)
+        wanted = client.get("/tasks", list[TaskView], filters={"desired-state": ["running"]})
+    counts = Counter(task.node_id for task in wanted if task.status.state == "running")
+    cells = [
+        (
+            _name(node),
+            _role(node),
+            node.status.state,
+            str(node.spec["Availability"]),
+            node.status.addr or "",
+            node.description.engine.engine_version,
+            str(counts[node.id]),
+        )
+        for node in found
+    ]
+    return output.table([("NODE", "ROLE", "STATE", "AVAILABILITY", "ADDRESS", "VERSION", "TASKS"), *cells])
+
+
+def _name(node: NodeView) -> str:
+    return node.description.hostname or node.id
+
+
+def _role(node: NodeView) -> str:
+    status = node.manager_status
+    if not status:
+        return "worker"
+    if status.leader:
+        return "leader"
+    return "manager" if status.reachability == "reachable" else f"manager ({status.reachability})"

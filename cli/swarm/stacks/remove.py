@@ -1,0 +1,172 @@
+"""`shoal rm` and `shoal volume rm`. Data is listed, and removed only with the user's consent."""
+
+from __future__ import annotations
+
+import argparse
+import contextlib
+from collections.abc import Iterator, Sequence
+from functools import partial
+from typing import Final, NamedTuple
+
+from api.client.client import Client, segment
+from api.errors import Conflict, NotFound, NotSupported, Unavailable
+from api.types.network import Network
+from api.types.stacks import STACK_LABEL
+from api.types.swarm_views import SpecView
+from api.types.volumeviews import RemovalBody, SwarmVolume, SwarmVolumes
+from base.text import human_size
+from cli import output
+from cli.parser import STACK, Parser
+from cli.swarm.connection import connect
+from cli.swarm.deploy.lock import locked, stack_path
+from cli.swarm.deploy.retry import retried
+from cli.swarm.nodes.swarm import confirm, wait
+
+TIMEOUT_S: Final = 600
+
+
+class _Object(NamedTuple):
+    kind: str
+    name: str
+    id: str
+
+
+def stack(words: Sequence[str]) -> str:
+    parser = Parser(
+        "rm",
+        "Remove the services, networks, secrets and configs of a stack. Its volumes stay, unless you pass --volumes. "
+        "Backups always stay.",
+        ["shop", "preview-17 --volumes --yes"],
+    )
+    add = parser.add_argument
+    add("name", metavar=STACK, help="the stack's name")
+    add("--volumes", action="store_true", help="also remove its volumes on all nodes, and its history")
+    add_consent(parser)
+    add("--timeout", type=int, default=TIMEOUT_S, metavar="SECONDS", help=f"for each wait (default {TIMEOUT_S})")
+    parser.add_target()
+    given = parser.parse(words)
+    with (
+        connect(given, changes=not given.dry_run) as client,
+        locked(client, given.name, timeout_s=given.timeout, dry_run=given.dry_run) as lock,
+    ):
+        objects = list(_objects(client, given.name))
+        listing = client.get("/swarm/volumes", SwarmVolumes, size=int(given.volumes))
+        services = {found.name for found in objects if found.kind == "service"}
+        own, kept = volumes_of_stack(listing.volumes, given.name, services)
+        volumes = own if given.volumes else []
+        if not objects and not volumes:
+            hint = "--volumes removes the volumes that it has left" if own else f"{output.program} ls lists the names"
+            raise NotFound(f"stack {given.name} not found: {hint}")
+        plan = [f"remove {found.kind} {found.name}" for found in objects] + [_deletion(row) for row in volumes]
+        if given.volumes:
+            plan += [f"keep volume {row.name} on {row.node}: {reason}" for row, reason in kept]
+            output.warn(*listing.warnings)
+        given.yes = given.yes or not volumes  # only data needs consent
+        if not confirm(plan, given):
+            return "dry run: nothing was removed"
+        lock.confirm()
+        for found in objects:
+            wait(partial(_remove_object, client, found), given.timeout)
+        for row in volumes:
+            wait(partial(_remove_when_unused, client, row), given.timeout)
+        if given.volumes:
+            # Otherwise the next deployment would look for the data that the history names.
+            lock.release()  # the managers clear no history during a deployment
+            with contextlib.suppress(NotSupported):
+                retried(lambda: client.request("DELETE", f"{stack_path(given.name)}/revisions"))
+    if given.volumes and listing.warnings:
+        raise Unavailable(f"removed {given.name}, except for any volumes on the nodes that did not respond")
+    if own and not given.volumes:
+        return f"removed {given.name}. Its volumes stay: {output.program} rm {given.name} --volumes removes them"
+    return f"removed {given.name}"
+
+
+def add_consent(parser: Parser) -> None:
+    parser.add_argument("--dry-run", action="store_true", help="only list what would be removed")
+    parser.add_argument("-y", "--yes", action="store_true", help="do not ask before removing data")
+
+
+def volumes_of_stack(
+    rows: Sequence[SwarmVolume], name: str, services: set[str]
+) -> tuple[list[SwarmVolume], list[tuple[SwarmVolume, str]]]:
+    """Those that go with the stack, and those of its volumes that stay, each with the reason. Pure."""
+    own, kept = [], []
+    for row in rows:
+        users = {_service_of(slot) for slot in row.slots}
+        if row.driver == "bind" or (row.stack != name and users.isdisjoint(services)):
+            continue
+        if row.stack != name:
+            kept.append((row, "it is external, or its node did not respond"))
+        elif users - services:
+            kept.append((row, f"{min(users - services)} uses it"))
+        elif row.driver != "local":
+            kept.append((row, f"its data belongs to the driver {row.driver}"))
+        else:
+            own.append(row)
+    return own, kept
+
+
+def _service_of(slot: str) -> str:
+    """The task of a global service has no number."""
+    name, _, number = slot.rpartition(".")
+    return name if number.isdigit() else slot
+
+
+def _objects(client: Client, name: str) -> Iterator[_Object]:
+    """In the order of their removal: services use all the others."""
+    filters = {"label": [f"{STACK_LABEL}={name}"]}
+    for kind in ("service", "secret", "config"):
+        for found in client.get(f"/{kind}s", list[SpecView], filters=filters):
+            yield _Object(kind, found.spec["Name"], found.id)
+    for network in client.get("/networks", list[Network], filters=filters):
+        yield _Object("network", network.name, network.id)
+
+
+def _remove_object(client: Client, found: _Object) -> list[str]:
+    """For `wait`. Raises ShoalError if another stack uses it."""
+    with contextlib.suppress(NotFound):
+        client.request("DELETE", f"/{found.kind}s/{segment(found.id)}")
+    return []
+
+
+def _remove_when_unused(client: Client, row: SwarmVolume) -> list[str]:
+    """For `wait`: the containers of a removed service take their time to stop."""
+    try:
+        _remove_volume(client, row)
+    except NotFound:
+        return []  # the response to an earlier request was lost
+    except Conflict as error:
+        return [error.message]
+    return []
+
+
+def _remove_volume(client: Client, row: SwarmVolume) -> None:
+    with client.timeout(None):
+        client.request("POST", "/swarm/volumes/remove", RemovalBody(name=row.name, node=row.node_id))
+
+
+def _deletion(row: SwarmVolume) -> str:
+    size = f" ({human_size(row.size)})" if row.size >= 0 else ""
+    return f"delete volume {row.name} on {row.node} and all its data{size}"
+
+
+def volumes(client: Client, given: argparse.Namespace) -> str:
+    listing = client.get("/swarm/volumes", SwarmVolumes, size=1)
+    output.warn(*listing.warnings)
+    rows = [row for row in listing.volumes if row.name in given.names and row.driver != "bind"]
+    rows = [row for row in rows if given.node in ("", row.node, row.node_id)]
+    for name in given.names:
+        if not any(row.name == name for row in rows):
+            where = f" on node {given.node}" if given.node else ""
+            raise NotFound(f"volume {name} not found{where}: {output.program} volume ls lists the volumes")
+    for row in rows:
+        if row.slots:
+            raise Conflict(
+                f"nothing was removed: {_service_of(row.slots[0])} uses volume {row.name} on {row.node}. Remove that "
+                "service first, or choose another copy with --node"
+            )
+    if not confirm(map(_deletion, rows), given):
+        return "dry run: nothing was removed"
+    for row in rows:
+        _remove_volume(client, row)
+    return "\n".join(f"removed volume {row.name} on {row.node}" for row in rows)

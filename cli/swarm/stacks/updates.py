@@ -1,0 +1,197 @@
+"""`shoal scale` and `shoal restart`: one field of each service changes, and the command waits for the result."""
+
+from __future__ import annotations
+
+import argparse
+import re
+import sys
+import time
+from collections.abc import Callable, Mapping, Sequence
+from functools import partial
+from typing import Any, Final, NamedTuple
+
+from api.client.client import Client
+from api.errors import InvalidArgument, OutOfSequence
+from api.types.servicestatus import ServiceReport
+from api.types.swarm import MONITOR_NS
+from api.types.swarm_views import ServiceUpdated, ServiceView
+from base.clock import NS
+from cli import output
+from cli.parser import SERVICE, STACK, Parser
+from cli.progress import Progress as Display
+from cli.swarm import project
+from cli.swarm.connection import connect, service_path
+from cli.swarm.deploy.model import ONE_OFF, SCHEDULE
+from cli.swarm.deploy.progress import Phase, Progress, judge
+from cli.swarm.deploy.retry import retried
+from cli.swarm.deploy.rollout import UNSCHEDULABLE_S
+from cli.swarm.services import service_named, services_named, tasks_of
+
+TIMEOUT_S: Final = 600
+POLL_S: Final = 0.2
+TRIES: Final = 10
+"""For a service that another command keeps changing."""
+
+Spec = dict[str, Any]
+
+
+class _Sent(NamedTuple):
+    id: str
+    spec: Spec
+    old_tasks: frozenset[str]
+    replaces_tasks: bool
+
+
+def scale(words: Sequence[str]) -> str:
+    parser = Parser("scale", "Set the number of replicas of services, and wait for them.", ["web=3", "shop_worker=0"])
+    parser.add_argument("counts", nargs="+", metavar="SERVICE=COUNT", help="in a project, web stands for STACK_web")
+    _add_arguments(parser)
+    given = parser.parse(words)
+    pairs = [_name_and_count(text) for text in given.counts]
+    with connect(given, changes=True) as client:
+        # All names are checked before the first change.
+        wanted = [(service_named(client, project.full_name(client, name)), count) for name, count in pairs]
+        for service, _ in wanted:
+            if "Replicated" not in service.spec["Mode"]:
+                raise InvalidArgument(f"cannot scale {service.spec['Name']}: it is a global service or a job")
+        sent = {}
+        for service, count in wanted:
+            change = _with_replicas(count)
+            sent[service.spec["Name"]] = _update(client, service.id, change, replaces_tasks=False)
+        return _finish(client, sent, given, "scaled")
+
+
+def restart(words: Sequence[str]) -> str:
+    parser = Parser(
+        "restart",
+        "Replace the tasks of a stack or service, as an update does, and wait for them. The build and all settings "
+        "stay, and no job runs.",
+        ["", "web", "shop_db"],
+    )
+    parser.add_argument(
+        "names", nargs="*", metavar=f"{STACK}|{SERVICE}", help="default: the stack of this directory's Compose file"
+    )
+    _add_arguments(parser)
+    given = parser.parse(words)
+    with connect(given, changes=True) as client:
+        names = [project.full_name(client, name) for name in given.names or [None]]
+        services = {service.spec["Name"]: service for name in names for service in services_named(client, name)}
+        skipped = sorted(name for name, service in services.items() if _runs_once(service.spec))
+        if len(skipped) == len(services):
+            raise InvalidArgument(
+                f"nothing was restarted, because that would run {', '.join(skipped)} again. For that, run "
+                f"docker service update --force {skipped[0]}"
+            )
+        if skipped:
+            output.note(f"not restarted, because that would run them again: {', '.join(skipped)}")
+        sent = {}
+        for name, service in sorted(services.items()):
+            if name not in skipped:
+                change = _with_force_update(service.spec["TaskTemplate"].get("ForceUpdate", 0) + 1)
+                sent[name] = _update(client, service.id, change, replaces_tasks=True)
+        return _finish(client, sent, given, "restarted")
+
+
+def _add_arguments(parser: Parser) -> None:
+    parser.add_argument("-d", "--detach", action="store_true", help="do not wait")
+    parser.add_argument(
+        "--timeout", type=int, default=TIMEOUT_S, metavar="SECONDS", help=f"time limit (default {TIMEOUT_S})"
+    )
+    parser.add_target()
+
+
+def _name_and_count(text: str) -> tuple[str, int]:
+    match = re.fullmatch(r"(.+)=([0-9]{1,9})", text)
+    if match is None:
+        raise InvalidArgument(f"invalid argument {text!r}: use SERVICE=COUNT, such as web=3")
+    return match[1], int(match[2])
+
+
+def _runs_once(spec: Spec) -> bool:
+    """A job, or a service that is not restarted when it ends, such as a migration."""
+    labels, policy = spec.get("Labels") or {}, spec["TaskTemplate"].get("RestartPolicy") or {}
+    is_job = "ReplicatedJob" in spec["Mode"] or "GlobalJob" in spec["Mode"]
+    return is_job or SCHEDULE in labels or ONE_OFF in labels or policy.get("Condition") == "none"
+
+
+def _with_replicas(count: int) -> Callable[[Spec], Spec]:
+    return lambda spec: spec | {"Mode": {"Replicated": {"Replicas": count}}}
+
+
+def _with_force_update(number: int) -> Callable[[Spec], Spec]:
+    """A fixed number, so that a request that is sent twice restarts the tasks once."""
+    return lambda spec: spec | {"TaskTemplate": spec["TaskTemplate"] | {"ForceUpdate": number}}
+
+
+def _update(client: Client, service_id: str, change: Callable[[Spec], Spec], *, replaces_tasks: bool) -> _Sent:
+    """The spec is read together with its version, so that a concurrent deployment is not undone."""
+    path = service_path(service_id)
+    old_tasks = frozenset(task.id for task in retried(lambda: tasks_of(client, service_id)))
+
+    def send() -> _Sent:
+        view = client.get(path, ServiceView)
+        spec = change(view.spec)
+        if spec != view.spec:
+            response = client.post(f"{path}/update", ServiceUpdated, spec, version=view.version.index)
+            output.warn(*(response.warnings or ()))
+        return _Sent(service_id, spec, old_tasks, replaces_tasks)
+
+    for _ in range(TRIES - 1):
+        try:
+            return retried(send)
+        except OutOfSequence:
+            time.sleep(POLL_S)
+    return retried(send)
+
+
+def _finish(client: Client, sent: Mapping[str, _Sent], given: argparse.Namespace, verb: str) -> str:
+    """Raises InvalidArgument with the reason of each service that has failed, or is not ready in time."""
+    if given.detach:
+        return f"submitted; {output.program} status shows the progress"
+    began, width = time.monotonic(), max(map(len, sent))
+    states = dict.fromkeys(sent, Progress(Phase.WORKING, ""))
+    since = dict.fromkeys(sent, began)
+    with Display(sys.stdout) as display:
+        while True:
+            waiting, failed = [], []
+            for name, update in sent.items():
+                state, now = retried(partial(_progress, client, update)), time.monotonic()
+                if (state.phase, state.fresh) != (states[name].phase, states[name].fresh):
+                    since[name] = now
+                states[name] = state
+                is_stuck = state.phase is Phase.UNSCHEDULABLE and now - since[name] > UNSCHEDULABLE_S
+                # A new task that crashes at once must not count as running.
+                is_done = state.phase is Phase.DONE and (not state.fresh or now - since[name] >= _monitor_s(update))
+                if state.phase is Phase.FAILED or is_stuck:
+                    failed.append(name)
+                elif not is_done:
+                    waiting.append(name)
+                display.show(f"{name:<{width}}  {state.text}", name, done=is_done)
+            if not waiting or time.monotonic() - began > given.timeout:
+                break
+            time.sleep(POLL_S)
+    if failed or waiting:
+        what = f"not {verb}" if failed else f"not {verb} after {given.timeout} s; that continues in the background"
+        raise InvalidArgument("\n".join([f"{what}:", *(_reason(name, states[name]) for name in (*failed, *waiting))]))
+    return f"{verb} {', '.join(sent)}"
+
+
+def _progress(client: Client, update: _Sent) -> Progress:
+    (report,) = client.get("/swarm/status", list[ServiceReport], service=update.id)
+    tasks = tasks_of(client, update.id)
+    state = judge(report, tasks, update.spec["TaskTemplate"], update.old_tasks, sent=update.replaces_tasks)
+    leaving = [task for task in tasks if task.desired_state == "remove" and task.status.state == "running"]
+    if state.phase is Phase.DONE and (leaving or report.running_tasks > report.desired_tasks):
+        return Progress(Phase.WORKING, f"{state.text}, stopping the others")
+    return state
+
+
+def _monitor_s(update: _Sent) -> float:
+    config = update.spec.get("UpdateConfig") or {}
+    return int(config.get("Monitor") or MONITOR_NS) / NS
+
+
+def _reason(name: str, state: Progress) -> str:
+    error = state.task.status.err if state.task is not None else ""
+    reason = f" ({error})" if error and error not in state.text else ""
+    return f"  {name}: {state.text}{reason}. See {output.program} logs {name}"

@@ -1,0 +1,26 @@
+"""`shoal version`."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any
+
+from api.errors import ShoalError
+from cli import output
+from cli.parser import Parser
+from cli.swarm.connection import connect
+from daemon.version import with_commit
+
+
+def main(words: Sequence[str]) -> str:
+    parser = Parser("version", "Print the version of this program, and that of the daemon that it uses.", [""])
+    parser.add_target()
+    given = parser.parse(words)
+    output.say(f"client: {with_commit()}")
+    try:
+        with connect(given, changes=False) as client:
+            found = client.get("/version", dict[str, Any])
+            return output.printable(f"daemon: {found['Version']} at {client.target.name}")
+    except ShoalError as error:  # a laptop may have no swarm yet
+        output.warn(error.message)
+        return ""
