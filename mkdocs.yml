@@ -19,6 +19,7 @@ nav:
       - https-options.md
       - site-address.md
       - volumes.md
+      - disasters.md
       - availability.md
       - draining.md
       - service-options.md
@@ -63,6 +64,7 @@ nav:
       - design/wireguard.md
       - design/http-proxy.md
       - design/volumes.md
+      - design/site.md
       - design/raft.md
       - design/background-tasks.md
       - releasing.md

@@ -58,6 +58,7 @@ GROUPS: Final = {
     "The swarm": {
         "node": Command("list nodes; add, upgrade, reboot and remove hosts", "swarm.nodes.command:main"),
         "volume": Command("list, move, back up, restore and remove volumes", "swarm.volume:main"),
+        "site": Command("back up the whole site, and restore it on new hosts", "swarm.site.command:main"),
         "http": Command("show and configure the HTTP proxy and its certificates", "swarm.httpproxy:main"),
         "open": Command("serve the web UI", "host.open:main"),
         "access": Command("issue, list and revoke client certificates", "swarm.access.command:main"),

@@ -40,6 +40,7 @@ from api.server.routers import (
     service,
     service_logs,
     settings,
+    site,
     stacks,
     swarm,
     swarm_volume,
@@ -83,6 +84,7 @@ from daemon.networks import Networks
 from daemon.recovery import Recovery
 from daemon.reloading import LiveSettings
 from daemon.selftest import SelfTest
+from daemon.site.loader import Site
 from daemon.swarm.executor import remove_task_containers, task_engine
 from daemon.swarm.images import SwarmImages
 from daemon.swarm.swarm import Swarm
@@ -138,6 +140,7 @@ class Daemon:
         self._history = HistoryStore(config.data_root, clock)
         swarm_history = SwarmHistory(self._engine, self._history, clock)
         self._volumes = SwarmVolumes(self._engine, config, self._images.source, lambda: self._swarm.manager())
+        site_backup = Site(self._engine, config, self._images, self._volumes, lambda: self._swarm.manager())
         tasks = task_engine(
             self._engine, self._images.source, self._tunnel_api.reach, options=config.allow_service_options
         )
@@ -158,6 +161,7 @@ class Daemon:
                 (self._audit.serve, "audit", OnFailure.RESTART),
                 (self._access_port.run, "access-port", OnFailure.RESTART),
                 (host_checks.run, "host-checks", OnFailure.RESTART),
+                (site_backup.run, "site-backup", OnFailure.RESTART),
                 (self._volumes.run, "volumes", OnFailure.EXIT),
             ],
         )
@@ -192,6 +196,7 @@ class Daemon:
             *plugin.routes(self._engine.plugins),
             *swarm.routes(self._swarm),
             *swarm_volume.routes(self._volumes.api),
+            *site.routes(site_backup.api),
             *stacks.routes(lambda: self._swarm.manager().stacks, self._images),
             *alerts.routes(lambda: self._swarm.manager().alerts),
             *access.routes(lambda: self._swarm.manager().access, self._access_port.apply_now),

@@ -87,6 +87,8 @@ from manager.problems.nodehealth import NodeHealth
 from manager.problems.problemlist import PROBLEM_TIMES, ProblemList
 from manager.problems.rules import Split
 from manager.scheduler.loop import Scheduler
+from manager.site import mutations as site_mutations
+from manager.site import rehearsal
 from manager.stacks import mutations as stack_mutations
 from manager.stacks.api import StackApi
 from manager.store.store import Batch, Store
@@ -407,6 +409,7 @@ class Manager:
             **stack_mutations.handlers(self.store),
             **access_mutations.handlers(self.store),
             **alert_mutations.handlers(self.store),
+            **site_mutations.handlers(self.store),
         }
         link.bind({**settling, **membership.handlers(), **keepers, **ours})
         logs = ServiceLogs(self.store, raft, self._channel, dispatcher.logs.subscribe)
@@ -487,7 +490,8 @@ class Manager:
 
     async def _serve(self, parts: _Parts, ready: asyncio.Event, new: bool) -> None:
         """Only a failure of Raft ends the manager. Everything else is restarted alone."""
-        leadership = Leadership(parts.raft, lambda: self._prepare(parts.raft), self._loops(parts))
+        leader_loops = rehearsal.guarded(self.store, self._loops(parts))
+        leadership = Leadership(parts.raft, lambda: self._prepare(parts.raft), leader_loops)
         loops: Loops = {
             "leadership": leadership.run,
             "cluster": lambda: self._follow_cluster(parts.raft),
@@ -514,7 +518,7 @@ class Manager:
                 await started.wait()
                 if self._keys is not None:
                     await asyncio.to_thread(self._keys.prune)
-                for name, run in loops.items():
+                for name, run in rehearsal.guarded(self.store, loops).items():
                     group.create_task(supervised(run, name=f"manager/{name}", on_failure=OnFailure.RESTART))
                 removal = partial(_until_removed, parts.raft, self.store, self._identity.node_id)
                 await supervised(removal, name="manager/removal", on_failure=OnFailure.RESTART)

@@ -15,6 +15,7 @@ from api.types.base import Record
 from api.types.dispatch import RaftJoinResponse
 from api.types.httpproxy import HttpSettingsChange
 from api.types.secret import DependencySpec, Kind
+from api.types.site import SiteBackup, SiteRestore, SiteSettings
 from api.types.stacks import Result
 from api.types.swarm import NetworkSpec, NodeSpec, ServiceSpec, SwarmSpec
 from api.types.tunnel import TunnelRequest
@@ -251,6 +252,42 @@ class RevokeClient(Operation, frozen=True, kw_only=True):
     name: str
 
 
+class SetSiteBackup(Operation, frozen=True, kw_only=True):
+    """For leaders of level 5, like the next five."""
+
+    settings: SiteSettings | None = None
+    """None turns the backup off."""
+
+
+class RequestSiteBackup(Operation, frozen=True, kw_only=True):
+    check: bool = False
+
+
+class BeginSiteRestore(Operation, frozen=True, kw_only=True):
+    restore: SiteRestore
+    backup: SiteBackup
+    spec: SwarmSpec
+    """Of the old swarm, like the next field."""
+    version_key: bytes
+    node_labels: dict[str, dict[str, str]] = {}
+
+
+class ImportSiteObjects(Operation, frozen=True, kw_only=True):
+    objects: list[tuple[str, bytes]] = []
+    """Each with the name of its table."""
+    is_last: bool = False
+
+
+class ReleaseRestoredService(Operation, frozen=True, kw_only=True):
+    service_id: str
+    nodes: dict[str, str] = {}
+    """By the ID of a lost node, the node that has the service's data from there, if that is not its successor."""
+
+
+class TakeOverSite(Operation, frozen=True, kw_only=True):
+    """End a rehearsal."""
+
+
 class GetMembers(Operation, frozen=True, kw_only=True):
     """How the leader sees the Raft members."""
 
@@ -317,6 +354,12 @@ _TABLE: Final[dict[str, tuple[type[Operation], Any]]] = {
     "RemoveSilence": (RemoveSilence, None),
     "AddClient": (AddClient, IssuedCertificate),
     "RevokeClient": (RevokeClient, None),
+    "SetSiteBackup": (SetSiteBackup, None),
+    "RequestSiteBackup": (RequestSiteBackup, None),
+    "BeginSiteRestore": (BeginSiteRestore, None),
+    "ImportSiteObjects": (ImportSiteObjects, None),
+    "ReleaseRestoredService": (ReleaseRestoredService, None),
+    "TakeOverSite": (TakeOverSite, None),
     "Summon": (RequestTunnel, None),
 }
 """By wire name: each operation and the type of its response. Managers of other releases use these names, so a name

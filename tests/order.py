@@ -14,7 +14,7 @@ e2e/networking/test_network e2e/networking/test_fault_combinations e2e/engine/te
 e2e/volumes/test_ordinary_commands e2e/cluster/test_background_tasks e2e/cluster/test_manager_faults
 e2e/cluster/test_managers e2e/orchestration/test_service_images e2e/engine/test_full_disk e2e/engine/test_user_namespace
 e2e/networking/test_https e2e/cluster/test_observing e2e/test_compose e2e/networking/test_acme
-e2e/orchestration/test_deploy e2e/cluster/test_get_started
+e2e/volumes/test_site_restore e2e/orchestration/test_deploy e2e/cluster/test_get_started
 integration/daemon/test_web_ui integration/builds/test_buildx integration/swarm/test_deploy
 integration/runtime/test_runtime integration/builds/test_project_dockerfiles integration/volumes/test_copy_faults
 integration/volumes/test_backups integration/daemon/test_install integration/volumes/test_random_changes

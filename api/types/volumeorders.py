@@ -84,6 +84,8 @@ class Repository(Record, frozen=True, kw_only=True):
     location: str
     credentials: bytes
     """The content of the secret (`api.wire.backups`). Never logged."""
+    read_only: bool = False
+    """In a rehearsal, whose repositories belong to the site that still runs."""
 
     def __repr__(self) -> str:
         return f"Repository({self.location!r})"

@@ -25,9 +25,6 @@ from pathlib import Path
 from typing import Any
 
 import msgspec
-from cryptography.exceptions import InvalidTag
-from cryptography.hazmat.primitives.ciphers.aead import AESGCM
-from cryptography.hazmat.primitives.kdf.scrypt import Scrypt
 
 from api.client.client import Client, Unreachable
 from api.client.target import local
@@ -36,6 +33,7 @@ from api.wire.hosts import DEFAULT_HOST
 from base.clock import SystemClock, rfc3339nano
 from base.hostport import joined, split
 from base.mirroredfile import aside_name
+from ca import sealing
 from ca.autolock import FILE as LOCK_FILE
 from ca.autolock import KeySealer
 from ca.identity import CERTIFICATE, KEY, ROOT, IdentityStore
@@ -50,7 +48,6 @@ from manager.manager import CERTIFICATES
 from manager.recovery import addresses, check_log, force_new_cluster
 
 MAGIC = b"SHOALBK1"
-SALT_BYTES, NONCE_BYTES = 16, 12
 SECRET_BYTES_MIN = 8
 BARRIER_S = 15.0
 LOCKED = "{} is protected by autolock: pass the unlock key with --unlock-key-file"
@@ -332,9 +329,7 @@ def _sync(path: Path) -> None:
 
 def seal(data: bytes, secret: bytes) -> bytes:
     """The file's bytes."""
-    salt, nonce = os.urandom(SALT_BYTES), os.urandom(NONCE_BYTES)
-    head = MAGIC + salt + nonce
-    return head + AESGCM(_key(secret, salt)).encrypt(nonce, data, head)
+    return sealing.seal(MAGIC, data, secret)
 
 
 def read(path: Path, secret: bytes) -> Backup:
@@ -343,16 +338,9 @@ def read(path: Path, secret: bytes) -> Backup:
         sealed = path.read_bytes()
     except OSError as error:
         raise InvalidArgument(f"{error}") from None
-    head = sealed[: len(MAGIC) + SALT_BYTES + NONCE_BYTES]
-    if not head.startswith(MAGIC):
+    if not sealed.startswith(MAGIC):
         raise InvalidArgument(f"{path} is not a shoald backup")
-    salt, nonce = head[len(MAGIC) : -NONCE_BYTES], head[-NONCE_BYTES:]
     try:
-        data = AESGCM(_key(secret, salt)).decrypt(nonce, sealed[len(head) :], head)
-        return msgspec.msgpack.decode(data, type=Backup)
-    except (InvalidTag, ValueError):
+        return msgspec.msgpack.decode(sealing.unseal(MAGIC, sealed, secret), type=Backup)
+    except ValueError:
         raise InvalidArgument(f"{path}: the key is wrong, or the file is damaged") from None
-
-
-def _key(secret: bytes, salt: bytes) -> bytes:
-    return Scrypt(salt=salt, length=32, n=2**15, r=8, p=1).derive(secret)

@@ -3,20 +3,25 @@
 from __future__ import annotations
 
 import argparse
+import time
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from typing import Final
 
 from api.client.client import Client
 from api.client.responses import decode
+from api.errors import ShoalError
 from api.types.httpproxy import CertificateReport, NamedRouteReport, RouteReport
 from api.types.servicestatus import HomeReport, ServiceReport, WaitReport
+from api.types.site import SiteReport
 from cli import output
 from cli.output import moment, printable
 from cli.parser import SERVICE, STACK, Parser
 from cli.swarm import project
 from cli.swarm.connection import connect, service_path
 from cli.swarm.services import services_of_stack
+from cli.swarm.site import protection
+from cli.swarm.site.backup import warn_about
 
 NOTE_MAX: Final = 100
 """Characters of a reason in the table; the details of a service have all of it."""
@@ -44,6 +49,8 @@ def main(words: Sequence[str]) -> str:
         name = _chosen_name(client, given)
         stack = {each.id for each in services_of_stack(client, name)} if name is not None else set()
         content = client.request("GET", "/swarm/status", service=None if stack else name)
+        if not given.json and (stack or name is None):
+            _note_protection(client)
     reports = decode(content, list[ServiceReport])
     if stack:
         reports = [each for each in reports if each.id in stack]
@@ -60,6 +67,17 @@ def _chosen_name(client: Client, given: argparse.Namespace) -> str | None:
     if given.all or given.json:
         return None
     return project.deployed_stack_here(client) or None
+
+
+def _note_protection(client: Client) -> None:
+    """On standard error, because programs read the table."""
+    try:
+        report = client.get("/swarm/site", SiteReport)
+    except ShoalError:  # a manager of an earlier release
+        return
+    if last := protection.last_backup(report, time.time_ns()):
+        output.note(last)
+    warn_about(report)
 
 
 def promote(words: Sequence[str]) -> str:

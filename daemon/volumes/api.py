@@ -311,7 +311,8 @@ class VolumeApi:
             node_id = await self._node_with_directories(view, body, node_id)
         node = node_name(view, node_id) if view is not None else socket.gethostname()
         snapshots = await self._snapshots(view, node_id, body)
-        snapshot = _chosen_snapshot(snapshots, body, _swarm_id(view), node, _of_removed_slots(view, body, snapshots))
+        owner = _own_swarm(view, snapshots)
+        snapshot = _chosen_snapshot(snapshots, body, owner, node, _of_removed_slots(view, body, snapshots))
         names, slot = _restored_names(snapshot, body), _slot_of(snapshot, body, _backup_names(view, body.name))
         replaced = {name: new for name, new in names.items() if body.replace and not is_bind_name(name)}
         by_leader = bool(replaced) and view is not None and bool(slot)
@@ -442,6 +443,14 @@ def _require_unmanaged(view: View, node_id: str, names: dict[str, str]) -> None:
 def _swarm_id(view: View | None) -> str:
     cluster = view.cluster() if view is not None else None
     return cluster.id if cluster is not None else ""
+
+
+def _own_swarm(view: View | None, snapshots: Sequence[Snapshot]) -> str:
+    """Until a restored site has snapshots of its own, those of the swarm from which it was restored count as such."""
+    site = view.site_backup() if view is not None else None
+    lineage = [_swarm_id(view), *(site.ancestors if site is not None else ())]
+    owners = {snapshot.owner for snapshot in snapshots}
+    return next((swarm for swarm in lineage if swarm in owners), lineage[0])
 
 
 def _shown(view: View | None, snapshot: Snapshot, warning: str = "") -> SnapshotView:

@@ -26,7 +26,7 @@ from manager.controlapi.lookup import find_node, find_service
 from manager.controlapi.names import random_name
 from manager.controlapi.rootca import check_external, rotated
 from manager.httpproxy.checks import check_service as check_routes
-from manager.labels import revisions
+from manager.labels import revisions, volumelabels
 from manager.store.store import SPEC_BYTES_MAX, Batch, Store
 from manager.store.tables import encode
 from manager.store.transitions import Component
@@ -88,6 +88,7 @@ class Mutations:
             ports.check_free(batch.view.all(Service), found, "")
             ports.check_not_reserved(batch.view, found, None)
             check_routes(batch.view, found, "", batch.now)
+            volumelabels.check_repository(batch.view, found.labels)
             service = Service(id=swarm_id(), spec=found, registry_auth=operation.auth)
             batch.put(revisions.created(batch.view, service, batch.now))
             return service.id
@@ -118,6 +119,7 @@ class Mutations:
             ports.check_free(batch.view.all(Service), spec, service.id)
             ports.check_not_reserved(batch.view, spec, service.spec)
             check_routes(batch.view, spec, service.id, batch.now)
+            volumelabels.check_repository(batch.view, spec.labels)
             updated = revisions.updated(batch.view, service, spec, batch.now)
             batch.put(msgspec.structs.replace(updated, registry_auth=operation.auth or service.registry_auth))
 

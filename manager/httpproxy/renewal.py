@@ -64,6 +64,8 @@ def source_of(view: View, config: HttpConfig, tls: str) -> str:
     """What `HttpCertificate.source` should be; empty while no certificate can be had."""
     if tls == INTERNAL:
         return INTERNAL
+    if is_acme(tls) and view.is_rehearsal:
+        return ""  # an order would count against the site's rate limits, and DNS-01 would change its zone
     if is_acme(tls):
         return config.acme.directory if config.acme.terms_accepted else ""
     secret = view.dependency_named("secret", tls.removeprefix(SECRET))

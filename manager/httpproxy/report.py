@@ -148,7 +148,9 @@ def _certificate(view: View, config: HttpConfig, host: str, tls: str, now: int) 
     source = renewal.source_of(view, config, tls)
     order = renewal.order_of(certificate, source)
     error = order.error if order is not None else ""
-    if not source and is_acme(tls):
+    if is_acme(tls) and view.is_rehearsal:
+        error = "" if now < certificate.not_after else "a rehearsal orders no certificates"
+    elif not source and is_acme(tls):
         error = "the CA's terms of service are not accepted" if config.acme.directory else "no ACME directory is set"
     elif tls.startswith(SECRET) and not source:
         error = f"secret {tls.removeprefix(SECRET)} does not exist"

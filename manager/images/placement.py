@@ -67,7 +67,15 @@ def may_fetch(view: View, node_id: str, image: WantedImage) -> bool:
     """A node may have the images of its unfinished tasks, and those that it has to keep."""
     if any(uses(task.spec, image) and not task.status.state.terminal for task in view.tasks_on_node(node_id)):
         return True
+    if _backs_up(view, node_id) and not image.reference and any(uses(each, image) for each in templates(view)):
+        return True
     return node_id in keepers_of(view, image) or any(uses(each, image) for each in _arriving(view, node_id))
+
+
+def _backs_up(view: View, node_id: str) -> bool:
+    """Any manager may become the leader, which stores the pinned builds in the site's backup."""
+    node = view.get(Node, node_id)
+    return node is not None and node.manager_status is not None and view.site_backup() is not None
 
 
 def _arriving(view: View, node_id: str) -> Iterator[TaskSpec]:

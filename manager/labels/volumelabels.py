@@ -17,6 +17,7 @@ from base.clock import NS
 from manager.cron import schedule as cron
 from manager.labels.definitions import BACKUP as BACKUP
 from manager.labels.definitions import MOVE, VOLUMES, duration, is_pinned
+from manager.store.view import View
 
 T = TypeVar("T")
 
@@ -49,6 +50,7 @@ _VARYING: Final = (".Node", ".Task.ID", ".Task.Name", ".Service.ID")
 class BackupPolicy(NamedTuple):
     schedule: cron.CronSchedule
     repository: str
+    """Empty for the repository of the site."""
     secret: str
     keep: dict[str, int]
     command: str
@@ -71,18 +73,33 @@ def duration_of(labels: Mapping[str, str], name: str) -> int:
     return default if value is None or value < least else value
 
 
+def inherits_repository(labels: Mapping[str, str]) -> bool:
+    """Whether the service's backups go to the repository of the site."""
+    return BACKUP in labels and REPOSITORY not in labels and SECRET not in labels
+
+
+def check_repository(view: View, labels: Mapping[str, str]) -> None:
+    """Raises InvalidArgument if the service has backups, but no repository."""
+    if inherits_repository(labels) and view.site_backup() is None:
+        raise InvalidArgument(
+            f"label {BACKUP} needs the label {REPOSITORY} (example: {REPOSITORY}=sftp:user@host:/srv/backups), or a "
+            "repository for the whole site: shoal site set"
+        )
+
+
 def backup_policy(labels: Mapping[str, str]) -> BackupPolicy | None:
     """None without the label. Raises InvalidArgument naming the label."""
     if BACKUP not in labels:
         return None
-    for name, example in ((REPOSITORY, "sftp:user@host:/srv/backups"), (SECRET, "backup-credentials")):
-        if not labels.get(name):
-            raise InvalidArgument(f"label {BACKUP} needs the label {name} (example: {name}={example})")
-    _named(REPOSITORY, backups.check_location, labels[REPOSITORY])
+    if not inherits_repository(labels):
+        for name, example in ((REPOSITORY, "sftp:user@host:/srv/backups"), (SECRET, "backup-credentials")):
+            if not labels.get(name):
+                raise InvalidArgument(f"label {BACKUP} needs the label {name} (example: {name}={example})")
+        _named(REPOSITORY, backups.check_location, labels[REPOSITORY])
     return BackupPolicy(
         cron.parse(BACKUP, labels[BACKUP], *cron.zone_of(labels, TIMEZONE, ZONE)),
-        labels[REPOSITORY],
-        labels[SECRET],
+        labels.get(REPOSITORY, ""),
+        labels.get(SECRET, ""),
         _named(KEEP, backups.parse_retention, labels.get(KEEP, "")),
         labels.get(COMMAND, ""),
         cron.parse(CHECK, labels[CHECK], *cron.zone_of(labels, TIMEZONE, ZONE)) if CHECK in labels else None,
@@ -210,7 +227,7 @@ def check(spec: ServiceSpec) -> None:
             if (value := duration(labels[name], most)) is None or value < least:
                 raise InvalidArgument(f"label {name}: {labels[name]!r} is not a duration from {words} (example: 5m)")
     if backup_policy(labels) is not None:
-        _named(REPOSITORY, backups.refuse_password, labels[REPOSITORY])
+        _named(REPOSITORY, backups.refuse_password, labels.get(REPOSITORY, ""))
         _check_binds(spec)
         _check_service(spec, BACKUP)
     if moves(labels):

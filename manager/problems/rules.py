@@ -42,6 +42,7 @@ from manager.problems.localvolumes import Move, moves, services_with_data
 from manager.problems.planned import awaits_reboot
 from manager.problems.publishedports import port_problems
 from manager.problems.secondwriters import writer_problems
+from manager.site.report import SUSPENDED_CHECKS, site_problems
 from manager.spec import updatestatus
 from manager.spec.checks import as_warning, check_of, key, node_problem, service_problem, swarm_problem
 from manager.store.view import View
@@ -117,6 +118,7 @@ def judge(view: View, services: Sequence[Service], observations: Observations, n
     found += label_problems(view)
     found += writer_problems(view)
     found += alert_problems(view)
+    found += site_problems(view, now)
     found = [as_warning(each) if _is_away(view, each, now) else each for each in found]
     return found + [problem for each in services for problem in of_service(view, each, now)]
 
@@ -309,7 +311,9 @@ def _name(node: Node) -> str:
 def of_service(view: View, service: Service, now: int) -> Iterator[Problem]:
     """A paused update, tasks that fail or wait, and local volumes at risk."""
     try:
-        yield from _of_service(view, service, now)
+        for problem in _of_service(view, service, now):
+            if not (view.is_rehearsal and check_of(problem) in SUSPENDED_CHECKS):
+                yield problem
     except Exception as error:  # noqa: BLE001 - one service must not hide the problems of all others
         yield unprocessable(service, repr(error))
 

@@ -15,6 +15,7 @@ from api.wire import publishing
 from base.taskhealth import isolated
 from manager.labels import dependson, exclusive, locations, volumesets
 from manager.labels.pendingtasks import following
+from manager.scheduler import restoring
 from manager.scheduler.decide import Decision, decide
 from manager.scheduler.load import Load
 from manager.spec.reservations import occupies
@@ -27,6 +28,7 @@ from manager.throttle import Throttle
 ASSIGNED = "scheduler assigned task to node"
 CONFIRMED = "scheduler confirmed task can run on preassigned node"
 FENCE_POLL_S = 1.0
+TABLES = ("tasks", "nodes", "services", "volumesets", "data_locations", "site_restore")
 
 
 class Scheduler:
@@ -43,7 +45,7 @@ class Scheduler:
 
     async def run(self) -> None:
         """Runs until cancelled."""
-        async with self._store.watch(("tasks", "nodes", "services", "volumesets", "data_locations")) as watch:
+        async with self._store.watch(TABLES) as watch:
             await self.schedule()
             while True:
                 batch = await watch.next(FENCE_POLL_S if self._fencing else None)
@@ -76,7 +78,8 @@ class Scheduler:
         for stored in pending:
             with isolated(stored.service_id):
                 task = _current(view, stored)
-                reason = dependson.hindrance(view, task) or exclusive.hindrance(view, task, nodes, now)
+                reason = restoring.hindrance(view, task) or dependson.hindrance(view, task)
+                reason = reason or exclusive.hindrance(view, task, nodes, now)
                 if reason := reason or volumesets.placement(view, task)[1]:
                     held.append(Decision(task, "", reason))
                 elif volumesets.shares_with(view, task, free):

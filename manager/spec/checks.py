@@ -82,6 +82,7 @@ CHECKS: Final = HOST_CHECKS | {
     "backup": Check("volumes", FAULT),
     "no-backup": Check("volumes", FAULT),
     "backup-check": Check("volumes", FAULT),
+    "site-backup": Check("backup", FAULT),
     "backup-lock": Check("volumes", WARNING),
     "volume-notice": Check("disk", WARNING),
 }

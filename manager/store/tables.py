@@ -12,6 +12,7 @@ from api.types.alerts import AlertReceiver, AlertSettings
 from api.types.httpproxy import HttpAccessControl, HttpCertificate, HttpConfig
 from api.types.objects import Attachment, Cluster, Node, Service, SwarmNetwork, Task, WireGuardConfig
 from api.types.secret import Config, Secret
+from api.types.site import SITE_LEVEL, SiteBackup, SiteRestore
 from api.types.stacks import StackLock, StackRevision
 from api.types.volumelocations import LOCATIONS_LEVEL, DataLocation
 from api.types.volumesets import VolumeSet
@@ -38,6 +39,8 @@ StoreObject: TypeAlias = (
     | WireGuardConfig
     | ApiClient
     | ClientAuthority
+    | SiteBackup
+    | SiteRestore
 )
 
 
@@ -103,6 +106,8 @@ ALERT_SETTINGS: Final = Table("alert_settings", AlertSettings, level=4)
 WIREGUARD: Final = Table("wireguard", WireGuardConfig, level=4)
 API_CLIENTS: Final = Table("api_clients", ApiClient, level=CLIENTS_LEVEL)
 CLIENT_AUTHORITY: Final = Table("client_authority", ClientAuthority, level=CLIENTS_LEVEL)
+SITE_BACKUP: Final = Table("site_backup", SiteBackup, level=SITE_LEVEL)
+SITE_RESTORE: Final = Table("site_restore", SiteRestore, level=SITE_LEVEL)
 
 TABLES: Final = {
     table.name: table
@@ -127,6 +132,8 @@ TABLES: Final = {
         DATA_LOCATIONS,
         API_CLIENTS,
         CLIENT_AUTHORITY,
+        SITE_BACKUP,
+        SITE_RESTORE,
     )
 }
 TABLE_OF: Final[dict[type[Any], Table]] = {table.kind: table for table in TABLES.values()}

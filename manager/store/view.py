@@ -11,6 +11,7 @@ from api.types.alerts import AlertReceiver, AlertSettings
 from api.types.httpproxy import HttpAccessControl, HttpCertificate, HttpConfig
 from api.types.objects import Attachment, Cluster, Node, Service, SwarmNetwork, Task, TaskState, WireGuardConfig
 from api.types.secret import Config, Kind, Secret
+from api.types.site import SITE_ID, SiteBackup, SiteRestore
 from api.types.stacks import StackLock, StackRevision
 from api.types.volumelocations import DataLocation
 from api.types.volumesets import VolumeSet
@@ -39,6 +40,8 @@ T = TypeVar(
     WireGuardConfig,
     ApiClient,
     ClientAuthority,
+    SiteBackup,
+    SiteRestore,
 )
 
 
@@ -91,6 +94,18 @@ class View:
         will."""
         cluster = self.cluster()
         return cluster is not None and cluster.ingress_removed != 0 and self.ingress() is None
+
+    def site_backup(self) -> SiteBackup | None:
+        return self.get(SiteBackup, SITE_ID)
+
+    def site_restore(self) -> SiteRestore | None:
+        return self.get(SiteRestore, SITE_ID)
+
+    @property
+    def is_rehearsal(self) -> bool:
+        """Whether this swarm is a restored copy that no user has declared to be the site."""
+        restore = self.site_restore()
+        return restore is not None and restore.rehearsal
 
     def service_named(self, name: str) -> Service | None:
         return next(self._tables.rows["services"].find("name", name.lower()), None)

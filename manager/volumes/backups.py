@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from api.errors import InvalidArgument
 from api.types.objects import BackupStatus, Node, Service, SlotStatus, TaskState
+from api.types.site import SiteBackup
 from api.types.volumeorders import BackupOrder, Repository, VolumeReport
 from api.types.volumesets import Member, Phase, VolumeSet
 from api.wire.backups import parse_credentials
@@ -26,6 +27,9 @@ from manager.volumes.targets import is_ready
 RETRY_NS: Final = 10 * 60 * NS
 """After a failure, unless the schedule is due sooner."""
 UNCHECKED: Final = "the last check of the repository failed, so no snapshot is removed until one succeeds"
+IN_A_REHEARSAL: Final = (
+    "this swarm is a rehearsal, and writes to no repository. If it has replaced the old swarm, run shoal site take-over"
+)
 CHECK_RETRY_NS: Final = 3600 * NS
 TASK_WAIT_NS: Final = 2 * 60 * NS
 """How long a backup with a command waits for a task that is restarting."""
@@ -36,7 +40,12 @@ def repository_of(view: View, service: Service) -> Repository:
     policy = labels.backup_policy(service.spec.labels)
     if policy is None:
         raise InvalidArgument(f"service {service.spec.name} has no label {labels.BACKUP}")
-    return repository_with(view, policy.repository, backup_secret(view, service))
+    if policy.repository:
+        return repository_with(view, policy.repository, backup_secret(view, service))
+    site = view.site_backup()
+    if site is None:
+        raise InvalidArgument("the site has no backup: shoal site set turns it on")
+    return stored_repository(view, site.settings.location, site.settings.credentials)
 
 
 def repository_with(view: View, location: str, secret_name: str) -> Repository:
@@ -45,11 +54,25 @@ def repository_with(view: View, location: str, secret_name: str) -> Repository:
     if secret is None:
         raise InvalidArgument(f"secret {secret_name} with the backup credentials does not exist")
     parse_credentials(secret.spec.data)
-    return Repository(location=location, credentials=secret.spec.data)
+    return stored_repository(view, location, secret.spec.data)
+
+
+def stored_repository(view: View, location: str, credentials: bytes) -> Repository:
+    """All credentials from the store reach restic through here, so a rehearsal cannot write with the site's."""
+    return Repository(location=location, credentials=credentials, read_only=view.is_rehearsal)
+
+
+def _location(view: View, policy: labels.BackupPolicy) -> str:
+    site = view.site_backup()
+    if policy.repository or site is None:
+        return policy.repository
+    return site.settings.location
 
 
 def planned(view: View, service: Service, now: int, new_id: Callable[[], str]) -> tuple[Service, int | None]:
     """The service with the backups that are due, and when to look again."""
+    if view.is_rehearsal:
+        return service, None
     try:
         policy = labels.backup_policy(service.spec.labels)
     except InvalidArgument:  # a time zone that this manager lacks; `manager.volumes.problems` reports it
@@ -59,7 +82,7 @@ def planned(view: View, service: Service, now: int, new_id: Callable[[], str]) -
         if policy is None:
             slots[number] = replace(slot, backup=None)
         elif slot.home and (not slot.removed_at or (slot.backup is not None and slot.backup.run_id)):
-            status = _located(slot.backup or BackupStatus(since=now, started_at=now), policy.repository)
+            status = _located(slot.backup or BackupStatus(since=now, started_at=now), _location(view, policy))
             due = policy.schedule.next(status.started_at)
             if status.error:
                 due = min(due, status.failed_at + RETRY_NS)
@@ -132,13 +155,28 @@ def in_turns(view: View, services: Iterable[Service], now: int) -> Iterator[tupl
     for status, order in (each for service in services for each in _orders(view, service, now)):
         staged = knows_identities(view.get(Node, status.node_id))
         runs.append((status.copied_at if staged else status.started_at, status, order, staged))
-    taken = set()
+    taken, site = set(), view.site_backup()
     for ready_at, status, order, staged in sorted(runs, key=lambda each: (each[0], each[2].id)):
+        if site is not None and 0 < site.ready_at < ready_at:
+            taken.add(site.settings.location)
         if ready_at and order.repository.location not in taken:
             taken.add(order.repository.location)
             yield status.node_id, order
         elif staged:
             yield status.node_id, replace(order, wait=True)
+
+
+def is_turn_of_site(view: View, site: SiteBackup) -> bool:
+    """Whether no backup of a volume became ready for the site's repository before the site's own run."""
+    for service in view.all(Service):
+        for slot in service.slots.values():
+            status = slot.backup
+            if status is None or not status.run_id or status.repository != site.settings.location:
+                continue
+            staged = knows_identities(view.get(Node, status.node_id))
+            if 0 < (status.copied_at if staged else status.started_at) <= site.ready_at:
+                return False
+    return True
 
 
 def _orders(view: View, service: Service, now: int) -> Iterator[tuple[BackupStatus, BackupOrder]]:
@@ -168,6 +206,9 @@ def _orders(view: View, service: Service, now: int) -> Iterator[tuple[BackupStat
             continue
         template = task.spec if task is not None else None
         volumes, known = labels.volume_names(service, number, template), status.repository == repository.location
+        repository_id = status.repository_id if known else ""
+        if not policy.repository and (site := view.site_backup()) is not None:
+            repository_id = site.settings.repository_id  # only `shoal site set` creates or replaces that repository
         order = BackupOrder(
             id=status.run_id,
             name=f"{service.spec.name}.{number}",
@@ -180,9 +221,9 @@ def _orders(view: View, service: Service, now: int) -> Iterator[tuple[BackupStat
             max_freeze_ns=labels.duration_of(service.spec.labels, labels.MAX_FREEZE),
             identities={name: found for each in sets for name, found in each.identities.items() if name in volumes},
             binds=labels.bind_sources(service, number, template),
-            repository_id=status.repository_id if known else "",
+            repository_id=repository_id,
             repository_exists=known and bool(status.snapshot),
-            new_repository=status.new_repository,
+            new_repository=status.new_repository and bool(policy.repository),
             check=status.snapshot if status.checking else "",
         )
         yield status, order

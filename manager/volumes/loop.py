@@ -32,6 +32,7 @@ from manager.volumes import backups, identity, locations, membership, orders, re
 
 log = logging.getLogger(__name__)
 
+TABLES: Final = ("services", "tasks", "nodes", "volumesets", "secrets", "data_locations", "site_backup", "site_restore")
 SLEEP_MAX_S: Final = 10.0
 """Expiry of old copies, and the patience with a standby node, are noticed this late."""
 
@@ -68,9 +69,7 @@ class VolumeController:
     async def run(self) -> None:
         self._inventories, self._inventory_id = {}, swarm_id()
         try:
-            async with self._store.watch(
-                ("services", "tasks", "nodes", "volumesets", "secrets", "data_locations")
-            ) as watch:
+            async with self._store.watch(TABLES) as watch:
                 self._service_ids = {each.id for each in self._store.view().all(Service) if _is_relevant(each)}
                 while True:
                     wake_at = await self._store.update(Component.ORCHESTRATOR, self.step)

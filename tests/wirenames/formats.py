@@ -19,6 +19,8 @@ from ca import autolock, certificates, tls
 from cli.commands import COMMANDS
 from cli.host import backup
 from cli.host.doctor.findings import Finding
+from daemon.site import repository as site_repository
+from daemon.site import state as site_state
 from daemon.swarm import state
 from daemon.ui import wire as ui
 from manager import forward, operations
@@ -71,6 +73,7 @@ FILES_AND_MESSAGES = {
     "build cache mount": cachemounts.CacheMountInfo,
     "container lookup": remotecontainers.ContainerLookup,
     "container match": remotecontainers.ContainerMatch,
+    "site backup": site_state.SiteState,
     "doctor output": Finding,
     "esp keys": esp._File,
     "exec record": ExecRecord,
@@ -115,6 +118,8 @@ FILES_AND_MESSAGES = {
 }
 CONSTANTS = {
     "backup magic": backup.MAGIC,
+    "site backup magic": site_state.MAGIC,
+    "site backup tag": site_repository.TAG,
     "certificate roles": (certificates.ROLES, certificates.ROLE_PREFIX, certificates.JOIN_PREFIX),
     "certificate names": (certificates.RENEW_UNIT, tls.MANAGER_NAME),
     "engine database own record": (file._OWN, file._SEQUENCE),

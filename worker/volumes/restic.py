@@ -14,7 +14,7 @@ from typing import TypeVar
 
 import msgspec
 
-from api.errors import Internal, InvalidArgument, Upstream
+from api.errors import Forbidden, Internal, InvalidArgument, Upstream
 from api.types.volumeorders import Repository
 from api.types.volumepeers import Snapshot
 from api.wire import backups
@@ -44,10 +44,12 @@ _ABSENT = re.compile(
 """restic also prints `_MISSING` for a wrong key and for a server that is down. These reasons mean what it says."""
 _WRONG_PASSWORD = "wrong password or no key found"
 _NO_SESSION = "unable to start the sftp session"
+_READING = ("cat", "dump", "restore", "snapshots", "stats")
+"""The commands that write nothing to a repository, if they take no lock."""
 _PROXIES = ("HTTP_PROXY", "HTTPS_PROXY", "NO_PROXY", "http_proxy", "https_proxy", "no_proxy")
 
 
-class _Snapshot(msgspec.Struct):
+class ListedSnapshot(msgspec.Struct):
     id: str
     time: str
     hostname: str = ""
@@ -59,7 +61,7 @@ class _Config(msgspec.Struct):
     id: str
 
 
-class _Summary(msgspec.Struct):
+class Summary(msgspec.Struct):
     snapshot_id: str = ""
     total_size: int = 0
     total_files_processed: int = 0
@@ -81,6 +83,7 @@ class Restic:
         backups.refuse_misread_password(repository.location)
         programs.require("restic")
         self._location = repository.location
+        self._read_only = repository.read_only
         self._credentials = backups.parse_credentials(repository.credentials)
         self._earlier_credentials = backups.earlier_reading(repository.credentials)
         self._cache = cache
@@ -107,7 +110,7 @@ class Restic:
         reason, asks, _ = errors.partition(_MISSING)
         if code and (not asks or (expected and not _ABSENT.search(reason))):
             raise self._not_opened(errors)
-        return None if code else _decoded(data, _Config).id
+        return None if code else decoded_output(data, _Config).id
 
     async def create(self) -> str:
         """Returns the ID of the new repository."""
@@ -141,7 +144,7 @@ class Restic:
         tags = ",".join([_tags(contents.owner, contents.data), *(f"{name}={value}" for name, value in facts.items())])
         options = ["--json", "--quiet", "--force", f"--host={contents.name}", f"--tag={tags}", f"--time={time}"]
         data = await self._run(["backup", *options, "--", *contents.volumes], directory)
-        summary = _decoded(data.strip().rpartition(b"\n")[2], _Summary)
+        summary = decoded_output(data.strip().rpartition(b"\n")[2], Summary)
         if not summary.snapshot_id:
             raise Internal("restic did not report a snapshot")
         if summary.total_files_processed != contents.files:
@@ -161,11 +164,13 @@ class Restic:
 
     async def snapshots(self) -> list[Snapshot]:
         """Oldest first."""
-        found = _decoded(await self._run(["snapshots", "--json", "--no-lock", f"--tag={TAG}"]), list[_Snapshot])
+        found = decoded_output(
+            await self._run(["snapshots", "--json", "--no-lock", f"--tag={TAG}"]), list[ListedSnapshot]
+        )
         return sorted(map(_described, found), key=lambda each: each.time)
 
     async def size(self, snapshot: str) -> int:
-        return _decoded(await self._run(["stats", "--json", "--no-lock", "--", snapshot]), _Summary).total_size
+        return decoded_output(await self._run(["stats", "--json", "--no-lock", "--", snapshot]), Summary).total_size
 
     async def restore(self, snapshot: str, volumes: Sequence[str], directory: Path) -> None:
         selected = [f"--include=/{name}" for name in volumes]
@@ -200,6 +205,8 @@ class Restic:
             await self._show("")
 
     async def _attempt(self, words: Sequence[str], directory: Path | None) -> tuple[int, bytes, str]:
+        if self._read_only and not (words[0] in _READING and "--no-lock" in words):
+            raise Forbidden(f"backup repository {self._location} is read-only here, so restic {words[0]} is not run")
         environment = {name: os.environ[name] for name in _PROXIES if name in os.environ}
         environment |= self._credentials.variables
         environment |= {"RESTIC_REPOSITORY": self._location, "RESTIC_CACHE_DIR": str(self._cache), "TZ": "UTC"}
@@ -231,7 +238,7 @@ def _tags(owner: str, data: str) -> str:
     return f"{TAG},owner={owner},data={data}"
 
 
-def _described(snapshot: _Snapshot) -> Snapshot:
+def _described(snapshot: ListedSnapshot) -> Snapshot:
     tags = {name: value for name, _, value in (tag.partition("=") for tag in snapshot.tags)}
     files, size = (whole(tags.get(name, "")) for name in ("files", "size"))
     return Snapshot(
@@ -257,7 +264,7 @@ def _lock_in(errors: str) -> str:
     )
 
 
-def _decoded(data: bytes, kind: type[T]) -> T:
+def decoded_output(data: bytes, kind: type[T]) -> T:
     try:
         return msgspec.json.decode(b"[]" if data.strip() == b"null" else data, type=kind)
     except msgspec.DecodeError as error:

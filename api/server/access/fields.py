@@ -199,6 +199,12 @@ FIELDS: Final[dict[str, Fields]] = {
         "About Kind ID Name Key Severity Since", What=own_text, Why=OfObject(problem_reason), Cure=own_text
     ),
     "secret.DependencySpec": Fields("Name Labels Templating", Data=hidden),
+    "site.SiteReport": Fields(
+        "Rehearsal Snapshot Time Checked Pending MissingBuilds Services Unprotected Held",
+        Repository=text,
+        Error=error,
+        CheckError=error,
+    ),
     "servicestatus.CanaryReport": Fields("Waiting Count RunningTasks Image PromotedImage"),
     "servicestatus.HomeReport": Fields("Slot NodeID Node NodeState ScaledAway"),
     "servicestatus.RolloutReport": Fields("State StartedAt UpdatedTasks", Message=own_text, LastFailure=error),

@@ -13,6 +13,7 @@ from api.types.image import ImageInspect, ImageSummary
 from api.types.network import Network
 from api.types.overview import OverviewMessage, Problem
 from api.types.servicestatus import ServiceReport
+from api.types.site import SiteReport
 from api.types.stacks import StackHistory
 from api.types.swarm_views import NodeView, ServiceView, SpecView, SwarmView, TaskView
 from api.types.system import SystemInfo, VersionInfo
@@ -71,6 +72,7 @@ READERS: Final[dict[str, Readable]] = {
     "GET /swarm/logs/search": Unfiltered(searches=True),
     "GET /swarm/picture": JsonLines(OverviewMessage),
     "GET /swarm/rates": Json(Rates),
+    "GET /swarm/site": Json(SiteReport),
     "GET /swarm/stacks/{name}/revisions": Json(StackHistory),
     "GET /swarm/status": Json(list[ServiceReport]),
     "GET /swarm/timeline": Json(Timeline),
@@ -126,6 +128,7 @@ ADMINS: Final = frozenset(
         "GET /swarm/volumes/locations",
         "POST /swarm/missing-images",
         "POST /swarm/plan",
+        "POST /swarm/site/snapshots",
         "POST /swarm/version-key",
         "POST /swarm/volumes/directories",
         "POST /swarm/volumes/snapshots",
@@ -148,6 +151,7 @@ AUDITED: Final[dict[str, str]] = {
     "DELETE /swarm/access/{name}": "access.revoke",
     "DELETE /swarm/alerts/receivers/{name}": "alerts.remove-receiver",
     "DELETE /swarm/alerts/silences": "alerts.unsilence",
+    "DELETE /swarm/site": "site.turn-off",
     "DELETE /swarm/stacks/{name}/lock": "stack.unlock",
     "DELETE /swarm/stacks/{name}/revisions": "stack.clear-history",
     "DELETE /volumes/{name}": "volume.remove",
@@ -225,6 +229,10 @@ AUDITED: Final[dict[str, str]] = {
     "POST /swarm/init": "swarm.init",
     "POST /swarm/join": "swarm.join",
     "POST /swarm/leave": "swarm.leave",
+    "POST /swarm/site": "site.update",
+    "POST /swarm/site/backup": "site.backup",
+    "POST /swarm/site/restore": "site.restore",
+    "POST /swarm/site/take-over": "site.take-over",
     "POST /swarm/stacks/{name}/lock": "stack.lock",
     "POST /swarm/stacks/{name}/result": "stack.finish",
     "POST /swarm/stacks/{name}/revisions": "stack.deploy",

@@ -6,6 +6,7 @@ import asyncio
 import os
 import shutil
 import sys
+import time
 from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
@@ -15,6 +16,7 @@ from msgspec.structs import replace
 
 from api.errors import InvalidArgument, ShoalError, Unavailable
 from api.server.routers.background import BackgroundTasks
+from api.types.site import SiteReport
 from api.types.system import LogRotation, SelfTestResult, StalledPath, SwarmInfo, SystemInfo
 from api.wire.architectures import unsupported
 from api.wire.hosts import DEFAULT_HOST, split_host
@@ -29,6 +31,7 @@ from cli.host.doctor import (
     paths,
     recovery,
     selftest,
+    site,
     swarm,
     swarmfacts,
 )
@@ -136,7 +139,14 @@ async def examine(config: Config, host_given: str) -> list[Finding]:
         *(await _sandbox() if in_swarm and os.geteuid() == 0 else ()),
         *firewall.judge(base_chains, running=about is not None, wanted=reached),
         *(swarm.judge(asking.result()) if asking is not None else ()),
+        *(await _site(client) if asking is not None and asking.result().nodes else ()),
     ]
+
+
+async def _site(client: swarmfacts.DaemonClient) -> list[Finding]:
+    with suppress(Unavailable):  # a daemon before 0.4.0
+        return list(site.judge(await client.get("/swarm/site", SiteReport), time.time_ns()))
+    return []
 
 
 async def _self_test(client: swarmfacts.DaemonClient) -> Finding:

@@ -123,6 +123,7 @@ async def told_alike(lab: Lab, wrong: dict[tuple[str, str], str]) -> None:
         await asyncio.sleep(0.5)
     assert seen == set(wrong)
     _, found = doctor(lab, "m2")
+    found.pop("backup", None)  # only the doctor and `shoal status` warn of a site without a backup
     assert set(found) == {about for about, _ in wrong}
     for (about, _), words in wrong.items():
         assert any(text.startswith(words) for text in found[about]), (words, found)

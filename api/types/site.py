@@ -1,0 +1,165 @@
+"""The backup of the whole site and its restore: stored records, and the bodies of `/swarm/site`.
+
+Stored times are nanoseconds since the epoch. Times of the API are RFC 3339, and empty if there is none.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from api.types.base import Api, Record
+from api.types.objects import Meta
+
+SITE_LEVEL: Final = 5
+"""The first level whose managers store these records, and whose nodes keep a repository read-only."""
+SITE_ID: Final = "site"
+KEY_LENGTH_MIN: Final = 32
+DEFAULT_KEEP: Final = "last=10,daily=14,weekly=8"
+KEEP_ALL: Final = "all"
+
+
+class SiteSettings(Record, frozen=True, kw_only=True):
+    """As secret as a swarm secret. Only the managers have the key."""
+
+    location: str
+    credentials: bytes
+    repository_id: str
+    key: bytes
+    keep: dict[str, int] = {}
+
+    def __repr__(self) -> str:
+        return f"SiteSettings({self.location!r})"
+
+
+class SiteBackup(Record, frozen=True, kw_only=True):
+    """Exists while the site is backed up."""
+
+    id: str = SITE_ID
+    meta: Meta = Meta()
+    settings: SiteSettings
+    ancestors: list[str] = []
+    """The IDs of the swarms from which this one was restored, the latest first. Their snapshots are the site's too."""
+    since: int = 0
+    """When this swarm began to back up to this repository."""
+    requested: int = 0
+    """The number of users' requests for a backup."""
+    served: int = 0
+    """`requested` at the start of the last run that has ended."""
+    ready_at: int = 0
+    """Since when a run waits for its turn at the repository, or has it; 0 between runs."""
+    snapshot: str = ""
+    taken_at: int = 0
+    digest: str = ""
+    """Of the state in the last snapshot (`manager.site.contents.digest`)."""
+    missing_builds: list[str] = []
+    """The services whose build no node could provide for the last snapshot."""
+    error: str = ""
+    failed_at: int = 0
+    checked_at: int = 0
+    """When the last check ended; 0 if the next run has to make one."""
+    check_error: str = ""
+    retention_error: str = ""
+
+
+class SiteRestore(Record, frozen=True, kw_only=True):
+    """Exists in a swarm into which a site was restored."""
+
+    id: str = SITE_ID
+    meta: Meta = Meta()
+    snapshot: str
+    successors: dict[str, str] = {}
+    """By the ID of each node of the old swarm, the node that takes its place."""
+    imported: bool = False
+    """All objects of the snapshot are in the store."""
+    held: list[str] = []
+    """The IDs of the services whose tasks get no node, because their data has not been restored."""
+    rehearsal: bool = True
+    """The old swarm may still run. Every restore begins as a rehearsal, and only a user ends that."""
+
+
+# --- the API ----------------------------------------------------------------------------------------------------------
+
+
+class SiteSettingsBody(Api, kw_only=True):
+    """Empty fields keep their values."""
+
+    repository: str = ""
+    credentials: bytes = b""
+    key: bytes = b""
+    keep: str = ""
+    new_repository: bool = False
+
+
+class SiteReport(Api, kw_only=True):
+    repository: str = ""
+    """Empty if the site is not backed up."""
+    rehearsal: bool = False
+    snapshot: str = ""
+    time: str = ""
+    checked: str = ""
+    pending: bool = False
+    """A backup that a user has asked for has not ended."""
+    error: str = ""
+    check_error: str = ""
+    missing_builds: list[str] = []
+    services: int = 0
+    unprotected: list[str] = []
+    """The services with local data of which there is no backup."""
+    held: list[str] = []
+    """The services that wait for the rest of a restore."""
+
+
+class SiteSource(Api, kw_only=True):
+    repository: str = ""
+    credentials: bytes = b""
+
+
+class SiteSnapshotView(Api, kw_only=True):
+    id: str
+    time: str
+    swarm: str
+
+
+class SiteRestoreBody(SiteSource, kw_only=True):
+    key: bytes = b""
+    snapshot: str = ""
+    nodes: dict[str, str] = {}
+    """By the name or ID of an old node, the node that takes its place."""
+    allow_empty_volumes: bool = False
+    dry_run: bool = False
+
+
+class NodeSuccessor(Api, kw_only=True):
+    old: str
+    new: str
+
+
+class DataPlan(Api, kw_only=True):
+    """A volume or a directory."""
+
+    name: str
+    services: list[str]
+    node: str
+    state: str
+    """`restore`, `present`, `no backup` or `failed`."""
+    snapshot: str = ""
+    time: str = ""
+    message: str = ""
+
+
+class SiteRestoreView(Api, kw_only=True):
+    """The plan of a restore, or its result."""
+
+    snapshot: SiteSnapshotView
+    services: list[str]
+    builds: int
+    nodes: list[NodeSuccessor]
+    data: list[DataPlan]
+    notes: list[str]
+    """What is not restored, or is restored with a change."""
+    blocked: dict[str, str]
+    """By name, why a service cannot start."""
+    starting: list[str]
+    """The services that are expected to start and keep running."""
+    suspended: dict[str, str]
+    """By name, why a service does not start while the swarm is a rehearsal."""

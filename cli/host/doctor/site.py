@@ -1,0 +1,16 @@
+"""Judges the protection of the whole site. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from api.types.site import SiteReport
+from cli.host.doctor.findings import Finding, ok, warning
+from cli.swarm.site import protection
+
+
+def judge(report: SiteReport, now: int) -> Iterator[Finding]:
+    if last := protection.last_backup(report, now):
+        yield ok("backup", last)
+    for what, hint in protection.warnings(report):
+        yield warning("backup", what, hint)

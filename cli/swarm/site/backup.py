@@ -1,0 +1,121 @@
+"""`shoal site` with `status`, `set`, `off`, `backup` and `snapshots`."""
+
+from __future__ import annotations
+
+import argparse
+import sys
+import time
+from typing import Final
+
+from api.client.client import Client
+from api.errors import Cancelled, InvalidArgument, Upstream
+from api.types.site import SiteReport, SiteSettingsBody, SiteSnapshotView, SiteSource
+from cli import output
+from cli.progress import waiting
+from cli.swarm.deploy.retry import retried
+from cli.swarm.site import protection
+from cli.swarm.site.files import content_of, create_key
+from cli.swarm.volumetext import age
+
+POLL_S: Final = 0.3
+
+
+def report_of(client: Client) -> SiteReport:
+    return retried(lambda: client.get("/swarm/site", SiteReport))
+
+
+def warn_about(report: SiteReport) -> None:
+    output.warn(*(f"{what}. Hint: {hint}" for what, hint in protection.warnings(report)))
+
+
+def status(client: Client, given: argparse.Namespace) -> str:
+    report, now = report_of(client), time.time_ns()
+    if given.json:
+        return output.as_json(report)
+    warn_about(report)
+    if not report.repository:
+        return f"the site has no backup; {output.program} site set turns it on"
+    rows = [
+        ("Repository:", report.repository),
+        ("Last backup:", f"{report.snapshot}, {age(report.time, now)} old" if report.time else "none"),
+        ("Last check:", f"{age(report.checked, now)} ago" if report.checked else "none"),
+    ]
+    if failure := _failure(report):
+        rows.append(("Problem:", failure))
+    return output.table(rows)
+
+
+def configure(client: Client, given: argparse.Namespace) -> str:
+    body = SiteSettingsBody(
+        repository=given.repository,
+        credentials=content_of(given.credentials, "--credentials"),
+        keep=given.keep,
+        new_repository=given.new_repository,
+    )
+    if not report_of(client).repository and not (given.repository and given.credentials and given.key_file):
+        raise InvalidArgument("the first setup needs --repository, --credentials and --key-file")
+    if given.key_file is not None:
+        if not given.key_file.exists():
+            create_key(given.key_file)
+            output.note(f"a new key is in {given.key_file}")
+        body.key = content_of(given.key_file, "--key-file")
+        _confirm_key(given)
+    with waiting("opening the repository"), client.timeout(None):
+        client.request("POST", "/swarm/site", body)
+    return _await_backup(client)
+
+
+def _confirm_key(given: argparse.Namespace) -> None:
+    output.note(
+        f"Keep copies of {given.key_file} and of the credentials outside the swarm, for example in a password manager. "
+        "Shoal never shows them again, and without them nobody can restore the site."
+    )
+    if given.yes:
+        return
+    if not sys.stdin.isatty():
+        raise InvalidArgument("the swarm was not changed: store the key, and run the command again with --yes")
+    output.write(sys.stderr, "Have you stored both? [y/N] ")
+    if sys.stdin.readline().strip().lower() not in ("y", "yes"):
+        raise Cancelled("the swarm was not changed")
+
+
+def turn_off(client: Client, given: argparse.Namespace) -> str:
+    client.request("DELETE", "/swarm/site")
+    return "the site is no longer backed up; the repository keeps its snapshots"
+
+
+def back_up(client: Client, given: argparse.Namespace) -> str:
+    client.request("POST", "/swarm/site/backup", check=given.check)
+    return _await_backup(client)
+
+
+def _await_backup(client: Client) -> str:
+    with waiting("backing up the site"):
+        while (report := report_of(client)).pending:
+            time.sleep(POLL_S)
+    if not report.repository:
+        raise Cancelled("the backup was turned off meanwhile")
+    if failure := _failure(report):
+        raise Upstream(failure)
+    warn_about(report)
+    return output.printable(f"made snapshot {report.snapshot} of the site in {report.repository}")
+
+
+def _failure(report: SiteReport) -> str:
+    if report.error:
+        return f"the last backup failed: {report.error}"
+    if report.check_error:
+        return f"the last check could not read the backup: {report.check_error}"
+    if report.missing_builds:
+        return f"snapshot {report.snapshot} lacks the build of {', '.join(report.missing_builds)}, which no node has"
+    return ""
+
+
+def snapshots(client: Client, given: argparse.Namespace) -> str:
+    source = SiteSource(repository=given.repository, credentials=content_of(given.credentials, "--credentials"))
+    with client.timeout(None):
+        found = client.post("/swarm/site/snapshots", list[SiteSnapshotView], source)
+    if given.json:
+        return output.as_json(found)
+    rows = [(snapshot.id, output.moment(snapshot.time), snapshot.swarm) for snapshot in found]
+    return output.table([("SNAPSHOT", "TIME", "SWARM"), *rows])

@@ -1,0 +1,99 @@
+"""The command line of `shoal site`."""
+
+from __future__ import annotations
+
+import argparse
+from collections.abc import Callable, Sequence
+from pathlib import Path
+from typing import Final
+
+from api.client.client import Client
+from api.errors import InvalidArgument
+from api.types.site import DEFAULT_KEEP, KEEP_ALL
+from cli.parser import Parser
+from cli.swarm.connection import connect
+from cli.swarm.site import backup, restore
+
+TIMEOUT_S: Final = 600
+_SOURCE: Final = "--repository s3:s3.example.com/my-bucket --credentials backup.env"
+
+Run = Callable[[Client, argparse.Namespace], str]
+
+
+def _parser() -> Parser:
+    parser = Parser("site", "Back up the whole site to one repository, and restore it on new hosts.", ["", "backup"])
+    parser.add_target()
+    parser.set_defaults(run=backup.status, json=False)
+    commands = parser.add_subparsers(metavar="COMMAND")
+
+    def command(name: str, run: Run, purpose: str, *examples: str) -> Parser:
+        description = f"{purpose[0].upper()}{purpose[1:]}."
+        made: Parser = commands.add_parser(name, help=purpose, description=description, examples=examples)
+        made.set_defaults(run=run)
+        made.add_target(nested=True)
+        return made
+
+    status = command("status", backup.status, "show the last backup, and the data that has none (default)", "")
+    setting = command(
+        "set",
+        backup.configure,
+        "turn the backup on or change its settings, and make a backup",
+        f"{_SOURCE} --key-file site.key",
+        "--credentials new.env",
+    )
+    _add_source(setting, required=False)
+    setting.add_argument("--key-file", type=Path, metavar="FILE", help="the key of the state; created if it is missing")
+    retention = f"the site's snapshots to keep, or {KEEP_ALL} (default {DEFAULT_KEEP})"
+    setting.add_argument("--keep", default="", metavar="RULES", help=retention)
+    setting.add_argument("--new-repository", action="store_true", help="accept another repository at the same location")
+    setting.add_argument("-y", "--yes", action="store_true", help="confirm that you have stored the key")
+    command("off", backup.turn_off, "stop backing up the site", "")
+    backing_up = command("backup", backup.back_up, "back up the state and the builds now", "", "--check")
+    backing_up.add_argument("--check", action="store_true", help="also read the backup back, and remove old ones")
+    listing = command("snapshots", backup.snapshots, "list the site backups in a repository", "", _SOURCE)
+    _add_source(listing, required=False)
+    for printing in (status, listing):
+        printing.add_argument("--json", action="store_true", help="print JSON")
+    restoring = command(
+        "restore",
+        restore.restore,
+        "restore the state, the builds and the volumes into a new swarm",
+        f"{_SOURCE} --key-file site.key --take-over",
+    )
+    _add_restore(restoring)
+    taking_over = command("take-over", restore.take_over, "end a rehearsal: declare this swarm to be the site", "")
+    taking_over.set_defaults(dry_run=False)
+    for asking in (restoring, taking_over):
+        asking.add_argument("-y", "--yes", action="store_true", help="do not ask for confirmation")
+    return parser
+
+
+def _add_source(parser: Parser, *, required: bool) -> None:
+    places = "s3:HOST/BUCKET, sftp:USER@HOST:/PATH, or a directory that all nodes share"
+    parser.add_argument("--repository", default="", required=required, metavar="LOCATION", help=places)
+    variables = "a file with RESTIC_PASSWORD=... and the storage's keys"
+    parser.add_argument("--credentials", type=Path, required=required, metavar="FILE", help=variables)
+
+
+def _add_restore(parser: Parser) -> None:
+    _add_source(parser, required=True)
+    parser.add_argument("--key-file", type=Path, required=True, metavar="FILE", help="the key from shoal site set")
+    purpose = parser.add_mutually_exclusive_group()
+    purpose.add_argument("--take-over", action="store_true", help="the old swarm is gone, and this one replaces it")
+    purpose.add_argument("--rehearsal", action="store_true", help="make a copy that does not disturb the old swarm")
+    parser.add_argument("--snapshot", default="", metavar="ID", help="the snapshot of the state (default: the newest)")
+    successor = "the new node that takes an old one's place (default: by name, then by role)"
+    parser.add_argument("--node", action="append", default=[], metavar="OLD=NEW", help=successor)
+    parser.add_argument("--allow-empty-volumes", action="store_true", help="start services whose data has no backup")
+    parser.add_argument("--dry-run", action="store_true", help="only show the plan")
+    limit = f"time limit for the services to start (default {TIMEOUT_S})"
+    parser.add_argument("--timeout", type=int, default=TIMEOUT_S, metavar="SECONDS", help=limit)
+
+
+def main(words: Sequence[str]) -> str:
+    given = _parser().parse(words)
+    if getattr(given, "timeout", TIMEOUT_S) <= 0:
+        raise InvalidArgument(f"invalid --timeout {given.timeout}: it must be at least 1 second")
+    with connect(given, changes=given.run not in (backup.status, backup.snapshots)) as client:
+        text: str = given.run(client, given)
+    return text

@@ -1,0 +1,33 @@
+"""How well a site is protected, in words, for `shoal site`, `shoal status` and `shoal doctor`. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from api.types.site import SiteReport
+from cli.swarm.volumetext import age
+
+
+def last_backup(report: SiteReport, now: int) -> str:
+    """Empty if there is none."""
+    return f"the last backup of the site is {age(report.time, now)} old" if report.time else ""
+
+
+def warnings(report: SiteReport) -> Iterator[tuple[str, str]]:
+    """Each with its hint. A failed or overdue backup is among the managers' problems instead."""
+    if report.rehearsal:
+        yield (
+            "this swarm is a rehearsal: backups, alerts, certificate orders and schedules are suspended",
+            "if it has replaced the old swarm, run shoal site take-over",
+        )
+    if report.held:
+        yield f"the restore of {', '.join(report.held)} is not complete", "run shoal site restore again"
+    if report.rehearsal:
+        return
+    if report.services and not report.repository:
+        yield "the site has no backup, so the loss of its hosts would be final", "set it up with shoal site set"
+    if report.unprotected:
+        yield (
+            f"the data of {', '.join(report.unprotected)} has no backup",
+            "add the label shoal.backup=@daily; shoal volume backup SERVICE makes the first one now",
+        )

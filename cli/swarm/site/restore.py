@@ -1,0 +1,140 @@
+"""`shoal site restore` and `shoal site take-over`."""
+
+from __future__ import annotations
+
+import argparse
+import time
+from collections.abc import Iterator, Sequence
+from typing import Final
+
+from api.client.client import Client
+from api.errors import Conflict, InvalidArgument
+from api.types.servicestatus import ServiceReport
+from api.types.site import DataPlan, SiteRestoreBody, SiteRestoreView
+from cli import output
+from cli.progress import waiting
+from cli.swarm.deploy.retry import retried
+from cli.swarm.nodes.swarm import confirm
+from cli.swarm.site.backup import report_of
+from cli.swarm.site.files import content_of
+from cli.swarm.volumetext import age
+
+POLL_S: Final = 0.3
+_TAKEN_OVER: Final = (
+    "this swarm is now the site: it makes backups, sends alerts, renews certificates and runs schedules"
+)
+_REHEARSAL: Final = (
+    "this swarm is a rehearsal: it writes to no repository, sends no alerts, orders no certificates and runs no "
+    "schedules until you run shoal site take-over"
+)
+
+
+def restore(client: Client, given: argparse.Namespace) -> str:
+    if not (given.rehearsal or given.take_over or given.dry_run):
+        raise InvalidArgument("pass --take-over if the old swarm is gone, or --rehearsal if it may still run")
+    body = SiteRestoreBody(
+        repository=given.repository,
+        credentials=content_of(given.credentials, "--credentials"),
+        key=content_of(given.key_file, "--key-file"),
+        snapshot=given.snapshot,
+        nodes=_nodes(given.node),
+        allow_empty_volumes=given.allow_empty_volumes,
+        dry_run=True,
+    )
+    with waiting("reading the repository"), client.timeout(None):
+        plan = client.post("/swarm/site/restore", SiteRestoreView, body)
+    if not confirm(list(_plan_lines(plan, given, time.time_ns())), given):
+        return "dry run: nothing was changed"
+    body.snapshot, body.dry_run = plan.snapshot.id, False
+    try:
+        with waiting("restoring the state, the builds and the volumes"), client.timeout(None):
+            result = client.post("/swarm/site/restore", SiteRestoreView, body)
+        for row in result.data:
+            if row.snapshot and row.state == "present":
+                output.say(f"restored {row.name} on {row.node}")
+        if given.take_over:
+            client.request("POST", "/swarm/site/take-over")
+        is_rehearsal = report_of(client).rehearsal
+        names = [name for name in result.starting if not (is_rehearsal and name in result.suspended)]
+        with waiting("starting the services"):
+            failures = result.blocked | _await_services(client, names, given.timeout)
+    except KeyboardInterrupt:
+        output.warn("interrupted: run the same command again to finish the restore")
+        raise
+    output.say(_REHEARSAL if is_rehearsal else _TAKEN_OVER)
+    if failures:
+        lines = [f"{name}: {reason}" for name, reason in sorted(failures.items())]
+        raise Conflict("\n  ".join(["these services do not run. Remove the causes, and repeat the command:", *lines]))
+    return f"the site is restored from snapshot {result.snapshot.id}, and its services run"
+
+
+def take_over(client: Client, given: argparse.Namespace) -> str:
+    if report_of(client).rehearsal:
+        steps = [
+            "declare this swarm to be the site. If the old swarm still runs, both will run the schedules",
+            "write backups to the site's repositories, send alerts, and order certificates",
+        ]
+        confirm(steps, given)
+    client.request("POST", "/swarm/site/take-over")
+    return _TAKEN_OVER
+
+
+def _nodes(pairs: Sequence[str]) -> dict[str, str]:
+    nodes = {}
+    for pair in pairs:
+        old, _, new = pair.partition("=")
+        if not old or not new or old in nodes:
+            raise InvalidArgument(f"invalid --node {pair!r}: use OLD=NEW, once for each old node")
+        nodes[old] = new
+    return nodes
+
+
+def _plan_lines(plan: SiteRestoreView, given: argparse.Namespace, now: int) -> Iterator[str]:
+    snapshot = plan.snapshot
+    taken = f"{age(snapshot.time, now)} old ({output.moment(snapshot.time)})"
+    yield f"restore the state from snapshot {snapshot.id}, {taken}"
+    yield f"services: {', '.join(plan.services) or 'none'}"
+    yield f"builds from the same snapshot: {plan.builds}. Other images come from their registries"
+    for node in plan.nodes:
+        yield f"retire node {node.old}: {node.new} takes its place and its labels"
+    for row in plan.data:
+        yield _data_line(row, now, allow_empty=given.allow_empty_volumes)
+    yield from (f"note: {note}" for note in plan.notes)
+    yield from (f"{name} will not start: {reason}" for name, reason in sorted(plan.blocked.items()))
+    if given.take_over:
+        yield "declare this swarm to be the site"
+    elif given.rehearsal:
+        yield from (f"{name} will not start: {reason}" for name, reason in sorted(plan.suspended.items()))
+        yield "keep this swarm a rehearsal"
+
+
+def _data_line(row: DataPlan, now: int, *, allow_empty: bool) -> str:
+    name = f"{'directory' if row.name.startswith('/') else 'volume'} {row.name} of {', '.join(row.services)}"
+    if row.state == "restore":
+        return f"restore {name} on {row.node} from snapshot {row.snapshot}, {age(row.time, now)} old"
+    if row.state == "present":
+        return f"use {name} as it is on {row.node}"
+    if row.state == "no backup" and allow_empty:
+        return f"start without the files of {name} on {row.node}"
+    return f"cannot restore {name}: {row.message or 'it has no backup'}"
+
+
+def _await_services(client: Client, names: Sequence[str], timeout_s: float) -> dict[str, str]:
+    """By name, why a service does not run. One that keeps failing is not awaited until the time limit."""
+    deadline = time.monotonic() + timeout_s
+    while True:
+        reports = retried(lambda: client.get("/swarm/status", list[ServiceReport]))
+        late = [report for report in reports if report.name in names and report.running_tasks < report.desired_tasks]
+        if all(map(_keeps_failing, late)) or time.monotonic() > deadline:
+            return {report.name: _reason(report) for report in late}
+        time.sleep(POLL_S)
+
+
+def _keeps_failing(report: ServiceReport) -> bool:
+    return any(problem.key.startswith("crash-loop/") for problem in report.problems)
+
+
+def _reason(report: ServiceReport) -> str:
+    reasons = [f"{problem.what}: {problem.why}" for problem in report.problems if problem.key.startswith("crash-loop/")]
+    reasons += [task.reason for task in report.waiting]
+    return f"{reasons[0] if reasons else 'its tasks have not started'}. See {output.program} status {report.name}"

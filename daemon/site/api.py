@@ -1,0 +1,133 @@
+"""Serves `/swarm/site` on any manager."""
+
+from __future__ import annotations
+
+import asyncio
+
+from api.errors import Conflict, InvalidArgument
+from api.types.site import (
+    DEFAULT_KEEP,
+    KEEP_ALL,
+    KEY_LENGTH_MIN,
+    SITE_LEVEL,
+    SiteReport,
+    SiteRestoreBody,
+    SiteRestoreView,
+    SiteSettings,
+    SiteSettingsBody,
+    SiteSnapshotView,
+    SiteSource,
+)
+from api.types.volumeorders import Repository
+from api.wire import backups
+from daemon.site.backups import check_identity
+from daemon.site.host import Host
+from daemon.site.repository import SiteRepository
+from daemon.site.restore import Restore, snapshot_view
+from daemon.volumes.api import VolumeApi
+from manager import operations as ops
+from manager.manager import Manager
+from manager.site.mutations import refuse_in_rehearsal
+from manager.site.report import report
+from manager.volumes.backups import stored_repository
+
+CREDENTIALS_BYTES_MAX = 100_000
+KEY_BYTES_MAX = 4096
+
+
+class SiteApi:
+    """Satisfies `api.server.routers.site.SiteBackend`. Made for one request."""
+
+    def __init__(self, manager: Manager, host: Host, volumes: VolumeApi, restoring: asyncio.Lock) -> None:
+        self._manager = manager
+        self._host = host
+        self._volumes = volumes
+        self._restoring = restoring
+
+    async def _execute(self, operation: ops.Operation) -> None:
+        self._require_level()
+        await self._manager.execute(operation)
+
+    def _require_level(self) -> None:
+        self._manager.control.require_level(SITE_LEVEL, "the backup of the site")
+
+    async def report(self) -> SiteReport:
+        return report(await self._manager.current_view())
+
+    async def configure(self, body: SiteSettingsBody) -> None:
+        """Stores only settings with which the repository has opened."""
+        view = await self._manager.current_view()
+        self._require_level()
+        refuse_in_rehearsal(view)
+        stored = view.site_backup()
+        before = stored.settings if stored is not None else None
+        location = body.repository or (before.location if before is not None else "")
+        credentials = body.credentials or (before.credentials if before is not None else b"")
+        key = body.key.strip() or (before.key if before is not None else b"")
+        if not (location and credentials and key):
+            raise InvalidArgument("the first setup needs --repository, --credentials and --key-file")
+        _check_source(location, credentials)
+        _check_key(key, credentials)
+        if body.keep or before is None:
+            keep = backups.parse_retention("" if body.keep == KEEP_ALL else body.keep or DEFAULT_KEEP)
+        else:
+            keep = before.keep
+        repository = SiteRepository(stored_repository(view, location, credentials), self._host.cache)
+        if before is not None and before.location == location and not body.new_repository:
+            check_identity(location, before.repository_id, await repository.find())
+            repository_id = before.repository_id
+        else:
+            repository_id = await repository.find(expected=False) or await repository.create()
+        settings = SiteSettings(
+            location=location, credentials=credentials, repository_id=repository_id, key=key, keep=keep
+        )
+        await self._execute(ops.SetSiteBackup(settings=settings))
+
+    async def turn_off(self) -> None:
+        await self._execute(ops.SetSiteBackup())
+
+    async def back_up(self, *, check: bool) -> None:
+        await self._execute(ops.RequestSiteBackup(check=check))
+
+    async def take_over(self) -> None:
+        await self._execute(ops.TakeOverSite())
+
+    async def snapshots(self, body: SiteSource) -> list[SiteSnapshotView]:
+        stored = (await self._manager.current_view()).site_backup()
+        if stored is not None and not body.repository and not body.credentials:
+            body = SiteSource(repository=stored.settings.location, credentials=stored.settings.credentials)
+        repository = SiteRepository(_read_only(body), self._host.cache)
+        await repository.open()
+        return [snapshot_view(snapshot) for snapshot in await repository.site_snapshots()]
+
+    async def restore(self, body: SiteRestoreBody) -> SiteRestoreView:
+        source = _read_only(body)
+        if not body.key.strip():
+            raise InvalidArgument("a restore needs the key of the site's backup: --key-file")
+        if self._restoring.locked():
+            raise Conflict("a restore is under way on this manager. If you have just interrupted it, try again")
+        async with self._restoring:
+            restore = await Restore.opened(self._manager, self._host, self._volumes, source, body)
+            return await (restore.plan() if body.dry_run else restore.run())
+
+
+def _read_only(source: SiteSource) -> Repository:
+    if not source.repository or not source.credentials:
+        raise InvalidArgument("name the repository with --repository and --credentials")
+    _check_source(source.repository, source.credentials)
+    return Repository(location=source.repository, credentials=source.credentials, read_only=True)
+
+
+def _check_source(location: str, credentials: bytes) -> None:
+    backups.refuse_password(location)  # first, because the next error quotes the location
+    backups.check_location(location)
+    if len(credentials) > CREDENTIALS_BYTES_MAX:
+        raise InvalidArgument(f"the backup credentials can have at most {CREDENTIALS_BYTES_MAX} bytes")
+    backups.parse_credentials(credentials)
+
+
+def _check_key(key: bytes, credentials: bytes) -> None:
+    if not KEY_LENGTH_MIN <= len(key) <= KEY_BYTES_MAX:
+        raise InvalidArgument(f"the key must have {KEY_LENGTH_MIN} to {KEY_BYTES_MAX} bytes")
+    if key in credentials:
+        raise InvalidArgument("the key must not be a part of the credentials, which workers get too")

@@ -1,0 +1,175 @@
+"""Backs up the site while this manager leads.
+
+A run is marked in the store before it starts, and its result after it ends. So a new leader repeats an unfinished run,
+and the worst that a change of leader leaves behind is one more snapshot.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from contextlib import suppress
+from typing import Final
+
+from msgspec.structs import replace
+
+from api.errors import Conflict, OutOfSequence, ShoalError, Unavailable
+from api.types.levels import LEVEL
+from api.types.site import SiteBackup
+from api.wire.logins import without_logins
+from base.supervise import alongside
+from daemon.site import state
+from daemon.site.host import Host, check_blob
+from daemon.site.repository import BLOBS, STATE, SiteRepository
+from manager.manager import Manager
+from manager.site import contents, schedule
+from manager.site.schedule import Changes, RunResult
+from manager.store.store import Batch, Store
+from manager.store.transitions import Component
+from manager.volumes.backups import is_turn_of_site, stored_repository
+from worker.volumes.filesystems import require_space
+from worker.volumes.jobs import message_of
+
+log = logging.getLogger(__name__)
+
+LOOK_S: Final = 0.5
+COMPARE_S: Final = 3.0
+"""The digest reads every spec, so it is not computed at each look."""
+RUN_S: Final = 4 * 3600.0
+"""Backups of volumes wait for the repository meanwhile, so a run that hangs must end."""
+ERROR_MAX: Final = 1000
+
+
+async def while_leading(manager: Manager, host: Host) -> None:
+    """Returns when there is nothing to do for this manager. A run ends with the leadership."""
+    if not _is_responsible(manager):
+        return
+    async with alongside(SiteBackups(manager.store, host).run()) as running:
+        while _is_responsible(manager) and not running.done():
+            await asyncio.sleep(LOOK_S)
+        if running.done():
+            with suppress(Unavailable, OutOfSequence):  # as at any change of leader
+                running.result()
+
+
+def _is_responsible(manager: Manager) -> bool:
+    view = manager.store.view()
+    try:
+        return manager.raft.status().is_leader and view.site_backup() is not None and not view.is_rehearsal
+    except Unavailable:  # the manager has stopped
+        return False
+
+
+class SiteBackups:
+    def __init__(self, store: Store, host: Host) -> None:
+        self._store = store
+        self._host = host
+
+    async def run(self) -> None:
+        changes, compare_at, clock = Changes(), 0.0, self._store.clock
+        while (backup := self._store.view().site_backup()) is not None:
+            view, now = self._store.view(), clock.now_ns()
+            if clock.monotonic() >= compare_at:
+                changes = schedule.observed(changes, backup, contents.digest(view), now)
+                compare_at = clock.monotonic() + COMPARE_S
+            if schedule.is_due(view, backup, changes, now):
+                await self.run_once()
+                changes = Changes()
+            await asyncio.sleep(LOOK_S)
+
+    async def run_once(self) -> None:
+        await self._store.update(Component.MANAGER, _mark_ready)
+        while (began := self._store.view().site_backup()) is not None and not is_turn_of_site(
+            self._store.view(), began
+        ):
+            await asyncio.sleep(LOOK_S)
+        if began is None:
+            return
+        try:
+            async with asyncio.timeout(RUN_S):
+                result = await self._back_up(began)
+        except TimeoutError:
+            result = RunResult(error=f"the backup did not finish in {RUN_S:g} s")
+        except Exception as error:  # noqa: BLE001 - every failure must end the run, and become a problem
+            result = RunResult(error=_text(error))
+        if result.error:
+            log.warning("site backup failed error=%s", result.error)
+
+        def record(batch: Batch) -> None:
+            stored = batch.view.site_backup()
+            if stored is not None:
+                batch.put(schedule.ended(stored, began, result, batch.now))
+
+        await self._store.update(Component.MANAGER, record)
+
+    async def _back_up(self, backup: SiteBackup) -> RunResult:
+        # One state for the whole run: a deployment in the meantime changes the digest, and gets the next backup.
+        frozen, now, settings = self._store.copy(), self._store.clock.now_ns(), backup.settings
+        view, cluster = frozen.view(), frozen.view().cluster()
+        assert cluster is not None
+        repository = SiteRepository(stored_repository(view, settings.location, settings.credentials), self._host.cache)
+        check_identity(settings.location, settings.repository_id, await repository.find())
+        async with self._host.directory("backup") as directory:
+            (directory / BLOBS).mkdir()
+            builds = {}
+            for image in contents.builds(view):
+                try:
+                    builds[image] = await self._host.export_build(image, directory / BLOBS)
+                except ShoalError as error:  # the state and the other builds are still worth a backup
+                    log.warning("the site backup lacks a build id=%s error=%s", image, error)
+            saved = state.SiteState(level=LEVEL, taken_at=now, store=frozen.snapshot(), builds=builds)
+            content = await asyncio.to_thread(state.sealed, saved, settings.key)
+            await asyncio.to_thread((directory / STATE).write_bytes, content)
+            fingerprint = await asyncio.to_thread(state.fingerprint, settings.key)
+            snapshot = await repository.save(directory, cluster.id, backup.ancestors, fingerprint)
+            size = sum(path.stat().st_size for path in (directory / BLOBS).iterdir())
+        log.info("site backup finished snapshot=%s", snapshot)
+        services = contents.restored_services(view)
+        missing = [service for service in services if not builds.keys() >= set(contents.needed_builds(view, service))]
+        names = tuple(sorted(service.spec.name for service in missing))
+        result = RunResult(snapshot=snapshot, taken_at=now, digest=contents.digest(view), missing_builds=names)
+        if not schedule.is_check_due(backup, now):
+            return result
+        try:
+            await self._check(repository, snapshot, settings.key, size)
+        except (ShoalError, OSError) as error:
+            return result._replace(checked=True, check_error=_text(error))
+        try:
+            if not missing:  # otherwise an older snapshot may have the only copy of a build
+                await repository.forget_site(cluster.id, settings.keep)
+        except ShoalError as error:
+            return result._replace(checked=True, retention_error=_text(error))
+        return result._replace(checked=True)
+
+    async def _check(self, repository: SiteRepository, snapshot: str, key: bytes, size: int) -> None:
+        """Read the snapshot as a restore does."""
+        content = await repository.sealed_state(snapshot)
+        saved, _ = await asyncio.to_thread(state.opened, content, key, self._store.clock)
+        digests = {digest for build in saved.builds.values() for digest in build.layers}
+        if not digests:
+            return
+        async with self._host.directory("backup") as directory:
+            require_space(directory, size)
+            blobs = await repository.download_blobs(snapshot, directory)
+            for digest in sorted(digests):
+                await asyncio.to_thread(check_blob, blobs, digest)
+
+
+def check_identity(location: str, expected: str, found: str | None) -> None:
+    """Raises Conflict. An empty mount point must not pass for a new repository."""
+    if found != expected:
+        problem = "is missing" if found is None else "is not the repository of the earlier backups"
+        raise Conflict(
+            f"the site's repository {problem}: {location}. Check that its storage is mounted on all managers. If the "
+            "change is intended, run shoal site set --new-repository"
+        )
+
+
+def _mark_ready(batch: Batch) -> None:
+    stored = batch.view.site_backup()
+    if stored is not None and not stored.ready_at:
+        batch.put(replace(stored, ready_at=batch.now))
+
+
+def _text(error: Exception) -> str:
+    return without_logins(message_of(error))[:ERROR_MAX]

@@ -1,0 +1,95 @@
+"""What a backup and a restore use of this host: a directory to work in, and the image store."""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+import os
+import shutil
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import asynccontextmanager
+from pathlib import Path
+
+from api.errors import Internal, NotFound
+from base.supervise import to_its_end
+from daemon.site.state import Build
+from worker.distribution.local import has_image
+from worker.engine.images.model import parse_config
+from worker.engine.images.store import ImageStore
+
+
+class Host:
+    def __init__(self, data_root: Path, images: ImageStore, fetch: Callable[[str], Awaitable[None]]) -> None:
+        """`fetch`: gets a pinned image from other nodes."""
+        self.cache = data_root / "restic"
+        self._work = data_root / "site"
+        self._images = images
+        self._fetch = fetch
+
+    @asynccontextmanager
+    async def directory(self, name: str) -> AsyncIterator[Path]:
+        """An empty one. Each use of a name removes what a crash has left under it."""
+        path = self._work / name
+        await to_its_end(asyncio.to_thread(shutil.rmtree, path, ignore_errors=True))
+        try:
+            self._work.mkdir(mode=0o700, exist_ok=True)
+            path.mkdir()
+            yield path
+        finally:
+            await to_its_end(asyncio.to_thread(shutil.rmtree, path, ignore_errors=True))
+
+    def has(self, image: str) -> bool:
+        return has_image(self._images.index, image)
+
+    async def export_build(self, image: str, blobs: Path) -> Build:
+        """Put the layers into a directory. Raises a ShoalError if no node can provide the image."""
+        await self._fetch(image)
+        if not self.has(image):
+            raise NotFound(f"image {image} was removed")
+        layers = [layer.blob for layer in self._images.index.layers_of(image)]
+        try:
+            config = await self._images.config_bytes(image)
+            for digest in layers:
+                await to_its_end(asyncio.to_thread(_link, self._images.blobs.path(digest), blob_path(blobs, digest)))
+        except FileNotFoundError:
+            raise NotFound(f"image {image} was removed") from None
+        return Build(config=config, layers=layers)
+
+    async def import_build(self, image: str, build: Build, blobs: Path) -> None:
+        """The sealed state names each layer by its digest, so nobody without the key can have replaced one."""
+        store = self._images
+        async with store.ingest() as ingestion:
+            for digest, diff_id in zip(build.layers, parse_config(build.config).rootfs.diff_ids, strict=True):
+                if not ingestion.known_layer(diff_id):
+                    ingestion.pin(digest)
+                    await to_its_end(store.disk.run(self._store_blob, blob_path(blobs, digest), digest))
+                    await ingestion.add_layer(digest, diff_id)
+            registered = await ingestion.register(build.config, brought=True, for_tasks=True)
+        if registered != image:
+            raise Internal(f"the backup has the image {registered} in place of {image}")
+
+    def _store_blob(self, path: Path, digest: str) -> None:
+        with self._images.blobs.writer() as writer, open(path, "rb") as file:
+            shutil.copyfileobj(file, writer)
+            writer.commit(digest)
+
+
+def blob_path(blobs: Path, digest: str) -> Path:
+    return blobs / digest.removeprefix("sha256:")
+
+
+def check_blob(blobs: Path, digest: str) -> None:
+    """Blocks. Raises Internal for other content, and OSError."""
+    with open(blob_path(blobs, digest), "rb") as file:
+        if f"sha256:{hashlib.file_digest(file, 'sha256').hexdigest()}" != digest:
+            raise Internal(f"the layer {digest} is damaged")
+
+
+def _link(source: Path, target: Path) -> None:
+    """A hard link takes no space, and keeps the content if the image is removed during the backup."""
+    if target.exists():
+        return
+    try:
+        os.link(source, target)
+    except OSError:  # another file system
+        shutil.copyfile(source, target)

@@ -1,0 +1,62 @@
+"""The site's snapshots in a restic repository. Each has the file `state` and the directory `blobs`.
+
+They lack the tag of the volumes' snapshots, so the lists and the retention of the two kinds never meet.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+from typing import Final
+
+from api.errors import Internal
+from api.wire.backups import RETENTION_UNITS
+from base.clock import parse_time
+from manager.site.snapshots import SiteSnapshot
+from worker.volumes.restic import ListedSnapshot, Restic, Summary, decoded_output
+
+TAG: Final = "shoal-site"
+STATE: Final = "state"
+BLOBS: Final = "blobs"
+
+
+class SiteRepository(Restic):
+    async def save(self, directory: Path, owner: str, ancestors: Sequence[str], fingerprint: str) -> str:
+        """Returns the ID of the new snapshot."""
+        tags = [TAG, f"owner={owner}", f"key={fingerprint}", *(f"after={ancestor}" for ancestor in ancestors)]
+        options = ["--json", "--quiet", "--force", "--host=site", f"--tag={','.join(tags)}"]
+        data = await self._run(["backup", *options, "--", STATE, BLOBS], directory)
+        summary = decoded_output(data.strip().rpartition(b"\n")[2], Summary)
+        if not summary.snapshot_id:
+            raise Internal("restic did not report a snapshot")
+        return summary.snapshot_id[:8]
+
+    async def site_snapshots(self) -> list[SiteSnapshot]:
+        """Of all swarms, the oldest first."""
+        data = await self._run(["snapshots", "--json", "--no-lock", f"--tag={TAG}"])
+        return sorted(map(_described, decoded_output(data, list[ListedSnapshot])), key=lambda snapshot: snapshot.time)
+
+    async def sealed_state(self, snapshot: str) -> bytes:
+        """Past restic's cache, so that a check reads the storage."""
+        return await self._run(["dump", "--quiet", "--no-lock", "--no-cache", "--", snapshot, f"/{STATE}"])
+
+    async def download_blobs(self, snapshot: str, directory: Path) -> Path:
+        await self.restore(snapshot, [BLOBS], directory)
+        return directory / BLOBS
+
+    async def forget_site(self, owner: str, keep: Mapping[str, int]) -> None:
+        """Only this swarm's own snapshots: those of a swarm from which it was restored stay."""
+        rules = [f"--keep-{unit}={count}" for unit, count in keep.items() if unit in RETENTION_UNITS]
+        if rules:
+            await self._run(["forget", "--quiet", "--prune", "--group-by=host", f"--tag={TAG},owner={owner}", *rules])
+
+
+def _described(listed: ListedSnapshot) -> SiteSnapshot:
+    pairs = [tag.partition("=")[::2] for tag in listed.tags]
+    return SiteSnapshot(
+        id=listed.id[:8],
+        time=parse_time(listed.time),
+        owner=dict(pairs).get("owner", ""),
+        key=dict(pairs).get("key", ""),
+        ancestors=tuple(value for name, value in pairs if name == "after"),
+    )

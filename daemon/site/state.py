@@ -1,0 +1,63 @@
+"""The file of a site backup that holds the managers' state.
+
+Workers get the repository's credentials for their volumes. The state has the root key and all secrets, so it is sealed
+with a key that only managers and the user have. That also shows that no worker has written it.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+import msgspec
+
+from api.errors import InvalidArgument, NotSupported
+from api.types.base import Record
+from api.types.levels import LEVEL
+from base.clock import Clock
+from ca import sealing
+from manager.store.store import Store
+from manager.store.view import View
+
+MAGIC: Final = b"SHOALST1"
+_FINGERPRINT_SALT: Final = b"the key of a site backup"
+
+
+class Build(Record, frozen=True, kw_only=True):
+    config: bytes
+    layers: list[str]
+    """The digests of its blobs, lowest first."""
+
+
+class SiteState(Record, frozen=True, kw_only=True):
+    level: int
+    """Of the release that wrote it."""
+    taken_at: int
+    store: bytes
+    """A snapshot of the managers' store, as in the Raft log."""
+    builds: dict[str, Build] = {}
+    """By image ID."""
+
+
+def sealed(state: SiteState, key: bytes) -> bytes:
+    """Blocks."""
+    return sealing.seal(MAGIC, msgspec.msgpack.encode(state), key)
+
+
+def opened(content: bytes, key: bytes, clock: Clock) -> tuple[SiteState, View]:
+    """Blocks. Raises InvalidArgument for a wrong key or damage, and NotSupported for the state of a later release."""
+    try:
+        state = msgspec.msgpack.decode(sealing.unseal(MAGIC, content, key), type=SiteState)
+    except ValueError:
+        raise InvalidArgument(
+            "the key does not open the backup's state: it is wrong, or the state is damaged"
+        ) from None
+    if state.level > LEVEL:
+        raise NotSupported("a later release of Shoal has made this backup: upgrade all nodes first")
+    store = Store(clock)
+    store.restore(1, state.store)
+    return state, store.view()
+
+
+def fingerprint(key: bytes) -> str:
+    """Names the key in a snapshot's tags. A guess costs as much to test against it as against the state. Blocks."""
+    return sealing.derived_key(key, _FINGERPRINT_SALT)[:8].hex()

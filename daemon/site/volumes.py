@@ -1,0 +1,274 @@
+"""The data of a site's restore: what there is of each volume and directory, and the restores of the volumes."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final
+
+from api.errors import Conflict, ShoalError
+from api.types.objects import Service
+from api.types.site import DataPlan
+from api.types.volumeorders import Repository
+from api.types.volumepeers import Snapshot
+from api.types.volumesets import Member, VolumeSet
+from api.types.volumeviews import BackupBody, PathsBody
+from daemon.site.repository import SiteRepository
+from daemon.volumes.api import PATHS_MAX, VolumeApi
+from manager.labels.definitions import BACKUP
+from manager.labels.volumelabels import bind_sources, inherits_repository
+from manager.manager import Manager
+from manager.site import data
+from manager.site.data import Place, Source
+from manager.site.report import time_text
+from manager.store.view import View
+from manager.volumes.backups import repository_of
+from manager.volumes.membership import node_name
+from manager.volumes.targets import serving_nodes
+
+RESTORE: Final = "restore"
+PRESENT: Final = "present"
+NO_BACKUP: Final = "no backup"
+FAILED: Final = "failed"
+POLL_S: Final = 0.1
+TRANSFER_S: Final = 300.0
+"""The last step of a restore only renames volumes, but it waits without end for a node that is down."""
+
+
+@dataclass
+class Item:
+    """A volume or a directory, and how far its restore has come."""
+
+    place: Place
+    members: list[Member]
+    node_id: str
+    """In the new swarm."""
+    state: str = NO_BACKUP
+    source: Source | None = None
+    message: str = ""
+
+
+class SiteVolumes:
+    def __init__(
+        self,
+        manager: Manager,
+        api: VolumeApi,
+        old: View,
+        successors: Mapping[str, str],
+        site: Repository,
+        owners: Sequence[str],
+        cache: Path,
+    ) -> None:
+        """`owners`: as for `data.source_of`."""
+        self._manager, self._api, self._old = manager, api, old
+        self._successors, self._site, self._owners = successors, site, owners
+        self._cache = cache
+        self._items: list[Item] = []
+        self._repositories: dict[str, Repository] = {}
+        """By service name."""
+
+    # --- the survey -----------------------------------------------------------------------------------------------
+
+    async def survey(self, waiting: Sequence[Service]) -> None:
+        """Find out what there is of the data of these services. Changes nothing."""
+        names = {service.spec.name for service in waiting}
+        for place, members in data.places(self._old).items():
+            if any(member.service in names for member in members):
+                successor = self._successors.get(place.node_id, next(iter(self._successors.values())))
+                self._items.append(Item(place, members, successor))
+        snapshots, errors = await self._snapshots({member.service for item in self._items for member in item.members})
+        found = await self._on_nodes()
+        new = await self._manager.current_view()
+        for item in self._items:
+            current = data.current_set(new, item.place, item.members)
+            item.source = data.source_of(self._old, item.place, item.members, snapshots, self._owners)
+            failures = [errors[member.service] for member in item.members if member.service in errors]
+            if current is not None:
+                item.state, item.node_id, item.source = PRESENT, current.node_id, None
+            elif item.source is not None:
+                item.state = RESTORE
+            elif failures and not item.place.is_directory:
+                item.state, item.message = FAILED, failures[0]  # the repository may well have a snapshot
+            elif (item.node_id, item.place.name) in found:
+                item.state = PRESENT
+            elif item.place.is_directory:
+                item.message = self._hint_for_directory(item, new)
+
+    async def _snapshots(self, names: set[str]) -> tuple[dict[str, list[Snapshot]], dict[str, str]]:
+        """By service name: the snapshots in its repository, or why that cannot be read."""
+        listed: dict[Repository, list[Snapshot] | ShoalError] = {}
+        snapshots, errors = {}, {}
+        for name in sorted(names):
+            try:
+                repository = self._repository_of(name)
+            except ShoalError as error:
+                errors[name] = error.message
+                continue
+            if repository is None:
+                continue
+            if repository not in listed:
+                listed[repository] = await self._listed(repository)
+            result = listed[repository]
+            if isinstance(result, ShoalError):
+                errors[name] = result.message
+            else:
+                snapshots[name], self._repositories[name] = result, repository
+        return snapshots, errors
+
+    async def _listed(self, repository: Repository) -> list[Snapshot] | ShoalError:
+        try:
+            restic = SiteRepository(repository, self._cache)
+            if repository != self._site:
+                await restic.open()
+            return await restic.snapshots()
+        except ShoalError as error:
+            return error
+
+    def _repository_of(self, name: str) -> Repository | None:
+        """After the first attempt, the user may have corrected the restored service's labels or its secret."""
+        new = self._manager.store.view()
+        view = new if new.service_named(name) is not None else self._old
+        service = view.service_named(name)
+        if service is None or BACKUP not in service.spec.labels:
+            return None
+        if inherits_repository(service.spec.labels):
+            return self._site
+        own = repository_of(view, service)
+        return Repository(location=own.location, credentials=own.credentials, read_only=True)
+
+    async def _on_nodes(self) -> set[tuple[str, str]]:
+        """Node and name of the volumes and directories with files: a user has copied them, or the host has survived."""
+        if not self._items:
+            return set()
+        volumes = (await self._api.volumes("", sizes=False)).volumes
+        found = {(row.node_id, row.name) for row in volumes if not row.empty and not row.current}
+        paths = sorted({item.place.name for item in self._items if item.place.is_directory})
+        for start in range(0, len(paths), PATHS_MAX):
+            rows = (await self._api.directories(PathsBody(paths=paths[start : start + PATHS_MAX]))).volumes
+            found |= {(row.node_id, row.name) for row in rows}
+        return found
+
+    def _hint_for_directory(self, item: Item, new: View) -> str:
+        node = node_name(new, item.node_id)
+        for member in item.members:
+            service = self._old.service_named(member.service)
+            binds = bind_sources(service, member.slot) if service is not None else {}
+            for name, path in binds.items():
+                if path.rstrip("/") == item.place.name:
+                    command = (
+                        f"shoal volume restore {member.service} --slot {member.slot} --volume {name} --node {node}"
+                    )
+                    return f"{command} puts its files into a volume. Copy them to this path"
+        return f"copy it to {node}"
+
+    # --- the restores ---------------------------------------------------------------------------------------------
+
+    async def restore(self) -> None:
+        """All nodes at once, and on each node one snapshot after the other. A failure stays with its volumes."""
+        by_node: dict[str, list[Item]] = {}
+        for item in self._items:
+            if item.state == RESTORE:
+                by_node.setdefault(item.node_id, []).append(item)
+        async with asyncio.TaskGroup() as group:
+            for items in by_node.values():
+                group.create_task(self._restore_all(items), name="site/node")
+
+    async def _restore_all(self, items: list[Item]) -> None:
+        while items:
+            source = items[0].source
+            assert source is not None
+            together = [item for item in items if item.source == source]
+            items = [item for item in items if item.source != source]
+            try:
+                await self._restore(source, together)
+            except ShoalError as error:
+                for item in together:
+                    item.state, item.message = FAILED, error.message
+
+    async def _restore(self, source: Source, items: list[Item]) -> None:
+        volume_set = await self._idle_set(source.member)  # an interrupted restore may have begun its last step
+        missing = [item for item in items if not self._has_arrived(item)]
+        if not missing:
+            return
+        repository = self._repositories[source.member.service]
+        body = BackupBody(
+            name=source.member.service,
+            slot=source.member.slot,
+            node=self._target(volume_set, items[0].node_id),
+            repository=repository.location,
+            credentials=repository.credentials,
+            volumes=[item.place.name for item in missing],
+            snapshot=source.snapshot.id,
+            replace=True,
+            allow_empty_volumes=True,  # for directories, which `obstacle` covers
+        )
+        await self._api.restore(body)
+        volume_set = await self._idle_set(source.member)
+        if not all(map(self._has_arrived, missing)):
+            error = volume_set.outcomes[-1].error if volume_set is not None and volume_set.outcomes else ""
+            raise Conflict(error or "the restored volume has not become the service's data")
+
+    def _has_arrived(self, item: Item) -> bool:
+        current = data.current_set(self._manager.store.view(), item.place, item.members)
+        if current is not None:
+            item.state, item.node_id = PRESENT, current.node_id
+        return current is not None
+
+    def _target(self, volume_set: VolumeSet | None, successor: str) -> str:
+        """The node that has the set's other volumes, or the successor, unless the service cannot run there."""
+        if volume_set is None:
+            return successor
+        if volume_set.node_id not in self._successors:
+            return volume_set.node_id
+        suitable = serving_nodes(self._manager.store.view(), volume_set)[0]
+        return suitable[0] if suitable and successor not in suitable else successor
+
+    async def _idle_set(self, member: Member) -> VolumeSet | None:
+        deadline = self._manager.store.clock.monotonic() + TRANSFER_S
+        view = await self._manager.current_view()
+        while True:
+            found = next((volume_set for volume_set in view.all(VolumeSet) if member in volume_set.members), None)
+            if found is None or found.transfer is None:
+                return found
+            if self._manager.store.clock.monotonic() > deadline:
+                raise Conflict(f"the restore has not ended: {found.transfer.waiting or 'see shoal volume ls'}")
+            await asyncio.sleep(POLL_S)
+            view = self._manager.store.view()
+
+    # --- the result -----------------------------------------------------------------------------------------------
+
+    def _items_of(self, service: Service) -> list[Item]:
+        return [item for item in self._items if any(member.service == service.spec.name for member in item.members)]
+
+    def obstacle(self, service: Service, *, allow_empty: bool) -> str:
+        """Why the service must not start. Nothing lets it start empty while its data may be in a repository."""
+        items = self._items_of(service)
+        for item in items:
+            if item.state == FAILED:
+                return f"{item.place.name} was not restored: {item.message}"
+        lacking = sorted({item.place.name for item in items if item.state == NO_BACKUP})
+        if lacking and not allow_empty:
+            return f"{', '.join(lacking)} cannot be restored. Copy it to its node, or pass --allow-empty-volumes"
+        return ""
+
+    def nodes_of(self, service: Service) -> dict[str, str]:
+        """By the ID of a lost node, the node that now has the service's volumes from there."""
+        volumes = [item for item in self._items_of(service) if item.state == PRESENT and not item.place.is_directory]
+        return {item.place.node_id: item.node_id for item in volumes}
+
+    def rows(self) -> list[DataPlan]:
+        new = self._manager.store.view()
+        return [
+            DataPlan(
+                name=item.place.name,
+                services=[f"{member.service}.{member.slot}" for member in item.members],
+                node=node_name(new, item.node_id),
+                state=item.state,
+                snapshot=item.source.snapshot.id if item.source is not None else "",
+                time=time_text(item.source.snapshot.time) if item.source is not None else "",
+                message=item.message,
+            )
+            for item in sorted(self._items, key=lambda item: item.place.name)
+        ]

@@ -1,0 +1,29 @@
+"""The tasks that get no node because of a restore of the site. Pure."""
+
+from __future__ import annotations
+
+from api.types.mountsharing import is_local_volume, written_data
+from api.types.objects import Service, Task
+from api.types.swarm import ServiceSpec
+from manager.cron.schedule import cronjob_service
+from manager.store.view import View
+
+
+def hindrance(view: View, task: Task) -> str:
+    """Empty if the task may start. This covers services without any label, which would start on empty volumes."""
+    restore = view.site_restore()
+    if restore is None:
+        return ""
+    if task.service_id in restore.held:
+        return "waiting for shoal site restore to bring back its data"
+    return suspension(ServiceSpec(task_template=task.spec)) if restore.rehearsal else ""
+
+
+def suspension(spec: ServiceSpec) -> str:
+    """Why a rehearsal does not run a service; empty if it does."""
+    if cronjob_service([Service(id="", spec=spec)]) is not None:
+        return "a rehearsal runs no schedules"
+    for mount in written_data(spec.task_template.container_spec.mounts):
+        if mount.type == "volume" and not is_local_volume(mount):  # NFS or a driver: the same data as the site's
+            return "a rehearsal does not write to volumes on shared storage"
+    return ""

@@ -1,0 +1,118 @@
+"""What a restore takes from a swarm's state: which services, with which specs and builds. Pure."""
+
+from __future__ import annotations
+
+import hashlib
+
+from msgspec.structs import replace
+
+from api.types.alerts import AlertReceiver
+from api.types.httpproxy import HttpCertificate, HttpConfig
+from api.types.objects import Node, Service, SlotStatus, SwarmNetwork, TaskState
+from api.types.stacks import ONE_OFF_LABEL, STACK_LABEL
+from api.types.swarm import ServiceMode, ServiceSpec
+from api.types.volumelocations import DataLocation
+from api.types.volumesets import VolumeSet
+from manager.autoscaler import decide as autoscaling
+from manager.cron import runs
+from manager.cron import schedule as cron
+from manager.labels import canary, dependson
+from manager.spec import updatestatus
+from manager.spec.specequal import specs_equal
+from manager.store.tables import encode
+from manager.store.view import View
+
+
+def lasting_services(view: View) -> list[Service]:
+    """All but the temporary ones of `shoal run`."""
+    return [service for service in view.all(Service) if ONE_OFF_LABEL not in service.spec.labels]
+
+
+def restored_services(view: View) -> list[Service]:
+    """A job that has done its work would do it again in a new swarm. It comes back only if a service waits for it."""
+    services = lasting_services(view)
+    awaited = {dependency.id for service in services for dependency in dependencies_of(view, service)}
+    return [service for service in services if service.id in awaited or not has_finished(view, service)]
+
+
+def dependencies_of(view: View, service: Service) -> list[Service]:
+    """Those that its label `shoal.after` names."""
+    stack = service.spec.labels.get(STACK_LABEL, "")
+    names = [dependency.name for dependency in dependson.dependencies(service.spec.labels)]
+    found = [view.service_named(f"{stack}_{name}") or view.service_named(name) for name in names]
+    return [dependency for dependency in found if dependency is not None]
+
+
+def has_finished(view: View, service: Service) -> bool:
+    if not cron.runs_end(service.spec) or cron.is_labelled(service.spec.labels):
+        return False
+    tasks = view.tasks_of_service(service.id)
+    if any(task.desired_state <= TaskState.RUNNING and not task.status.state.terminal for task in tasks):
+        return False
+    return any(task.status.state is TaskState.COMPLETE for task in tasks)
+
+
+def proven_spec(view: View, service: Service) -> ServiceSpec:
+    """A restore has no old tasks to fall back on, so it does not complete a canary or an update that may be faulty."""
+    promoted = canary.promoted_spec(service)
+    if promoted is not None:
+        return promoted
+    status, previous = service.update_status, service.previous_spec
+    if status is None or previous is None or status.state not in (updatestatus.UPDATING, updatestatus.PAUSED):
+        return service.spec
+    running = [task for task in view.tasks_of_service(service.id) if task.status.state is TaskState.RUNNING]
+    if any(specs_equal(task.spec, previous.task_template) for task in running):
+        return previous
+    return service.spec
+
+
+def kept_slots(service: Service) -> dict[int, SlotStatus]:
+    """The slots whose data a restore brings back. At scale 0, those that the service had."""
+    started = {number: slot for number, slot in service.slots.items() if slot.home}
+    return {number: slot for number, slot in started.items() if not slot.removed_at} or started
+
+
+def needed_builds(view: View, service: Service) -> list[str]:
+    """The IDs of the images without which the restored service cannot start."""
+    pin = proven_spec(view, service).task_template.pinned_image
+    return pin.images if pin is not None else []
+
+
+def builds(view: View) -> list[str]:
+    """The IDs of the images in a backup: those in use, and those of the previous specs for a rollback."""
+    found: set[str] = set()
+    for service in lasting_services(view):
+        for spec in (*canary.specs_in_use(service), service.previous_spec):
+            if spec is not None and spec.task_template.pinned_image is not None:
+                found.update(spec.task_template.pinned_image.images)
+    return sorted(found)
+
+
+def digest(view: View) -> str:
+    """Changes when a restore would give another site. The daily backup is enough for everything else."""
+    parts = (
+        [(service.id, service.registry_auth, _stable_spec(view, service)) for service in lasting_services(view)],
+        [[(number, slot.home) for number, slot in kept_slots(service).items()] for service in _with_data(view)],
+        [dependency.id for dependency in (*view.dependencies("secret"), *view.dependencies("config"))],
+        [network.id for network in view.all(SwarmNetwork)],
+        [(node.id, node.spec.labels) for node in view.all(Node)],
+        [(volume_set.id, volume_set.node_id, volume_set.volumes) for volume_set in view.all(VolumeSet)],
+        [(location.id, location.node_id) for location in view.all(DataLocation)],
+        [(certificate.id, certificate.pem) for certificate in view.all(HttpCertificate)],
+        [config.meta.version for config in view.all(HttpConfig)],
+        [(receiver.id, receiver.destination) for receiver in view.all(AlertReceiver)],
+    )
+    return hashlib.sha256(encode(parts)).hexdigest()
+
+
+def _with_data(view: View) -> list[Service]:
+    """Each run of a scheduled service may choose another node."""
+    return [service for service in lasting_services(view) if not cron.is_labelled(service.spec.labels)]
+
+
+def _stable_spec(view: View, service: Service) -> ServiceSpec:
+    """Without what schedules and the autoscaler change all the time."""
+    spec = runs.with_force_update(proven_spec(view, service), 0)
+    if cron.is_labelled(spec.labels) or autoscaling.of_labels(spec.labels) is not None:
+        return replace(spec, mode=ServiceMode())
+    return spec

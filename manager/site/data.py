@@ -1,0 +1,118 @@
+"""The volumes and directories that the old swarm's services had, and the snapshots that bring them back. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from api.errors import Conflict
+from api.types.mountsharing import place_of, written_directories
+from api.types.objects import Node, Service, TaskState
+from api.types.volumepeers import Snapshot
+from api.types.volumesets import Member, VolumeSet
+from api.wire import templates
+from manager.labels.volumelabels import volume_names
+from manager.site import contents
+from manager.store.view import View
+
+
+class Place(NamedTuple):
+    """A volume or a directory of an old node."""
+
+    node_id: str
+    name: str
+
+    @property
+    def is_directory(self) -> bool:
+        return self.name.startswith("/")
+
+
+class Source(NamedTuple):
+    """The snapshot from which a volume is restored, and the slot whose backup it is."""
+
+    member: Member
+    snapshot: Snapshot
+
+
+def places(old: View) -> dict[Place, list[Member]]:
+    """Each with the slots that mount it, also read-only. The data of a global service belongs to its host."""
+    found: dict[Place, list[Member]] = {}
+    for service in contents.restored_services(old):
+        if service.spec.mode.on_each_node:
+            continue
+        template = contents.proven_spec(old, service).task_template
+        mounts = [replace(mount, read_only=False) for mount in template.container_spec.mounts]
+        directories = [place_of(mount) for mount in written_directories(mounts) if mount.source.startswith("/")]
+        for number, node_id in _nodes_of_slots(old, service).items():
+            known = templates.names(service_name=service.spec.name, labels=service.spec.labels, slot=number)
+            paths = [templates.expand(path, known, "bind mount") for path in directories]
+            for name in dict.fromkeys([*volume_names(service, number, template), *paths]):
+                found.setdefault(Place(node_id, name), []).append(Member(service=service.spec.name, slot=number))
+    return found
+
+
+def _nodes_of_slots(old: View, service: Service) -> dict[int, str]:
+    """A service with only directories records no homes, so its tasks have to tell."""
+    if service.slots:
+        return {number: slot.home for number, slot in contents.kept_slots(service).items()}
+    tasks = sorted(old.tasks_of_service(service.id), key=lambda task: task.meta.created_at)
+    return {task.slot: task.node_id for task in tasks if task.status.ran_at and task.desired_state < TaskState.REMOVE}
+
+
+def source_of(
+    old: View,
+    place: Place,
+    members: Sequence[Member],
+    snapshots: Mapping[str, Sequence[Snapshot]],
+    owners: Sequence[str],
+) -> Source | None:
+    """The newest snapshot of the volume, never one of another site in the same repository.
+
+    Args:
+        snapshots: by service name, those in the service's repository.
+        owners: the IDs of the swarms that the site has had, the latest first.
+    """
+    candidates = []
+    for member in members:
+        names = {f"{name.service}.{name.slot}" for name in _with_earlier_names(old, member)}
+        for snapshot in snapshots.get(member.service, ()):
+            if snapshot.name in names and snapshot.owner in owners and place.name in snapshot.volumes:
+                candidates.append(Source(member, snapshot))
+    return min(
+        candidates, key=lambda source: (owners.index(source.snapshot.owner), -source.snapshot.time), default=None
+    )
+
+
+def _with_earlier_names(old: View, member: Member) -> set[Member]:
+    """A renamed service has taken over the set, and with it the snapshots, of the removed one."""
+    sets = [volume_set for volume_set in old.all(VolumeSet) if member in volume_set.members]
+    others = [other for volume_set in sets for other in volume_set.members if other.slot == member.slot]
+    return {member} | {other for other in others if old.service_named(other.service) is None}
+
+
+def current_set(new: View, place: Place, members: Sequence[Member]) -> VolumeSet | None:
+    """The set by which a node of the new swarm has the volume: after its restore, or because the host has survived."""
+    for volume_set in new.all(VolumeSet):
+        is_there = new.get(Node, volume_set.node_id) is not None and place.name in volume_set.identities
+        if is_there and place.name not in volume_set.missing and not set(members).isdisjoint(volume_set.members):
+            return volume_set
+    return None
+
+
+def check_survivors(old: View, new: View) -> None:
+    """Before a restore. Raises Conflict if a node has a volume that would pass for the site's data, but is not the one
+    that the old swarm used. A restored volume has a new creation time, so a host of an earlier rehearsal has such."""
+    for place, members in places(old).items():
+        found = current_set(new, place, members)
+        if found is None:
+            continue
+        originals = [volume_set.identities.get(place.name) for volume_set in old.all(VolumeSet)]
+        if found.identities[place.name] not in originals:
+            node = new.get(Node, found.node_id)
+            assert node is not None
+            raise Conflict(
+                f"node {node.shown_name} has a volume {place.name} that is not the one in the backup's state, for "
+                f"example from a rehearsal. If you do not need it, run there: docker volume rm {place.name}"
+            )

@@ -1,0 +1,162 @@
+"""The leader's operations on the site's backup settings, and the steps of a restore. Each step can be repeated."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+from typing import Any, Final
+
+from msgspec.structs import replace
+
+from api.errors import Conflict, InvalidArgument
+from api.types.alerts import AlertSettings
+from api.types.httpproxy import HttpCertificate, HttpConfig
+from api.types.objects import Meta, Node, Service
+from api.types.site import SiteBackup, SiteRestore
+from api.types.volumesets import VolumeSet
+from manager import operations as ops
+from manager.labels.locations import location_of
+from manager.labels.volumelabels import inherits_repository
+from manager.site.objects import labelled_nodes
+from manager.store.store import Batch, Store
+from manager.store.tables import DECODERS
+from manager.store.transitions import Component
+from manager.store.view import View
+from manager.volumes.backups import IN_A_REHEARSAL
+from manager.volumes.membership import services_of
+
+NOT_SET_UP: Final = "the site has no backup: shoal site set turns it on"
+_REPLACED: Final = (HttpConfig, HttpCertificate, AlertSettings)
+"""The new swarm may have made these by itself. Any other object that exists is from an interrupted import."""
+
+
+def handlers(store: Store) -> ops.Handlers:
+    async def run(change: Callable[[Any, Batch], None], operation: ops.Operation) -> None:
+        await store.update(Component.CONTROL_API, partial(change, operation))
+
+    return {
+        ops.SetSiteBackup: partial(run, _set),
+        ops.RequestSiteBackup: partial(run, _request),
+        ops.BeginSiteRestore: partial(run, _begin),
+        ops.ImportSiteObjects: partial(run, _import),
+        ops.ReleaseRestoredService: partial(run, _release),
+        ops.TakeOverSite: partial(run, _take_over),
+    }
+
+
+def refuse_in_rehearsal(view: View) -> None:
+    if view.is_rehearsal:
+        raise Conflict(IN_A_REHEARSAL)
+
+
+def _set(operation: ops.SetSiteBackup, batch: Batch) -> None:
+    refuse_in_rehearsal(batch.view)
+    stored, settings = batch.view.site_backup(), operation.settings
+    if settings is None:
+        _turn_off(batch, stored)
+    elif stored is None:
+        batch.put(SiteBackup(settings=settings, since=batch.now, requested=1))
+    elif stored.settings.repository_id == settings.repository_id:
+        batch.put(replace(stored, settings=settings, requested=stored.requested + 1, checked_at=0))
+    else:  # nothing that is known about the last repository applies to this one
+        fresh = SiteBackup(meta=stored.meta, settings=settings, ancestors=stored.ancestors, since=batch.now)
+        batch.put(replace(fresh, requested=stored.requested + 1))
+
+
+def _turn_off(batch: Batch, stored: SiteBackup | None) -> None:
+    heirs = sorted(service.spec.name for service in batch.view.all(Service) if inherits_repository(service.spec.labels))
+    if heirs:
+        raise Conflict(
+            f"the backups of {', '.join(heirs)} use the site's repository. First give them the labels "
+            "shoal.backup.repository and shoal.backup.secret, or remove their label shoal.backup"
+        )
+    if stored is not None:
+        batch.delete(stored)
+
+
+def _request(operation: ops.RequestSiteBackup, batch: Batch) -> None:
+    refuse_in_rehearsal(batch.view)
+    stored = batch.view.site_backup()
+    if stored is None:
+        raise Conflict(NOT_SET_UP)
+    checked_at = 0 if operation.check else stored.checked_at
+    batch.put(replace(stored, requested=stored.requested + 1, checked_at=checked_at))
+
+
+# --- restores ---------------------------------------------------------------------------------------------------------
+
+
+def _begin(operation: ops.BeginSiteRestore, batch: Batch) -> None:
+    view, cluster = batch.view, batch.view.cluster()
+    if view.site_restore() is not None or view.site_backup() is not None or view.all(Service) or cluster is None:
+        raise Conflict("this swarm has changed since the restore was planned. Run the command again")
+    batch.put(operation.restore)
+    batch.put(operation.backup)
+    old = operation.spec
+    spec = replace(
+        cluster.spec,
+        labels=old.labels | cluster.spec.labels,
+        orchestration=old.orchestration,
+        task_defaults=old.task_defaults,
+    )
+    # With another version key, the next deployment would rename all secrets and configs, and so replace the tasks.
+    batch.put(replace(cluster, spec=spec, version_key=operation.version_key))
+    for node in labelled_nodes(view, operation.node_labels):
+        if node != view.get(Node, node.id):
+            batch.put(node)
+
+
+def _import(operation: ops.ImportSiteObjects, batch: Batch) -> None:
+    restore = _restore_of(batch.view)
+    if restore.imported:
+        return  # an object that is missing now was removed by a user
+    for table, data in operation.objects:
+        item = DECODERS[table].decode(data)
+        stored = batch.view.get(type(item), item.id)
+        if stored is None:
+            batch.put(replace(item, meta=Meta()))
+        elif isinstance(item, _REPLACED):
+            batch.put(replace(item, meta=stored.meta))
+    if operation.is_last:
+        batch.put(replace(restore, imported=True))
+
+
+def _release(operation: ops.ReleaseRestoredService, batch: Batch) -> None:
+    """What still refers to a lost node now refers to its successor: the data is there, or the user does without it."""
+    view, restore = batch.view, _restore_of(batch.view)
+    held = [service_id for service_id in restore.held if service_id != operation.service_id]
+    if held == restore.held:
+        return
+    batch.put(replace(restore, held=held))
+    service = view.get(Service, operation.service_id)
+    if service is None:
+        return
+    for volume_set in view.all(VolumeSet):
+        member_ids = {member.id for member, _ in services_of(view, volume_set)}
+        if service.id in member_ids and member_ids.isdisjoint(held) and volume_set.node_id in restore.successors:
+            batch.delete(volume_set)
+    successors = restore.successors | operation.nodes
+    slots = {number: replace(slot, home=successors.get(slot.home, slot.home)) for number, slot in service.slots.items()}
+    if slots != service.slots:
+        batch.put_state(replace(service, slots=slots))
+    location = location_of(view, service.spec.labels)
+    if location is not None and location.node_id in successors:
+        batch.put(replace(location, node_id=successors[location.node_id]))
+
+
+def _take_over(operation: ops.TakeOverSite, batch: Batch) -> None:
+    restore, backup = _restore_of(batch.view), batch.view.site_backup()
+    if not restore.imported:
+        raise Conflict("the restore was interrupted: run shoal site restore again")
+    if not restore.rehearsal:
+        return
+    batch.put(replace(restore, rehearsal=False))
+    if backup is not None:
+        batch.put(replace(backup, since=batch.now, requested=backup.requested + 1))
+
+
+def _restore_of(view: View) -> SiteRestore:
+    restore = view.site_restore()
+    if restore is None:
+        raise InvalidArgument("this swarm was not restored from a site backup")
+    return restore

@@ -1,0 +1,62 @@
+"""Which services of a restored site can start. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import NamedTuple
+
+from api.types.objects import Service
+from api.wire import constraints
+from manager.cron import schedule as cron
+from manager.scheduler.restoring import suspension
+from manager.site import contents
+from manager.site.objects import labelled_nodes
+from manager.site.successors import Successors
+from manager.store.view import View
+
+
+class Outlook(NamedTuple):
+    """As the fields of `SiteRestoreView`."""
+
+    blocked: dict[str, str]
+    starting: list[str]
+    suspended: dict[str, str]
+
+
+def of_services(old: View, new: View, successors: Successors, known: Mapping[str, str]) -> Outlook:
+    """`known`: by name, the services that are blocked by their data or their builds."""
+    begun, blocked = new.site_restore(), dict(known)
+    nodes = labelled_nodes(new, successors.labels() if begun is None else {})
+    specs = {}
+    for service in contents.restored_services(old):
+        present = new.get(Service, service.id)
+        if present is not None:
+            specs[service.id] = present.spec
+        elif begun is None or not begun.imported:
+            specs[service.id] = successors.spec(contents.proven_spec(old, service))
+    for spec in specs.values():
+        wanted = spec.task_template.placement.constraints if spec.task_template.placement is not None else []
+        if not any(constraints.satisfied(constraints.parse(wanted), node) for node in nodes):
+            blocked.setdefault(spec.name, f"no node meets its constraints {', '.join(wanted)}")
+    services = [service for service in old.all(Service) if service.id in specs]
+    blocked = _with_dependents(old, services, blocked)
+    suspended = {spec.name: suspension(spec) for spec in specs.values() if suspension(spec)}
+    starting = []
+    for service in services:
+        spec = specs[service.id]
+        ends = spec.mode.is_job or cron.is_labelled(spec.labels) or contents.has_finished(old, service)
+        if spec.name not in blocked and not ends:
+            starting.append(spec.name)
+    return Outlook(blocked, sorted(starting), _with_dependents(old, services, suspended))
+
+
+def _with_dependents(old: View, services: Sequence[Service], reasons: Mapping[str, str]) -> dict[str, str]:
+    """The reasons, and one for each service that waits for one of these services, in any number of steps."""
+    found, count = dict(reasons), -1
+    while count != len(found):
+        count = len(found)
+        for service in services:
+            for dependency in contents.dependencies_of(old, service):
+                if dependency.spec.name in found:
+                    found.setdefault(service.spec.name, f"it waits for {dependency.spec.name}")
+    return found

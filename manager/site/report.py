@@ -1,0 +1,79 @@
+"""How well the site is protected: the report for `shoal site`, and the problems that alerts send. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Final
+
+from api.types.mountsharing import writable_local_volumes, written_directories
+from api.types.objects import Service
+from api.types.overview import Problem
+from api.types.site import SiteReport
+from base.clock import NS, rfc3339nano
+from manager.controlapi.pendingreasons import span
+from manager.labels.definitions import BACKUP
+from manager.site import contents
+from manager.site.schedule import DAY_NS
+from manager.spec.checks import as_warning, swarm_problem
+from manager.store.view import View
+
+OVERDUE_NS: Final = DAY_NS + 3600 * NS
+SUSPENDED_CHECKS: Final = frozenset({"backup", "no-backup", "backup-check", "run-overdue", "no-success"})
+"""Those about work that a rehearsal leaves out on purpose."""
+
+
+def report(view: View) -> SiteReport:
+    services, restore, backup = contents.lasting_services(view), view.site_restore(), view.site_backup()
+    held = restore.held if restore is not None else []
+    result = SiteReport(
+        rehearsal=view.is_rehearsal,
+        services=len(services),
+        unprotected=sorted(service.spec.name for service in services if _is_unprotected(service)),
+        held=sorted(service.spec.name for service in services if service.id in held),
+    )
+    if backup is not None:
+        result.repository, result.snapshot = backup.settings.location, backup.snapshot
+        result.time, result.checked = time_text(backup.taken_at), time_text(backup.checked_at)
+        result.pending = backup.requested > backup.served
+        result.error, result.check_error = backup.error, backup.check_error
+        result.missing_builds = backup.missing_builds
+    return result
+
+
+def time_text(time_ns: int) -> str:
+    return rfc3339nano(time_ns) if time_ns else ""
+
+
+def _is_unprotected(service: Service) -> bool:
+    """Global services and jobs cannot have backups, so a warning about them could never be ended."""
+    if service.spec.mode.on_each_node or service.spec.mode.is_job:
+        return False
+    if BACKUP in service.spec.labels:
+        return any(slot.backup is None or not slot.backup.snapshot for slot in contents.kept_slots(service).values())
+    mounts = service.spec.task_template.container_spec.mounts
+    return bool(writable_local_volumes(mounts) or written_directories(mounts))
+
+
+def site_problems(view: View, now: int) -> Iterator[Problem]:
+    backup = view.site_backup()
+    if backup is None or view.is_rehearsal:
+        return
+    last = "it has no backup"
+    if backup.taken_at:
+        last = f"the last backup is {span(max(now - backup.taken_at, 0))} old"
+    retry = "shoal site backup tries again now"
+    if backup.error:
+        yield swarm_problem("site-backup", "The backup of the site failed", f"{last}; {backup.error}", retry)
+    elif now > max(backup.taken_at, backup.since) + OVERDUE_NS:
+        yield swarm_problem("site-backup", "The backup of the site is overdue", last, retry)
+    if backup.missing_builds:
+        what = f"The backup of the site lacks the build of {', '.join(backup.missing_builds)}"
+        hint = "start the node that has it, or build and deploy it again"
+        yield swarm_problem("site-backup", what, "", hint, part="builds")
+    if backup.check_error:
+        hint = "examine the repository with restic check, then run shoal site backup --check"
+        yield swarm_problem("site-backup", "The site's backup cannot be read", backup.check_error, hint, part="check")
+    if backup.retention_error:
+        hint = "for storage that allows no removal, run shoal site set --keep all"
+        what = "Old backups of the site were not removed"
+        yield as_warning(swarm_problem("site-backup", what, backup.retention_error, hint, part="retention"))

@@ -1,0 +1,100 @@
+"""When the site is backed up and checked, and what a run leaves in the store. Pure."""
+
+from __future__ import annotations
+
+from typing import Final, NamedTuple
+
+from msgspec.structs import replace
+
+from api.types.objects import Service
+from api.types.site import SiteBackup
+from api.types.stacks import StackLock
+from base.clock import NS
+from manager.spec import updatestatus
+from manager.store.view import View
+
+DAY_NS: Final = 24 * 3600 * NS
+CHECK_NS: Final = 7 * DAY_NS
+RETRY_NS: Final = 10 * 60 * NS
+CHECK_RETRY_NS: Final = 3600 * NS
+QUIET_NS: Final = 10 * NS
+"""After a change, so that a series of commands gets one backup."""
+PATIENCE_NS: Final = 5 * 60 * NS
+"""The longest wait for a deployment to end, or for the changes to stop."""
+
+
+class Changes(NamedTuple):
+    """What the leader has seen of the changes that the last snapshot lacks."""
+
+    digest: str = ""
+    first_at: int = 0
+    last_at: int = 0
+
+
+class RunResult(NamedTuple):
+    snapshot: str = ""
+    taken_at: int = 0
+    digest: str = ""
+    missing_builds: tuple[str, ...] = ()
+    error: str = ""
+    checked: bool = False
+    check_error: str = ""
+    retention_error: str = ""
+
+
+def observed(changes: Changes, backup: SiteBackup, digest: str, now: int) -> Changes:
+    if digest == backup.digest:
+        return Changes()
+    if digest == changes.digest:
+        return changes
+    return Changes(digest, changes.first_at or now, now)
+
+
+def is_due(view: View, backup: SiteBackup, changes: Changes, now: int) -> bool:
+    if backup.ready_at or backup.requested > backup.served:  # `ready_at`: the last leader did not finish its run
+        return True
+    if backup.error:
+        return _has_passed(backup.failed_at, RETRY_NS, now)
+    if _has_passed(backup.taken_at, DAY_NS, now) or is_check_due(backup, now):
+        return True
+    if backup.missing_builds and _has_passed(backup.taken_at, CHECK_RETRY_NS, now):
+        return True  # the node that has the build may be back
+    if not changes.digest:
+        return False
+    if _has_passed(changes.first_at, PATIENCE_NS, now):
+        return True
+    return _has_passed(changes.last_at, QUIET_NS, now) and not _is_deploying(view, now)
+
+
+def is_check_due(backup: SiteBackup, now: int) -> bool:
+    return _has_passed(backup.checked_at, CHECK_RETRY_NS if backup.check_error else CHECK_NS, now)
+
+
+def _has_passed(since: int, period_ns: int, now: int) -> bool:
+    """A time far in the future comes from a wrong clock, and must not put off the next backup."""
+    return not since or abs(now - since) >= period_ns
+
+
+def _is_deploying(view: View, now: int) -> bool:
+    if any(lock.expires_at > now for lock in view.all(StackLock)):
+        return True
+    return any(updatestatus.under_way(service) for service in view.all(Service))
+
+
+def ended(stored: SiteBackup, began: SiteBackup, result: RunResult, now: int) -> SiteBackup:
+    """The record after a run. `began`: the record at the run's start."""
+    if stored.settings != began.settings:
+        return replace(stored, ready_at=0)  # the change has requested a run with the new repository or key
+    after = replace(stored, ready_at=0, served=began.requested, error=result.error)
+    if result.error:
+        return replace(after, failed_at=now)
+    after = replace(
+        after,
+        snapshot=result.snapshot,
+        taken_at=result.taken_at,
+        digest=result.digest,
+        missing_builds=list(result.missing_builds),
+    )
+    if not result.checked:
+        return after
+    return replace(after, checked_at=now, check_error=result.check_error, retention_error=result.retention_error)

@@ -1,0 +1,184 @@
+"""A site is backed up, copied while it runs, destroyed with all its hosts, and restored on others."""
+
+from __future__ import annotations
+
+import json
+import shlex
+import shutil
+
+import pytest
+
+from lab import hosts, swarm
+from lab.lab import running
+from lab.paths import NEWER, VENV_BIN, newer
+from tests.e2e.client import Today
+from tests.e2e.conftest import RUN
+from tests.support.https import Pebble, get, wait_served
+from tests.support.volumes import CREDENTIALS, docker
+from tests.support.waiting import until
+
+pytestmark = pytest.mark.timeout(900)
+SECRET = "SHOAL-SECRET-site"
+COMPOSE = """
+services:
+  db:
+    build: .
+    init: true
+    command: sh -c 'cp /build /run/secrets/token /tmp; ln -s /data/rows /tmp; exec httpd -f -h /tmp'
+    volumes: ["data:/data"]
+    secrets: [token]
+    deploy:
+      labels: {shoal.backup: "@yearly"}
+      placement: {constraints: [node.hostname == w1, node.labels.disk == ssd]}
+      update_config: {monitor: 300ms}
+  web:
+    image: busybox
+    init: true
+    command: sh -c 'cd /tmp; for name in rows build token; do wget -qO- db/$$name; done >index.html; exec httpd -f'
+    depends_on: [db]
+    deploy:
+      labels: {shoal.http.host: shop.test, shoal.http.port: "80"}
+      update_config: {monitor: 300ms}
+secrets: {token: {file: token}}
+volumes: {data: }
+"""
+SLEEP = ("--init", "busybox", "sleep", "1d")
+
+
+class User:
+    """Has the project, the credentials and the key."""
+
+    def __init__(self, lab, directory):
+        self.lab, self.directory = lab, directory
+        self.repository = directory / "repository"
+        self.repository.mkdir()
+        (directory / "backup.env").write_text(CREDENTIALS)
+        self.source = (f"--repository={self.repository}", "--credentials=backup.env", "--key-file=site.key")
+        plugins = {"cliPluginsExtraDirs": [str(NEWER / "usr/libexec/docker/cli-plugins")]}
+        (directory / "config.json").write_text(json.dumps(plugins))
+
+    def shoal(self, host, *words, status=0):
+        """Returns all that it has printed."""
+        prologue = f"cd {self.directory}; unset DOCKER_API_VERSION; export DOCKER_CONFIG={self.directory}"
+        command = f"{prologue}; PATH={newer('docker').parent}:$PATH {shlex.join([str(VENV_BIN / 'shoal'), *words])}"
+        done = self.lab.run(host, "bash", "-ec", command, timeout_s=300)
+        assert done.returncode == status, done.stdout + done.stderr
+        return done.stdout + done.stderr
+
+    def report(self, host):
+        return Today(self.lab.socket(host)).http("GET", "/swarm/site").value
+
+    def in_database(self, host, script):
+        container = docker(self.lab, host, "ps", "-q", "--filter=name=shop_db").strip()
+        return docker(self.lab, host, "exec", container, "sh", "-c", script)
+
+    def files(self):
+        return {path: path.stat().st_mtime_ns for path in self.repository.rglob("*")}
+
+    def destroy(self, *names):
+        for name in names:
+            self.lab.power_off(name)
+            shutil.rmtree(hosts.host_lib(self.lab.name, name))
+
+
+@pytest.fixture
+def lab():
+    with running(f"{RUN}-site", managers=3, workers=2) as found:
+        yield found
+
+
+def test_one_repository_brings_back_the_rows_the_build_and_the_certificate(lab, tmp_path):
+    (tmp_path / "pebble").mkdir()
+    user, pebble = User(lab, tmp_path), Pebble(lab, tmp_path / "pebble")
+    pebble.resolve("shop.test", "m1")
+    roots = pebble.start()
+    try:
+        page, certificate = run_the_site(user, pebble, roots)
+        rehearse(user, pebble, roots, page)
+    finally:
+        pebble.stop()
+    user.destroy("m1", "w1", "m3")
+    for name in ("Dockerfile", "compose.yaml", "token"):
+        (tmp_path / name).unlink()
+
+    swarm.form(lab, members=["m2", "w2"])
+    printed = user.shoal("m2", "site", "restore", *user.source, "--take-over", "--allow-empty-volumes", "--yes")
+    assert "retire node w1: w2 takes its place" in printed
+    served = wait_served(lab, "w2", "shop.test", roots)
+    assert (served.body, served.certificate) == (page, certificate)
+    assert {node["Hostname"] for node in swarm.nodes(lab, "m2")} == {"m2", "w2"}
+
+    user.in_database("w2", "echo row 3 >>/data/rows")
+    user.shoal("m2", "site", "restore", *user.source, "--take-over", "--yes")
+    assert user.in_database("w2", "cat /data/rows") == "row 1\nrow 2\nrow 3", "a repetition replaces no data"
+    until(lambda: tasks(lab, "m2", "tick"), what="a scheduled run")
+    user.shoal("m2", "volume", "backup", "shop_db")
+    until(lambda: not user.report("m2")["Pending"], what="the new swarm's own backup")
+    listed = json.loads(user.shoal("m2", "site", "snapshots", "--json"))
+    assert len({snapshot["Swarm"] for snapshot in listed}) == 2, user.report("m2")
+
+
+def tasks(lab, host, service):
+    return docker(lab, host, "service", "ps", "-q", service).split()
+
+
+def run_the_site(user, pebble, roots):
+    """Returns the page as it is after a restart of `web`, and the certificate."""
+    lab, directory = user.lab, user.directory
+    (directory / "Dockerfile").write_text("FROM busybox\nRUN cat /proc/sys/kernel/random/uuid >/build\n")
+    (directory / "compose.yaml").write_text(COMPOSE)
+    (directory / "token").write_text(SECRET)
+    (directory / ".dockerignore").write_text("*\n")
+    swarm.form(lab, members=["m1", "w1"])
+    docker(lab, "m1", "swarm", "update", "--autolock=true")
+    docker(lab, "m1", "node", "update", "--label-add=disk=ssd", "w1")
+    user.shoal("m1", "http", "set", *pebble.settings, "--accept-terms")
+    docker(lab, "m1", "service", "create", "-d", "--name=cache", "--mount=source=cache,target=/cache", *SLEEP)
+    printed = user.shoal("m1", "status")
+    assert "the site has no backup" in printed
+    assert "the data of cache has no backup" in printed
+    assert "warning  backup: the data of cache has no backup" in lab.run("m1", "shoald", "doctor").stdout
+
+    assert "store the key" in user.shoal("m1", "site", "set", *user.source, status=1)
+    user.shoal("m1", "site", "set", *user.source, "--yes")
+    schedule = ("--label=shoal.schedule=@every 10s", "--replicas=0", "--restart-condition=none")
+    docker(lab, "m1", "service", "create", "-d", "--name=tick", *schedule, "busybox", "true")
+    user.shoal("m1", "deploy", "shop")
+    user.in_database("w1", "echo row 1 >/data/rows; echo row 2 >>/data/rows")
+    page = user.in_database("w1", "cat /data/rows /build /run/secrets/token")
+    certificate = wait_served(lab, "m1", "shop.test", roots).certificate
+    before = user.report("m1")["Snapshot"]
+    user.shoal("m1", "volume", "backup", "shop_db")
+    until(lambda: user.report("m1")["Snapshot"] != before, what="a backup after the deployment")
+    user.shoal("m1", "site", "backup", "--check")
+    assert "the last backup of the site is" in user.shoal("m1", "status")
+
+    # All that a worker can read with the repository's credentials.
+    command = f"RESTIC_PASSWORD='correct horse' restic -r {user.repository} --no-lock --no-cache dump --tag shoal-site"
+    done = lab.run("w1", "sh", "-c", f"{command} latest /state >{directory}/state")
+    assert done.returncode == 0, done.stderr
+    for plain in (b"PRIVATE KEY", SECRET.encode(), b"shop_db"):
+        assert plain not in (directory / "state").read_bytes()
+    return page, certificate
+
+
+def rehearse(user, pebble, roots, page):
+    """On one host, while the site runs."""
+    lab = user.lab
+    swarm.form(lab, members=["m3"])
+    files, orders = user.files(), pebble.count("Added order")
+    printed = user.shoal("m3", "site", "restore", *user.source, "--rehearsal", "--yes", status=1)
+    assert "cannot restore volume cache of cache.1: it has no backup" in printed
+    assert "the old swarm had autolock" in printed
+    assert wait_served(lab, "m3", "shop.test", roots).body == page
+    assert "cache" not in docker(lab, "m3", "volume", "ls", "-q").split(), "it has not started on an empty volume"
+
+    docker(lab, "m3", "service", "update", "-d", "--label-add=shoal.http.host=shop.test,copy.test", "shop_web")
+    assert "is a rehearsal" in user.shoal("m3", "volume", "backup", "shop_db", status=1)
+    assert "is a rehearsal" in user.shoal("m3", "site", "backup", status=1)
+    runs = set(tasks(lab, "m1", "tick"))
+    until(lambda: len(set(tasks(lab, "m1", "tick")) - runs) > 1, what="two runs in the site itself")
+    assert not tasks(lab, "m3", "tick")
+    assert (user.files(), pebble.count("Added order")) == (files, orders)
+    assert [node["Status"] for node in swarm.nodes(lab, "m1")] == ["Ready", "Ready"]
+    assert get(lab, "m1", "shop.test", roots).status == 200

@@ -1,0 +1,328 @@
+"""The site's backup and restore with the real restic, between swarms in this process. Their containers are fakes."""
+
+import asyncio
+import contextlib
+import json
+import shutil
+from types import SimpleNamespace
+
+import pytest
+from msgspec.structs import replace
+
+from api.errors import Conflict, Forbidden, InvalidArgument, NotSupported, Unavailable, Upstream
+from api.types.alerts import ReceiverBody, SettingsBody
+from api.types.objects import NodeState, Service, TaskState
+from api.types.secret import DependencySpec
+from api.types.site import SiteRestoreBody, SiteSettingsBody, SiteSource
+from api.types.swarm import Mount, PinnedImage
+from base.supervise import alongside
+from daemon.site import restore as restore_module
+from daemon.site.api import SiteApi
+from daemon.site.backups import while_leading
+from daemon.site.host import Host
+from daemon.site.repository import SiteRepository
+from daemon.volumes.api import VolumeApi
+from manager import operations as ops
+from manager.site.report import site_problems
+from manager.volumes.backups import repository_of
+from tests.integration.volumes.copies import node_in, volume
+from tests.integration.volumes.test_backups import location, order, plain_restic, template
+from tests.unit.manager.swarm import CLOCK, Swarm, service_spec
+from tests.unit.manager.test_alert_delivery import alerts, break_service, hook
+from worker.volumes.restic import Restic
+
+__all__ = ["hook", "location", "template"]
+
+pytestmark = pytest.mark.root
+CREDENTIALS, KEY = b"RESTIC_PASSWORD=secret", b"k" * 40
+
+
+async def no_build(image):
+    raise Unavailable("no node has a copy")
+
+
+class Site:
+    """A swarm whose managers run the site's backup. The first one has real volumes."""
+
+    def __init__(self, swarm, node):
+        self.swarm, self.node = swarm, node
+        self.control, self.store = swarm.first.control(), swarm.control_store()
+
+    def host(self, member):
+        return Host(member.directory, SimpleNamespace(index=SimpleNamespace(images={})), no_build)
+
+    def api(self, member=None):
+        member = member or self.swarm.first
+        volumes = VolumeApi(self.node, SimpleNamespace(identity=member.identity), lambda: member.manager)
+        return SiteApi(member.manager, self.host(member), volumes, asyncio.Lock())
+
+    async def lead(self, member):
+        while True:
+            await while_leading(member.manager, self.host(member))
+            await asyncio.sleep(0.05)
+
+    async def set(self, location, **more):
+        fields = {"repository": str(location), "credentials": CREDENTIALS, "key": KEY}
+        await self.api().configure(SiteSettingsBody(**fields | more))
+        return await self.backed_up()
+
+    async def back_up(self, check=False):
+        await self.api().back_up(check=check)
+        return await self.backed_up()
+
+    async def backed_up(self):
+        async def has_ended():
+            return not (await self.api().report()).pending
+
+        await self.swarm.until(has_ended)
+        return await self.api().report()
+
+    async def restore(self, location, **more):
+        fields = {"repository": str(location), "credentials": CREDENTIALS, "key": KEY}
+        return await self.api().restore(SiteRestoreBody(**fields | more))
+
+    def problems(self):
+        return [problem.what for problem in site_problems(self.store.view(), CLOCK.now_ns())]
+
+    async def add_database(self, name="db", labels=None):
+        spec = service_spec(name, mounts=[Mount(type="volume", source=f"{name}_data", target="/data")])
+        await self.control.create_service(replace(spec, labels=labels or {}))
+        await self.swarm.until_running(name, 1)
+        await self.swarm.until(lambda: any(slot.home for slot in self.store.view().service_named(name).slots.values()))
+
+    async def waits(self, name):
+        """The reason why the service's task has no node."""
+
+        def reasons():
+            view = self.store.view()
+            tasks = view.tasks_of_service(view.service_named(name).id)
+            assert all(task.status.state < TaskState.ASSIGNED for task in tasks)
+            return [task.status.err for task in tasks if task.status.err]
+
+        await self.swarm.until(reasons)
+        return reasons()[0]
+
+
+@pytest.fixture
+async def sites(tmp_path):
+    async with contextlib.AsyncExitStack() as stack:
+
+        async def new(name):
+            (directory := tmp_path / name).mkdir()
+            swarm = await stack.enter_async_context(Swarm(directory))
+            await swarm.until_state(swarm.first, NodeState.READY)
+            site = Site(swarm, await stack.enter_async_context(node_in(directory)))
+            await stack.enter_async_context(alongside(site.lead(swarm.first)))
+            return site
+
+        yield new
+
+
+def listed(location, *words):
+    return json.loads(plain_restic(location, "snapshots", "--json", *words))
+
+
+async def test_each_wrong_input_has_its_own_error_and_changes_nothing(sites, location, tmp_path):
+    old, new = await sites("old"), await sites("new")
+    with pytest.raises(Upstream, match="wrong password"):
+        await old.set(location, credentials=b"RESTIC_PASSWORD=other")
+    with pytest.raises(InvalidArgument, match="must not be a part of the credentials"):
+        await old.set(location, credentials=CREDENTIALS + KEY)
+    with pytest.raises(InvalidArgument, match="has a user or password") as caught:
+        await old.set("s3:https://ann:hunter2@host/bucket")
+    assert "hunter2" not in caught.value.message
+    with pytest.raises(InvalidArgument, match="shoal site set"):
+        await old.add_database(labels={"shoal.backup": "@daily"})
+    assert old.store.view().site_backup() is None
+
+    await old.set(location)
+    (empty := tmp_path / "empty").mkdir()
+    with pytest.raises(InvalidArgument, match="there is no repository"):
+        await new.restore(empty)
+    with pytest.raises(Upstream, match="wrong password"):
+        await new.restore(location, credentials=b"RESTIC_PASSWORD=other")
+    with pytest.raises(InvalidArgument, match="the key fits none"):
+        await new.restore(location, key=b"x" * 40)
+    with pytest.raises(Conflict, match="already has services or a site backup"):
+        await old.restore(location)
+    assert (await new.restore(location, dry_run=True)).snapshot.swarm == old.store.view().cluster().id
+    assert new.store.view().site_restore() is None
+    assert not list(empty.iterdir())
+
+
+async def test_a_repository_that_has_gone_is_a_fault_and_is_not_created_again(sites, location):
+    site = await sites("site")
+    await site.set(location)
+    shutil.rmtree(location)
+    location.mkdir()
+    assert "the site's repository is missing" in (await site.back_up()).error
+    assert site.problems() == ["The backup of the site failed"]
+    with pytest.raises(Conflict, match="--new-repository"):
+        await site.set(location)
+    assert not list(location.iterdir())
+    assert not (await site.set(location, new_repository=True)).error
+    assert site.problems() == []
+
+
+async def test_retention_spares_volumes_and_other_swarms(sites, location):
+    site, other = await sites("site"), await sites("other")
+    ((await volume(site.node)) / "file").write_text("rows")
+    owner = site.store.view().cluster().id
+    await site.node.backups.run(order(location, name="site", owner=owner))
+    foreign = (await other.set(location, key=b"o" * 40)).snapshot
+    await site.set(location, keep="last=1")
+    last = (await site.back_up(check=True)).snapshot
+    await site.node.backups.run(order(location, name="site", owner=owner, keep={"last": 1}))
+    assert {snapshot["short_id"] for snapshot in listed(location, "--tag=shoal-site")} == {foreign, last}
+    assert len(listed(location, "--tag=shoal")) == 1
+    assert len(await site.api().snapshots(SiteSource())) == 2
+
+
+async def test_a_check_that_cannot_read_the_state_is_a_fault_and_removes_nothing(sites, location, monkeypatch):
+    site = await sites("site")
+    await site.set(location, keep="last=1")
+    save = SiteRepository.save
+
+    async def save_damaged(repository, directory, *facts):
+        (directory / "state").write_bytes((directory / "state").read_bytes()[:-1])
+        return await save(repository, directory, *facts)
+
+    monkeypatch.setattr(SiteRepository, "save", save_damaged)
+    assert "does not open" in (await site.back_up(check=True)).check_error
+    assert site.problems() == ["The site's backup cannot be read"]
+    assert len(listed(location)) == 2
+
+
+async def test_a_build_that_no_node_has_is_a_fault_of_the_backup_and_of_the_restore(sites, location):
+    old, new = await sites("old"), await sites("new")
+    spec = service_spec()
+    template = replace(spec.task_template, pinned_image=PinnedImage(id=f"sha256:{'a' * 64}"))
+    await old.swarm.first.manager.execute(ops.CreateService(spec=replace(spec, task_template=template)))
+    assert (await old.set(location)).missing_builds == ["web"]
+    assert old.problems() == ["The backup of the site lacks the build of web"]
+    assert "lacks its build" in (await new.restore(location)).blocked["web"]
+
+
+async def test_the_next_leader_repeats_a_backup_and_includes_a_change_made_meanwhile(sites, location, monkeypatch):
+    site, began, save = await sites("site"), asyncio.Event(), SiteRepository.save
+    second = await site.swarm.add_manager("m2")
+
+    async def hang_once(repository, *arguments):
+        if not began.is_set():
+            began.set()
+            await asyncio.Event().wait()
+        return await save(repository, *arguments)
+
+    monkeypatch.setattr(SiteRepository, "save", hang_once)
+    async with alongside(site.lead(second)), alongside(site.set(location)) as setting:
+        await began.wait()
+        await site.control.create_service(service_spec())
+        await site.swarm.first.manager.resign()
+        report = await setting
+    assert second.manager.raft.status().is_leader
+    assert (report.error, site.store.view().site_backup().ready_at) == ("", 0)
+    assert (await (await sites("new")).restore(location, dry_run=True)).services == ["web"]
+
+
+async def test_a_node_of_an_earlier_release_is_upgraded_first(sites, location):
+    old, new = await sites("old"), await sites("new")
+    await old.set(location)
+    await new.swarm.add_worker("w1", replace(new.swarm.first.description, hostname="w1", level=4))
+    with pytest.raises(NotSupported, match="node w1 runs a release without"):
+        await new.restore(location)
+    manager = await new.swarm.add_manager("m2", voter=False)
+    manager.description = replace(manager.description, level=4)
+    manager.start_agent()
+    await new.swarm.until_state(manager, NodeState.READY)
+    with pytest.raises(NotSupported, match="upgrade all managers"):
+        await new.set(location)
+
+
+async def test_an_interrupted_import_starts_nothing_and_is_finished_by_a_repetition(sites, location, monkeypatch):
+    old, new = await sites("old"), await sites("new")
+    await old.control.create_dependency("secret", DependencySpec(name="token", data=b"hunter2"))
+    for name in ("a", "b", "c"):
+        await old.control.create_service(service_spec(name))
+    await old.set(location)
+    manager = new.swarm.first.manager
+    execute = manager.execute
+
+    async def lose_the_connection(operation):
+        if manager.store.view().service_named("a") is not None:
+            raise Unavailable("the leader has changed")
+        return await execute(operation)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(restore_module, "ACTIONS_MAX", 1)
+        patch.setattr(manager, "execute", lose_the_connection)
+        with pytest.raises(Unavailable):
+            await new.restore(location)
+    assert "shoal site restore" in await new.waits("a")
+    with pytest.raises(Conflict, match="interrupted"):
+        await new.api().take_over()
+
+    await old.control.create_service(service_spec("later"))
+    await old.back_up()
+    assert (await new.restore(location)).starting == ["a", "b", "c"], "a repetition keeps to its snapshot"
+    for name in ("a", "b", "c"):
+        await new.swarm.until_running(name, 1)
+    view, before = new.store.view(), old.store.view()
+    assert view.dependency_named("secret", "token").spec.data == b"hunter2"
+    assert view.cluster().version_key == before.cluster().version_key
+    assert view.cluster().root_ca != before.cluster().root_ca
+    await new.control.remove_service("b")
+    await new.restore(location)
+    assert [service.spec.name for service in new.store.view().all(Service)] == ["a", "c"]
+
+
+async def test_no_service_starts_empty_while_its_repository_cannot_be_read(sites, location, tmp_path):
+    old, new = await sites("old"), await sites("new")
+    await old.control.create_dependency("secret", DependencySpec(name="backup", data=CREDENTIALS))
+    own = {"shoal.backup.repository": str(tmp_path / "unmounted"), "shoal.backup.secret": "backup"}
+    await old.add_database("db", {"shoal.backup": "@yearly", **own})
+    await old.add_database("cache")
+    assert (await old.set(location)).unprotected == ["cache", "db"]
+
+    result = await new.restore(location)
+    assert "--allow-empty-volumes" in result.blocked["cache"]
+    for name in ("db", "cache"):
+        assert "shoal site restore" in await new.waits(name)
+    result = await new.restore(location, allow_empty_volumes=True)
+    assert list(result.blocked) == ["db"]
+    assert "unmounted does not exist" in result.blocked["db"]
+    await new.swarm.until_running("cache", 1)
+    assert "shoal site restore" in await new.waits("db")
+    assert (await new.api().report()).held == ["db"]
+
+
+async def test_a_rehearsal_sends_and_writes_nothing_until_it_takes_over(sites, location, hook):
+    old, new = await sites("old"), await sites("new")
+    await old.set(location)
+    await old.add_database(labels={"shoal.backup": "@yearly"})
+    with pytest.raises(Conflict, match="the backups of db use the site's repository"):
+        await old.api().turn_off()
+    await alerts(old.swarm.first).add("chat", ReceiverBody(url=hook.url("chat")))
+    await alerts(old.swarm.first).update(SettingsBody(delay_seconds=1, heartbeat_url=hook.url("beat")))
+    await old.back_up()
+    await old.swarm.owner.close()
+    hook.requests.clear()
+    snapshots = listed(location)
+
+    await new.restore(location, allow_empty_volumes=True)
+    await break_service(new.swarm.first)
+    # A receiver of the old swarm would have had this fault within its delay.
+    await new.swarm.until(lambda: any(problem.name == "web" for problem in new.swarm.first.manager.problems()))
+    await asyncio.sleep(3)
+    view = new.store.view()
+    restic = Restic(repository_of(view, view.service_named("db")), location.with_name("cache"))
+    for writing in (restic.check(), restic.create(), restic.forget("db.1", "", "", {"last": 1})):
+        with pytest.raises(Forbidden, match="read-only"):
+            await writing
+    with pytest.raises(Conflict, match="is a rehearsal"):
+        await new.set(location)
+    assert (hook.requests, listed(location)) == ([], snapshots)
+
+    await new.api().take_over()
+    await new.swarm.until(lambda: {name for name, _, _ in hook.requests} == {"chat", "beat"})
+    report = await new.backed_up()
+    assert (await (await sites("third")).restore(location, dry_run=True)).snapshot.id == report.snapshot

@@ -1,0 +1,214 @@
+"""The decisions of the site's backup and restore."""
+
+import pytest
+from msgspec.structs import replace
+
+from api.errors import Conflict, InvalidArgument, NotFound
+from api.server.access.fields import FIELDS
+from api.types.objects import (
+    BackupStatus,
+    CanaryStatus,
+    Cluster,
+    NodeStatus,
+    SlotStatus,
+    SwarmNetwork,
+    TaskState,
+)
+from api.types.site import SiteBackup, SiteRestore, SiteSettings
+from api.types.stacks import StackLock
+from api.types.swarm import Mount, NetworkSpec, RestartPolicy
+from api.types.volumeidentity import Member, VolumeIdentity
+from api.types.volumepeers import Snapshot
+from api.types.volumesets import VolumeSet
+from base.clock import NS
+from manager.scheduler import restoring
+from manager.site import contents, data, objects, outlook, schedule, snapshots, successors
+from manager.site.report import site_problems
+from manager.site.schedule import DAY_NS, Changes, RunResult
+from manager.site.snapshots import SiteSnapshot
+from manager.site.successors import Successors
+from manager.store.memory import Memory
+from manager.store.tables import TABLE_OF
+from manager.store.view import View
+from manager.volumes import backups
+from tests.unit.manager import make
+
+NOW = 100 * DAY_NS
+SETTINGS = SiteSettings(location="/backups", credentials=b"RESTIC_PASSWORD=hunter2", repository_id="r", key=b"k" * 32)
+FRESH = SiteBackup(settings=SETTINGS, since=1, taken_at=NOW, checked_at=NOW, digest="d")
+DB = Member(service="db", slot=1)
+
+
+def view_of(*items):
+    memory = Memory()
+    for item in items:
+        memory.rows[TABLE_OF[type(item)].name].put(item)
+    return View(memory)
+
+
+def named(name, labels=None, mounts=(), home="", **template):
+    task = make.template(**template)
+    task = replace(task, container_spec=replace(task.container_spec, mounts=list(mounts)))
+    service = make.service(task=task, slots={1: SlotStatus(home=home)} if home else {})
+    return replace(service, id=name, spec=replace(service.spec, name=name, labels=labels or {}))
+
+
+def database(home="a", **more):
+    return named("db", {"shoal.backup": "@daily"}, [Mount(type="volume", source="data", target="/data")], home, **more)
+
+
+def test_a_backup_follows_a_deployment_when_it_has_ended_and_not_later_than_five_minutes():
+    changes = schedule.observed(Changes(), FRESH, "other", NOW)
+    deploying = view_of(StackLock(id="shop", token="t", expires_at=NOW + DAY_NS))
+    assert not schedule.is_due(view_of(), FRESH, changes, NOW + 5 * NS)
+    assert schedule.is_due(view_of(), FRESH, changes, NOW + 10 * NS)
+    assert not schedule.is_due(deploying, FRESH, changes, NOW + 200 * NS)
+    assert schedule.is_due(deploying, FRESH, schedule.observed(changes, FRESH, "third", NOW + 299 * NS), NOW + 300 * NS)
+
+
+@pytest.mark.parametrize(("now", "due"), [(NOW + DAY_NS - NS, False), (NOW + DAY_NS, True), (NOW - 2 * DAY_NS, True)])
+def test_a_backup_is_daily_also_after_a_wrong_clock(now, due):
+    assert schedule.is_due(view_of(), FRESH, Changes(), now) is due
+
+
+def test_a_run_with_the_old_key_does_not_count_for_the_new_one():
+    changed = replace(FRESH, settings=replace(SETTINGS, key=b"n" * 32), requested=1, ready_at=NOW)
+    after = schedule.ended(changed, FRESH, RunResult(snapshot="old", taken_at=NOW), NOW)
+    assert not after.snapshot
+    assert schedule.is_due(view_of(), after, Changes(), NOW)
+
+
+def test_a_late_backup_is_a_fault():
+    assert not list(site_problems(view_of(FRESH), NOW + DAY_NS))
+    (problem,) = site_problems(view_of(FRESH), NOW + DAY_NS + 3601 * NS)
+    assert (problem.what, problem.severity) == ("The backup of the site is overdue", "fault")
+
+
+def test_scheduled_runs_cause_no_backups_and_a_new_image_does():
+    service = named("report", {"shoal.schedule": "* * * * *"})
+    template = service.spec.task_template
+    ran = replace(service, spec=replace(service.spec, task_template=replace(template, force_update=7)))
+    assert contents.digest(view_of(ran)) == contents.digest(view_of(service))
+    assert contents.digest(view_of(named("report", service.spec.labels, image="new"))) != contents.digest(view_of(ran))
+
+
+def test_the_site_and_the_volumes_take_turns_at_the_repository():
+    def turns(volume_ready_at, site_ready_at):
+        status = BackupStatus(run_id="run", node_id="a", copied_at=volume_ready_at, repository="/backups")
+        service = replace(database(), slots={1: SlotStatus(home="a", backup=status)})
+        site = replace(FRESH, ready_at=site_ready_at)
+        view = view_of(make.node("a"), service, site)
+        ((_, order),) = backups.in_turns(view, [service], NOW)
+        assert (order.repository.credentials, order.repository_id) == (SETTINGS.credentials, "r")
+        return not order.wait, backups.is_turn_of_site(view, site)
+
+    assert turns(1, 2) == turns(2, 2) == (True, False)
+    assert turns(2, 1) == turns(0, 1) == (False, True)
+
+
+def test_readers_get_neither_the_location_nor_what_an_error_quotes():
+    masks = FIELDS["site.SiteReport"].special
+    assert "ann" not in masks["Repository"]("sftp:ann@host:/backups")
+    for field in ("Error", "CheckError"):
+        assert "AKIA" not in masks[field]("restic backup failed: Fatal: the key AKIA123 is unknown")
+    assert "hunter2" not in repr(FRESH)
+
+
+def test_the_key_chooses_among_the_sites_of_a_repository():
+    old, other = SiteSnapshot("1", 1, "old", "key"), SiteSnapshot("2", 5, "other", "foreign")
+    successor = SiteSnapshot("3", 3, "new", "key", ("old",))
+    assert snapshots.chosen([old, successor, other], "key") == successor
+    assert snapshots.chosen([old, successor, other], "key", "1") == old
+    with pytest.raises(NotFound):
+        snapshots.chosen([], "key")
+    with pytest.raises(InvalidArgument, match="another key"):
+        snapshots.chosen([old, other], "key", "2")
+    with pytest.raises(InvalidArgument, match="newer backups with another key"):
+        snapshots.chosen([old, SiteSnapshot("4", 2, "old", "rotated")], "key")
+    # The old swarm went on after a copy had taken over, or another swarm has the same key.
+    for rival in (SiteSnapshot("5", 4, "old", "key"), SiteSnapshot("6", 4, "stranger", "key")):
+        with pytest.raises(InvalidArgument, match="several swarms"):
+            snapshots.chosen([old, successor, rival, successor._replace(id="7", time=6)], "key")
+
+
+def test_a_volume_comes_from_this_site_also_if_another_has_a_newer_snapshot_of_that_name():
+    def snapshot(owner, time, name="db.1"):
+        return Snapshot(id=f"{owner}{time}", name=name, time=time, volumes=["data"], owner=owner)
+
+    renamed = VolumeSet(id="s", members=[Member(service="pg", slot=1), DB], volumes=["data"], node_id="a")
+    old = view_of(database(), renamed)
+    ((place, members),) = data.places(old).items()
+
+    def source(*found):
+        chosen = data.source_of(old, place, members, {"db": found}, ["own", "ancestor"])
+        return chosen and chosen.snapshot.id
+
+    assert source(snapshot("staging", 9)) is None
+    assert source(snapshot("staging", 9), snapshot("ancestor", 1)) == "ancestor1"
+    assert (
+        source(snapshot("own", 2), snapshot("own", 3, "pg.1"), snapshot("ancestor", 8), snapshot("own", 9, "db.2"))
+        == "own3"
+    )
+
+
+def test_a_surviving_volume_is_used_and_that_of_a_rehearsal_is_refused():
+    identities = {"data": VolumeIdentity(created_ns=1)}
+    original = VolumeSet(id="s", members=[DB], volumes=["data"], node_id="a", identities=identities)
+    old, survivor = view_of(database(), original), replace(original, node_id="x")
+    new = view_of(Cluster(id="new"), make.node("x"), survivor)
+    data.check_survivors(old, new)
+    assert [len(group) for group in objects.groups(old, new, Successors(old, new, {"a": "x"}), NOW)] == [1]
+    rehearsed = replace(survivor, identities={"data": VolumeIdentity(created_ns=2)})
+    with pytest.raises(Conflict, match="from a rehearsal"):
+        data.check_survivors(old, view_of(make.node("x"), rehearsed))
+
+
+def test_constraints_and_labels_follow_the_nodes():
+    def at(node, address):
+        return replace(node, status=NodeStatus(state=node.status.state, addr=address))
+
+    labels = {"disk": "ssd", "shoal.ssh": "root@old", "public": "10.0.0.1"}
+    old = view_of(at(make.node("a", labels=labels), "10.0.0.1"), make.node("m", role="manager"), database())
+    new = view_of(make.node("x", role="manager"), at(make.node("y"), "10.1.0.1"))
+    assert successors.chosen(old, new, {}) == {"a": "y", "m": "x"}
+    assert successors.chosen(old, new, {"host-a": "host-x"})["a"] == "x"
+    with pytest.raises(InvalidArgument, match="it has host-a, host-m"):
+        successors.chosen(old, new, {"w9": "host-x"})
+    pairs = Successors(old, new, {"a": "y", "m": "x"})
+    assert pairs.labels() == {"y": {"disk": "ssd", "public": "10.1.0.1"}}
+    texts = ["node.id==a", "node.hostname != HOST-M", "node.ip == 10.0.0.1", "node.labels.disk == ssd"]
+    assert pairs.constraints(texts) == ["node.id==y", "node.hostname!=host-x", "node.ip==10.1.0.1", texts[3]]
+    assert Successors(old, new, {"a": "x", "m": "x"}).constraints(["node.id!=a"]) == ["node.id!=a"]
+
+
+def test_a_service_that_no_node_suits_blocks_those_that_wait_for_it():
+    old = view_of(named("db", constraints=["node.role==manager"]), named("web", {"shoal.after": "db"}), named("cache"))
+    new = view_of(make.node("x"))
+    blocked, starting, _ = outlook.of_services(old, new, Successors(old, new, {}), {})
+    assert blocked == {"db": "no node meets its constraints node.role==manager", "web": "it waits for db"}
+    assert starting == ["cache"]
+
+
+def test_a_rehearsal_starts_no_writer_on_shared_storage_and_no_swarm_cronjob():
+    def hindrance(rehearsal, **template):
+        view = view_of(SiteRestore(snapshot="s", rehearsal=rehearsal))
+        return restoring.hindrance(view, make.task(named("web", **template)))
+
+    assert "shared storage" in hindrance(True, mounts=make.template(driver="nfs").container_spec.mounts)
+    assert "no schedules" in hindrance(True, image="crazymax/swarm-cronjob")
+    assert not hindrance(True, mounts=database().spec.task_template.container_spec.mounts)
+    assert not hindrance(False, mounts=make.template(driver="nfs").container_spec.mounts)
+
+
+def test_a_restore_repeats_no_finished_job_and_promotes_no_canary():
+    once = RestartPolicy(condition="none")
+    jobs = [named(name, restart=once) for name in ("mailing", "migrate")]
+    promoted = named("web", {"shoal.after": "migrate:completed", "shoal.canary": "1"}, image="good")
+    web = replace(named("web", promoted.spec.labels, image="bad"), canary=CanaryStatus(promoted_spec=promoted.spec))
+    network = SwarmNetwork(id="n", spec=NetworkSpec(name="back"), vni=4100)
+    old = view_of(*jobs, *(make.task(job, state=TaskState.COMPLETE) for job in jobs), web, network)
+    new = view_of(Cluster(id="new"), make.node("x"))
+    found = {item.id: item for group in objects.groups(old, new, Successors(old, new, {}), NOW) for item in group}
+    assert set(found) == {"n", "migrate", "web"}
+    assert found["web"].spec.task_template.container_spec.image == "good"
+    assert not found["n"].vni, "the new swarm's ingress network may have that ID"
