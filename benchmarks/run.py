@@ -81,6 +81,9 @@ def main() -> int:
     commits.add_argument("--seconds", type=float, default=8, help="each figure (default 8)")
     commits.add_argument("--idle", type=float, default=20, help="seconds of watching idle managers (default 20)")
     commits.add_argument("--turns", type=positive, default=3, help="of each system (default 3)")
+    site = commands.add_parser("site", help="the restore of a whole site from S3, beside plain restic")
+    site.add_argument("--size", type=int, default=2000, help="megabytes of its volume (default 2000)")
+    site.add_argument("--turns", type=int, default=2, help="of each figure (default 2)")
     volumes = commands.add_parser("volumes", help="moves, backups and standby copies of PostgreSQL, beside plain rsync")
     volumes.add_argument("--size", type=int, default=2000, help="megabytes of the database (default 2000; 0: none)")
     volumes.add_argument("--files", type=int, default=1_000_000, help="of another volume (default 1,000,000; 0: none)")
@@ -120,6 +123,7 @@ def main() -> int:
     from benchmarks import registry as registry_benchmark
     from benchmarks import scheduler as scheduler_benchmark
     from benchmarks import simulated as simulated_benchmark
+    from benchmarks import siterestore
     from benchmarks import stack as stack_benchmark
     from benchmarks import store as store_benchmark
     from benchmarks import volumes as volumes_benchmark
@@ -138,6 +142,8 @@ def main() -> int:
             distribution_benchmark.run(
                 turns=arguments.turns, size_mb=arguments.size, rate_mbit=arguments.rate, large_mb=arguments.memory
             )
+        elif arguments.what == "site":
+            siterestore.run(size_mb=arguments.size, turns=arguments.turns)
         elif arguments.what == "volumes":
             volumes_benchmark.run(size_mb=arguments.size, files=arguments.files, turns=arguments.turns)
         elif arguments.what == "growth":
