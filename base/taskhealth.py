@@ -207,9 +207,10 @@ def own_activity() -> Activity | None:
 def progress() -> None:
     """The current task's round is long, but has completed a step."""
     health = current.get()
-    for activity in health.busy_since if health is not None else ():
-        if activity.task is asyncio.current_task():
-            activity.begin()
+    if health is not None:
+        for activity in health.busy_since:
+            if activity.task is asyncio.current_task():
+                activity.begin()
 
 
 @contextmanager

@@ -21,11 +21,12 @@ def in_user_namespace() -> bool:
 
 def unmapped_ids(uid: int, gid: int) -> str:
     """An error message if the namespace lacks this user or group ID; otherwise empty."""
-    for kind, number in (("uid", uid), ("gid", gid)) if in_user_namespace() else ():
-        ranges = [line.split() for line in Path(f"/proc/self/{kind}_map").read_text().splitlines()]
-        if not any(0 <= number - int(first) < int(count) for first, _, count in ranges):
-            return (
-                f"{kind} {number} is not mapped in the user namespace that shoald runs in: "
-                "map more IDs (lxc.idmap), or use lower ones"
-            )
+    if in_user_namespace():
+        for kind, number in (("uid", uid), ("gid", gid)):
+            ranges = [line.split() for line in Path(f"/proc/self/{kind}_map").read_text().splitlines()]
+            if not any(0 <= number - int(first) < int(count) for first, _, count in ranges):
+                return (
+                    f"{kind} {number} is not mapped in the user namespace that shoald runs in: "
+                    "map more IDs (lxc.idmap), or use lower ones"
+                )
     return ""

@@ -54,7 +54,7 @@ def lines(changes: Sequence[Change], results: Sequence[PlannedResult], *, show_v
         what = f"{change.kind.removesuffix('s')} {result.name}"
         if result.error:
             immutable = change.verb == "update" and change.kind in ("secrets", "configs")
-            hint = ". Its data cannot change: give the new version another name" * immutable
+            hint = ". Its data cannot change: give the new version another name" if immutable else ""
             yield f"{what} cannot be {_DONE[change.verb]}: {result.error}{hint}"
         elif change.verb != "update":
             yield f"{what} would be {_DONE[change.verb]}"

@@ -73,14 +73,15 @@ def ssh_destination(location: str) -> tuple[str, int] | None:
 def parse_retention(text: str) -> dict[str, int]:
     """`daily=7,weekly=4`. Raises InvalidArgument."""
     keep = {}
-    for part in text.split(",") if text.strip() else ():
-        unit, _, number = part.strip().partition("=")
-        count = whole(number)
-        if unit not in RETENTION_UNITS or unit in keep or not count or count > 1_000_000:
-            raise InvalidArgument(
-                f"invalid retention rule {text!r} (example: daily=7,weekly=4; units: {', '.join(RETENTION_UNITS)})"
-            )
-        keep[unit] = count
+    if text.strip():
+        for part in text.split(","):
+            unit, _, number = part.strip().partition("=")
+            count = whole(number)
+            if unit not in RETENTION_UNITS or unit in keep or not count or count > 1_000_000:
+                raise InvalidArgument(
+                    f"invalid retention rule {text!r} (example: daily=7,weekly=4; units: {', '.join(RETENTION_UNITS)})"
+                )
+            keep[unit] = count
     return keep
 
 

@@ -61,12 +61,13 @@ def _reserved(task: Task) -> str:
 
 def _constraints(task: Task) -> str:
     found, volumes = [], _local_volumes(task)
-    for text in task.spec.placement.constraints if task.spec.placement is not None else ():
-        key, equal, value = (part.strip() for part in text.partition("=="))
-        if equal and key.casefold().startswith(_NODE_LABEL):
-            found.append(f"docker node update --label-add {key[len(_NODE_LABEL) :]}={value} NODE")
-        elif not volumes:
-            found.append(f"docker service update --constraint-rm '{text}' {task.service_name}")
+    if task.spec.placement is not None:
+        for text in task.spec.placement.constraints:
+            key, equal, value = (part.strip() for part in text.partition("=="))
+            if equal and key.casefold().startswith(_NODE_LABEL):
+                found.append(f"docker node update --label-add {key[len(_NODE_LABEL) :]}={value} NODE")
+            elif not volumes:
+                found.append(f"docker service update --constraint-rm '{text}' {task.service_name}")
     if volumes:
         labels = f" ({', '.join(found)})" if found else ""
         return (

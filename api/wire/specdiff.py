@@ -164,4 +164,5 @@ def _change(*texts: str) -> str:
     same = next((at for at, (one, other) in enumerate(zip(*texts, strict=False)) if one != other), shortest)
     start = max(same - SHOWN_MAX // 5, 0) if same > SHOWN_MAX - SHOWN_MAX // 5 else 0
     end = start + SHOWN_MAX
-    return " -> ".join("..." * bool(start) + text[start:end] + "..." * (len(text) > end) for text in texts)
+    prefix = "..." if start else ""
+    return " -> ".join(prefix + text[start:end] + ("..." if len(text) > end else "") for text in texts)

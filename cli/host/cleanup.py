@@ -86,9 +86,10 @@ def clear_host(config: Config) -> None:
         asyncio.run(firewalld.remove())
     except Internal as error:
         sys.stderr.write(f"warning: {error.message}\n")
+    parents = [DEFAULT_CGROUP_PARENT, CGROUP_PARENT] if config.containers.replace_docker else [DEFAULT_CGROUP_PARENT]
     for top in (CGROUPS, *CGROUPS.glob("*/")):
-        for parent in (top / DEFAULT_CGROUP_PARENT, *[top / CGROUP_PARENT] * config.containers.replace_docker):
-            for path, _, _ in os.walk(parent, topdown=False):
+        for parent in parents:
+            for path, _, _ in os.walk(top / parent, topdown=False):
                 with suppress(OSError):  # another daemon uses it
                     os.rmdir(path)
     _empty(config.exec_root, NOTES)
@@ -102,10 +103,11 @@ def remove_data(config: Config) -> None:
 
 
 def _empty(directory: Path, kept: str = "\0") -> None:
-    for each in list(directory.iterdir()) if directory.is_dir() else ():
-        if each.name.startswith(kept):
-            continue
-        if each.is_dir() and not each.is_symlink():
-            shutil.rmtree(each)
-        else:
-            each.unlink()
+    if directory.is_dir():
+        for each in list(directory.iterdir()):
+            if each.name.startswith(kept):
+                continue
+            if each.is_dir() and not each.is_symlink():
+                shutil.rmtree(each)
+            else:
+                each.unlink()

@@ -285,7 +285,8 @@ class _Names:
         if batch.task_id not in self._tasks:
             self._load()
         slot = self._tasks.setdefault(batch.task_id, 0)
-        return f"{self.service(batch)}{f'.{slot}' * bool(slot)}@{self._nodes.get(batch.node_id) or batch.node_id}"
+        name = f"{self.service(batch)}.{slot}" if slot else self.service(batch)
+        return f"{name}@{self._nodes.get(batch.node_id) or batch.node_id}"
 
     def with_hostnames(self, text: str) -> str:
         return re.sub(r"\b[a-z0-9]{25}\b", lambda found: self._nodes.get(found[0]) or found[0], text)

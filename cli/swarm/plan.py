@@ -24,7 +24,8 @@ def main(words: Sequence[str]) -> str:
     files = [word for file in given.compose_file for word in ("-c", file)]
     with connect(given, changes=False) as client:
         client.request("GET", "/_ping")  # over SSH, this opens the connection that the others share
-        changes = dry_run(client, [*files, *["--prune"] * given.prune, given.stack])
+        options = [*files, "--prune"] if given.prune else files
+        changes = dry_run(client, [*options, given.stack])
         results = evaluate(client, changes)
     found = [output.printable(line) for line in lines(changes, results, show_values=given.show_values)]
     refusal = next((result for result in results if result.error), None)

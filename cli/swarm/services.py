@@ -64,6 +64,8 @@ def running_task(client: Client, given: argparse.Namespace) -> TaskView:
         and node in (None, task.node_id)
     ]
     if not tasks:
-        where = f" in slot {given.slot}" * (given.slot is not None) + f" on {given.node}" * bool(node)
+        where = f" in slot {given.slot}" if given.slot is not None else ""
+        if node:
+            where += f" on {given.node}"
         raise Conflict(f"{service.spec['Name']} has no running task{where}: {output.program} status says why")
     return min(tasks, key=lambda task: task.slot or 0)

@@ -68,4 +68,5 @@ def _local(moment: str) -> str:
 def _text(entry: TimelineEntryView) -> str:
     subject = f"{entry.type} {entry.name or entry.id} " if entry.kind == EVENT else ""
     end = " (ongoing)" if entry.ongoing else f" (until {_local(entry.ended)})" if entry.ended else ""
-    return subject + entry.text + f": {entry.reason}" * bool(entry.reason) + end
+    reason = f": {entry.reason}" if entry.reason else ""
+    return subject + entry.text + reason + end

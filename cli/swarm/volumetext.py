@@ -51,10 +51,10 @@ def _status(volume: SwarmVolume) -> str:
     notes = [volume.status, transfer(volume.transfer) if volume.transfer is not None else ""]
     if (backup := volume.backup) is not None:
         notes.append(running_backup(backup) if backup.running else backup.error and f"backup failed: {backup.error}")
-        notes += [
-            "checking the backups" * backup.checking,
-            backup.check_error and f"check failed: {backup.check_error}",
-        ]
+        if backup.checking:
+            notes.append("checking the backups")
+        if backup.check_error:
+            notes.append(f"check failed: {backup.check_error}")
     if (standby := volume.standby) is not None:
         copying = f"refreshing the standby{_share(standby.progress)}" if standby.progress is not None else ""
         notes.append(f"standby failed: {standby.error}" if standby.error else copying)

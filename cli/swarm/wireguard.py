@@ -85,7 +85,12 @@ def _text(status: WireGuardStatus) -> str:
         return "WireGuard is off"
     relay = f"; {status.relay} relays for nodes behind NAT" if status.relay else ""
     rows = [
-        (each.node, each.address, each.endpoint + " (NAT)" * each.behind_nat, each.error or each.state)
+        (
+            each.node,
+            each.address,
+            f"{each.endpoint} (NAT)" if each.behind_nat else each.endpoint,
+            each.error or each.state,
+        )
         for each in status.nodes
     ]
     table = output.table([("NODE", "ADDRESS", "ENDPOINT", "STATE"), *rows])

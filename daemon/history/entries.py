@@ -70,7 +70,8 @@ def _of_task(view: View, task: Task) -> Iterator[TimelineEntry]:
     if not task.service_id or not (failed or (status.state is TaskState.COMPLETE and _is_restarted(task))):
         return
     node = view.get(Node, task.node_id)
-    where = node.description.hostname if node is not None and node.description is not None else task.node_id
+    node_name = node.shown_name if node is not None else task.node_id
+    where = f" on {node_name}" if node_name else ""
     verb = {TaskState.FAILED: "failed", TaskState.COMPLETE: "exited"}.get(status.state, f"was {status.state.label}")
     slot = f".{task.shown_slot}" if task.shown_slot else ""
     entry = TimelineEntry(
@@ -81,7 +82,7 @@ def _of_task(view: View, task: Task) -> Iterator[TimelineEntry]:
         id=task.service_id,
         name=task.service_name,
         action=status.state.label,
-        text=f"{task.service_name}{slot} {verb}{f' on {where}' * bool(where)}",
+        text=f"{task.service_name}{slot} {verb}{where}",
         reason=(status.err or (status.message if failed else "exit status 0"))[:TEXT_MAX],
         severity=FAULT if failed else "",
         task_id=task.id,

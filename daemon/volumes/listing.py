@@ -51,8 +51,9 @@ def listed(view: View, inventories: Mapping[str, Sequence[VolumeInfo]]) -> list[
         )
 
     for volume_set in view.all(VolumeSet):
-        for name in volume_set.missing if volume_set.members else ():
-            rows[volume_set.node_id, name] = row(volume_set.node_id, name)
+        if volume_set.members:
+            for name in volume_set.missing:
+                rows[volume_set.node_id, name] = row(volume_set.node_id, name)
     ranks: dict[tuple[str, str], tuple[bool, int]] = {}
     for service in view.all(Service):
         for node_id, number, label in _places(view, service):
@@ -80,8 +81,9 @@ def listed(view: View, inventories: Mapping[str, Sequence[VolumeInfo]]) -> list[
         for other in volume_set.other_copies:
             row(other.node_id, other.name).status = f"other data of {', '.join(_names(volume_set))}, not in use"
         for old in volume_set.old_copies:
-            for name in old.volumes if old.kind in (OldCopyKind.MOVED, OldCopyKind.REPLACED) else ():
-                row(old.node_id, old_copy_name(name, old.generation) if old.set_aside else name).status = _old(old)
+            if old.kind in (OldCopyKind.MOVED, OldCopyKind.REPLACED):
+                for name in old.volumes:
+                    row(old.node_id, old_copy_name(name, old.generation) if old.set_aside else name).status = _old(old)
     return sorted(rows.values(), key=lambda each: (not each.slots, each.name, each.node))
 
 

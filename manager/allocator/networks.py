@@ -182,8 +182,9 @@ class Addresses:
                 self._used[network.id] |= {pool.gateway, *pool.auxiliary.values()}
             self._used[network.id] |= networks6.kept_clear(network)
         for service in services:
-            for vip in service.endpoint.virtual_ips if service.endpoint is not None else ():
-                self._use(vip.network_id, vip.addr)
+            if service.endpoint is not None:
+                for vip in service.endpoint.virtual_ips:
+                    self._use(vip.network_id, vip.addr)
         for task in tasks:
             if holds_addresses(task):
                 self._use_all(task.networks)

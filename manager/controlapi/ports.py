@@ -17,16 +17,17 @@ def check_free(services: Iterable[Service], spec: ServiceSpec, service_id: str) 
     tasks go to different nodes."""
     requested = spec.endpoint_spec.ports if spec.endpoint_spec is not None else []
     wanted = {(port.protocol, port.published_port): port.on_host for port in requested if port.published_port}
-    for other in services if wanted else ():
-        theirs = other.spec.endpoint_spec.ports if other.spec.endpoint_spec is not None else []
-        held = other.endpoint.ports if other.endpoint is not None else []
-        for port in [*theirs, *held]:
-            on_host = wanted.get((port.protocol, port.published_port))
-            if other.id != service_id and on_host is not None and not (on_host and port.on_host):
-                raise InvalidArgument(
-                    f"port '{port.published_port}' is already in use by service '{other.spec.name}' ({other.id}) "
-                    f"as {'a host-published' if port.on_host else 'an ingress'} port"
-                )
+    if wanted:
+        for other in services:
+            theirs = other.spec.endpoint_spec.ports if other.spec.endpoint_spec is not None else []
+            held = other.endpoint.ports if other.endpoint is not None else []
+            for port in [*theirs, *held]:
+                on_host = wanted.get((port.protocol, port.published_port))
+                if other.id != service_id and on_host is not None and not (on_host and port.on_host):
+                    raise InvalidArgument(
+                        f"port '{port.published_port}' is already in use by service '{other.spec.name}' ({other.id}) "
+                        f"as {'a host-published' if port.on_host else 'an ingress'} port"
+                    )
 
 
 def check_not_reserved(view: View, spec: ServiceSpec, before: ServiceSpec | None) -> None:

@@ -47,9 +47,10 @@ class HttpSettings:
             if any(routed_services(batch.view)):
                 check_ports(batch.view, config)
             batch.put(config)
-            for certificate in batch.view.all(HttpCertificate) if config.acme != before.acme else ():
-                if certificate.order is not None and certificate.order.failures and not batch.full:
-                    batch.put(replace(certificate, order=replace(certificate.order, retry_at=0)))
+            if config.acme != before.acme:
+                for certificate in batch.view.all(HttpCertificate):
+                    if certificate.order is not None and certificate.order.failures and not batch.full:
+                        batch.put(replace(certificate, order=replace(certificate.order, retry_at=0)))
 
         await self._store.update(Component.CONTROL_API, change)
 

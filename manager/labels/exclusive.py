@@ -50,9 +50,10 @@ def hindrance(view: View, task: Task, nodes: Mapping[str, Node], now: int) -> st
     """Why a pending task waits for a task of a removed service or slot, which the orchestrator does not see."""
     if is_exclusive(task.labels):
         for state in TaskState:
-            for other in view.tasks_in_state(state) if TaskState.ASSIGNED <= state <= TaskState.RUNNING else ():
-                same = (other.service_name, other.slot) == (task.service_name, task.slot)
-                removed = other.desired_state >= TaskState.REMOVE or other.service_id != task.service_id
-                if same and removed and not is_fenced(other, nodes.get(other.node_id), now):
-                    return f"waiting for task {other.id} to stop ({EXCLUSIVE})"
+            if TaskState.ASSIGNED <= state <= TaskState.RUNNING:
+                for other in view.tasks_in_state(state):
+                    same = (other.service_name, other.slot) == (task.service_name, task.slot)
+                    removed = other.desired_state >= TaskState.REMOVE or other.service_id != task.service_id
+                    if same and removed and not is_fenced(other, nodes.get(other.node_id), now):
+                        return f"waiting for task {other.id} to stop ({EXCLUSIVE})"
     return ""

@@ -82,10 +82,9 @@ def placement(view: View, task: Task) -> tuple[Task, str]:
         return (task, "") if task.home or not moving else _beside_first_user(view, task, volumes)
     task, transfer = replace(task, home=found.node_id), found.transfer
     if transfer is not None and transfer.phase is not Phase.COPYING:
-        kind, waiting = "adoption" if transfer.adopts else transfer.kind.value, transfer.waiting
-        return task, f"waiting for the {kind} of its volume {', '.join(found.volumes)}" + (
-            f": {waiting}" * bool(waiting)
-        )
+        kind = "adoption" if transfer.adopts else transfer.kind.value
+        reason = f"waiting for the {kind} of its volume {', '.join(found.volumes)}"
+        return task, f"{reason}: {transfer.waiting}" if transfer.waiting else reason
     if not is_pinned(task.labels):
         return task, ""
     task = replace(task, volumes={name: found.identities[name] for name in volumes if name in found.identities})
@@ -139,7 +138,7 @@ def backup_secret(view: View, service: Service) -> str:
 
 def node_name(view: View, node_id: str) -> str:
     node = view.get(Node, node_id)
-    return (node.description.hostname if node is not None and node.description is not None else "") or node_id
+    return node.shown_name if node is not None else node_id
 
 
 def _beside_first_user(view: View, task: Task, volumes: Collection[str]) -> tuple[Task, str]:

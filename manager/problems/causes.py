@@ -137,14 +137,15 @@ def _needed_nodes(view: View, service: Service, problem: Problem) -> Iterator[st
 
 def _awaited_nodes(view: View, tasks: Sequence[Task]) -> Iterator[str]:
     down = {node.id: node for node in view.all(Node) if node.status.state is not NodeState.READY}
-    for task in tasks if down else ():
-        if task.desired_state > TaskState.RUNNING:
-            continue
-        yield from (node_id for node_id in (task.node_id, task.home) if node_id in down)
-        if task.status.state is TaskState.PENDING and not task.home:
-            slot = view.tasks_of_slot(task.service_id, task.slot, task.node_id)
-            last = max((each for each in slot if each.node_id), key=lambda each: each.meta.created_at, default=None)
-            if last is not None and last.node_id in down and meets(down[last.node_id], task.spec):
-                yield last.node_id
-            suited = [node.id for node in view.all(Node) if meets(node, task.spec)]
-            yield from suited if down.keys() >= set(suited) else ()
+    if down:
+        for task in tasks:
+            if task.desired_state > TaskState.RUNNING:
+                continue
+            yield from (node_id for node_id in (task.node_id, task.home) if node_id in down)
+            if task.status.state is TaskState.PENDING and not task.home:
+                slot = view.tasks_of_slot(task.service_id, task.slot, task.node_id)
+                last = max((each for each in slot if each.node_id), key=lambda each: each.meta.created_at, default=None)
+                if last is not None and last.node_id in down and meets(down[last.node_id], task.spec):
+                    yield last.node_id
+                suited = [node.id for node in view.all(Node) if meets(node, task.spec)]
+                yield from suited if down.keys() >= set(suited) else ()

@@ -31,14 +31,15 @@ def port_problems(view: View, usages: Mapping[str, NodeUsage]) -> Iterator[Probl
                 f"stop that program, publish another port, or choose the addresses with the label {PREFIX}PORT",
                 part=port[:20],
             )
-    for service_id, words in reports[0][1].absent_addresses.items() if reports else ():
-        nowhere = set(words).intersection(*(report.absent_addresses.get(service_id, ()) for _, report in reports))
-        if nowhere and (service := view.get(Service, service_id)) is not None:
-            yield service_problem(
-                "address",
-                service,
-                f"{service.spec.name} publishes a port on {listed([word[:80] for word in nowhere])}, "
-                "which no ready node has",
-                "",
-                f"correct the label {PREFIX}PORT, or add the address to a node",
-            )
+    if reports:
+        for service_id, words in reports[0][1].absent_addresses.items():
+            nowhere = set(words).intersection(*(report.absent_addresses.get(service_id, ()) for _, report in reports))
+            if nowhere and (service := view.get(Service, service_id)) is not None:
+                yield service_problem(
+                    "address",
+                    service,
+                    f"{service.spec.name} publishes a port on {listed([word[:80] for word in nowhere])}, "
+                    "which no ready node has",
+                    "",
+                    f"correct the label {PREFIX}PORT, or add the address to a node",
+                )

@@ -26,16 +26,15 @@ def reconciled(view: View, services: Sequence[Service], now: int, new_id: Callab
     upgraded = all(knows_identities(node) for node in view.all(Node) if node.manager_status is not None)
     for service in services:
         moving = moves(service.spec.labels)
-        for number, slot in (
-            service.slots.items() if moving or (upgraded and volume_policy(service.spec.labels)) else ()
-        ):
-            member, volumes = Member(service=service.spec.name, slot=number), slot_volumes(view, service, number)
-            home = slot.home if moving else _started_on(view, service, number, slot.home_since) or slot.home
-            found = find_set(view, (each for each in sets.values() if each.members), service, number, volumes, home)
-            if found is None and home and volumes and (moving or knows_identities(view.get(Node, home))):
-                found = VolumeSet(id=new_id(), members=[], volumes=[], node_id=home, since=now)
-            if found is not None:
-                sets[found.id] = _joined(found, [member], volumes)
+        if moving or (upgraded and volume_policy(service.spec.labels)):
+            for number, slot in service.slots.items():
+                member, volumes = Member(service=service.spec.name, slot=number), slot_volumes(view, service, number)
+                home = slot.home if moving else _started_on(view, service, number, slot.home_since) or slot.home
+                found = find_set(view, (each for each in sets.values() if each.members), service, number, volumes, home)
+                if found is None and home and volumes and (moving or knows_identities(view.get(Node, home))):
+                    found = VolumeSet(id=new_id(), members=[], volumes=[], node_id=home, since=now)
+                if found is not None:
+                    sets[found.id] = _joined(found, [member], volumes)
     return [_with_policy(view, each) for each in _merged(list(sets.values()))]
 
 

@@ -153,9 +153,9 @@ def _warnings(volume_set: VolumeSet, service: Service, now: int) -> Iterator[Fin
 def _other_copies(view: View, volume_set: VolumeSet, service: Service) -> Iterator[Finding]:
     for each in volume_set.other_copies:
         node = node_name(view, each.node_id)
-        hint = f"shoal volume adopt {arguments_for(volume_set, service)} {node}" + (
-            f" --copy {each.name}" * (each.name not in volume_set.volumes)
-        )
+        hint = f"shoal volume adopt {arguments_for(volume_set, service)} {node}"
+        if each.name not in volume_set.volumes:
+            hint += f" --copy {each.name}"
         hint += " makes it the current data"
         if is_intact(view, volume_set) and volume_set.identities:
             hint += f". If the service has the right data, run on {node}: docker volume rm {each.name}"

@@ -152,10 +152,11 @@ def _slot_in_transit(view: View, service: Service, others: set[int], now: int) -
     for each in view.all(VolumeSet):
         stopped = each.transfer is not None and each.transfer.phase is not Phase.COPYING
         starting = any(not outcome.error and now < outcome.ended_at + SETTLE_NS for outcome in each.outcomes[-1:])
-        for member in each.members if stopped or starting else ():
-            slot = service.slots.get(member.slot) if member.service == service.spec.name else None
-            if slot is not None and not slot.removed_at and member.slot not in others:
-                return member.slot
+        if stopped or starting:
+            for member in each.members:
+                slot = service.slots.get(member.slot) if member.service == service.spec.name else None
+                if slot is not None and not slot.removed_at and member.slot not in others:
+                    return member.slot
     return None
 
 

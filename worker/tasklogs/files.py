@@ -33,7 +33,8 @@ BLOCK_BYTES: Final = 4096
 def parts_of(log: Path) -> list[Path]:
     """A log's file and its rotated files, the oldest first."""
     rotated = [path for path in log.parent.glob(f"{log.name}.*") if path.suffix[1:].isdecimal()]
-    return sorted(rotated, key=lambda path: -int(path.suffix[1:])) + [log] * log.exists()
+    rotated.sort(key=lambda path: -int(path.suffix[1:]))
+    return [*rotated, log] if log.exists() else rotated
 
 
 def keep(root: Path, task: LoggedTask, log: Path, most_bytes: int) -> KeptLog | None:

@@ -296,13 +296,15 @@ class Jobs:
                 await self._copies.remove(f"{STANDBY}{order.standby_of}")
             return True
         names = {name: old_copy_name(name, order.generation) for name in order.volumes}
-        for name, new in names.items() if not renamed else ():
-            if (record := store.find(name)) is not None and is_old(record, order):
-                await self._local.rename(name, new, order.generation, {OLD_COPY_LABEL: name})
+        if not renamed:
+            for name, new in names.items():
+                if (record := store.find(name)) is not None and is_old(record, order):
+                    await self._local.rename(name, new, order.generation, {OLD_COPY_LABEL: name})
         left = [new for new in names.values() if (record := store.find(new)) and record.generation == order.generation]
-        for name in left if order.remove else ():
-            await store.remove(name)
-            log.info("old copy of a volume removed volume=%s", name)
+        if order.remove:
+            for name in left:
+                await store.remove(name)
+                log.info("old copy of a volume removed volume=%s", name)
         return order.remove or not left
 
     async def watch_unused(self, set_id: str, names: list[str]) -> None:

@@ -82,14 +82,17 @@ class NodeVolumes:
         records, measured = self.local.store.all(), {}
         with suppress(TimeoutError):
             async with asyncio.timeout(SIZES_S):
-                for record in sorted(records, key=lambda each: each.anonymous) if sizes else ():
-                    measured[record.name] = await self.local.size(record)
+                if sizes:
+                    for record in sorted(records, key=lambda each: each.anonymous):
+                        measured[record.name] = await self.local.size(record)
         data = {record.name: self.local.store.data(record.name) for record in records if plain(record)}
         empty = await asyncio.to_thread(_empty, data)
         writers: dict[str | None, list[str]] = {}
         for user in await self.local.users([record.name for record in records if record.holders]):
-            for mount in user.mounts if TASK_ID_LABEL not in user.labels else ():
-                writers.setdefault(mount.name, []).extend([container_name(user)] * mount.rw)
+            if TASK_ID_LABEL not in user.labels:
+                for mount in user.mounts:
+                    if mount.rw:
+                        writers.setdefault(mount.name, []).append(container_name(user))
         return [
             VolumeInfo(
                 name=record.name,

@@ -118,10 +118,11 @@ class Source:
                 await filesystems.flush(tree)  # then the next write through mmap changes the file's ctime again
         owner = self._local.store.owner
         await stream.send(Manifest(volumes=volumes, owner=owner, started_at=started_at, indexed=request.indexed))
-        for tree in trees if not request.indexed and request.since is not None else ():
-            if not live:
-                await rsync.send_all_as_changed(stream, tree)
-            await stream.end()
+        if not request.indexed and request.since is not None:
+            for tree in trees:
+                if not live:
+                    await rsync.send_all_as_changed(stream, tree)
+                await stream.end()
         for volume, tree in zip(volumes, trees, strict=True):
             if request.indexed:
                 await self._indexes.setdefault(tree, Index(tree, self._local.store.root)).serve(

@@ -235,9 +235,10 @@ def _with_defaults(body: SpecBody) -> SpecBody:
     container.setdefault("StopGracePeriod", STOP_GRACE_NS)
     container.setdefault("DNSConfig", {})
     policy.setdefault("Delay", RESTART_DELAY_NS)
-    for name in ("UpdateConfig", "RollbackConfig") if not body["Mode"].keys() & {"ReplicatedJob", "GlobalJob"} else ():
-        rules = {"Parallelism": 1, "FailureAction": "pause", "MaxFailureRatio": 0, "Order": "stop-first"}
-        body[name] = rules | body.get(name, {})
+    if not body["Mode"].keys() & {"ReplicatedJob", "GlobalJob"}:
+        for name in ("UpdateConfig", "RollbackConfig"):
+            rules = {"Parallelism": 1, "FailureAction": "pause", "MaxFailureRatio": 0, "Order": "stop-first"}
+            body[name] = rules | body.get(name, {})
     return body
 
 

@@ -148,13 +148,14 @@ def _managers(facts: SwarmFacts, names: dict[str, str]) -> Iterator[Finding]:
         )
     elif not silent:
         yield ok("managers", f"{count} of {count} are reachable")
-    for member in facts.check.managers if facts.check is not None else ():
-        if member.heard and member.behind > BEHIND:
-            yield warning(
-                "managers",
-                f"the manager at {member.addr} is {member.behind} Raft entries behind",
-                "check its disk latency and CPU load",
-            )
+    if facts.check is not None:
+        for member in facts.check.managers:
+            if member.heard and member.behind > BEHIND:
+                yield warning(
+                    "managers",
+                    f"the manager at {member.addr} is {member.behind} Raft entries behind",
+                    "check its disk latency and CPU load",
+                )
 
 
 def _quorum_hint(count: int, silent: int) -> str:

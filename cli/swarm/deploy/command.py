@@ -102,7 +102,7 @@ def _deploy(client: Client, given: argparse.Namespace) -> str:
         stack = _read(name, config, workstation, deployment.notes, given)
         chosen = {each.spec.name for each in stack.services}
         to_build = {key: each for key, each in config["services"].items() if service_name(name, key) in chosen}
-        options = ["--pull"] * given.pull + ["--no-cache"] * given.no_cache
+        options = [flag for flag, is_given in (("--pull", given.pull), ("--no-cache", given.no_cache)) if is_given]
         options += [f"--build-arg={each}" for each in given.build_arg]
         with built(client, project, name, {} if given.no_build else to_build, options, dry_run=given.dry_run) as builds:
             current = services_of(client, name)

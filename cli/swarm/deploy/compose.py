@@ -125,7 +125,8 @@ class Project:
         services = self.all_services()
         if unknown := [name for name in disabled if name not in services]:
             raise InvalidArgument(f"the Compose file has no service {unknown[0]}: it has {', '.join(sorted(services))}")
-        profiles = [self.variable("COMPOSE_PROFILES") or ""] * (not self._has_profiles)  # a flag replaces the variable
+        # A flag replaces the variable.
+        profiles = [] if self._has_profiles else [self.variable("COMPOSE_PROFILES") or ""]
         profiles += [services[name]["profiles"][0] for name in disabled]
         self._command += [f"--profile={each.strip()}" for each in ",".join(profiles).split(",") if each.strip()]
         return self._config()

@@ -111,7 +111,7 @@ def _security(service: Section, workstation: Workstation) -> tuple[Privileges, l
 
 def _run_labels(service: Section, security: list[str]) -> dict[str, str]:
     options = {
-        "privileged": "true" * service.flag("privileged"),
+        "privileged": "true" if service.flag("privileged") else "",
         "devices": ",".join([*map(_device, service.get("devices", [])), *_gpus(service)]),
         "device-cgroup-rules": ",".join(service.texts("device_cgroup_rules")),
         "security-opt": ",".join(security),

@@ -67,5 +67,6 @@ def _walk(path: str) -> Iterator[tuple[str, os.stat_result]]:
     """In the order of names, without following links."""
     found = os.lstat(path)
     yield path, found
-    for name in sorted(os.listdir(path)) if stat.S_ISDIR(found.st_mode) else ():
-        yield from _walk(os.path.join(path, name))
+    if stat.S_ISDIR(found.st_mode):
+        for name in sorted(os.listdir(path)):
+            yield from _walk(os.path.join(path, name))

@@ -339,15 +339,18 @@ class Deployment:
     def _wait_for_jobs(self, changes: Changes) -> None:
         """The lock does not cover a migration whose client has detached or gone."""
         deadline = time.monotonic() + self._given.timeout
-        for name, service in changes.current.items() if changes.lines else ():
-            told = False
-            while is_migration(service.spec) and self._is_active(service):
-                if time.monotonic() > deadline:
-                    raise Conflict(f"nothing was deployed: the job {name} still runs. docker service rm {name} ends it")
-                if not told:
-                    output.note(f"waiting for the job {name} to end")
-                told = True
-                time.sleep(POLL_S)
+        if changes.lines:
+            for name, service in changes.current.items():
+                told = False
+                while is_migration(service.spec) and self._is_active(service):
+                    if time.monotonic() > deadline:
+                        raise Conflict(
+                            f"nothing was deployed: the job {name} still runs. docker service rm {name} ends it"
+                        )
+                    if not told:
+                        output.note(f"waiting for the job {name} to end")
+                    told = True
+                    time.sleep(POLL_S)
 
     def _is_active(self, job: Deployed) -> bool:
         tasks = retried(lambda: tasks_of(self._client, job.id))

@@ -69,7 +69,8 @@ class Lock:
                 if time.monotonic() >= deadline:
                     raise Conflict(f"nothing was deployed: {error.message}. Try again later") from None
                 if told != error.message:
-                    output.note(f"waiting: {(told := error.message)}")
+                    told = error.message
+                    output.note(f"waiting: {told}")
             time.sleep(POLL_S)
         self._held = True
         threading.Thread(target=self._renew, name="lock", daemon=True).start()

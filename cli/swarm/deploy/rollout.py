@@ -353,8 +353,9 @@ class Rollout:
             state = self._client.get(f"/containers/task/{task.id}/json", ContainerBrief).state
             if state.oom_killed and HOST_OUT_OF_MEMORY not in (task.status.err or ""):
                 yield "it exceeded its memory limit"
-            for check in state.health.log[-1:] if state.health else ():
-                yield f"last health check: exit {check.exit_code}: {check.output.strip()}"
+            if state.health:
+                for check in state.health.log[-1:]:
+                    yield f"last health check: exit {check.exit_code}: {check.output.strip()}"
         with contextlib.suppress(ShoalError, ValueError):
             data = self._client.request("GET", f"/tasks/{task.id}/logs", stdout=1, stderr=1, tail=LOG_LINES)
             if not task.spec["ContainerSpec"].get("TTY"):

@@ -80,7 +80,7 @@ def translate(stack: str, name: str, document: Section, files: Files, workstatio
     mode = _mode(service, awaited=any(_dependencies(other, services).get(name) for other in services.values()))
     labels = run_labels | port_labels | files.variables(service)
     if after:
-        entries = (other.replace(".", "-") + ":completed" * completed for other, completed in after.items())
+        entries = (other.replace(".", "-") + (":completed" if completed else "") for other, completed in after.items())
         labels[AFTER] = ",".join(entries)
     networks = _networks(name, document)
     if not mode.is_job and _checks_own_name(container, service_name(stack, name), networks):

@@ -33,7 +33,8 @@ def script(kind: str, peers: Iterable[str], data_port: int, *, remove: bool = Fa
     addresses = [str(ip_address(each)) for each in peers]
     if kind == "ufw":
         rules = [each for address in addresses for each in _ufw_rules(address, data_port)]
-        rules += [*(f"allow {each}" for each in public), *[f"allow in on {LINK}"] * bool(public)]
+        if public:
+            rules += [*(f"allow {port}" for port in public), f"allow in on {LINK}"]
         return "".join(f"ufw delete {each}\n" if remove else f"ufw {each} comment shoal\n" for each in rules)
     rules = [each for address in addresses for each in _rich_rules(address, data_port)]
     groups = (

@@ -67,7 +67,8 @@ def wait(missing: Callable[[], Iterable[str]], timeout_s: float) -> None:
         if time.monotonic() - started > timeout_s:
             raise Conflict(f"gave up after {timeout_s:.0f} s of waiting for: {text}")
         if time.monotonic() - started > NOTICE_S and text != told:
-            output.note(f"waiting for: {(told := text)}")
+            told = text
+            output.note(f"waiting for: {text}")
         time.sleep(POLL_S)
 
 

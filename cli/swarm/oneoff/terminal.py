@@ -32,8 +32,9 @@ def pump(stream: socket.socket, *, terminal: bool, resize: Callable[[int, int], 
         while True:
             if terminal and (now := os.get_terminal_size(STDOUT)) != size and resize(now.lines, now.columns):
                 size = now
-            sources: list[socket.socket | int] = [stream, *[STDIN] * (reading and not pending)]
-            readable, writable, _ = select.select(sources, [stream] * bool(pending), [], RESIZE_S if terminal else None)
+            sources: list[socket.socket | int] = [stream, STDIN] if reading and not pending else [stream]
+            targets = [stream] if pending else []
+            readable, writable, _ = select.select(sources, targets, [], RESIZE_S if terminal else None)
             if stream in readable:
                 try:
                     data = stream.recv(CHUNK_BYTES)

@@ -97,9 +97,10 @@ class Job(msgspec.Struct):
         record = index.images.get(image)
         if record is not None:
             self.pins.pin(image)
-        for chain in record.chains if record is not None else ():
-            self.pins.pin(chain)
-            self.pins.pin(index.layers[chain].blob)
+        if record is not None:
+            for chain in record.chains:
+                self.pins.pin(chain)
+                self.pins.pin(index.layers[chain].blob)
 
     async def pull(self, name: str, platform: Platform | None, report: Report) -> str:
         """Pull an image, with the client's login for its registry; returns its id. With BuildKit's protocol, names on

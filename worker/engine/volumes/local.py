@@ -69,11 +69,12 @@ class LocalDirectories:
 
     def _put_back_known(self, entry: Path, known: Collection[str]) -> None:
         """Put back volumes whose removal failed after they were set aside: no client heard of a removal."""
-        for name in known if entry.name.startswith(_DOOMED) else ():
-            if entry.name.startswith(_doomed(name)) and not (self._root / name).exists():
-                self.put_back(name, entry)
-                log.info("volume put back that was about to be removed volume=%s", name)
-                return
+        if entry.name.startswith(_DOOMED):
+            for name in known:
+                if entry.name.startswith(_doomed(name)) and not (self._root / name).exists():
+                    self.put_back(name, entry)
+                    log.info("volume put back that was about to be removed volume=%s", name)
+                    return
 
     def make(self, name: str) -> None:
         """Idempotent."""

@@ -87,7 +87,9 @@ def check(given: Mapping[str, int]) -> None:
             content.update(found.path + b"\0" + found.digest)
             files, size = files + 1, size + found.size
         elif found is not None and len(binary_links) < 10:
-            binary_links += [found.path] * (found.digest.decode(errors="ignore").encode() != found.digest)
+            is_binary = found.digest.decode(errors="ignore").encode() != found.digest
+            if is_binary:
+                binary_links.append(found.path)
     paths = {"different": different, "altered": scan.altered, "binary_links": binary_links}
     _report(
         given, {**paths, "digest": [content.hexdigest().encode()], "files": [b"%d" % files], "size": [b"%d" % size]}

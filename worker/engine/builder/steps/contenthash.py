@@ -144,9 +144,10 @@ class _Look:
             "devminor": os.minor(info.st_rdev) if device else 0,
         }
         hasher = hashlib.sha256(os.fsencode("".join(f"{name}{value}" for name, value in about.items())))
-        for name in sorted(os.listxattr(f"/proc/self/fd/{fd}")) if not target else ():
-            if name == "security.capability" or not name.startswith(_UNSEEN):
-                hasher.update(os.fsencode(name) + os.getxattr(f"/proc/self/fd/{fd}", name))
+        if not target:
+            for name in sorted(os.listxattr(f"/proc/self/fd/{fd}")):
+                if name == "security.capability" or not name.startswith(_UNSEEN):
+                    hasher.update(os.fsencode(name) + os.getxattr(f"/proc/self/fd/{fd}", name))
         while regular and (data := os.read(fd, _CHUNK)):
             hasher.update(data)
         return f"sha256:{hasher.hexdigest()}"

@@ -63,17 +63,18 @@ def check_exporters(exporters: Sequence[Exporter], cache: CacheOptions | None) -
         for reference in _references(attributes):
             if _by_digest(attributes) and reference.tag:
                 raise InvalidArgument(f"can't push tagged ref {reference} by digest")
-    for entry in cache.exports if cache is not None else ():
-        if entry.type not in (INLINE, _REGISTRY, _LOCAL, _SERVICE):
-            raise NotSupported(f"cache export type={entry.type} is not offered")
-        if entry.type == _REGISTRY:
-            image_reference.parse(entry.attributes.get("ref", "")).tagged()
-        if entry.type == _SERVICE:
-            service_of(entry.attributes)
-        if entry.type == _LOCAL and not entry.attributes.get("dest"):
-            raise InvalidArgument("cache export type=local needs dest=DIRECTORY")
-        if entry.attributes.get("mode", "min") not in ("min", "max"):
-            raise InvalidArgument(f"invalid cache export mode {entry.attributes['mode'][:40]!r}: it is min or max")
+    if cache is not None:
+        for entry in cache.exports:
+            if entry.type not in (INLINE, _REGISTRY, _LOCAL, _SERVICE):
+                raise NotSupported(f"cache export type={entry.type} is not offered")
+            if entry.type == _REGISTRY:
+                image_reference.parse(entry.attributes.get("ref", "")).tagged()
+            if entry.type == _SERVICE:
+                service_of(entry.attributes)
+            if entry.type == _LOCAL and not entry.attributes.get("dest"):
+                raise InvalidArgument("cache export type=local needs dest=DIRECTORY")
+            if entry.attributes.get("mode", "min") not in ("min", "max"):
+                raise InvalidArgument(f"invalid cache export mode {entry.attributes['mode'][:40]!r}: it is min or max")
 
 
 def check_index(exporters: Sequence[Exporter], what: str) -> None:
@@ -179,23 +180,29 @@ class BuildExporter:
         with self._progress.begin("exporting to image") as step:
             for image in dict.fromkeys(built.platforms.values()) or [built.image]:
                 step.amount(f"writing image {image}", 0, done=True)
-            for reference in references if not _by_digest(attributes) else ():
-                await self._images.store.name(
-                    reference, built.image, built.platforms, built.attestations, by_hand=not is_deployment(references)
-                )
-                step.amount(f"naming to {reference}", 0, done=True)
+            if not _by_digest(attributes):
+                for reference in references:
+                    await self._images.store.name(
+                        reference,
+                        built.image,
+                        built.platforms,
+                        built.attestations,
+                        by_hand=not is_deployment(references),
+                    )
+                    step.amount(f"naming to {reference}", 0, done=True)
         response = (
             {"image.name": ",".join(str(image_reference.parse(name.strip())) for name in attributes["name"].split(","))}
             if references
             else {}
         )
-        for reference in references if _parse_bool(attributes, "push") else ():
-            if _by_digest(attributes):
-                response |= await self._push_by_digest(reference, built)
-            elif built.platforms or built.attestations:
-                response |= await self._push_index(reference)
-            else:
-                response["containerimage.digest"] = await self._push(reference) or built.image
+        if _parse_bool(attributes, "push"):
+            for reference in references:
+                if _by_digest(attributes):
+                    response |= await self._push_by_digest(reference, built)
+                elif built.platforms or built.attestations:
+                    response |= await self._push_index(reference)
+                else:
+                    response["containerimage.digest"] = await self._push(reference) or built.image
         return response
 
     async def _push(self, reference: Reference) -> str:

@@ -42,7 +42,10 @@ def targets(source: SourceInfo, request: BuildRequest) -> dict[str, bytes]:
         }
         found.append({**_known(about), "location": _location(start)})
     rows = [
-        (" ".join(filter(None, [each.get("name", ""), "(default)" * ("default" in each)])), each.get("description", ""))
+        (
+            " ".join(filter(None, [each.get("name", ""), "(default)" if "default" in each else ""])),
+            each.get("description", ""),
+        )
         for each in found
     ]
     return _response({"targets": found}, source, _table(("TARGET", "DESCRIPTION"), rows))
@@ -59,14 +62,15 @@ def outline(source: SourceInfo, request: BuildRequest) -> dict[str, bytes]:
     for stage in stages_for(todo, todo.stages[-1], arguments.meta()):
         state = State(defaults(), arguments.for_stage(), escape=todo.escape, last_wins=True)
         for step in stage.steps:
-            for word in step.args if step.name == "ARG" else ():
-                name, equals, default = word.partition("=")
-                value = state.expand(default) if equals else arguments.meta().get(name)
-                if name not in own:
-                    value = request.build_args.get(name) or value
-                    about: Entry = {"name": name, "description": _comment(text, step.line, name), "value": value}
-                    found["args"][name] = {**_known(about), "location": _location(step)}
-                evaluate(replace(step, args=(word,)), state)
+            if step.name == "ARG":
+                for word in step.args:
+                    name, equals, default = word.partition("=")
+                    value = state.expand(default) if equals else arguments.meta().get(name)
+                    if name not in own:
+                        value = request.build_args.get(name) or value
+                        about: Entry = {"name": name, "description": _comment(text, step.line, name), "value": value}
+                        found["args"][name] = {**_known(about), "location": _location(step)}
+                    evaluate(replace(step, args=(word,)), state)
             if step.name == "ENV":
                 state.config, _ = evaluate(step, state)
             for mount in parse_mounts(step.many.get("mount", ()), "/", state.expand):

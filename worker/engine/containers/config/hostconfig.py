@@ -246,11 +246,12 @@ def _memory(limits: Resources, warnings: list[str]) -> None:
 def parse_cpuset(text: str, field: str) -> set[int]:
     """`0-2,5` as numbers. Raises InvalidArgument."""
     found: set[int] = set()
-    for part in text.split(",") if text else []:
-        match = re.fullmatch(r"(\d{1,4})(?:-(\d{1,4}))?", part)
-        if match is None or int(match[2] or match[1]) < int(match[1]):
-            raise InvalidArgument(f"Invalid value {text} for cpuset {field}: invalid format: {text}")
-        found.update(range(int(match[1]), int(match[2] or match[1]) + 1))
+    if text:
+        for part in text.split(","):
+            match = re.fullmatch(r"(\d{1,4})(?:-(\d{1,4}))?", part)
+            if match is None or int(match[2] or match[1]) < int(match[1]):
+                raise InvalidArgument(f"Invalid value {text} for cpuset {field}: invalid format: {text}")
+            found.update(range(int(match[1]), int(match[2] or match[1]) + 1))
     return found
 
 

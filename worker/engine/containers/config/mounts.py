@@ -231,19 +231,20 @@ def _typed_tmpfs(mount: Mount, destination: str) -> MountRecord:
         options.append(f"mode={tmpfs.mode:o}")
     if tmpfs is not None and tmpfs.size_bytes:
         options.append(f"size={tmpfs.size_bytes}")
-    for option in tmpfs.options if tmpfs is not None else ():
-        if not 1 <= len(option) <= 2:
-            raise _wrong(mount, "invalid option array length")
-        if option[0] in ("uid", "gid"):  # dockerd has them only for --tmpfs, which services lack
-            if len(option) != 2 or not (option[1].isascii() and option[1].isdecimal()):
-                raise _wrong(mount, f"invalid option: {option[0]} needs a number")
-            options.append("=".join(option))
-            continue
-        if option[0] not in ("exec", "noexec"):
-            raise _wrong(mount, f"invalid option: {option[0]}")
-        if len(option) > 1:
-            raise _wrong(mount, f"invalid option: {option[0]} has no value")
-        options.append(option[0])
+    if tmpfs is not None:
+        for option in tmpfs.options:
+            if not 1 <= len(option) <= 2:
+                raise _wrong(mount, "invalid option array length")
+            if option[0] in ("uid", "gid"):  # dockerd has them only for --tmpfs, which services lack
+                if len(option) != 2 or not (option[1].isascii() and option[1].isdecimal()):
+                    raise _wrong(mount, f"invalid option: {option[0]} needs a number")
+                options.append("=".join(option))
+                continue
+            if option[0] not in ("exec", "noexec"):
+                raise _wrong(mount, f"invalid option: {option[0]}")
+            if len(option) > 1:
+                raise _wrong(mount, f"invalid option: {option[0]} has no value")
+            options.append(option[0])
     return MountRecord(type="tmpfs", destination=destination, rw=not mount.read_only, tmpfs=",".join(options))
 
 

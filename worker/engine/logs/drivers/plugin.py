@@ -61,8 +61,9 @@ async def _begin(plugin: Plugin, about: ContainerInfo, *, first: bool) -> PipeLi
     """`first`: no other link of the container is alive."""
     directory = Path(plugin.on_host(LOGGING))
     directory.mkdir(mode=0o700, parents=True, exist_ok=True)
-    for left in directory.glob(f"{about.id}.*") if first else ():
-        await _stop(plugin, left)
+    if first:
+        for left in directory.glob(f"{about.id}.*"):
+            await _stop(plugin, left)
     path = directory / f"{about.id}.{hex_id()[:8]}"
     with contextlib.ExitStack() as undo:
         os.mkfifo(path, 0o600)

@@ -38,8 +38,9 @@ class NameIndex:
 
     def set_container(self, update: SetContainer) -> None:
         before = self._containers.pop(update.container_id, None)
-        for endpoint in before.sandbox.endpoints if before and before.sandbox else ():
-            self._local.remove(endpoint)
+        if before and before.sandbox:
+            for endpoint in before.sandbox.endpoints:
+                self._local.remove(endpoint)
         if update.sandbox is not None:
             self._containers[update.container_id] = update
             for endpoint in update.sandbox.endpoints:

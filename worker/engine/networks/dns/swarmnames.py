@@ -84,8 +84,9 @@ def _names(service: OverlayService) -> Iterable[tuple[str, list[str]]]:
 
 
 def _reverse(service: OverlayService) -> Iterable[tuple[str, str]]:
-    for vip, _ in balanced(service) if service.name else ():
-        yield vip, service.name
+    if service.name:
+        for vip, _ in balanced(service):
+            yield vip, service.name
     for task in service.tasks:
         for address in addresses_of(task):
             yield address, task.name

@@ -24,8 +24,9 @@ class NameTable:
             return
         for name in endpoint.names:
             self._forward.setdefault((endpoint.network_id, name.lower()), {})[endpoint.id] = endpoint.addresses
-        for address in endpoint.addresses if endpoint.names else ():
-            self._backward[endpoint.network_id, address] = (endpoint.names[0], endpoint.network_name)
+        if endpoint.names:
+            for address in endpoint.addresses:
+                self._backward[endpoint.network_id, address] = (endpoint.names[0], endpoint.network_name)
 
     def remove(self, endpoint: EndpointRecord) -> None:
         """Idempotent."""

@@ -248,8 +248,10 @@ def _chains(written: dict[Family, Written]) -> dict[Family, str]:
 
 def _needed(networks: Sequence[NetworkRecord]) -> list[Family]:
     """The families in which containers need rules and forwarding."""
-    six = any(record.ipv6 for record in networks) and links6.usable()
-    return [IPV4] * bool(networks) + [IPV6] * six
+    if not networks:
+        return []
+    has_ipv6 = any(record.ipv6 for record in networks) and links6.usable()
+    return [IPV4, IPV6] if has_ipv6 else [IPV4]
 
 
 def _as_listed(text: str, family: Family, table: str) -> str:

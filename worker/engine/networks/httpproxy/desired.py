@@ -87,22 +87,26 @@ def derive(
     protected: dict[str, set[str]] = {}
     unstripped: dict[str, set[str]] = {}
     for claim in claims:
-        for host in claim.hosts if (claim.route.policy or NO_POLICY).controls_access else ():
-            for name in _covered(host, claim.service):
-                protected.setdefault(name, set()).update(claim.paths)
-            if not (claim.route.policy or NO_POLICY).strip_prefix:
-                unstripped.setdefault(claim.service.id, set()).update(claim.paths)
-            for prefix in (claim.route.policy or NO_POLICY).stripped:
-                rests = (path[len(prefix) - 1 :] for path in claim.paths if path.startswith(prefix) and path != prefix)
-                unstripped.setdefault(claim.service.id, set()).update(rests)
+        if (claim.route.policy or NO_POLICY).controls_access:
+            for host in claim.hosts:
+                for name in _covered(host, claim.service):
+                    protected.setdefault(name, set()).update(claim.paths)
+                if not (claim.route.policy or NO_POLICY).strip_prefix:
+                    unstripped.setdefault(claim.service.id, set()).update(claim.paths)
+                for prefix in (claim.route.policy or NO_POLICY).stripped:
+                    rests = (
+                        path[len(prefix) - 1 :] for path in claim.paths if path.startswith(prefix) and path != prefix
+                    )
+                    unstripped.setdefault(claim.service.id, set()).update(rests)
     for claim in sorted(claims, key=_precedence):
         _add_route(desired, claim, _rules(claim, _confined(claim, protected, unstripped), users, listeners))
     asked = {each.route.policy.forward_auth for each in claims if each.route.policy is not None}
     names = {each.service for each in asked if each is not None and SERVICE_PATTERN.fullmatch(each.service)}
-    for claim in claims if names else ():
-        if not claim.route.name and (name := claim.service.name.lower()) in names:
-            desired.authenticators[name] = f"{claim.service.id}..auth"
-            _add_servers(desired, desired.authenticators[name], claim)
+    if names:
+        for claim in claims:
+            if not claim.route.name and (name := claim.service.name.lower()) in names:
+                desired.authenticators[name] = f"{claim.service.id}..auth"
+                _add_servers(desired, desired.authenticators[name], claim)
     return desired
 
 

@@ -262,10 +262,11 @@ class Ingress:
         """See `NetworkUsage`. SCTP is left out: most kernels cannot bind it, although they forward it."""
         shared = {(kind, port) for kind, _, port in self._plan.reserved.values.keys() - self._held if kind != "sctp"}
         found: dict[str, list[str]] = {}
-        for service in self._plan.published.values() if shared else ():
-            for port in service.entrances:
-                if (port.protocol, port.published) in shared:
-                    found.setdefault(service.id, []).append(f"{port.published}/{port.protocol}")
+        if shared:
+            for service in self._plan.published.values():
+                for port in service.entrances:
+                    if (port.protocol, port.published) in shared:
+                        found.setdefault(service.id, []).append(f"{port.published}/{port.protocol}")
         return found
 
     def absent_addresses(self) -> dict[str, list[str]]:

@@ -133,8 +133,9 @@ class VipTables:
         return Change(before, after)
 
     def _planned(self, changes: dict[str, Change]) -> dict[str, Change]:
-        for table in self._tables.values() if changes else ():
-            table.missed += not changes.keys().isdisjoint(table.networks)
+        if changes:
+            for table in self._tables.values():
+                table.missed += not changes.keys().isdisjoint(table.networks)
         return changes
 
     async def write(self, changes: dict[str, Change]) -> bool:

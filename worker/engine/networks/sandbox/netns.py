@@ -307,8 +307,9 @@ def _make(path: Path, userns: Path | None, spare: BinaryIO | None) -> int:
 def _remove_namespace(path: Path, interfaces: Sequence[str]) -> None:
     """Remove a sandbox's macvlan links, then the namespace. The kernel would remove the links some time after the
     namespace, and until then no other container could have the MAC addresses on the parent."""
-    for name in interfaces if netns.is_namespace(path) else ():
-        links.remove_inside(path, name)
+    if netns.is_namespace(path):
+        for name in interfaces:
+            links.remove_inside(path, name)
     netns.remove(path)
 
 

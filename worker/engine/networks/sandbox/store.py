@@ -64,8 +64,9 @@ class SandboxStore:
     def remember(self, record: SandboxRecord) -> None:
         """Add a sandbox, or replace the container's earlier sandbox."""
         old = self._by_container.get(record.container_id)
-        for made in old.endpoints if old else ():
-            self.names.remove(made)
+        if old:
+            for made in old.endpoints:
+                self.names.remove(made)
         self._by_container[record.container_id] = record
         for made in record.endpoints:
             self.names.add(made)

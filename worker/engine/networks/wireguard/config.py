@@ -32,7 +32,8 @@ def settings(plan: WireGuardPlan, private_key: str, *, behind_nat: bool) -> str:
         if _KEY.fullmatch(peer.public_key) and (not peer.endpoint or _is_ipv4(peer.endpoint)):
             allowed = ", ".join(f"{IPv4Address(each)}/32" for each in peer.addresses)
             lines += ["[Peer]", f"PublicKey = {peer.public_key}", f"AllowedIPs = {allowed}"]
-            lines += [f"Endpoint = {peer.endpoint}:{plan.port:d}"] * bool(peer.endpoint)
+            if peer.endpoint:
+                lines.append(f"Endpoint = {peer.endpoint}:{plan.port:d}")
             lines += [f"PersistentKeepalive = {KEEPALIVE_S if behind_nat else 'off'}"]
     return "\n".join(lines) + "\n"
 
