@@ -20,8 +20,7 @@ from base.clock import Clock
 from daemon import VERSION
 from daemon.buildkit import ClientFiles, LazyBuildKit
 from daemon.config import replacedocker
-from daemon.config.networking import networking
-from daemon.config.settings import Config
+from daemon.config.settings import Config, network_config
 from daemon.enginedb import engine_records
 from daemon.newdefaults import RESERVE_HOST, ROTATE_LOGS, new_defaults
 from worker.engine.builder.builder import Builder
@@ -82,7 +81,7 @@ class Engine:
         self.store = ImageStore(self.records, data, self.events, clock)
         self.images = ImageService(self.store)
         self.registries = Registries(self.store, reaching)
-        self.networks = NetworkController(self.records, run, data, self.events, networking(config), clock)
+        self.networks = NetworkController(self.records, run, data, self.events, network_config(config), clock)
         self.plugins = Plugins(data, run, reaching, self.events, clock, config.runtime)
         self.finder = Finder(managed=self.plugins)
         self.volumes = VolumeStore(self.records, data, self.events, clock, self.finder, self.remap.ids.root)

@@ -19,8 +19,8 @@ from api.types.container import LogConfig
 from api.types.network import NetworkCreate
 from api.wire.hosts import split_host
 from api.wire.ipam import AddressPools
-from daemon.config.networking import named, networking
-from daemon.config.settings import Config
+from daemon.config.networking import named
+from daemon.config.settings import Config, network_config
 from worker.engine.containers.config.hostconfig import check_cgroup_parent
 from worker.engine.logs.drivers.options import DRIVERS, check_files, log_config
 from worker.engine.networks import macvlan
@@ -182,7 +182,7 @@ def _of_default_bridge(config: Config, host: str) -> bool:
     texts = filter(None, (config.bip, config.fixed_cidr, config.bip6, config.fixed_cidr_v6))
     subnets = [
         *(ip_network(text, strict=False) for text in texts),
-        *(base for base, _ in networking(config).pools.bases),
+        *(base for base, _ in network_config(config).pools.bases),
     ]
     try:
         return any(ip_address(host) in subnet for subnet in subnets)

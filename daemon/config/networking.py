@@ -4,51 +4,15 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import contextmanager
-from ipaddress import IPv4Interface, IPv4Network, IPv6Interface, IPv6Network, ip_address, ip_interface, ip_network
-from typing import TYPE_CHECKING
+from ipaddress import IPv4Interface, IPv4Network, IPv6Interface, IPv6Network, ip_address, ip_interface
 
 from api.errors import InvalidArgument
-from api.wire.ipam import AddressPools, make_subnet, make_subnet6
-from daemon.config import replacedocker
+from api.wire.ipam import make_subnet, make_subnet6
 from worker.engine.networks.config import NetworkConfig
-
-if TYPE_CHECKING:
-    from daemon.config.settings import Config
 
 MTUS = range(68, 65536)
 """What the kernel accepts for a bridge."""
 IPV6_MTU_MIN = 1280
-
-
-def networking(config: Config) -> NetworkConfig:
-    bases = [(ip_network(pool.base), pool.size) for pool in config.default_address_pools]
-    four = tuple((base, size) for base, size in bases if isinstance(base, IPv4Network))
-    six = tuple((base, size) for base, size in bases if isinstance(base, IPv6Network))
-    return NetworkConfig(
-        peer_port=config.swarm_peer_port,
-        bridge=config.bridge,
-        owns_bridge=config.containers.replace_docker and config.bridge == replacedocker.BRIDGE,
-        remove_bridge=config.remove_bridge,
-        bip=config.bip,
-        fixed_cidr=config.fixed_cidr,
-        ipv6=config.ipv6,
-        bip6=config.bip6 if config.ipv6 else "",
-        fixed_cidr_v6=config.fixed_cidr_v6 if config.ipv6 else "",
-        default_gateway=config.default_gateway,
-        default_gateway_v6=config.default_gateway_v6,
-        icc=config.icc,
-        ip_masq=config.ip_masq,
-        ip_forward_no_drop=config.ip_forward_no_drop,
-        ip=config.ip,
-        userland_proxy=config.userland_proxy,
-        host_gateway_ips=config.host_gateway_ip,
-        pools=AddressPools(four or AddressPools().bases, six),
-        mtu=config.mtu,
-        default_options=config.default_network_opts,
-        dns=config.dns,
-        dns_search=config.dns_search,
-        dns_options=config.dns_opts,
-    )
 
 
 def check(config: NetworkConfig) -> None:

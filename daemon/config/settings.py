@@ -8,6 +8,7 @@ from __future__ import annotations
 import argparse
 from collections.abc import Sequence
 from functools import partial
+from ipaddress import IPv4Network, IPv6Network, ip_network
 from pathlib import Path
 from typing import Any
 
@@ -17,6 +18,7 @@ from msgspec.structs import replace
 from api.errors import InvalidArgument
 from api.types.peers import PEER_PORT
 from api.wire.hosts import DEFAULT_HOST
+from api.wire.ipam import AddressPools
 from daemon import version
 from daemon.config import configfile, defaults, gc, networking, replacedocker
 from daemon.config.errors import ConfigErrors
@@ -25,6 +27,7 @@ from daemon.config.parse import READERS, AddressPool, number, runtime_command
 from worker.engine.containers.config.defaults import Defaults
 from worker.engine.gc.policy import CacheRule, ImagePolicy
 from worker.engine.idmap import SAME, IdMap
+from worker.engine.networks.config import NetworkConfig
 from worker.engine.networks.firewall.rules import ANY
 from worker.tasklogs.retention import Limits
 
@@ -157,9 +160,40 @@ def load(argv: Sequence[str]) -> Config:
         ]
     config = replace(config, without_effect=(*config.without_effect, *ignored))
     with refusals.gathered():
-        networking.check(networking.networking(config))
+        networking.check(network_config(config))
     refusals.raise_all()
     return config
+
+
+def network_config(config: Config) -> NetworkConfig:
+    bases = [(ip_network(pool.base), pool.size) for pool in config.default_address_pools]
+    four = tuple((base, size) for base, size in bases if isinstance(base, IPv4Network))
+    six = tuple((base, size) for base, size in bases if isinstance(base, IPv6Network))
+    return NetworkConfig(
+        peer_port=config.swarm_peer_port,
+        bridge=config.bridge,
+        owns_bridge=config.containers.replace_docker and config.bridge == replacedocker.BRIDGE,
+        remove_bridge=config.remove_bridge,
+        bip=config.bip,
+        fixed_cidr=config.fixed_cidr,
+        ipv6=config.ipv6,
+        bip6=config.bip6 if config.ipv6 else "",
+        fixed_cidr_v6=config.fixed_cidr_v6 if config.ipv6 else "",
+        default_gateway=config.default_gateway,
+        default_gateway_v6=config.default_gateway_v6,
+        icc=config.icc,
+        ip_masq=config.ip_masq,
+        ip_forward_no_drop=config.ip_forward_no_drop,
+        ip=config.ip,
+        userland_proxy=config.userland_proxy,
+        host_gateway_ips=config.host_gateway_ip,
+        pools=AddressPools(four or AddressPools().bases, six),
+        mtu=config.mtu,
+        default_options=config.default_network_opts,
+        dns=config.dns,
+        dns_search=config.dns_search,
+        dns_options=config.dns_opts,
+    )
 
 
 def only_validate(argv: Sequence[str]) -> bool:
