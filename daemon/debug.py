@@ -117,7 +117,7 @@ class Debug:
         return RootCaStatus(
             digest=root_digest(cluster.root_ca.certificate_pem),
             rotating=cluster.root_rotation is not None,
-            waiting_for=[node.description.hostname if node.description else node.id for node in waiting],
+            waiting_for=[node.shown_name for node in waiting],
         )
 
     async def rotate_root_ca(self) -> None:

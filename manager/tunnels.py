@@ -121,7 +121,7 @@ class Tunnels:
 
     @asynccontextmanager
     async def _to_node(self, node: Node, container_id: str) -> AsyncIterator[Tunnel]:
-        name = node.description.hostname if node.description is not None else node.id
+        name = node.shown_name
         if node.status.state is not NodeState.READY:
             raise errors.Unavailable(f"node {name} is {node.status.state.value}")
         with self._registered(node.id) as (tunnel_id, tunnel):

@@ -31,7 +31,7 @@ from base.supervise import OnFailure, TaskOwner
 from daemon.audit import targets
 from daemon.audit.copies import BATCH, Copies, has_audit_log
 from daemon.audit.store import DIRECTORY, AuditStore, newest
-from daemon.swarmwide.nodes import Nodes, is_manager, name_of, within
+from daemon.swarmwide.nodes import Nodes, is_manager, within
 from worker.engine.containers.engine import Containers
 
 if TYPE_CHECKING:
@@ -89,7 +89,7 @@ class AuditLog:
             assert self._member is not None
             keepers = set(dict(self._member.remote_managers()))
             if node_id != nodes.own_id and (node := nodes.view.get(Node, node_id)) is not None:
-                entry.forwarded_to = name_of(node)
+                entry.forwarded_to = node.shown_name
                 keepers.add(node_id)
             self._copies.add(keepers - {nodes.own_id}, entry)
 
@@ -130,7 +130,7 @@ class AuditLog:
             try:
                 entries = await within(READ_S, _read_node(nodes, node, query))
             except ShoalError as error:
-                report.missing.append(MissingNode(node=name_of(node), reason=error.message))
+                report.missing.append(MissingNode(node=node.shown_name, reason=error.message))
             else:  # an entry that this node has is not replaced by another node's version
                 report.entries = newest(chain(entries, report.entries), query.tail + 1)
 

@@ -10,7 +10,6 @@ from api.server.access.audit import Target
 from api.types.objects import Service, SwarmNetwork, Task
 from api.types.secret import Config, Secret
 from api.types.stacks import STACK_LABEL
-from daemon.swarmwide.nodes import name_of
 from worker.engine.containers.engine import Containers
 
 if TYPE_CHECKING:
@@ -43,7 +42,8 @@ def in_swarm(view: View, kind: str, ref: str) -> Target | None:
             case "secret" | "config":
                 return _named(secrets.find(view, "secret" if kind == "secret" else "config", ref))
             case "node":
-                return Target(name_of(node := lookup.find_node(view, ref)), node.id)
+                node = lookup.find_node(view, ref)
+                return Target(node.shown_name, node.id)
             case "task":
                 task = lookup.find_task(view, ref)
                 return Target(task.name, task.id, task.node_id, task.labels.get(STACK_LABEL, ""))

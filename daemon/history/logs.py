@@ -14,7 +14,7 @@ from api.types.levels import TIMELINE_LEVEL
 from api.types.logsearch import LOG_SEARCH_SERVICE, LogMatches, LogSearch, LogSearchMessage
 from api.types.objects import Node
 from base.supervise import alongside
-from daemon.swarmwide.nodes import Nodes, is_manager, name_of, within
+from daemon.swarmwide.nodes import Nodes, is_manager, within
 from worker.tasklogs.search import LogSearcher
 
 if TYPE_CHECKING:
@@ -91,7 +91,7 @@ class SwarmLogSearch:
     async def _ask(
         self, nodes: Nodes, node: Node, search: LogSearch, queue: asyncio.Queue[LogSearchMessage | None]
     ) -> None:
-        empty = LogSearchMessage(node_id=node.id, node=name_of(node))
+        empty = LogSearchMessage(node_id=node.id, node=node.shown_name)
         if is_outdated(node):
             await queue.put(replace(empty, missing="it runs an older release", outdated=True))
             return

@@ -18,7 +18,7 @@ from daemon.engine import Engine
 from daemon.history import merge, usage
 from daemon.history.logs import is_outdated, nodes_of
 from daemon.history.store import HistoryStore
-from daemon.swarmwide.nodes import WAIT_S, Nodes, is_manager, name_of, within
+from daemon.swarmwide.nodes import WAIT_S, Nodes, is_manager, within
 
 if TYPE_CHECKING:
     from daemon.swarm.node import SwarmMember
@@ -101,7 +101,7 @@ class SwarmHistory:
             try:
                 pages.append(await within(WAIT_S, self._ask(nodes, node, query)))
             except ShoalError as error:
-                missing.append(MissingNode(node=name_of(node), reason=error.message))
+                missing.append(MissingNode(node=node.shown_name, reason=error.message))
 
         async with asyncio.TaskGroup() as group:
             for node in asked:
@@ -120,5 +120,5 @@ class SwarmHistory:
 
 def _node_named(nodes: Nodes, ref: str) -> Node | None:
     """Of two nodes with one host name, the one that joined later."""
-    named = (node for node in nodes.view.all(Node) if ref in (node.id, name_of(node)))
+    named = (node for node in nodes.view.all(Node) if ref in (node.id, node.shown_name))
     return max(named, key=lambda node: node.meta.created_at, default=None)

@@ -15,7 +15,7 @@ from api.types.accesslog import ACCESS_LOG_SERVICE, AccessEntry, AccessMessage, 
 from api.types.levels import HTTP_OPTIONS_LEVEL
 from api.types.objects import Node, Service
 from base.clock import rfc3339nano
-from daemon.swarmwide.nodes import Nodes, is_manager, name_of, within
+from daemon.swarmwide.nodes import Nodes, is_manager, within
 from worker.engine.networks.httpproxy.logfiles import LogFiles
 
 if TYPE_CHECKING:
@@ -121,7 +121,7 @@ class AccessLogs:
             nodes, proxies = self._proxies()
             for node in proxies:
                 if node.id not in sources:
-                    sources[node.id] = Source(name_of(node), partial(self._read_node, node.id), query)
+                    sources[node.id] = Source(node.shown_name, partial(self._read_node, node.id), query)
             services = {service.id: service.spec.name for service in nodes.view.all(Service)}
             async for messages in merged([sources[node.id] for node in proxies], services, tail):
                 yield messages

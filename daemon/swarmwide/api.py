@@ -21,7 +21,7 @@ from api.types.remotecontainers import API_SERVICE, LOOKUP_SERVICE, ContainerLoo
 from daemon.swarmwide.endpoints import EXEC_CREATE, FORWARDED, LIST, OF_EXECS, OF_TASKS_ONLY
 from daemon.swarmwide.forward import forward
 from daemon.swarmwide.listing import list_all
-from daemon.swarmwide.nodes import Nodes, is_manager, name_of
+from daemon.swarmwide.nodes import Nodes, is_manager
 from daemon.swarmwide.server import ContainerServer, match
 from worker.engine.containers.engine import Containers
 
@@ -102,7 +102,7 @@ class SwarmWideApi:
         exact = [node for node, each in found if each.exact]
         owners = exact or [node for node, _ in found]
         if len(owners) > 1 or (owners and here.found and not exact):
-            names = [*([nodes.own_name] if here.found and not exact else []), *map(name_of, owners)]
+            names = [*([nodes.own_name] if here.found and not exact else []), *(owner.shown_name for owner in owners)]
             raise Conflict(f"{ref} matches containers on several nodes ({', '.join(names)}): use the container's ID")
         if not owners and not here.found and nodes.failures:
             missing = "No such exec instance" if is_exec else "No such container"

@@ -20,7 +20,7 @@ from api.types.remotecontainers import API_SERVICE
 from base.supervise import alongside
 from daemon.swarmwide.client import Exchange
 from daemon.swarmwide.endpoints import HIJACKING, UPLOAD
-from daemon.swarmwide.nodes import Nodes, name_of
+from daemon.swarmwide.nodes import Nodes
 
 _RETURNED: Final = ("Content-Type", PATH_STAT)
 """The response headers that a node determines."""
@@ -47,7 +47,7 @@ async def forward(request: web.Request, route: Route, nodes: Nodes, node: Node) 
                 return connection.response
             return await _respond(request, exchange)
     except (Unavailable, Forbidden) as error:
-        raise Unavailable(f"failed to reach the container on node {name_of(node)}: {error.message}") from None
+        raise Unavailable(f"failed to reach the container on node {node.shown_name}: {error.message}") from None
 
 
 def role_headers(request: web.Request) -> dict[str, str]:

@@ -14,7 +14,7 @@ from api.types.remotecontainers import API_SERVICE
 from base.clock import NS
 from daemon.swarmwide.client import Exchange
 from daemon.swarmwide.forward import role_headers, target_for
-from daemon.swarmwide.nodes import WAIT_S, Nodes, name_of
+from daemon.swarmwide.nodes import WAIT_S, Nodes
 
 NODE_LABEL: Final = "shoal.node"
 SIZES_S: Final = 60.0
@@ -48,7 +48,7 @@ async def list_all(request: web.Request, local: Handler, nodes: Nodes) -> web.St
             body = await exchange.body()
         if exchange.status != 200:
             raise Unavailable(f"it responded with {exchange.status}: {body[:300].decode(errors='replace').strip()}")
-        return _rows(body, name_of(node))
+        return _rows(body, node.shown_name)
 
     rows = _rows(own.body, nodes.own_name)
     for _, some in await nodes.ask_all(ask, SIZES_S if flag(request, "size") else WAIT_S):
@@ -81,7 +81,7 @@ def _should_run(task: Task) -> bool:
 def _last_known(task: Task, nodes: Nodes) -> Row:
     """The docker CLI shows no warnings for a list, so a task of an unreachable node carries one as its status."""
     node = nodes.view.get(Node, task.node_id)
-    name = name_of(node) if node is not None else task.node_id
+    name = node.shown_name if node is not None else task.node_id
     return {
         "Id": task.status.container_id,
         "Names": [f"/{task.name}"],

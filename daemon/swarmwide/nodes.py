@@ -29,10 +29,6 @@ WAIT_S: Final = 5.0
 _CONTAINER_ID = re.compile(r"[0-9a-f]{12,64}")
 
 
-def name_of(node: Node) -> str:
-    return (node.description.hostname if node.description is not None else "") or node.id
-
-
 def is_manager(member: SwarmMember, stream: PeerStream) -> bool:
     """A demoted manager's certificate stays valid, so the present list of managers counts too."""
     return stream.peer.role == MANAGER and stream.peer.node_id in dict(member.remote_managers())
@@ -53,7 +49,7 @@ class Nodes:
     @property
     def own_name(self) -> str:
         node = self.view.get(Node, self.own_id)
-        return name_of(node) if node is not None else self.own_id
+        return node.shown_name if node is not None else self.own_id
 
     def of_task(self, ref: str) -> Node | None:
         """The other node that has a task's container of this name or ID."""
@@ -83,7 +79,7 @@ class Nodes:
             try:
                 found.append((node, await within(limit_s, ask(node))))
             except ShoalError as error:
-                text = self.failures[node.id] = f"containers of node {name_of(node)} are missing: {error.message}"
+                text = self.failures[node.id] = f"containers of node {node.shown_name} are missing: {error.message}"
                 if node.id not in self._logged:
                     log.warning("%s", text)
                 self._logged.add(node.id)
@@ -94,7 +90,7 @@ class Nodes:
             for node in self.view.all(Node):
                 if node.id != self.own_id:
                     group.create_task(one(node), name="ask-node")
-        return sorted(found, key=lambda each: name_of(each[0]))
+        return sorted(found, key=lambda each: each[0].shown_name)
 
     async def look_up(self, lookup: ContainerLookup) -> list[tuple[Node, ContainerMatch]]:
         async def ask(node: Node) -> ContainerMatch:

@@ -62,13 +62,13 @@ class Reuse:
         ready = [address for address in addresses if len(away[address]) == len(behind[address])]
         if not ready or not all(away.values()):
             awaited = (node for each in behind.values() for node, waited_for in each if waited_for)
-            return Reserved(f"waiting for node {_name(next(awaited))} to acknowledge the removal of addresses")
+            return Reserved(f"waiting for node {next(awaited).shown_name} to acknowledge the removal of addresses")
         address = min(ready, key=lambda each: self._uses[network_id, each].freed_index)
         for _, _, node in self._nodes:
             if node.status.state is NodeState.READY and node.description and node.description.level < FILTER_LEVEL:
                 return Reserved(
-                    f"node {_name(away[address][0])} may still send to the unused ones; bring it back, remove it, or "
-                    f"upgrade node {_name(node)}"
+                    f"node {away[address][0].shown_name} may still send to the unused ones; bring it back, remove it, "
+                    f"or upgrade node {node.shown_name}"
                 )
         for node in away[address]:
             self._stale.setdefault(node.id, set()).add((network_id, address))
@@ -105,7 +105,3 @@ class Reuse:
             own = {attachment.network_id for attachment in node.attachments}
             self._networks[node.id] = own | {network_id for each in holders for network_id, _ in addresses_of(each)}
         return self._networks[node.id]
-
-
-def _name(node: Node) -> str:
-    return node.description.hostname if node.description is not None else node.id

@@ -136,12 +136,8 @@ def hindrance(service: Service, tasks: Sequence[Task], nodes: Mapping[str, Node]
         return "not all tasks of the service run as they should"
     if move.target in avoided and _best(service, own, tasks, nodes, avoided) is None:
         left_s = (avoided[move.target] - now) // NS + 1
-        return f"a task of the service failed on {_name(nodes[move.target])}: no place to move to for {left_s} s"
+        return f"a task of the service failed on {nodes[move.target].shown_name}: no place to move to for {left_s} s"
     return ""
-
-
-def _name(node: Node) -> str:
-    return node.description.hostname if node.description is not None else node.id
 
 
 def _avoided(own: Iterable[Task], now: int) -> dict[str, int]:

@@ -37,7 +37,7 @@ def _warnings(view: View) -> Iterator[tuple[str, str, list[str]]]:
         yield "network", network.spec.name, object_warnings("network", network.spec.labels)
     for node in view.all(Node):
         unused = [name for name in node.spec.labels if name.lower().startswith(NAMESPACE) and not _selects(view, name)]
-        yield "node", node.description.hostname if node.description else node.id, object_warnings("node", unused)
+        yield "node", node.shown_name, object_warnings("node", unused)
 
 
 def _selects(view: View, label: str) -> bool:

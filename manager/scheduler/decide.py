@@ -185,7 +185,7 @@ def _stays(task: Task) -> bool:
 
 def _pinned_reason(task: Task, node: Node) -> str:
     """Explains why only one node was considered."""
-    hostname = node.description.hostname if node.description is not None else node.id
+    hostname = node.shown_name
     volumes = [mount.source for mount in task.spec.container_spec.mounts if is_local_volume(mount)]
     data = f", which has its volume {', '.join(volumes)}" if volumes else ""
     label = f"{VOLUMES}={task.labels[VOLUMES]}" if VOLUMES in task.labels else BACKUP
