@@ -26,6 +26,11 @@ ROLE_HEADER: Final = "X-Shoal-Role"
 """The role of the client for whom a request is sent. It can only lower the sender's own role."""
 CLIENT_HEADER: Final = "X-Shoal-Client"
 """In a forwarded request: the percent-encoded name of that client."""
+NO_LEADER: Final = (
+    "this manager has no contact with a leader, or its disk is too slow, so it cannot check the client certificate. "
+    "Use another manager, or this host's own socket"
+)
+"""The one refusal of a client that passes by itself."""
 
 
 class VersionKey(Api, kw_only=True):

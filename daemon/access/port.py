@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from api.errors import ShoalError
 from api.server import tls
 from api.server.app import App
-from api.types.access import ACCESS_PORT, ApiClient, ClientAuthority
+from api.types.access import ACCESS_PORT, NO_LEADER, ApiClient, ClientAuthority
 from api.types.objects import Node, RootCA
 from base import pem
 from base.supervise import alongside
@@ -34,10 +34,6 @@ UNCONFIRMED_S: Final = 4.0
 sooner. With `LOOK_S`, it keeps the promise of five seconds."""
 REVOKED: Final = "the client certificate has been revoked"
 EXPIRED: Final = "the client certificate has expired"
-NO_LEADER: Final = (
-    "this manager has no contact with a leader, or its disk is too slow, so it cannot check the client certificate. "
-    "Use another manager, or this host's own socket"
-)
 
 
 class Certified(NamedTuple):

@@ -12,7 +12,7 @@ from typing import Any, Final
 import msgspec
 from aiohttp import web
 
-from api.errors import Forbidden, Internal, InvalidArgument, NotFound
+from api.errors import Forbidden, Internal, InvalidArgument, NotFound, Unavailable
 from api.server.access import masks, summary
 from api.server.access.identity import Identity, Role
 from api.server.access.limits import Account
@@ -20,7 +20,7 @@ from api.server.access.redact import redacted
 from api.server.access.routes import READERS, Json, JsonLines, Unfiltered
 from api.server.http import Route, flag
 from api.server.requestkeys import HEADERS, HIJACKED, REDACT, STREAMING, WHOLE
-from api.types.access import READER_UNIT
+from api.types.access import NO_LEADER, READER_UNIT
 
 SEND_S: Final = 30.0
 """A reader that takes longer to receive a document loses its connection."""
@@ -30,7 +30,9 @@ Work = Callable[[], Coroutine[Any, Any, web.StreamResponse]]
 
 
 async def serve(request: web.Request, route: Route, who: Identity, account: Account, work: Work) -> web.StreamResponse:
-    """`work` responds as to an administrator. Raises Forbidden, NotFound."""
+    """`work` responds as to an administrator. Raises Forbidden, NotFound, Unavailable."""
+    if who.refusal == NO_LEADER:
+        raise Unavailable(NO_LEADER)  # a deployment repeats such a request, as during any election
     if who.role is not Role.READER:
         reason = who.refusal or f"the client certificate names an unknown role; the only role is {READER_UNIT}"
         raise Forbidden(f"access denied: {reason}")

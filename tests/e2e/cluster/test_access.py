@@ -155,7 +155,8 @@ def test_a_manager_that_is_cut_off_refuses_a_revoked_client_too(lab: Lab) -> Non
         stream.communicate(timeout=PROMISED_S)
         print(f"the connection ended {time.monotonic() - began:.2f} s after the partition")
         until(lambda: access(lab, "revoke", "eve").returncode == 0, what="the revocation")
-        assert "no contact with a leader" in docker(lab, "eve-m3", "ps").stderr
+        refusal = docker(lab, "eve-m3", "ps").stderr
+        assert ("no contact with a leader" in refusal, "access denied" in refusal) == (True, False)
     finally:
         lab.heal()
     until(lambda: docker(lab, "ann-m3", "ps").returncode == 0, what="the manager's return")
