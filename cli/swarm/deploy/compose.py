@@ -217,11 +217,18 @@ class Project:
         return data
 
     def variable(self, name: str) -> str | None:
-        """From the environment or, with Compose 2.29 and later, from the `.env` file."""
+        """From the environment or from the `.env` file."""
         if name in self._environment:
             return self._environment[name]
-        lines = (line.partition("=") for line in self._run("config", "--environment").stdout.splitlines())
-        return next((value for key, _, value in lines if key == name), None)
+        if not re.fullmatch(r"[A-Za-z_][A-Za-z0-9_]*", name):
+            return None
+        # Compose before 2.29 reveals the file's variables only by interpolation.
+        labels = {"is-set": f"${{{name}+yes}}", "value": f"${{{name}-}}"}
+        text = json.dumps({"name": "variables", "services": {_EXTRA_SERVICE: {"image": "none", "labels": labels}}})
+        done = self._run("--file=-", "config", "--format=json", directory=self.directory, text=text)
+        services = {} if done.returncode else json.loads(done.stdout.replace("$$", "$")).get("services", {})
+        values = services.get(_EXTRA_SERVICE, {}).get("labels", {})
+        return str(values.get("value", "")) if values.get("is-set") else None
 
     def is_project_path(self, source: str) -> bool:
         """Whether the path is in the project's directory, or the file gives it relative to that or to `~`."""

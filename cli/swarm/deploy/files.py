@@ -73,7 +73,7 @@ class Files:
             return File(kind, DependencySpec(name=name), external=True)
         content, variable = declared.get("content"), declared.text("environment")
         if content is None and variable and (content := self._workstation.variable(variable)) is None:
-            raise declared.invalid("environment", f"the variable {variable} is not set: export it")
+            raise declared.invalid("environment", f"the variable {variable} is not set: export it, or add it to .env")
         data = (
             self._workstation.read(declared.text("file"))
             if content is None

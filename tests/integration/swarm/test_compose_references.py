@@ -67,3 +67,14 @@ def test_a_secret_of_an_included_file_is_found_by_its_name(secrets):
         "base.yaml": "services: {b: {image: nginx}}\nsecrets: {staff: {file: ./staff, name: staff-list}}",
     }
     assert secrets(files)["staff"] == "staff"
+
+
+@pytest.mark.parametrize("files", [[], ["app/compose.yaml"]])
+def test_a_variable_comes_from_the_env_file_of_the_project(programs, tmp_path, monkeypatch, files):
+    monkeypatch.setenv("PATH", f"{programs}:{os.environ['PATH']}")
+    (tmp_path / "app/below").mkdir(parents=True)
+    (tmp_path / "app/compose.yaml").write_text("services: {web: {image: nginx}}")
+    (tmp_path / "app/.env").write_text("PASSWORD='a$b \"c\"\nd=e'\nEMPTY=\n")
+    monkeypatch.chdir(tmp_path if files else tmp_path / "app/below")
+    project = Project(None, dict(os.environ), files=files)
+    assert [project.variable(name) for name in ("PASSWORD", "EMPTY", "UNSET")] == ['a$b "c"\nd=e', "", None]

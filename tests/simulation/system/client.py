@@ -204,7 +204,7 @@ def compose_program(world):
             printed = command.project.commit
         elif "build" in words:
             code = _build(world, command, words)
-        elif "--environment" not in words:
+        elif "--environment" not in words:  # release 0.3.1 asks for that
             printed = json.dumps(command.project.compose_config(world.project_directory))
         return subprocess.CompletedProcess(words, code, printed, "")
 
