@@ -32,14 +32,28 @@ def path_problems(view: View, usages: Mapping[str, NodeUsage], now: int = 0) -> 
             what = f"WireGuard does not work on node {node.shown_name}"
             yield node_problem("overlay", node, what, error, "see shoal wireguard", part="wireguard")
     for node, others in _broken({key: node for key, node in ready.items() if node.away_until <= now}, usages):
+        hint = f"check that firewalls allow UDP port {port} between these nodes, in both directions"
+        if config is None:
+            hint += _nat_hint([member for member in ready.values() if member.shown_name in (node.shown_name, *others)])
         yield node_problem(
             "overlay",
             node,
             f"Node {node.shown_name} is unreachable on overlay networks from {listed(others)}",
             "probes over VXLAN get no response, so containers on these nodes cannot reach each other",
-            f"check that firewalls allow UDP port {port} between these nodes, in both directions",
+            hint,
         )
     yield from _mtu_problems(view, ready, usages)
+
+
+def _nat_hint(nodes: Collection[Node]) -> str:
+    """Empty unless the managers see one of these workers at another address than it advertises."""
+    for node in nodes:
+        described = node.description
+        if described is None or node.manager_status is not None or described.data_path_addr:
+            continue
+        if described.advertised_host not in ("", node.status.addr):
+            return f". {node.shown_name} seems to be behind NAT, which needs shoal wireguard on"
+    return ""
 
 
 def _mtu_problems(view: View, ready: Mapping[str, Node], usages: Mapping[str, NodeUsage]) -> Iterator[Problem]:

@@ -29,6 +29,17 @@ async def test_a_broken_path_between_ready_nodes_is_reported_once(reports: dict[
     assert [problem.what for problem in path_problems(store.view(), usages)] == expected
 
 
+@pytest.mark.parametrize(("advertised", "is_named"), [("192.168.0.7", True), ("5.5.5.5", False), ("", False)])
+async def test_the_hint_names_a_worker_behind_nat(advertised: str, is_named: bool) -> None:
+    store, _ = new_store()
+    worker = replace(node("a", "5.5.5.5"), description=NodeDescription(hostname="a", advertised_host=advertised))
+    await fill(store, worker, node("b", "b"))
+    (problem,) = path_problems(
+        store.view(), {"a": NodeUsage(unreachable=["b"]), "b": NodeUsage(unreachable=["5.5.5.5"])}
+    )
+    assert ("a seems to be behind NAT, which needs shoal wireguard on" in problem.hint) == is_named
+
+
 @pytest.mark.parametrize(("mtu", "expected"), [(1330, []), (1320, ["a"]), (0, [])])
 async def test_a_path_that_is_too_narrow_for_ipv6_is_reported(mtu: int, expected: list[str]) -> None:
     store, _ = new_store()

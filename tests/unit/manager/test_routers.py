@@ -15,6 +15,7 @@ from api.server.routers import node, service, swarm, task
 from api.types.genericresource import parse
 from api.types.levels import LEVEL
 from api.types.objects import EngineDescription, NodeDescription
+from api.types.secret import DependencySpec
 from base.clock import NS
 from tests.conformance.promises import all_promises
 from tests.unit.manager.client import Client, NoLocalImages
@@ -317,3 +318,13 @@ async def test_generic_resources_are_offered_reserved_and_given(world: World) ->
     (found,) = await world.swarm.until_running("cuda", 1)
     _, _, task = await ask("GET", f"/tasks/{found.id}")
     assert (task["NodeID"], task["GenericResources"]) == (node["ID"], [one])
+
+
+async def test_a_dns_label_warns_if_this_manager_has_no_lego(world: World, monkeypatch, tmp_path) -> None:
+    monkeypatch.setenv("PATH", str(tmp_path))
+    await world.swarm.first.control().create_dependency("secret", DependencySpec(name="dns", data=b"DNS_PROVIDER=ovh"))
+    labels = {"shoal.http.host": "shop.test", "shoal.http.port": "80", "shoal.http.tls": "dns:dns"}
+    world.manager.version = "v1.44"
+    status, _, body = await world.manager("POST", "/services/create", SPEC | {"Labels": labels})
+    assert status == 201, body
+    assert any(text.startswith("label shoal.http.tls=dns:dns: lego is not installed") for text in body["Warnings"])
