@@ -51,7 +51,7 @@ ExecStartPost=sh -c 'until [ -S /run/wireguard/shoal-wg.sock ]; do sleep 0.1; do
 """In place of the kernel's WireGuard."""
 AT_BOOT = """
 [Unit]
-Wants=wireguard-go.service systemd-networkd.service ssh.service ufw.service firewalld.service keepalived.service
+Wants=wireguard-go.service systemd-networkd.service ssh.service ufw.service firewalld.service
 After=wireguard-go.service systemd-networkd.service ufw.service
 """
 """A machine in namespaces starts only Shoal's units."""
@@ -110,6 +110,8 @@ class Site:
         link = f"link add p{first} type veth peer name eth0 address 02:00:00:00:00:0{name} netns {first}"
         self._ip(link, f"link set p{first} master lan up")
         self.shell(name, f"ip address replace {ADDRESSES[name]}/24 dev eth0; ip link set eth0 up")
+        # A real host has its link before keepalived starts.
+        self.shell(name, "[ ! -e /etc/keepalived/keepalived.conf ] || systemctl restart keepalived")
 
     def shell(self, name, script):
         return self.machines[name].run(
@@ -262,14 +264,14 @@ def test_a_site_of_the_last_release_is_upgraded_and_rebooted(package, old_packag
 
 
 def test_a_floating_address_fails_no_request_while_all_nodes_reboot(package, tmp_path):
-    recipe = re.findall(r"```\n(.*?)```", (ROOT / "docs/site-address.md").read_text(), re.DOTALL)[1]
+    _, recipe, start = re.findall(r"```\n(.*?)```", (ROOT / "docs/site-address.md").read_text(), re.DOTALL)
     with contextlib.ExitStack() as stack:
         site = Site(stack, tmp_path, **dict.fromkeys(ADDRESSES, "bookworm"))
         for name, address in ADDRESSES.items():
             site.node("add", f"root@{address}", "--package", str(package), "--manager")
             site.shell(name, "apt-get install -y --no-install-recommends keepalived curl")
             site.machines[name].write("/etc/keepalived/keepalived.conf", recipe.replace("192.0.2.10", FLOATING))
-            site.shell(name, "systemctl restart keepalived")
+            site.shell(name, start)
         site.deploy()
         until(lambda: site.get(FLOATING) == "200", timeout_s=60, what="the floating address")
 

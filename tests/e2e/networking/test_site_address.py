@@ -23,7 +23,9 @@ from tests.support.waiting import until
 pytestmark = pytest.mark.timeout(600)
 NODES = ("m1", "m2", "m3")
 FLOATING = "10.99.0.200"
-LOAD_BALANCER, FLOATING_ADDRESS = re.findall(r"```\n(.*?)```", (ROOT / "docs/site-address.md").read_text(), re.DOTALL)
+LOAD_BALANCER, FLOATING_ADDRESS, _ = re.findall(
+    r"```\n(.*?)```", (ROOT / "docs/site-address.md").read_text(), re.DOTALL
+)
 
 
 def start(lab, host, *argv):
