@@ -3,33 +3,16 @@
 from __future__ import annotations
 
 import shlex
-import subprocess
 from ipaddress import IPv4Network
 
 import pytest
 
 from lab import hosts
 from lab.lab import running
-from lab.paths import VENV_BIN, program, tool_environment
+from lab.paths import program, tool_environment
 from tests.e2e.conftest import RUN
-from tests.integration.sshhost import SSHD
-from tests.support.laptop import Laptop
+from tests.support.sshlab import laptop_for
 from tests.support.waiting import until
-
-_SSHD = """
-set -e
-cd /run
-mkdir -p sshd
-{ grep -v ^sshd: /etc/passwd; echo 'sshd:x:105:65534::/run/sshd:/usr/sbin/nologin'; } >passwd
-echo 'root:*:19000:0:99999:7:::' >shadow
-mount --bind passwd /etc/passwd
-mount --bind shadow /etc/shadow
-[ ! -e /root/.bashrc ] || mount --bind /dev/null /root/.bashrc
-echo "$1" >authorized
-ssh-keygen -q -t ed25519 -N '' -f host
-exec "$0" -f /dev/null -E /run/sshd.log -h /run/host -o PidFile=/run/sshd.pid -o AuthorizedKeysFile=/run/authorized \
-    -o StrictModes=no -o "SetEnv=PATH=$2"
-"""
 
 
 @pytest.fixture
@@ -40,14 +23,7 @@ def lab():
 
 @pytest.fixture
 def laptop(lab, tmp_path):
-    made = Laptop(tmp_path, lab.host("registry").init.pid)
-    path = f"/run/bin:{VENV_BIN}:{lab.environment()['PATH']}"
-    for name in lab.state().hosts:
-        lab.provide_wireguard(name)
-        command = lab.command(name, ["unshare", "--mount", "sh", "-c", _SSHD, str(SSHD), made.public_key, path])
-        subprocess.run(command, env=tool_environment(), stdin=subprocess.DEVNULL, check=True, timeout=60)
-        until((hosts.host_run(lab.name, name) / "sshd.pid").exists, what=f"sshd on {name}")
-    return made
+    return laptop_for(lab, tmp_path)
 
 
 def test_hosts_are_added_and_removed_without_losing_data(lab, laptop):

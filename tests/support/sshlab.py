@@ -1,0 +1,38 @@
+"""A laptop that reaches the hosts of a lab over OpenSSH."""
+
+from __future__ import annotations
+
+import subprocess
+
+from lab import hosts
+from lab.paths import VENV_BIN, tool_environment
+from tests.integration.sshhost import SSHD
+from tests.support.laptop import Laptop
+from tests.support.waiting import until
+
+_SSHD = """
+set -e
+cd /run
+mkdir -p sshd
+{ grep -v ^sshd: /etc/passwd; echo 'sshd:x:105:65534::/run/sshd:/usr/sbin/nologin'; } >passwd
+echo 'root:*:19000:0:99999:7:::' >shadow
+mount --bind passwd /etc/passwd
+mount --bind shadow /etc/shadow
+[ ! -e /root/.bashrc ] || mount --bind /dev/null /root/.bashrc
+echo "$1" >authorized
+ssh-keygen -q -t ed25519 -N '' -f host
+exec "$0" -f /dev/null -E /run/sshd.log -h /run/host -o PidFile=/run/sshd.pid -o AuthorizedKeysFile=/run/authorized \
+    -o StrictModes=no -o "SetEnv=PATH=$2"
+"""
+
+
+def laptop_for(lab, directory):
+    """Starts sshd and WireGuard on each host. A test can put programs for SSH sessions into a host's /run/bin."""
+    laptop = Laptop(directory, lab.host("registry").init.pid)
+    path = f"/run/bin:{VENV_BIN}:{lab.environment()['PATH']}"
+    for name in lab.state().hosts:
+        lab.provide_wireguard(name)
+        command = lab.command(name, ["unshare", "--mount", "sh", "-c", _SSHD, str(SSHD), laptop.public_key, path])
+        subprocess.run(command, env=tool_environment(), stdin=subprocess.DEVNULL, check=True, timeout=60)
+        until((hosts.host_run(lab.name, name) / "sshd.pid").exists, what=f"sshd on {name}")
+    return laptop
