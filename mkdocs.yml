@@ -1,71 +1,109 @@
 site_name: Shoal
-theme: readthedocs
+theme:
+  name: readthedocs
+  highlightjs: false # it would be loaded from another site
+  titles_only: true
+extra_css: [site.css]
+hooks: [script/mkdocs_hooks.py]
 validation:
   anchors: warn
 not_in_nav: adr/*
 nav:
   - index.md
-  - get-started.md
-  - Guides:
-      - command-line.md
-      - deploying.md
-      - production.md
-      - nodes.md
-      - wireguard.md
+  - Start:
+      - get-started.md
       - installing.md
-      - migrating.md
-      - images.md
+      - concepts.md
+  - Ship:
+      - deploying.md
+      - command-line.md
       - https.md
-      - https-options.md
-      - site-address.md
-      - volumes.md
-      - disasters.md
+      - secrets.md
+      - schedule.md
       - availability.md
-      - draining.md
-      - service-options.md
       - canary-updates.md
       - autoscaling.md
-      - schedule.md
-      - changing-stacks.md
-      - rebalance.md
-      - monitoring.md
+      - ci.md
+  - Keep data:
+      - volumes.md
+      - disasters.md
+  - Operate:
+      - production.md
+      - nodes.md
+      - upgrading.md
+      - site-address.md
       - alerts.md
+      - monitoring.md
       - history.md
-      - swarm-wide.md
       - access.md
-      - audit.md
-      - small-hosts.md
-      - disk-space.md
-      - managers.md
-      - plugins.md
-      - lxc.md
       - troubleshooting.md
       - recovery.md
+  - Move to Shoal:
+      - from-swarm.md
+      - migrating.md
   - Reference:
-      - guarantees.md
-      - commands.md
-      - settings.md
-      - labels.md
-      - endpoints.md
-      - hosts.md
-      - tools.md
-      - unsupported.md
-      - differences.md
-      - SECURITY.md
-      - PERFORMANCE.md
+      - General:
+          - commands.md
+          - labels.md
+          - settings.md
+          - limits.md
+          - guarantees.md
+          - unsupported.md
+          - differences.md
+          - SECURITY.md
+          - PERFORMANCE.md
+      - Deployments:
+          - compose.md
+          - deployments.md
+          - client.md
+          - service-options.md
+          - schedule-rules.md
+          - images.md
+          - changing-stacks.md
+          - outages.md
+          - draining.md
+          - rebalance.md
+      - Networks and data:
+          - http-proxy.md
+          - https-options.md
+          - wireguard.md
+          - volume-rules.md
+          - site-backup.md
+      - Monitoring and access:
+          - faults.md
+          - diagnostics.md
+          - metrics.md
+          - records.md
+          - audit.md
+          - roles.md
+      - Hosts:
+          - hosts.md
+          - node-commands.md
+          - managers.md
+          - small-hosts.md
+          - disk-space.md
+          - lxc.md
+          - plugins.md
+          - swarm-wide.md
+      - Other programs:
+          - endpoints.md
+          - tools.md
+      - CHANGELOG.md
   - Contributing:
-      - ARCHITECTURE.md
-      - extending.md
-      - TESTING.md
-      - lab.md
-      - design/network.md
-      - design/failover.md
-      - design/ipv6.md
-      - design/wireguard.md
-      - design/http-proxy.md
-      - design/volumes.md
-      - design/site.md
-      - design/raft.md
-      - design/background-tasks.md
-      - releasing.md
-      - DEPENDENCIES.md
+      - Project:
+          - ARCHITECTURE.md
+          - extending.md
+          - TESTING.md
+          - lab.md
+          - releasing.md
+          - DEPENDENCIES.md
+      - Design notes:
+          - design/background-tasks.md
+          - design/failover.md
+          - design/http-proxy.md
+          - design/ipv6.md
+          - design/network.md
+          - design/raft.md
+          - design/site.md
+          - design/volumes.md
+          - design/wireguard.md

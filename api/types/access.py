@@ -1,4 +1,4 @@
-"""Roles of API clients, and the client certificates that a swarm issues (docs/access.md)."""
+"""Roles of API clients, and the client certificates that a swarm issues (docs/roles.md)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The HTTP proxy (docs/https.md): what the managers store, what they send to nodes, and what the API returns."""
+"""The HTTP proxy (docs/http-proxy.md): what the managers store and send to nodes, and what the API returns."""
 
 from __future__ import annotations
 

@@ -1,1 +1,1 @@
-"""TLS for the API: with the user's own files, and with the certificates that the swarm issues (docs/access.md)."""
+"""TLS for the API: with the user's own files, and with the certificates that the swarm issues (docs/roles.md)."""

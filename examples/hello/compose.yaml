@@ -1,7 +1,8 @@
-# shoald deploy hello
+# shoal deploy
 services:
   web:
     build: .
+    restart: always
     init: true
     ports: ["8080:80"]
     healthcheck:

@@ -1,1 +1,1 @@
-"""The client certificates that the swarm issues (docs/access.md)."""
+"""The client certificates that the swarm issues (docs/roles.md)."""

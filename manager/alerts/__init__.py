@@ -1,1 +1,1 @@
-"""Notifications about faults (docs/alerts.md)."""
+"""Notifications about faults (docs/faults.md)."""

@@ -1,1 +1,1 @@
-"""Locks and history for the deployments of stacks (docs/deploying.md). Clients do the deploying."""
+"""Locks and history for the deployments of stacks (docs/deployments.md). Clients do the deploying."""

@@ -103,7 +103,7 @@ class _Turn:
             output.say(f"{self._name}: already has {version}")
             return False
         if self._host.attempt('dpkg --compare-versions "$1" lt "$2"', version, installed).returncode == 0:
-            raise InvalidArgument(f"{version} is older than its {installed}. See docs/installing.md for downgrades")
+            raise InvalidArgument(f"{version} is older than its {installed}. See docs/upgrading.md for downgrades")
         output.note(f"{self._name}: installing {version}")
         offer.install()
         if version == installed and not offer.has_changes:

@@ -1,43 +1,140 @@
-"""The commands of docs/get-started.md, as a reader pastes them. The installation is that of the README's test."""
+"""The commands of docs/get-started.md and of README.md, as a reader pastes them into a terminal.
+
+The hosts already run the daemon. tests/hosts/test_nodes.py and tests/integration/daemon/test_readme.py install it.
+"""
 
 from __future__ import annotations
 
-import json
+import contextlib
+import os
 import re
-from pathlib import Path
+import shutil
+import subprocess
+import sys
+
+import pytest
 
 from lab.lab import running
-from lab.paths import NEWER, ROOT, newer
+from lab.paths import ROOT, VENV_BIN
 from tests.e2e.conftest import RUN
+from tests.support import alertreceiver
+from tests.support.https import OUTSIDE, Pebble
+from tests.support.sshlab import laptop_for
+
+HOSTS = ("m1", "m2", "m3")
+RECEIVER_PORT = "8025"
 
 
-def test_get_started(tmp_path: Path) -> None:
-    blocks = re.findall(r"^```sh\n(.*?)^```", (ROOT / "docs/get-started.md").read_text(), re.MULTILINE | re.DOTALL)
-    prologue = (
-        f"cd {tmp_path}; [ ! -d hello ] || cd hello; unset DOCKER_API_VERSION; PATH={newer('docker').parent}:$PATH\n"
-    )
-    prologue += f"export DOCKER_CONFIG={tmp_path}\n"
-    plugins = {"cliPluginsExtraDirs": [str(NEWER / "usr/libexec/docker/cli-plugins")]}
-    (tmp_path / "config.json").write_text(json.dumps(plugins))
-    with running(f"{RUN}-start", managers=1, workers=1, registry=False) as lab:
+def blocks(page, language):
+    return re.findall(rf"^```{language}\n(.*?)^```", (ROOT / page).read_text(), re.MULTILINE | re.DOTALL)
 
-        def paste(host: str, commands: str) -> str:
-            done = lab.run(host, "bash", "-ec", prologue + commands, timeout_s=100)
-            assert done.returncode == 0, f"{commands}\n{done.stdout}{done.stderr}"
-            return done.stdout
 
-        output = ""
-        for block in blocks:
-            output += (latest := paste("m1", block))
-            for join in re.findall(r"docker swarm join --token \S+ \S+", latest):
-                paste("w1", join)
-    for expected in (
-        "hello\n",
-        " w1 ",
-        "version 1",
-        "hello_backend.1@",
-        "Env.VERSION: changed",
-        "version 2",
-        "Node left",
-    ):
-        assert expected in output
+class Reader:
+    """Has a laptop on which the manual's host names lead to the lab, and answers every question with yes."""
+
+    def __init__(self, lab, directory, roots):
+        self.laptop = laptop_for(lab, directory)
+        names = [f"{lab.host(name).address} {name}.example.com" for name in HOSTS]
+        names += [f"{lab.host('m2').address} shop.example.com", "127.0.0.1 localhost"]
+        (directory / "hosts").write_text("\n".join(names) + "\n")
+        (directory / "roots.pem").write_text(roots)
+        (directory / "bin/shoal").symlink_to(VENV_BIN / "shoal")
+        self.laptop.environment["CURL_CA_BUNDLE"] = str(directory / "roots.pem")
+        (directory / "cwd").write_text(str(directory))
+
+    def paste(self, commands):
+        """Every command must succeed. Returns the output, and remembers the working directory."""
+        script = f'mount --bind ~/hosts /etc/hosts\ncd "$(cat ~/cwd)"\n{commands}\npwd >~/cwd\n'
+        keyboard, terminal = os.openpty()
+        try:
+            os.write(keyboard, b"y\n" * commands.count("shoal "))
+            done = subprocess.run(
+                self.laptop.command(["bash", "-ec", script]),
+                env=self.laptop.environment,
+                stdin=terminal,
+                stdout=subprocess.PIPE,
+                stderr=subprocess.STDOUT,
+                text=True,
+                timeout=500,
+            )
+        finally:
+            os.close(keyboard)
+            os.close(terminal)
+        print(commands, done.stdout, sep="\n")
+        assert done.returncode == 0, f"{commands}\n{done.stdout}"
+        return done.stdout
+
+
+@pytest.fixture
+def lab():
+    with running(f"{RUN}-start", managers=3) as made:
+        yield made
+
+
+@contextlib.contextmanager
+def outside_services(lab, directory):
+    """Yields the root of the site's certificates, and what stands in for each service that the guide names."""
+    for name in ("pebble", "bucket"):
+        (directory / name).mkdir()
+    pebble = Pebble(lab, directory / "pebble")
+    pebble.resolve("shop.example.com", "m2")
+    stand_ins = {
+        "--acme-directory https://acme-v02.api.letsencrypt.org/directory": " ".join(pebble.settings),
+        "s3:s3.example.com/my-bucket": str(directory / "bucket"),
+        "https://ntfy.sh/YOUR-SECRET-TOPIC": f"http://{lab.host(OUTSIDE).address}:{RECEIVER_PORT}/",
+    }
+    receiver = [sys.executable, alertreceiver.__file__, RECEIVER_PORT, str(directory / "alerts")]
+    # It ends with its host.
+    lab.run(OUTSIDE, "sh", "-c", 'setsid "$@" >/dev/null 2>&1 &', "-", *receiver).check_returncode()
+    try:
+        yield pebble.start(), stand_ins
+    finally:
+        pebble.stop()
+
+
+def follow_the_guide(reader, stand_ins):
+    """Returns the output of each block."""
+    commands = blocks("docs/get-started.md", "sh")
+    for written, stand_in in stand_ins.items():
+        assert written in "".join(commands)
+        commands = [block.replace(written, stand_in) for block in commands]
+    return [reader.paste(block) for block in commands]
+
+
+def follow_the_readme(reader, added):
+    """`added`: the output of the guide's first block. The README adds the same hosts, so that is not repeated."""
+    (session,) = blocks("README.md", "console")
+    shutil.copytree(ROOT / "examples", reader.laptop.directory / "clone/examples")
+    reader.paste("cd ~/clone")
+    for step in re.split(r"^\$ ", session, flags=re.MULTILINE)[1:]:
+        command, *shown = step.splitlines()
+        if command.startswith("shoal node add"):
+            assert command in blocks("docs/get-started.md", "sh")[0].splitlines()
+            output = added
+        else:
+            output = reader.paste(command)
+        for line in shown:
+            # The lab's addresses are not those of the README, and an ellipsis stands for omitted lines.
+            pattern = re.sub(r"192\\\.0\\\.2\\\.\d+", r"[\\d.]+", re.escape(line.strip()))
+            assert line.strip() == "…" or re.search(pattern, output), f"{command} does not print {line!r}"
+
+
+@pytest.mark.timeout(1200)
+def test_get_started(lab, tmp_path):
+    with outside_services(lab, tmp_path) as (roots, stand_ins):
+        reader = Reader(lab, tmp_path / "laptop", roots)
+        added, _, _, _, deployed, updated, restored, looked, _ = follow_the_guide(reader, stand_ins)
+
+    assert deployed.endswith("version 1\n")
+    assert re.findall(r"^version \d$", updated, re.MULTILINE) == ["version 2", "version 1"]
+    assert restored.rstrip().endswith("first order")
+    assert "shop_db" in looked
+    assert '"test"' in (tmp_path / "alerts").read_text()
+    assert list((tmp_path / "bucket/snapshots").iterdir())
+    assert lab.docker("m1", "service", "ls", "-q") == ""
+    for name in HOSTS:
+        assert "shop_data" not in lab.docker(name, "volume", "ls", "-q").split()
+
+    follow_the_readme(reader, added)
+    first_container = blocks("README.md", "")[0].splitlines()[-1]
+    assert lab.run("m1", "sh", "-c", first_container).stdout == "hi\n"

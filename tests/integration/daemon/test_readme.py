@@ -1,4 +1,4 @@
-"""The commands of README.md, as somebody pastes them who has nothing but a new Debian."""
+"""The README's installation, pasted on a new Debian, and a swarm that is joined by hand (docs/installing.md)."""
 
 from __future__ import annotations
 
@@ -20,6 +20,7 @@ pytestmark = [
 PASTE_S = 1200.0
 """Packages are downloaded, and installed on a busy machine."""
 SOCKET = "export DOCKER_HOST=unix:///run/shoal/shoal.sock; "
+DEPLOY = "apt install -y docker-compose docker-buildx; shoal deploy -f examples/hello/compose.yaml"
 
 
 def blocks(heading: str) -> list[str]:
@@ -42,7 +43,6 @@ def test_from_nothing_to_a_swarm_of_two_machines_and_back(tmp_path: Path) -> Non
     """One machine of each release. The second one installs Shoal as a package that it has built, and is the manager:
     only Debian 13 has Compose 2."""
     (run,) = blocks("Run it")
-    init, deploy, leave = blocks("A swarm of two machines")
     with (
         fresh.machine(tmp_path / "12", "bookworm", "fresh12") as first,
         fresh.machine(tmp_path / "13", "trixie", "fresh13") as second,
@@ -50,19 +50,18 @@ def test_from_nothing_to_a_swarm_of_two_machines_and_back(tmp_path: Path) -> Non
         fresh.connect(first, second)
         told = paste(first, run)
         assert "\nhi\n" in told
-        assert "httpd -f -h /etc" in told
         paste(second, "apt-get update; apt-get install -y curl docker-cli")
         paste(second, "script/package && apt-get install -y ./dist/shoal_*.deb")
 
-        told = paste(second, SOCKET + init)
+        told = paste(second, SOCKET + "docker swarm init")
         (join,) = re.findall(r"docker swarm join --token \S+ \S+", told)
         assert "joined a swarm as a worker" in paste(first, SOCKET + join)
-        assert "hello is deployed" in paste(second, SOCKET + deploy.replace(".venv/bin/shoald", "shoald"))
+        assert "hello is deployed" in paste(second, SOCKET + DEPLOY)
         assert "hello_web" in paste(first, SOCKET + "docker ps"), "the worker runs the manager's build"
         assert answers(first) == answers(second) == (ROOT / "examples/hello/index.html").read_text()
 
-        paste(second, SOCKET + leave.replace(".venv/bin/shoald", "shoald"))
-        paste(first, SOCKET + leave.replace("uninstall", "uninstall --purge"))
+        paste(second, SOCKET + "docker swarm leave --force; shoal uninstall")
+        paste(first, SOCKET + "docker swarm leave --force; .venv/bin/shoal uninstall --purge")
         for machine in (first, second):
             assert "shoal0" not in machine.run("ip", "link")
             assert machine.ask("sh", "-c", "ls /sys/fs/cgroup/*/shoal /sys/fs/cgroup/shoal").stdout == ""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import re
 import subprocess
 import sys
@@ -14,6 +15,14 @@ from manager.labels.validate import SERVICE_LABELS
 
 DOCS = ROOT / "docs"
 PAGES = [ROOT / "README.md", ROOT / "CHANGELOG.md", *sorted(DOCS.rglob("*.md"))]
+GUIDE_WORDS_MAX = 1000
+
+
+def menu_pages(first_group: str, end_group: str) -> list[Path]:
+    """The pages of the site's menu from one group up to another."""
+    menu = (ROOT / "mkdocs.yml").read_text()
+    part = menu[menu.index(f"  - {first_group}:") : menu.index(f"  - {end_group}:")]
+    return [DOCS / name for name in re.findall(r"- (\S+\.md)", part)]
 
 
 def prose(page: Path) -> str:
@@ -42,7 +51,7 @@ def test_links_lead_to_existing_pages_and_headings(page: Path) -> None:
 
 def test_every_page_is_in_the_index_and_in_the_navigation() -> None:
     pages = {str(page.relative_to(DOCS)) for page in DOCS.rglob("*.md") if page.parent.name != "adr"}
-    assert set(re.findall(r"- (\S+\.md)", (ROOT / "mkdocs.yml").read_text())) == pages
+    assert set(re.findall(r"- (\S+\.md)", (ROOT / "mkdocs.yml").read_text())) == pages | {"CHANGELOG.md"}
     assert set(re.findall(r"\]\((\S+?\.md)\)", prose(DOCS / "index.md"))) == pages - {"index.md"}
 
 
@@ -53,6 +62,55 @@ def test_every_service_label_is_in_the_reference() -> None:
 
 def test_the_command_reference_is_up_to_date() -> None:
     assert generated("reference") == (DOCS / "commands.md").read_text(), "its first lines say how to regenerate it"
+
+
+def test_the_page_of_limits_is_up_to_date() -> None:
+    text = subprocess.check_output([sys.executable, ROOT / "script/limits.py"], text=True)
+    assert text == (DOCS / "limits.md").read_text(), "its first lines say how to regenerate it"
+
+
+def test_only_the_upgrade_page_names_releases() -> None:
+    """Pages for contributors are exempt: they explain code that exists for old releases."""
+    numbers = re.findall(r"^## (\d\S+)", (ROOT / "CHANGELOG.md").read_text(), re.MULTILINE)
+    names = "|".join(map(re.escape, [*numbers, "d4b50dd", "a0fc947", "c63706f"]))
+    release = re.compile(rf"(?<![\d.])(?:{names})(?!\.?\d)")
+    assert release.search((DOCS / "upgrading.md").read_text())
+    for page in [ROOT / "README.md", *menu_pages("Start", "Contributing")]:
+        if page.name not in ("upgrading.md", "CHANGELOG.md"):
+            assert release.findall(page.read_text()) == [], f"{page.name}: move that to upgrading.md"
+
+
+def test_guides_are_short_and_deploy_with_shoal() -> None:
+    guides = menu_pages("Start", "Reference")
+    assert DOCS / "deploying.md" in guides
+    for page in guides:
+        code = "".join(re.findall(r"^ *```.*?^ *```", page.read_text(), re.MULTILINE | re.DOTALL))
+        assert not re.search(r"docker (stack deploy|service create)", code), page.name
+        if page.name != "upgrading.md":  # it grows with each release
+            assert len(re.findall(r"\S*\w\S*", page.read_text())) <= GUIDE_WORDS_MAX, page.name
+
+
+def test_the_manual_names_only_commands_and_flags_that_exist() -> None:
+    sections = re.findall(r"^## (shoal [^\n]+)\n(.*?)(?=^## )", (DOCS / "commands.md").read_text(), re.M | re.S)
+    flags = {name: set(re.findall(r"--[\w-]+", text)) for name, text in sections}
+    for page in [ROOT / "README.md", *menu_pages("Start", "Reference")]:
+        for line in re.findall(r"(?:^|`|^\$ )(shoal [a-z][^`#|\n]*)", page.read_text(), re.MULTILINE):
+            words = line.partition(" -- ")[0].split()
+            command, subcommand = " ".join(words[:2]), " ".join(words[:3])
+            assert command in flags, f"{page.name}: {line}"
+            used = {word for word in words if word.startswith("--")}
+            assert used <= flags[command] | flags.get(subcommand, set()), f"{page.name}: {line}"
+
+
+def test_the_site_builds_with_its_menu_and_search(tmp_path: Path) -> None:
+    command = [sys.executable, "-m", "mkdocs", "build", "--strict", "--site-dir", tmp_path]
+    done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True)
+    assert done.returncode == 0, done.stderr
+    front = (tmp_path / "index.html").read_text()
+    assert re.findall(r'class="caption-text">([^<]+)', front)[:2] == ["Start", "Ship"]
+    assert 'href="site.css"' in front
+    indexed = {entry["location"] for entry in json.loads((tmp_path / "search/search_index.json").read_text())["docs"]}
+    assert {"concepts/#glossary", "limits/", "CHANGELOG/"} <= indexed
 
 
 @pytest.mark.parametrize(
