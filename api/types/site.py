@@ -105,6 +105,8 @@ class SiteReport(Api, kw_only=True):
     services: int = 0
     unprotected: list[str] = []
     """The services with local data of which there is no backup."""
+    scheduled: list[str] = []
+    """Those of them that have the label `shoal.backup`, and wait for their first backup."""
     held: list[str] = []
     """The services that wait for the rest of a restore."""
 

@@ -25,10 +25,12 @@ SUSPENDED_CHECKS: Final = frozenset({"backup", "no-backup", "backup-check", "run
 def report(view: View) -> SiteReport:
     services, restore, backup = contents.lasting_services(view), view.site_restore(), view.site_backup()
     held = restore.held if restore is not None else []
+    unprotected = [service for service in services if _is_unprotected(service)]
     result = SiteReport(
         rehearsal=view.is_rehearsal,
         services=len(services),
-        unprotected=sorted(service.spec.name for service in services if _is_unprotected(service)),
+        unprotected=sorted(service.spec.name for service in unprotected),
+        scheduled=sorted(service.spec.name for service in unprotected if BACKUP in service.spec.labels),
         held=sorted(service.spec.name for service in services if service.id in held),
     )
     if backup is not None:

@@ -26,8 +26,10 @@ def warnings(report: SiteReport) -> Iterator[tuple[str, str]]:
         return
     if report.services and not report.repository:
         yield "the site has no backup, so the loss of its hosts would be final", "set it up with shoal site set"
-    if report.unprotected:
+    if unlabelled := [name for name in report.unprotected if name not in report.scheduled]:
+        yield f"the data of {', '.join(unlabelled)} has no backup", "add the label shoal.backup=@daily"
+    if report.scheduled:
         yield (
-            f"the data of {', '.join(report.unprotected)} has no backup",
-            "add the label shoal.backup=@daily; shoal volume backup SERVICE makes the first one now",
+            f"the data of {', '.join(report.scheduled)} has not had its first backup yet",
+            f"shoal volume backup {report.scheduled[0]} makes it now",
         )

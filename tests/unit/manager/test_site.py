@@ -21,9 +21,10 @@ from api.types.volumeidentity import Member, VolumeIdentity
 from api.types.volumepeers import Snapshot
 from api.types.volumesets import VolumeSet
 from base.clock import NS
+from cli.swarm.site import protection
 from manager.scheduler import restoring
 from manager.site import contents, data, objects, outlook, schedule, snapshots, successors
-from manager.site.report import site_problems
+from manager.site.report import report, site_problems
 from manager.site.schedule import DAY_NS, Changes, RunResult
 from manager.site.snapshots import SiteSnapshot
 from manager.site.successors import Successors
@@ -82,6 +83,14 @@ def test_a_late_backup_is_a_fault():
     assert not list(site_problems(view_of(FRESH), NOW + DAY_NS))
     (problem,) = site_problems(view_of(FRESH), NOW + DAY_NS + 3601 * NS)
     assert (problem.what, problem.severity) == ("The backup of the site is overdue", "fault")
+
+
+def test_a_service_that_has_the_label_is_not_told_to_add_it():
+    cache = named("cache", mounts=database().spec.task_template.container_spec.mounts)
+    assert list(protection.warnings(report(view_of(FRESH, database(), cache)))) == [
+        ("the data of cache has no backup", "add the label shoal.backup=@daily"),
+        ("the data of db has not had its first backup yet", "shoal volume backup db makes it now"),
+    ]
 
 
 def test_scheduled_runs_cause_no_backups_and_a_new_image_does():
