@@ -1,7 +1,7 @@
 """The health of this process's background tasks: which fail, which are stalled, and which objects they skip.
 
 `base.supervise` registers every long-lived task here. A loop marks its work with `busy`, and the work on each object
-with `isolated`. `problems` is what `docker info`, `shoald doctor`, the metrics and the managers report.
+with `isolated`. `problems` is what `docker info`, `shoal doctor`, the metrics and the managers report.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The daemon's responses to an operator's questions (`shoald debug`, `shoald ca`)."""
+"""The daemon's responses to an operator's questions (`shoal debug`, `shoal ca`)."""
 
 from __future__ import annotations
 

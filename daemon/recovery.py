@@ -1,4 +1,4 @@
-"""Lost records and unknown containers of this host, for `shoald recover` and `shoald doctor`."""
+"""Lost records and unknown containers of this host, for `shoal recover` and `shoal doctor`."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The self-test of `shoald doctor`: runs a container, which resolves its own name in a network of its own.
+"""The self-test of `shoal doctor`: runs a container, which resolves its own name in a network of its own.
 
 The daemon runs the test, so an interrupted command leaves nothing behind. All objects of a test have the label `LABEL`;
 if the daemon dies during a test, the next one removes them.

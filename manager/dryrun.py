@@ -1,4 +1,4 @@
-"""The leader's operations on a private copy of the store, to learn what they would do (`shoald plan`)."""
+"""The leader's operations on a private copy of the store, to learn what they would do (`shoal plan`)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`shoald backup` and `shoald restore`: a manager's state in an encrypted file, and a swarm begun again from it.
+"""`shoal backup` and `shoal restore`: a manager's state in an encrypted file, and a swarm begun again from it.
 
 A backup is taken from a live manager without a stop: the log is copied in a single read transaction, opened with its
 keys and checked record by record, and the file is read back before the command reports success. A restored manager is

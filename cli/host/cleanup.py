@@ -1,7 +1,7 @@
 """Removes what a daemon leaves on its host: networks, cgroups and sockets for containers that keep running, and its
 data.
 
-`shoald uninstall` removes the former after the last container's end, and the data only on request.
+`shoal uninstall` removes the former after the last container's end, and the data only on request.
 """
 
 from __future__ import annotations
@@ -51,7 +51,7 @@ def end_containers(config: Config) -> None:
         except Unreachable:
             if containers_run(config):
                 raise Conflict(
-                    "containers are running, but shoald is not: start it with shoald install, and try again"
+                    "containers are running, but shoald is not: start it with shoal install, and try again"
                 ) from None
             return
         if about.swarm.local_node_state != "inactive":

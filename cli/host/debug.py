@@ -1,4 +1,4 @@
-"""`shoald debug QUESTION [-H unix:///path]`: an operator's question to this host's daemon.
+"""`shoal debug QUESTION [-H unix:///path]`: an operator's question to this host's daemon.
 
 `network-check`: the state of the data plane of swarm networks. `network-rekey`: the same, after this host has taken
 another key for sending on encrypted networks. `rebalance`: the tasks of the swarm that would move to even out the load,

@@ -1,4 +1,4 @@
-"""`shoald install` makes the daemon a service of systemd, `shoald uninstall` takes it away again. Data stays."""
+"""`shoal install` makes the daemon a service of systemd, `shoal uninstall` takes it away again. Data stays."""
 
 from __future__ import annotations
 

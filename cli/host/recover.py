@@ -1,4 +1,4 @@
-"""`shoald recover`: lists rebuilt records and unknown containers. Changes nothing without `--remove`."""
+"""`shoal recover`: lists rebuilt records and unknown containers. Changes nothing without `--remove`."""
 
 from __future__ import annotations
 

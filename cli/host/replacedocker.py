@@ -1,4 +1,4 @@
-"""What `shoald install --replace-docker` adds to a host, and `shoald uninstall` removes: dockerd's unit names and its
+"""What `shoal install --replace-docker` adds to a host, and `shoal uninstall` removes: dockerd's unit names and its
 data directory, as symbolic links. Nothing of dockerd's is changed or removed."""
 
 from __future__ import annotations
@@ -22,8 +22,8 @@ def check() -> None:
     ours = MARKER.exists() and data.is_symlink()
     if not ours and (data.is_symlink() or data.is_mount() or not has_no_files(data)):
         raise Conflict(
-            f"cannot replace Docker: {DATA} holds dockerd's data. Import it with `shoald install` and "
-            f"`shoald import-docker` if you need it, then move it away: mv {DATA} {DATA}.old"
+            f"cannot replace Docker: {DATA} holds dockerd's data. Import it with `shoal install` and "
+            f"`shoal import-docker` if you need it, then move it away: mv {DATA} {DATA}.old"
         )
     for alias in ALIASES:
         path = UNITS / alias

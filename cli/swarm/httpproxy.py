@@ -1,4 +1,4 @@
-"""`shoald http`: the routes, certificates and settings of the swarm's HTTP proxy."""
+"""`shoal http`: the routes, certificates and settings of the swarm's HTTP proxy."""
 
 from __future__ import annotations
 

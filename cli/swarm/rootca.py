@@ -1,4 +1,4 @@
-"""`shoald ca rotate`, `shoald ca status`: a manager replaces the swarm's root certificate and key (ca/rotation.py)."""
+"""`shoal ca rotate`, `shoal ca status`: a manager replaces the swarm's root certificate and key (ca/rotation.py)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`shoald status [SERVICE]` and `shoald promote SERVICE`: the state of service labels, which the docker CLI hides."""
+"""`shoal status [SERVICE]` and `shoal promote SERVICE`: the state of service labels, which the docker CLI hides."""
 
 from __future__ import annotations
 

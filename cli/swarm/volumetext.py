@@ -1,4 +1,4 @@
-"""The output of `shoald volume`. Pure."""
+"""The output of `shoal volume`. Pure."""
 
 from __future__ import annotations
 

@@ -206,7 +206,7 @@ OPTIONS: tuple[Option, ...] = (
         "include the resource usage of each container in the metrics",
         "switch",
     ),
-    Option("ui", ("--ui",), "address:port for the web UI; get a login link with shoald open --key"),
+    Option("ui", ("--ui",), "address:port for the web UI; get a login link with shoal open --key"),
     Option("ui-read-only", ("--ui-read-only",), "make the web UI read-only", "switch"),
     Option("api-cors-header", ("--api-cors-header",), "origin from which browsers may call the API"),
     Option(
@@ -300,7 +300,7 @@ FOREIGN: tuple[Foreign, ...] = (
     Builder("builder", "only its gc section has an effect", "object"),
     Foreign("raw-logs", "logs always have full timestamps and no colors", "switch"),
     Foreign("network-control-plane-mtu", "the control plane uses TCP", "number"),
-    Foreign("network-diagnostic-port", "use shoald debug network-check", "number"),
+    Foreign("network-diagnostic-port", "use shoal debug network-check", "number"),
     Foreign("swarm-raft-heartbeat-tick", "docker swarm update sets it for the whole swarm", "number"),
     Foreign("swarm-raft-election-tick", "docker swarm update sets it for the whole swarm", "number"),
     Foreign("allow-nondistributable-artifacts", "non-distributable layers are never pushed", "list", harmless=([],)),

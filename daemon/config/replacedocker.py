@@ -11,7 +11,7 @@ from worker.engine.runtime import scopes
 
 KEY: Final = "replace-docker"
 MARKER: Final = Path("/etc/shoal/replace-docker")
-"""Written by `shoald install --replace-docker`. It is no key in a daemon.json, because installers overwrite those."""
+"""Written by `shoal install --replace-docker`. It is no key in a daemon.json, because installers overwrite those."""
 DOCKER_CONFIG_FILE: Final = Path("/etc/docker/daemon.json")
 BRIDGE: Final = "docker0"
 CGROUP_PARENT: Final = "docker"

@@ -19,8 +19,8 @@ IDLE_S = 12 * 3600.0
 SESSIONS_MAX = 1000
 
 USED_UP = (
-    "This login link has expired or was already used. Get a new one with `shoald open`, or "
-    "`shoald open --key` if the daemon serves the web UI."
+    "This login link has expired or was already used. Get a new one with `shoal open`, or "
+    "`shoal open --key` if the daemon serves the web UI."
 )
 
 

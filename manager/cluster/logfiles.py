@@ -1,4 +1,4 @@
-"""The names of a Raft log's files. Imports nothing heavy, so that `shoald doctor` can use it."""
+"""The names of a Raft log's files. Imports nothing heavy, so that `shoal doctor` can use it."""
 
 from __future__ import annotations
 

@@ -30,7 +30,7 @@ from manager.store.view import View
 
 EXPIRY_WARNING_NS: Final = 21 * 86400 * NS
 """For certificates in secrets, which the operator has to renew."""
-_SET_DIRECTORY: Final = "shoald http set --acme-directory URL --accept-terms"
+_SET_DIRECTORY: Final = "shoal http set --acme-directory URL --accept-terms"
 
 
 def swarm_report(view: View, usages: Mapping[str, NodeUsage], now: int) -> HttpReport:
@@ -202,7 +202,7 @@ def proxy_problems(view: View, usages: Mapping[str, NodeUsage]) -> Iterator[Prob
             "proxy",
             what="No node runs the HTTP proxy",
             why=f"no node meets its constraints: {', '.join(config_of(view).constraints)}",
-            hint="change a node's labels, or the constraints with shoald http set --constraint",
+            hint="change a node's labels, or the constraints with shoal http set --constraint",
         )
     for node in nodes:
         proxy = _proxy(view, node, usages.get(node.id))
@@ -266,7 +266,7 @@ def _hint(config: HttpConfig, labels: HttpLabels, host: str, error: str) -> str:
     elif not error.startswith(f"cannot reach {config.acme.directory}"):
         fix = f"the CA must reach a node at http://{host}"
     elif "certificate verify failed" in error:
-        fix = "for a private CA, give the root certificate of its server with shoald http set --acme-ca-file FILE"
+        fix = "for a private CA, give the root certificate of its server with shoal http set --acme-ca-file FILE"
     else:
         fix = "every manager must reach the CA: check its address, DNS and firewalls"
-    return f"{fix}. The order is retried; shoald http renew {host} retries it now"
+    return f"{fix}. The order is retried; shoal http renew {host} retries it now"

@@ -1,4 +1,4 @@
-"""The operator's changes of the HTTP proxy (`shoald http`). Run on the leader."""
+"""The operator's changes of the HTTP proxy (`shoal http`). Run on the leader."""
 
 from __future__ import annotations
 
@@ -59,7 +59,7 @@ class HttpSettings:
             host = operation.host.lower()
             tls = renewal.wanted(batch.view).get(host)
             if tls is None:
-                raise NotFound(f"no service has an HTTPS route for host {host!r}. shoald http lists the routes")
+                raise NotFound(f"no service has an HTTPS route for host {host!r}. shoal http lists the routes")
             if tls.startswith(SECRET):
                 raise Conflict(f"cannot renew the certificate of {host}: create a new secret, and name it in {TLS}")
             source = renewal.source_of(batch.view, config_of(batch.view), tls)

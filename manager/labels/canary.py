@@ -116,7 +116,7 @@ def after_update(service: Service, spec: ServiceSpec) -> CanaryStatus | None:
         )
     if not applies(spec):
         raise InvalidArgument(
-            f"service {spec.name} cannot get a schedule while its canary waits: run shoald promote {spec.name} or "
+            f"service {spec.name} cannot get a schedule while its canary waits: run shoal promote {spec.name} or "
             f"docker service rollback {spec.name} first"
         )
     # `docker stack deploy` drops a label that was added by hand, so only a removal by itself is deliberate.

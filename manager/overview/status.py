@@ -1,4 +1,4 @@
-"""The state of a service as `shoald status` shows it. Pure.
+"""The state of a service as `shoal status` shows it. Pure.
 
 A feature adds its section here, to `ServiceReport`, and to `SECTIONS` in `cli/swarm/status.py`.
 """

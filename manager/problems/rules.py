@@ -1,4 +1,4 @@
-"""The problems of a swarm, in short sentences: the same for the web UI, `shoald doctor` and metrics. Pure.
+"""The problems of a swarm, in short sentences: the same for the web UI, `shoal doctor` and metrics. Pure.
 
 Whatever only takes its time is no problem: a start, a download of an image, a step of an update.
 """
@@ -76,7 +76,7 @@ _LEAVES: Final = {
 
 
 class Split(msgspec.Struct, frozen=True):
-    """Signs of a second swarm with this swarm's identity, after `--force-new-cluster` or `shoald restore`."""
+    """Signs of a second swarm with this swarm's identity, after `--force-new-cluster` or `shoal restore`."""
 
     rival_addr: str = ""
     """On the manager that was forced: the leader of the old swarm."""

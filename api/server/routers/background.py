@@ -1,4 +1,4 @@
-"""The daemon's background tasks, for `shoald doctor` and for tests."""
+"""The daemon's background tasks, for `shoal doctor` and for tests."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Operators' endpoints, no part of Docker's API, for `shoald debug` and `shoald ca`."""
+"""Operators' endpoints, no part of Docker's API, for `shoal debug` and `shoal ca`."""
 
 from __future__ import annotations
 

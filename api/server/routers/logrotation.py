@@ -1,4 +1,4 @@
-"""The endpoint with which `shoald doctor` learns whether container logs are rotated."""
+"""The endpoint with which `shoal doctor` learns whether container logs are rotated."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The endpoint with which `shoald doctor` finds file systems that do not respond."""
+"""The endpoint with which `shoal doctor` finds file systems that do not respond."""
 
 from __future__ import annotations
 

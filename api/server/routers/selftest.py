@@ -1,4 +1,4 @@
-"""The endpoint with which `shoald doctor` has a container run."""
+"""The endpoint with which `shoal doctor` has a container run."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The endpoint with which `shoald doctor` finds changed settings that are not in force."""
+"""The endpoint with which `shoal doctor` finds changed settings that are not in force."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`shoald import-docker`: images, volumes, networks and containers of a dockerd on this host, taken over.
+"""`shoal import-docker`: images, volumes, networks and containers of a dockerd on this host, taken over.
 
 The source is read from its data root and never changed, whether its dockerd runs or not. Existing objects are skipped,
 so an interrupted command can be run again.

@@ -1,4 +1,4 @@
-"""`shoald doctor`: examines this host and its swarm, and names faults with their hints. Leaves nothing changed."""
+"""`shoal doctor`: examines this host and its swarm, and names faults with their hints. Leaves nothing changed."""
 
 from __future__ import annotations
 
@@ -235,4 +235,4 @@ def _silent(path: str, why: str, process: int, exec_root: Path, *, wanted: bool)
             f"{exec_root / THREADS_FILE}",
         )
     level = fault if wanted else warning
-    return level("daemon", f"cannot connect to shoald at {path}: {why}", "systemctl start shoald, or shoald install")
+    return level("daemon", f"cannot connect to shoald at {path}: {why}", "systemctl start shoald, or shoal install")

@@ -17,7 +17,7 @@ def judge(losses: Losses) -> Iterator[Finding]:
         yield warning(
             "records",
             f"{len(losses.unknown)} containers have no record ({running} running), and were not touched",
-            "list them with shoald recover, and remove them with shoald recover --remove ID",
+            "list them with shoal recover, and remove them with shoal recover --remove ID",
         )
 
 
@@ -27,7 +27,7 @@ def _rebuilt(each: Rebuilt) -> Iterator[Finding]:
         yield warning(
             "records",
             f"{what}; something may be missing, so nothing unknown is removed",
-            "check for missing containers, images and volumes, then run shoald recover --remove-all",
+            "check for missing containers, images and volumes, then run shoal recover --remove-all",
         )
     elif each.kept:
         yield ok("records", f"{what}; nothing is missing, and you can delete the old file: {each.kept}")

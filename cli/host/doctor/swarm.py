@@ -82,7 +82,7 @@ def judge(facts: SwarmFacts) -> Iterator[Finding]:
         yield warning(
             "network",
             f"this node's networks are {facts.check.network_lag} Raft entries behind the managers",
-            "run shoald debug network-check to repair them and list any failures",
+            "run shoal debug network-check to repair them and list any failures",
         )
     if facts.check is not None:
         if facts.check.wireguard_error:

@@ -1,4 +1,4 @@
-"""`shoald deploy`: from a Compose file to a running stack (docs/deployments.md).
+"""`shoal deploy`: from a Compose file to a running stack (docs/deployments.md).
 
 `compose.py` runs `docker compose`. `stack.py` translates its output into specs, with `service.py`, `container.py` and
 `mounts.py`; `document.py` reports every key that they did not read. `images.py` chooses image references. For a

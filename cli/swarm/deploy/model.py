@@ -26,7 +26,7 @@ AFTER: Final = "shoal.after"
 SCHEDULE: Final = "shoal.schedule"
 SOURCE: Final = VERSION_OF
 ONE_OFF: Final = ONE_OFF_LABEL
-"""On the temporary services of `shoald run`."""
+"""On the temporary services of `shoal run`."""
 _WITHOUT_DATA: Final = ("/dev", "/proc", "/sys", "/run", "/var/run", "/etc/localtime", "/etc/timezone")
 
 

@@ -40,7 +40,7 @@ def _decoded(spec: object) -> ServiceSpec:
 
 
 def services_of(client: Client, stack: str) -> dict[str, Deployed]:
-    """By name, without the one-off tasks of `shoald run`."""
+    """By name, without the one-off tasks of `shoal run`."""
     found = map(deployed, client.get("/services", list[ServiceView], filters={"label": [f"{STACK}={stack}"]}))
     return {each.spec.name: each for each in found if ONE_OFF not in each.spec.labels}
 

@@ -134,7 +134,7 @@ def test_a_lost_file_costs_no_container_and_no_swarm(swarms: Lab, host: str, nam
     if host == ALONE and state == "error":  # nobody else has its log
         assert name in LOG
         assert str(Path("/var/lib/shoal/swarm/raft.db")) in error
-        assert "shoald restore" in error
+        assert "shoal restore" in error
         assert containers(swarms, host) == before
         assert "already part of a swarm" in cli(swarms, host).bad("swarm", "init").err
         swarms.stop(host)

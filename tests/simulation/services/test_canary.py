@@ -108,7 +108,7 @@ def test_the_command_promotes_once(waiting: Scenario) -> None:
 
 def test_a_schedule_cannot_bypass_the_promotion(waiting: Scenario) -> None:
     labels = {"swarm.cronjob.enable": "true", "swarm.cronjob.schedule": "@daily"}
-    with pytest.raises(InvalidArgument, match="shoald promote web"):
+    with pytest.raises(InvalidArgument, match="shoal promote web"):
         waiting.update(lambda spec: replace(spec, labels=spec.labels | labels))
 
 

@@ -240,7 +240,7 @@ async def test_the_only_manager_without_its_log_says_so_and_its_tasks_run_on(nod
         info = membership.info()
         assert info.local_node_state == "error"
         assert str(path) in info.error
-        assert "shoald restore" in info.error
+        assert "shoal restore" in info.error
         with pytest.raises(Unavailable, match=r"raft\.db"):
             membership.manager()
     path.write_bytes(whole)

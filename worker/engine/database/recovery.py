@@ -125,7 +125,7 @@ def _rebuild(path: Path, copies: Mirror, position: MirrorPosition | None, reason
         f" ({detail})" if detail else "",
         kept[0] if kept else "nothing",
         " ".join(f"{table}:{number}" for table, number in sorted(found.items())) or "nothing",
-        "" if whole else " (something may be missing: nothing unknown is removed, see `shoald recover`)",
+        "" if whole else " (something may be missing: nothing unknown is removed, see `shoal recover`)",
     )
     return Recovery(
         file=str(path),

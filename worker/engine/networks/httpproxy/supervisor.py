@@ -426,7 +426,7 @@ class HttpProxy:
                     if error.errno != errno.EAFNOSUPPORT:
                         raise Internal(
                             f"cannot listen on port {port}: {os.strerror(error.errno or 0).lower()}. Stop the program "
-                            "that uses it, or choose another port with shoald http set"
+                            "that uses it, or choose another port with shoal http set"
                         ) from None
         return [each.fileno() for (_, number), each in self._sockets.items() if number == port]
 

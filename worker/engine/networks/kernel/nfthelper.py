@@ -90,7 +90,7 @@ class _Server:
     def enter(self, namespace: int) -> None:
         """Move the calling thread to a network namespace, and close the descriptor. Raises OSError."""
         try:
-            # setns() needs privileges even for the current namespace, and `shoald doctor` may run without them.
+            # setns() needs privileges even for the current namespace, and `shoal doctor` may run without them.
             current = os.path.samestat(os.fstat(namespace), os.stat("/proc/thread-self/ns/net"))
             if not current:
                 check(libc.setns(namespace, _CLONE_NEWNET))
