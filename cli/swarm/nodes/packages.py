@@ -18,7 +18,6 @@ import zstandard
 from api.errors import InvalidArgument, Upstream
 from cli import output
 from cli.swarm.nodes.host import Host
-from daemon.source import archive, is_complete, package_version
 
 LOG: Final = "/var/log/shoal-install.log"
 BUILD_MB: Final = 1024
@@ -148,10 +147,17 @@ def _control_fields(path: Path) -> dict[str, str]:
     return dict(re.findall(r"^(\S+): *(.*)$", text, re.MULTILINE))
 
 
+def _own_version() -> str:
+    # Imported late, as in cli.main: importing a command for a swarm loads no part of `daemon`.
+    from daemon.source import package_version
+
+    return package_version()
+
+
 def describe(file: PackageFile | None, host_name: str, architecture: str) -> str:
     """What a host will get, for a plan. `architecture`: as dpkg or uname names it. Raises InvalidArgument."""
     if file is None:
-        return f"Shoal {package_version()} (or the version in its apt sources, if they have one)"
+        return f"Shoal {_own_version()} (or the version in its apt sources, if they have one)"
     needed = _ARCHITECTURES.get(architecture, architecture)
     if needed and file.architecture != needed:
         raise InvalidArgument(
@@ -167,7 +173,7 @@ class Offer:
     def __init__(self, host: Host, file: PackageFile | None) -> None:
         self._host, self._file = host, file
         self._in_apt = "" if file else host.run(_CANDIDATE, what="update apt's lists").strip()
-        self.version = file.version if file else self._in_apt or package_version()
+        self.version = file.version if file else self._in_apt or _own_version()
         self.has_changes = file is None and not self._in_apt and self.version.endswith(".dirty")
         """The client's clone has uncommitted changes, so an installed package of the same version may differ."""
 
@@ -182,6 +188,8 @@ class Offer:
         self._host.run(_INSTALL, *options, "shoal" if self._in_apt else _FILE, what=f"install Shoal (see {LOG})")
 
     def _build(self) -> None:
+        from daemon.source import archive, is_complete
+
         if not is_complete():
             raise InvalidArgument("this installation of shoal lacks parts of its source: pass --package FILE")
         output.note(f"  building the package on {self._host.name}, which can take a few minutes")
