@@ -86,10 +86,12 @@ def clear_host(config: Config) -> None:
         asyncio.run(firewalld.remove())
     except Internal as error:
         sys.stderr.write(f"warning: {error.message}\n")
-    parents = [DEFAULT_CGROUP_PARENT, CGROUP_PARENT] if config.containers.replace_docker else [DEFAULT_CGROUP_PARENT]
     for top in (CGROUPS, *CGROUPS.glob("*/")):
+        parents = [top / DEFAULT_CGROUP_PARENT]
+        if config.containers.replace_docker:
+            parents.append(top / CGROUP_PARENT)
         for parent in parents:
-            for path, _, _ in os.walk(top / parent, topdown=False):
+            for path, _, _ in os.walk(parent, topdown=False):
                 with suppress(OSError):  # another daemon uses it
                     os.rmdir(path)
     _empty(config.exec_root, NOTES)
