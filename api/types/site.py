@@ -16,6 +16,11 @@ SITE_ID: Final = "site"
 KEY_LENGTH_MIN: Final = 32
 DEFAULT_KEEP: Final = "last=10,daily=14,weekly=8"
 KEEP_ALL: Final = "all"
+RESTORE: Final = "restore"
+PRESENT: Final = "present"
+NO_BACKUP: Final = "no backup"
+FAILED: Final = "failed"
+"""The states of a `DataPlan`."""
 
 
 class SiteSettings(Record, frozen=True, kw_only=True):
@@ -67,6 +72,8 @@ class SiteRestore(Record, frozen=True, kw_only=True):
     id: str = SITE_ID
     meta: Meta = Meta()
     snapshot: str
+    newest_seen: int = 0
+    """The time of the old swarm's newest snapshot of any kind when the restore began."""
     successors: dict[str, str] = {}
     """By the ID of each node of the old swarm, the node that takes its place."""
     imported: bool = False
@@ -143,7 +150,6 @@ class DataPlan(Api, kw_only=True):
     services: list[str]
     node: str
     state: str
-    """`restore`, `present`, `no backup` or `failed`."""
     snapshot: str = ""
     time: str = ""
     message: str = ""

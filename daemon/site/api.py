@@ -28,7 +28,7 @@ from daemon.volumes.api import VolumeApi
 from manager import operations as ops
 from manager.manager import Manager
 from manager.site.mutations import refuse_in_rehearsal
-from manager.site.report import report
+from manager.site.report import report, time_text
 from manager.volumes.backups import stored_repository
 
 CREDENTIALS_BYTES_MAX = 100_000
@@ -89,8 +89,26 @@ class SiteApi:
     async def back_up(self, *, check: bool) -> None:
         await self._execute(ops.RequestSiteBackup(check=check))
 
-    async def take_over(self) -> None:
+    async def take_over(self, *, force: bool = False) -> None:
+        if not force:
+            await self._refuse_outdated_copy()
         await self._execute(ops.TakeOverSite())
+
+    async def _refuse_outdated_copy(self) -> None:
+        """After a take-over, this swarm's backups are the site's newest. They must not hide later data."""
+        view = await self._manager.current_view()
+        restore, backup = view.site_restore(), view.site_backup()
+        if restore is None or not restore.rehearsal or backup is None or not backup.ancestors:
+            return
+        settings = backup.settings
+        source = Repository(location=settings.location, credentials=settings.credentials, read_only=True)
+        newest = await SiteRepository(source, self._host.cache).newest_time(backup.ancestors[0])
+        if newest > restore.newest_seen:
+            raise Conflict(
+                f"this swarm stays a rehearsal: the site has made backups since this copy was restored, the last at "
+                f"{time_text(newest)[:19]}Z. It may still run. To get its newest data, restore into a new swarm. To "
+                "go on with this copy's data, run shoal site take-over --force"
+            )
 
     async def snapshots(self, body: SiteSource) -> list[SiteSnapshotView]:
         stored = (await self._manager.current_view()).site_backup()

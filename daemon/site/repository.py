@@ -36,6 +36,11 @@ class SiteRepository(Restic):
         data = await self._run(["snapshots", "--json", "--no-lock", f"--tag={TAG}"])
         return sorted(map(_described, decoded_output(data, list[ListedSnapshot])), key=lambda snapshot: snapshot.time)
 
+    async def newest_time(self, owner: str) -> int:
+        """Of that swarm's snapshots, of the site or of a volume; 0 without any."""
+        data = await self._run(["snapshots", "--json", "--no-lock", f"--tag=owner={owner}"])
+        return max((parse_time(listed.time) for listed in decoded_output(data, list[ListedSnapshot])), default=0)
+
     async def sealed_state(self, snapshot: str) -> bytes:
         """Past restic's cache, so that a check reads the storage."""
         return await self._run(["dump", "--quiet", "--no-lock", "--no-cache", "--", snapshot, f"/{STATE}"])

@@ -146,9 +146,13 @@ class Restore:
     async def _import_state(self) -> None:
         manager = self._manager
         if manager.store.view().site_restore() is None:
+            newest = await SiteRepository(self._source, self._host.cache).newest_time(self._cluster.id)
             held = [service.id for service in contents.restored_services(self._old)]
+            restore = SiteRestore(
+                snapshot=self._snapshot.id, newest_seen=newest, successors=self._successors.ids, held=held
+            )
             operation = ops.BeginSiteRestore(
-                restore=SiteRestore(snapshot=self._snapshot.id, successors=self._successors.ids, held=held),
+                restore=restore,
                 backup=SiteBackup(
                     settings=self._settings,
                     ancestors=self._owners,

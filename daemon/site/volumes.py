@@ -10,7 +10,7 @@ from typing import Final
 
 from api.errors import Conflict, ShoalError
 from api.types.objects import Service
-from api.types.site import DataPlan
+from api.types.site import FAILED, NO_BACKUP, PRESENT, RESTORE, DataPlan
 from api.types.volumeorders import Repository
 from api.types.volumepeers import Snapshot
 from api.types.volumesets import Member, VolumeSet
@@ -28,10 +28,6 @@ from manager.volumes.backups import repository_of
 from manager.volumes.membership import node_name
 from manager.volumes.targets import serving_nodes
 
-RESTORE: Final = "restore"
-PRESENT: Final = "present"
-NO_BACKUP: Final = "no backup"
-FAILED: Final = "failed"
 POLL_S: Final = 0.1
 TRANSFER_S: Final = 300.0
 """The last step of a restore only renames volumes, but it waits without end for a node that is down."""
@@ -94,7 +90,7 @@ class SiteVolumes:
             elif (item.node_id, item.place.name) in found:
                 item.state = PRESENT
             elif item.place.is_directory:
-                item.message = self._hint_for_directory(item, new)
+                self._explain_directory(item, new)
 
     async def _snapshots(self, names: set[str]) -> tuple[dict[str, list[Snapshot]], dict[str, str]]:
         """By service name: the snapshots in its repository, or why that cannot be read."""
@@ -150,18 +146,22 @@ class SiteVolumes:
             found |= {(row.node_id, row.name) for row in rows}
         return found
 
-    def _hint_for_directory(self, item: Item, new: View) -> str:
+    def _explain_directory(self, item: Item, new: View) -> None:
         node = node_name(new, item.node_id)
+        item.message = f"copy it to {node}"
         for member in item.members:
             service = self._old.service_named(member.service)
-            binds = bind_sources(service, member.slot) if service is not None else {}
-            for name, path in binds.items():
+            slot = service.slots.get(member.slot) if service is not None else None
+            if service is None or slot is None or slot.backup is None or not slot.backup.snapshot:
+                continue
+            for name, path in bind_sources(service, member.slot).items():
                 if path.rstrip("/") == item.place.name:
                     command = (
                         f"shoal volume restore {member.service} --slot {member.slot} --volume {name} --node {node}"
                     )
-                    return f"{command} puts its files into a volume. Copy them to this path"
-        return f"copy it to {node}"
+                    # It has a backup, so --allow-empty-volumes for another service must not start this one empty.
+                    item.state = FAILED
+                    item.message = f"{command} puts its files into a volume. Copy them to this path"
 
     # --- the restores ---------------------------------------------------------------------------------------------
 

@@ -6,10 +6,10 @@ import hashlib
 
 from msgspec.structs import replace
 
-from api.types.alerts import AlertReceiver
+from api.types.alerts import AlertReceiver, AlertSettings
 from api.types.httpproxy import HttpCertificate, HttpConfig
-from api.types.objects import Node, Service, SlotStatus, SwarmNetwork, TaskState
-from api.types.stacks import ONE_OFF_LABEL, STACK_LABEL
+from api.types.objects import Meta, Node, Service, SlotStatus, SwarmNetwork, TaskState
+from api.types.stacks import ONE_OFF_LABEL, STACK_LABEL, StackRevision
 from api.types.swarm import ServiceMode, ServiceSpec
 from api.types.volumelocations import DataLocation
 from api.types.volumesets import VolumeSet
@@ -101,6 +101,8 @@ def digest(view: View) -> str:
         [(certificate.id, certificate.pem) for certificate in view.all(HttpCertificate)],
         [config.meta.version for config in view.all(HttpConfig)],
         [(receiver.id, receiver.destination) for receiver in view.all(AlertReceiver)],
+        [replace(settings, meta=Meta(), heartbeat_error="") for settings in view.all(AlertSettings)],
+        [revision.id for revision in view.all(StackRevision)],
     )
     return hashlib.sha256(encode(parts)).hexdigest()
 

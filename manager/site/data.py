@@ -13,6 +13,7 @@ from api.types.objects import Node, Service, TaskState
 from api.types.volumepeers import Snapshot
 from api.types.volumesets import Member, VolumeSet
 from api.wire import templates
+from manager.labels.locations import location_of
 from manager.labels.volumelabels import volume_names
 from manager.site import contents
 from manager.store.view import View
@@ -37,15 +38,15 @@ class Source(NamedTuple):
 
 
 def places(old: View) -> dict[Place, list[Member]]:
-    """Each with the slots that mount it, also read-only. The data of a global service belongs to its host."""
+    """Each with the slots that mount it, also read-only. The tasks of a global service have the slot 0."""
     found: dict[Place, list[Member]] = {}
     for service in contents.restored_services(old):
-        if service.spec.mode.on_each_node:
-            continue
         template = contents.proven_spec(old, service).task_template
-        mounts = [replace(mount, read_only=False) for mount in template.container_spec.mounts]
+        mounts = template.container_spec.mounts
+        if not service.spec.mode.on_each_node:  # what a global service only reads belongs to its host
+            mounts = [replace(mount, read_only=False) for mount in mounts]
         directories = [place_of(mount) for mount in written_directories(mounts) if mount.source.startswith("/")]
-        for number, node_id in _nodes_of_slots(old, service).items():
+        for number, node_id in _nodes_of_slots(old, service, has_directories=bool(directories)):
             known = templates.names(service_name=service.spec.name, labels=service.spec.labels, slot=number)
             paths = [templates.expand(path, known, "bind mount") for path in directories]
             for name in dict.fromkeys([*volume_names(service, number, template), *paths]):
@@ -53,12 +54,19 @@ def places(old: View) -> dict[Place, list[Member]]:
     return found
 
 
-def _nodes_of_slots(old: View, service: Service) -> dict[int, str]:
-    """A service with only directories records no homes, so its tasks have to tell."""
-    if service.slots:
-        return {number: slot.home for number, slot in contents.kept_slots(service).items()}
+def _nodes_of_slots(old: View, service: Service, *, has_directories: bool) -> list[tuple[int, str]]:
+    """A global service, or one with only directories, records no homes, so its tasks have to tell."""
+    if homes := [(number, slot.home) for number, slot in contents.kept_slots(service).items()]:
+        return homes
     tasks = sorted(old.tasks_of_service(service.id), key=lambda task: task.meta.created_at)
-    return {task.slot: task.node_id for task in tasks if task.status.ran_at and task.desired_state < TaskState.REMOVE}
+    ran = [task for task in tasks if task.status.ran_at and task.desired_state < TaskState.REMOVE]
+    if service.spec.mode.on_each_node:
+        return sorted({(0, task.node_id) for task in ran if old.get(Node, task.node_id) is not None})
+    if ran or not has_directories:
+        return list({task.slot: task.node_id for task in ran}.items())
+    # At scale 0, or before its first start, no task tells. Its directories may have files all the same.
+    location = location_of(old, service.spec.labels)
+    return [(1, location.node_id if location is not None else "")]
 
 
 def source_of(

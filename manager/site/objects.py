@@ -155,6 +155,9 @@ def _service_notes(old: View, successors: Successors) -> Iterator[str]:
             continue
         if contents.has_finished(old, service):
             yield f"{name} runs again, because another service waits for it"
+        left_out = service.slots.keys() - contents.kept_slots(service).keys()
+        for number in sorted(number for number in left_out if service.slots[number].home):
+            yield f"the data of {name}.{number}, which was scaled away, is not restored: that replica would start empty"
         if spec != service.spec:
             yield f"{name} gets the spec from before its unfinished update or canary"
         placement = successors.spec(spec).task_template.placement

@@ -6,12 +6,13 @@ from collections.abc import Iterator
 from typing import Final
 
 from api.types.mountsharing import writable_local_volumes, written_directories
-from api.types.objects import Service
+from api.types.objects import Service, SlotStatus
 from api.types.overview import Problem
 from api.types.site import SiteReport
 from base.clock import NS, rfc3339nano
 from manager.controlapi.pendingreasons import span
 from manager.labels.definitions import BACKUP
+from manager.labels.volumelabels import volume_names
 from manager.site import contents
 from manager.site.schedule import DAY_NS
 from manager.spec.checks import as_warning, swarm_problem
@@ -51,9 +52,16 @@ def _is_unprotected(service: Service) -> bool:
     if service.spec.mode.on_each_node or service.spec.mode.is_job:
         return False
     if BACKUP in service.spec.labels:
-        return any(slot.backup is None or not slot.backup.snapshot for slot in contents.kept_slots(service).values())
+        return any(_lacks_snapshot(service, number, slot) for number, slot in contents.kept_slots(service).items())
     mounts = service.spec.task_template.container_spec.mounts
     return bool(writable_local_volumes(mounts) or written_directories(mounts))
+
+
+def _lacks_snapshot(service: Service, number: int, slot: SlotStatus) -> bool:
+    """Also of a volume that was added after the last backup. Earlier releases did not record the volumes."""
+    if slot.backup is None or not slot.backup.snapshot:
+        return True
+    return bool(slot.backup.volumes) and not set(volume_names(service, number)) <= set(slot.backup.volumes)
 
 
 def site_problems(view: View, now: int) -> Iterator[Problem]:

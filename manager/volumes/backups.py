@@ -82,7 +82,10 @@ def planned(view: View, service: Service, now: int, new_id: Callable[[], str]) -
         if policy is None:
             slots[number] = replace(slot, backup=None)
         elif slot.home and (not slot.removed_at or (slot.backup is not None and slot.backup.run_id)):
-            status = _located(slot.backup or BackupStatus(since=now, started_at=now), _location(view, policy))
+            status = slot.backup or BackupStatus(since=now, started_at=now)
+            if not policy.repository and (site := view.site_backup()) is not None:
+                status = _following_site(status, site)
+            status = _located(status, _location(view, policy))
             due = policy.schedule.next(status.started_at)
             if status.error:
                 due = min(due, status.failed_at + RETRY_NS)
@@ -96,6 +99,13 @@ def planned(view: View, service: Service, now: int, new_id: Callable[[], str]) -
             slots[number] = replace(slot, backup=status if policy.check else replace(status, check_error=""))
             wakes.append(now + TASK_WAIT_NS if status.run_id else min(due, check_due or due))
     return (service if slots == service.slots else replace(service, slots=slots)), min(wakes, default=None)
+
+
+def _following_site(status: BackupStatus, site: SiteBackup) -> BackupStatus:
+    """A new repository of the site has none of the snapshots, even at the same location. A backup is due at once."""
+    if status.run_id or not status.snapshot or status.repository_id in ("", site.settings.repository_id):
+        return status
+    return replace(status, repository_id="", snapshot="", taken_at=0, started_at=0, checked_at=0, check_error="")
 
 
 def _located(status: BackupStatus, location: str) -> BackupStatus:

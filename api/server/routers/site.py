@@ -24,7 +24,7 @@ class SiteBackend(Protocol):
 
     async def restore(self, body: SiteRestoreBody) -> SiteRestoreView: ...
 
-    async def take_over(self) -> None: ...
+    async def take_over(self, *, force: bool) -> None: ...
 
 
 def routes(backend: Callable[[], Awaitable[SiteBackend]]) -> list[Route]:
@@ -52,7 +52,7 @@ def routes(backend: Callable[[], Awaitable[SiteBackend]]) -> list[Route]:
         return reply(request, await (await backend()).restore(await read_json(request, SiteRestoreBody)))
 
     async def take_over(request: web.Request) -> web.StreamResponse:
-        await (await backend()).take_over()
+        await (await backend()).take_over(force=flag(request, "force"))
         return empty()
 
     return [

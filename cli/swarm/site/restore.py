@@ -10,7 +10,8 @@ from typing import Final
 from api.client.client import Client
 from api.errors import Conflict, InvalidArgument
 from api.types.servicestatus import ServiceReport
-from api.types.site import DataPlan, SiteRestoreBody, SiteRestoreView
+from api.types.site import NO_BACKUP, PRESENT, RESTORE, DataPlan, SiteRestoreBody, SiteRestoreView
+from api.types.swarm_views import TaskView
 from cli import output
 from cli.progress import waiting
 from cli.swarm.deploy.retry import retried
@@ -20,6 +21,8 @@ from cli.swarm.site.files import content_of
 from cli.swarm.volumetext import age
 
 POLL_S: Final = 0.3
+STEADY_S: Final = 5.0
+"""The same tasks must run for this long, as in an update."""
 _TAKEN_OVER: Final = (
     "this swarm is now the site: it makes backups, sends alerts, renews certificates and runs schedules"
 )
@@ -50,10 +53,11 @@ def restore(client: Client, given: argparse.Namespace) -> str:
         with waiting("restoring the state, the builds and the volumes"), client.timeout(None):
             result = client.post("/swarm/site/restore", SiteRestoreView, body)
         for row in result.data:
-            if row.snapshot and row.state == "present":
+            if row.snapshot and row.state == PRESENT:
                 output.say(f"restored {row.name} on {row.node}")
         if given.take_over:
-            client.request("POST", "/swarm/site/take-over")
+            with client.timeout(None):
+                client.request("POST", "/swarm/site/take-over")
         is_rehearsal = report_of(client).rehearsal
         names = [name for name in result.starting if not (is_rehearsal and name in result.suspended)]
         with waiting("starting the services"):
@@ -75,7 +79,8 @@ def take_over(client: Client, given: argparse.Namespace) -> str:
             "write backups to the site's repositories, send alerts, and order certificates",
         ]
         confirm(steps, given)
-    client.request("POST", "/swarm/site/take-over")
+    with client.timeout(None):
+        client.request("POST", "/swarm/site/take-over", force=int(given.force))
     return _TAKEN_OVER
 
 
@@ -105,29 +110,44 @@ def _plan_lines(plan: SiteRestoreView, given: argparse.Namespace, now: int) -> I
         yield "declare this swarm to be the site"
     elif given.rehearsal:
         yield from (f"{name} will not start: {reason}" for name, reason in sorted(plan.suspended.items()))
+        for row in plan.data:
+            if row.state == PRESENT and row.name.startswith("/"):
+                yield f"note: if {row.name} is on shared storage, this copy changes the site's own files"
         yield "keep this swarm a rehearsal"
 
 
 def _data_line(row: DataPlan, now: int, *, allow_empty: bool) -> str:
     name = f"{'directory' if row.name.startswith('/') else 'volume'} {row.name} of {', '.join(row.services)}"
-    if row.state == "restore":
+    if row.state == RESTORE:
         return f"restore {name} on {row.node} from snapshot {row.snapshot}, {age(row.time, now)} old"
-    if row.state == "present":
+    if row.state == PRESENT:
         return f"use {name} as it is on {row.node}"
-    if row.state == "no backup" and allow_empty:
+    if row.state == NO_BACKUP and allow_empty:
         return f"start without the files of {name} on {row.node}"
     return f"cannot restore {name}: {row.message or 'it has no backup'}"
 
 
 def _await_services(client: Client, names: Sequence[str], timeout_s: float) -> dict[str, str]:
     """By name, why a service does not run. One that keeps failing is not awaited until the time limit."""
-    deadline = time.monotonic() + timeout_s
+    deadline, steady_since = time.monotonic() + timeout_s, time.monotonic()
+    known: set[str] = set()
     while True:
         reports = retried(lambda: client.get("/swarm/status", list[ServiceReport]))
-        late = [report for report in reports if report.name in names and report.running_tasks < report.desired_tasks]
-        if all(map(_keeps_failing, late)) or time.monotonic() > deadline:
+        awaited = [report for report in reports if report.name in names]
+        late = [report for report in awaited if report.running_tasks < report.desired_tasks or _keeps_failing(report)]
+        # A database without a health check may start, and then exit because of the restored data.
+        running = _running_tasks(client, {report.id for report in awaited if not _keeps_failing(report)})
+        if running != known:
+            known, steady_since = running, time.monotonic()
+        is_steady = time.monotonic() - steady_since >= STEADY_S
+        if (is_steady and all(map(_keeps_failing, late))) or time.monotonic() > deadline:
             return {report.name: _reason(report) for report in late}
         time.sleep(POLL_S)
+
+
+def _running_tasks(client: Client, service_ids: set[str]) -> set[str]:
+    tasks = retried(lambda: client.get("/tasks", list[TaskView], filters={"desired-state": ["running"]}))
+    return {task.id for task in tasks if task.service_id in service_ids and task.status.state == "running"}
 
 
 def _keeps_failing(report: ServiceReport) -> bool:

@@ -11,10 +11,10 @@ from msgspec.structs import replace
 
 from api.errors import Conflict, Forbidden, InvalidArgument, NotSupported, Unavailable, Upstream
 from api.types.alerts import ReceiverBody, SettingsBody
-from api.types.objects import NodeState, Service, TaskState
+from api.types.objects import BackupStatus, NodeState, Service, TaskState
 from api.types.secret import DependencySpec
 from api.types.site import SiteRestoreBody, SiteSettingsBody, SiteSource
-from api.types.swarm import Mount, PinnedImage
+from api.types.swarm import GlobalService, Mount, PinnedImage, RestartPolicy, ServiceMode
 from base.supervise import alongside
 from daemon.site import restore as restore_module
 from daemon.site.api import SiteApi
@@ -24,7 +24,7 @@ from daemon.site.repository import SiteRepository
 from daemon.volumes.api import VolumeApi
 from manager import operations as ops
 from manager.site.report import site_problems
-from manager.volumes.backups import repository_of
+from manager.volumes.backups import planned, repository_of
 from tests.integration.volumes.copies import node_in, volume
 from tests.integration.volumes.test_backups import location, order, plain_restic, template
 from tests.unit.manager.swarm import CLOCK, Swarm, service_spec
@@ -326,3 +326,58 @@ async def test_a_rehearsal_sends_and_writes_nothing_until_it_takes_over(sites, l
     await new.swarm.until(lambda: {name for name, _, _ in hook.requests} == {"chat", "beat"})
     report = await new.backed_up()
     assert (await (await sites("third")).restore(location, dry_run=True)).snapshot.id == report.snapshot
+
+
+async def test_a_copy_does_not_take_over_from_a_site_with_newer_backups(sites, location):
+    old, new = await sites("old"), await sites("new")
+    await old.set(location)
+    await new.restore(location)
+    ((await volume(old.node)) / "file").write_text("later rows")
+    await old.node.backups.run(order(location, name="db.1", owner=old.store.view().cluster().id))
+    with pytest.raises(Conflict, match="has made backups since"):
+        await new.api().take_over()
+    assert (await new.api().report()).rehearsal
+    await new.api().take_over(force=True)
+    assert not (await new.api().report()).rehearsal
+
+
+async def test_a_global_service_and_one_at_scale_0_wait_for_their_data(sites, location):
+    old, new = await sites("old"), await sites("new")
+    database = service_spec("pg", mounts=[Mount(type="volume", source="pgdata", target="/data")])
+    await old.control.create_service(replace(database, mode=ServiceMode(global_=GlobalService())))
+    await old.swarm.until_running("pg", 1)
+    uploads = Mount(type="bind", source="/srv/no-such-uploads", target="/uploads")
+    await old.control.create_service(service_spec("files", 0, mounts=[uploads]))
+    await old.set(location)
+    blocked = (await new.restore(location)).blocked
+    assert ("pgdata" in blocked["pg"], uploads.source in blocked["files"]) == (True, True)
+    assert "shoal site restore" in await new.waits("pg")
+
+
+async def test_a_rehearsal_does_not_run_a_new_scheduled_service(sites, location):
+    old, new = await sites("old"), await sites("new")
+    await old.set(location)
+    await new.restore(location)
+    spec = service_spec("mailing")
+    once = replace(spec.task_template, restart_policy=RestartPolicy(condition="none"))
+    await new.control.create_service(replace(spec, labels={"shoal.schedule": "0 3 * * *"}, task_template=once))
+    await new.control.create_service(service_spec("later"))
+    await new.swarm.until_running("later", 1)
+    assert await new.control.list_tasks({"service": ["mailing"]}) == []
+
+
+async def test_volumes_are_backed_up_again_when_the_repository_is_replaced(sites, location):
+    site = await sites("site")
+    await site.set(location)
+    await site.add_database(labels={"shoal.backup": "@yearly"})
+    view, now = site.store.view(), CLOCK.now_ns()
+    service, repository_id = view.service_named("db"), view.site_backup().settings.repository_id
+
+    def planned_with(known_id):
+        status = BackupStatus(started_at=now, snapshot="1234", repository=str(location), repository_id=known_id)
+        slots = {1: replace(service.slots[1], backup=status)}
+        return planned(view, replace(service, slots=slots), now, lambda: "run")[0].slots[1].backup
+
+    assert (planned_with(repository_id).snapshot, planned_with(repository_id).started_at) == ("1234", now)
+    lost = planned_with("of the lost repository")
+    assert (lost.snapshot, lost.run_id) == ("", "run")
