@@ -77,6 +77,8 @@ def archive(root: Path = ROOT) -> bytes:
 
 
 def _files(root: Path) -> Iterator[Path]:
+    """Of a clone, only what git tracks: a key or a link that the user has left in it must not reach the hosts."""
+    tracked = set(git(root, "ls-files", "-z").split("\0")) - {""} if (root / ".git").exists() else set()
     for name in (*CODE, *PACKAGING):
         if not (root / name).is_dir():
             yield Path(name)
@@ -84,7 +86,8 @@ def _files(root: Path) -> Iterator[Path]:
         for found in sorted((root / name).rglob("*")):
             path = found.relative_to(root)
             is_hidden = any(part.startswith(".") or part == "__pycache__" for part in path.parts)
-            if found.is_file() and not is_hidden:
+            is_untracked = bool(tracked) and path.as_posix() not in tracked
+            if found.is_file() and not (is_hidden or is_untracked or found.is_symlink()):
                 yield path
 
 

@@ -8,8 +8,6 @@ import sys
 import tarfile
 import zipfile
 
-import pytest
-
 from daemon import source
 from lab.paths import ROOT
 
@@ -27,7 +25,6 @@ def unpack(archive, directory):
     subprocess.run(["tar", "-xz", "-C", directory], input=archive, check=True)
 
 
-@pytest.mark.timeout(300)
 def test_a_wheel_from_a_source_distribution_has_the_source_of_the_clone(tmp_path):
     archive = source.archive()
     expected = files(archive)
@@ -47,3 +44,13 @@ def test_a_wheel_from_a_source_distribution_has_the_source_of_the_clone(tmp_path
     assert source.is_complete(tmp_path / "installed")
     assert files(source.archive(tmp_path / "installed")) == expected
     assert source.package_version(tmp_path / "installed") == source.package_version(tmp_path)
+
+
+def test_untracked_files_and_links_of_a_clone_stay_on_the_laptop(tmp_path):
+    unpack(source.archive(), tmp_path)
+    subprocess.run("git init -q && git add .", shell=True, cwd=tmp_path, check=True)
+    expected = files(source.archive(tmp_path)).keys()
+    (tmp_path / "ca/key.pem").write_text("private")
+    (tmp_path / "docs/link.txt").symlink_to(tmp_path / "ca/key.pem")
+    subprocess.run(["git", "add", "docs/link.txt"], cwd=tmp_path, check=True)
+    assert files(source.archive(tmp_path)).keys() == expected
