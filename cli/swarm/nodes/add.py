@@ -282,6 +282,11 @@ class _Addition:
             labels[RESTORE] = "active"
         swarm.update(self._manager, self._node_id, labels)
         swarm.wait(missing, self._given.timeout)
+        node = self._manager.get(f"/nodes/{self._node_id}", NodeView)
+        # An earlier run may have ended between the join and this label. But so may a user have paused the node.
+        if node.spec["Availability"] == "pause" and RESTORE not in labels_of(node):
+            command = f"docker node update --availability active {name_of(node)}"
+            output.warn(f"{name_of(node)} is paused, so it gets no tasks. To end that, run {command}")
         for each in self._others:
             if each.id != self._node_id and address_of(each) == self._address and not is_healthy(each):
                 output.warn(f"an earlier node had this address. Remove it: shoal node remove {each.id}")
