@@ -84,6 +84,8 @@ class SwarmVolume(Api, kw_only=True):
     """For such a copy, the slots whose data it is: `db.1`."""
     path: str = ""
     """For a directory, its name without symbolic links. For a volume with the option `bind`, its device."""
+    named_by: list[str] = []
+    """The services that mount a volume of this name, and have not started on any node yet."""
     stack: str = ""
     """The stack that has created it."""
     standby: StandbyView | None = None

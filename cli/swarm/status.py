@@ -53,6 +53,8 @@ def main(words: Sequence[str]) -> str:
             _note_protection(client)
     reports = decode(content, list[ServiceReport])
     if stack:
+        if given.name is None and len(reports) > len(stack):
+            output.note(f"this is the stack {name}. {output.program} status --all also shows the other services")
         reports = [each for each in reports if each.id in stack]
     if given.json:
         return output.as_json(reports if stack else content)

@@ -56,7 +56,13 @@ def listed(view: View, inventories: Mapping[str, Sequence[VolumeInfo]]) -> list[
                 rows[volume_set.node_id, name] = row(volume_set.node_id, name)
     ranks: dict[tuple[str, str], tuple[bool, int]] = {}
     for service in view.all(Service):
-        for node_id, number, label in _places(view, service):
+        places = list(_places(view, service))
+        if not places:
+            mounted = volume_names(service, 1)
+            for (_, name), listed_row in rows.items():
+                if name in mounted:
+                    listed_row.named_by = [*listed_row.named_by, service.spec.name]
+        for node_id, number, label in places:
             slot = service.slots.get(number)
             names = [*volume_names(service, number), *bind_sources(service, number)]
             for each in (row(node_id, name) for name in names):

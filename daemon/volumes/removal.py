@@ -19,5 +19,7 @@ def check_removal(view: View, node: Node, name: str) -> None:
             continue
         if row.slots:
             raise Conflict(f"volume {name} on {node.shown_name} has the data of {', '.join(row.slots)}")
+        if row.named_by:
+            raise Conflict(f"volume {name} is mounted by {', '.join(row.named_by)}, which has not started yet")
         if row.transfer is not None:
             raise Conflict(f"volume {name} on {node.shown_name} is being copied")

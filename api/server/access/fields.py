@@ -381,7 +381,8 @@ FIELDS: Final[dict[str, Fields]] = {
     "volumeviews.CopyProgress": Fields("CopiedBytes TotalBytes"),
     "volumeviews.StandbyView": Fields("Node Time FreezeSeconds Progress", Error=error),
     "volumeviews.SwarmVolume": Fields(
-        "Name NodeID Node Driver Size Empty Slots Writers Backup Backups Current Owners Path Stack Standby Transfer",
+        "Name NodeID Node Driver Size Empty Slots Writers Backup Backups Current Owners Path"
+        " NamedBy Stack Standby Transfer",
         Status=error,
     ),
     "volumeviews.SwarmVolumes": Fields("Volumes", Warnings=error),

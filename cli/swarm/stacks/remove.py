@@ -3,13 +3,12 @@
 from __future__ import annotations
 
 import argparse
-import contextlib
 from collections.abc import Iterator, Sequence
 from functools import partial
 from typing import Final, NamedTuple
 
 from api.client.client import Client, segment
-from api.errors import Conflict, NotFound, NotSupported, Unavailable
+from api.errors import Conflict, Forbidden, InvalidArgument, NotFound, NotSupported
 from api.types.network import Network
 from api.types.stacks import STACK_LABEL
 from api.types.swarm_views import SpecView
@@ -18,8 +17,9 @@ from base.text import human_size
 from cli import output
 from cli.parser import STACK, Parser
 from cli.swarm.connection import connect
-from cli.swarm.deploy.lock import locked, stack_path
+from cli.swarm.deploy.lock import Lock, history_of, locked, stack_path
 from cli.swarm.deploy.retry import retried
+from cli.swarm.deploy.sources import mounts_of
 from cli.swarm.nodes.swarm import confirm, wait
 
 TIMEOUT_S: Final = 600
@@ -49,36 +49,76 @@ def stack(words: Sequence[str]) -> str:
         connect(given, changes=not given.dry_run) as client,
         locked(client, given.name, timeout_s=given.timeout, dry_run=given.dry_run) as lock,
     ):
-        objects = list(_objects(client, given.name))
-        listing = client.get("/swarm/volumes", SwarmVolumes, size=int(given.volumes))
-        services = {found.name for found in objects if found.kind == "service"}
-        own, kept = volumes_of_stack(listing.volumes, given.name, services)
-        volumes = own if given.volumes else []
-        if not objects and not volumes:
-            hint = "--volumes removes the volumes that it has left" if own else f"{output.program} ls lists the names"
-            raise NotFound(f"stack {given.name} not found: {hint}")
-        plan = [f"remove {found.kind} {found.name}" for found in objects] + [_deletion(row) for row in volumes]
-        if given.volumes:
-            plan += [f"keep volume {row.name} on {row.node}: {reason}" for row, reason in kept]
-            output.warn(*listing.warnings)
-        given.yes = given.yes or not volumes  # only data needs consent
-        if not confirm(plan, given):
-            return "dry run: nothing was removed"
-        lock.confirm()
-        for found in objects:
-            wait(partial(_remove_object, client, found), given.timeout)
-        for row in volumes:
-            wait(partial(_remove_when_unused, client, row), given.timeout)
-        if given.volumes:
-            # Otherwise the next deployment would look for the data that the history names.
-            lock.release()  # the managers clear no history during a deployment
-            with contextlib.suppress(NotSupported):
-                retried(lambda: client.request("DELETE", f"{stack_path(given.name)}/revisions"))
+        return _remove_stack(client, lock, given)
+
+
+def _remove_stack(client: Client, lock: Lock, given: argparse.Namespace) -> str:
+    name = given.name
+    if given.volumes:
+        _require_upgraded_managers(client, name)
+    objects = list(_objects(client, name))
+    listing = client.get("/swarm/volumes", SwarmVolumes, size=int(given.volumes))
+    services = {found.name for found in objects if found.kind == "service"}
+    own, kept = volumes_of_stack(listing.volumes, name, services, _external_volumes(client, name))
+    volumes = own if given.volumes else []
+    if not objects and not volumes:
+        hint = "--volumes removes the volumes that it has left" if own else f"{output.program} ls lists the names"
+        raise NotFound(f"stack {name} not found: {hint}")
+    plan = [f"remove {found.kind} {found.name}" for found in objects] + [_deletion(row) for row in volumes]
+    if given.volumes:
+        plan += [f"keep volume {row.name} on {row.node}: {reason}" for row, reason in kept]
+        plan += _other_copies(own, listing.volumes)
+        output.warn(*listing.warnings)
+    given.yes = given.yes or not volumes  # only data needs consent
+    if not confirm(plan, given):
+        return "dry run: nothing was removed"
+    lock.confirm()
+    left = [reason for found in objects if (reason := _remove_object(client, found))]
+    for row in volumes:
+        wait(partial(_remove_when_unused, client, row), given.timeout)
     if given.volumes and listing.warnings:
-        raise Unavailable(f"removed {given.name}, except for any volumes on the nodes that did not respond")
-    if own and not given.volumes:
-        return f"removed {given.name}. Its volumes stay: {output.program} rm {given.name} --volumes removes them"
-    return f"removed {given.name}"
+        left.append("any volumes on the nodes that did not respond")
+    if left:
+        raise Conflict("\n  ".join([f"removed {name}, except for:", *left]))
+    if given.volumes:
+        # Otherwise the next deployment would look for the data that the history names.
+        lock.release()  # the managers clear no history during a deployment
+        retried(lambda: client.request("DELETE", f"{stack_path(name)}/revisions"))
+    elif own:
+        return f"removed {name}. Its volumes stay: {output.program} rm {name} --volumes removes them"
+    return f"removed {name}"
+
+
+def _require_upgraded_managers(client: Client, name: str) -> None:
+    """A manager that has no locations does not say which volumes a stack has either."""
+    try:
+        client.request("GET", "/swarm/volumes/locations", stack=name)
+    except NotSupported:
+        raise NotSupported("nothing was removed: for --volumes, upgrade all managers first") from None
+
+
+def _external_volumes(client: Client, name: str) -> set[str]:
+    """Those that the stack's file has declared external. The stack may have created one of them before that."""
+    try:
+        history = history_of(client, name)
+    except NotSupported:
+        return set()
+    specs = [*history.present, *(spec for revision in history.revisions[-1:] for spec in revision.services)]
+    mounts = [mount for spec in specs for mount in mounts_of(spec) if mount.type == "volume"]
+    return {
+        mount.source for mount in mounts if not mount.volume_options or STACK_LABEL not in mount.volume_options.labels
+    }
+
+
+def _other_copies(own: Sequence[SwarmVolume], rows: Sequence[SwarmVolume]) -> Iterator[str]:
+    """Lines of the plan. Such copies are the last resort after a mistake, so the user removes them separately."""
+    hint = f"{output.program} volume rm removes it"
+    for volume in own:
+        if volume.standby is not None and volume.standby.time:
+            yield f"keep the standby copy of {volume.name} on {volume.standby.node}, as {volume.name}.standby-…; {hint}"
+    for row in rows:
+        if any(row.name.startswith((f"{volume.name}.old-", f"{volume.name}.standby-")) for volume in own):
+            yield f"keep the earlier copy {row.name} on {row.node}; {hint}"
 
 
 def add_consent(parser: Parser) -> None:
@@ -87,16 +127,20 @@ def add_consent(parser: Parser) -> None:
 
 
 def volumes_of_stack(
-    rows: Sequence[SwarmVolume], name: str, services: set[str]
+    rows: Sequence[SwarmVolume], name: str, services: set[str], external: set[str]
 ) -> tuple[list[SwarmVolume], list[tuple[SwarmVolume, str]]]:
     """Those that go with the stack, and those of its volumes that stay, each with the reason. Pure."""
     own, kept = [], []
     for row in rows:
-        users = {_service_of(slot) for slot in row.slots}
+        users = _users(row)
         if row.driver == "bind" or (row.stack != name and users.isdisjoint(services)):
             continue
-        if row.stack != name:
-            kept.append((row, "it is external, or its node did not respond"))
+        if row.name in external:
+            kept.append((row, "it is external"))
+        elif row.stack != name:
+            kept.append((row, "the stack has not created it, or its node did not respond"))
+        elif row.path:
+            kept.append((row, f"its data is the directory {row.path}"))
         elif users - services:
             kept.append((row, f"{min(users - services)} uses it"))
         elif row.driver != "local":
@@ -104,6 +148,10 @@ def volumes_of_stack(
         else:
             own.append(row)
     return own, kept
+
+
+def _users(row: SwarmVolume) -> set[str]:
+    return {*map(_service_of, row.slots), *row.named_by}
 
 
 def _service_of(slot: str) -> str:
@@ -122,11 +170,17 @@ def _objects(client: Client, name: str) -> Iterator[_Object]:
         yield _Object("network", network.name, network.id)
 
 
-def _remove_object(client: Client, found: _Object) -> list[str]:
-    """For `wait`. Raises ShoalError if another stack uses it."""
-    with contextlib.suppress(NotFound):
-        client.request("DELETE", f"/{found.kind}s/{segment(found.id)}")
-    return []
+def _remove_object(client: Client, found: _Object) -> str:
+    """Why it stays; empty if it is gone. A service of another stack may use it."""
+    try:
+        retried(lambda: client.request("DELETE", f"/{found.kind}s/{segment(found.id)}"))
+    except NotFound:
+        return ""
+    except (Conflict, Forbidden, InvalidArgument) as error:
+        if found.kind == "service":
+            raise  # it still needs everything else
+        return f"{found.kind} {found.name}: {error.message}"
+    return ""
 
 
 def _remove_when_unused(client: Client, row: SwarmVolume) -> list[str]:
@@ -160,9 +214,9 @@ def volumes(client: Client, given: argparse.Namespace) -> str:
             where = f" on node {given.node}" if given.node else ""
             raise NotFound(f"volume {name} not found{where}: {output.program} volume ls lists the volumes")
     for row in rows:
-        if row.slots:
+        if _users(row):
             raise Conflict(
-                f"nothing was removed: {_service_of(row.slots[0])} uses volume {row.name} on {row.node}. Remove that "
+                f"nothing was removed: {min(_users(row))} uses volume {row.name} on {row.node}. Remove that "
                 "service first, or choose another copy with --node"
             )
     if not confirm(map(_deletion, rows), given):

@@ -1,4 +1,4 @@
-"""Services with host directories that change their node. `python -m tests.simulation.system.directories CASE` plays
+"""Services with data that change their node, or are removed. `python -m tests.simulation.system.directories CASE` plays
 one case, in a process of its own, and prints the violations that the checkers have found."""
 
 from __future__ import annotations
@@ -6,8 +6,9 @@ from __future__ import annotations
 import shutil
 import sys
 
-from tests.simulation.system import search
-from tests.simulation.system.project import Project, Service
+from tests.simulation.system import dockercli, search
+from tests.simulation.system.client import Command
+from tests.simulation.system.project import EXTERNAL, Project, Service
 from tests.simulation.system.steps import STEPS
 
 ROWS_PATH, UPLOADS = "/srv/rows", "/srv/uploads"
@@ -154,6 +155,46 @@ async def constraint_that_no_node_meets(user):
     output = await _deploy(user, "--allow-empty-volumes", volume="data", node="m7", status=1)
     assert "no node meets its placement constraints" in output
     assert await _runs_on(user.world) == [("m1", "1")]
+
+
+async def _is_kept_by_removals(world):
+    await world.shoal("rm", "shop", "--volumes", "--yes", "--timeout=60")
+    return "shop_data" in world.hosts["m1"].volume_names()
+
+
+@case
+async def removal_keeps_a_volume_that_became_external(user):
+    await _deploy(user, volume="data", node="m1")
+    await _deploy(user, volume=f"{EXTERNAL}shop_data", node="m1")
+    user.deployed = None
+    assert await _is_kept_by_removals(user.world)
+    await _deploy_site_again(user)
+
+
+@case
+async def removal_keeps_a_volume_of_a_service_that_has_not_started(user):
+    world = user.world
+    await _deploy(user, volume="data", node="m1")
+    container = {"Image": "report", "Mounts": [{"Type": "volume", "Source": "shop_data", "Target": "/data"}]}
+    spec = {"Name": "report", "Mode": {"Replicated": {"Replicas": 0}}, "TaskTemplate": {"ContainerSpec": container}}
+
+    def create():
+        with dockercli.connect() as client:
+            client.request("POST", "/services/create", spec)
+
+    await Command(world.default_manager()).run(world.laptop, create)
+    user.deployed = None
+    assert await _is_kept_by_removals(world)
+    assert (await world.shoal("volume", "rm", "shop_data", "--yes")).status == 1
+    await world.docker("service", "rm", "report")
+    assert not await _is_kept_by_removals(world)
+    await _deploy_site_again(user)
+
+
+async def _deploy_site_again(user):
+    """The checkers expect the site to return."""
+    user.world.project = Project((user.world.project.named("web"),))
+    await user.deploy()
 
 
 def main(name):

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import pytest
+from msgspec.structs import replace
 
 from api.types.volumeviews import SwarmVolume
 from cli.main import main
@@ -31,7 +32,9 @@ def test_only_the_volumes_that_a_stack_has_created_and_uses_alone_go_with_it():
         volume("remote", "shop", "shop_db.1", driver="plugin"),
         volume("shop_staging_data", "shop_staging", "shop_staging_db.1"),
         volume("/srv/uploads", "", "shop_db.1", driver="bind"),
+        volume("now external", "shop", "shop_db.1"),
+        replace(volume("awaited", "shop"), named_by=["report"]),
     ]
-    own, kept = volumes_of_stack(rows, "shop", {"shop_db", "shop_agent"})
+    own, kept = volumes_of_stack(rows, "shop", {"shop_db", "shop_agent"}, {"now external"})
     assert [row.name for row in own] == ["used", "left", "global"]
-    assert [row.name for row, _ in kept] == ["external", "shared", "remote"]
+    assert [row.name for row, _ in kept] == ["external", "shared", "remote", "now external", "awaited"]
