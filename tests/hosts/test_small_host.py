@@ -77,7 +77,9 @@ def test_a_database_within_its_reservation_outlives_a_leak_of_small_processes(vm
     create = "docker service create -d --stop-signal KILL --restart-condition none"
     database = "mkfifo /p; sleep 1d </p & exec dd if=/dev/zero of=/p bs=450M count=1"
     vm.run(f"{create} --name large --reserve-memory 500M --mount src=large,dst=/data busybox sh -c '{database}'")
-    pid = until(lambda: vm.run("pidof dd || true") or None, timeout_s=300, what="the database")
+    pid = until(
+        lambda: vm.run("grep -lx dd /proc/[0-9]*/comm | cut -d/ -f3") or None, timeout_s=300, what="the database"
+    )
     until(lambda: int(vm.run(f"cut -d' ' -f2 /proc/{pid}/statm")) > 110_000, timeout_s=300, what="its memory")
     assert int(vm.run(f"cat /proc/{pid}/oom_score_adj")) < -500
 
