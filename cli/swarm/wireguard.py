@@ -8,6 +8,7 @@ from typing import Final
 
 from api.client.client import Client
 from api.errors import Conflict, InvalidArgument
+from api.types.overview import Problem, ProblemEntry, flattened
 from api.types.swarm_views import NodeView
 from api.types.wireguard import PORT, SUBNET, WireGuardChange, WireGuardStatus
 from cli import output
@@ -18,6 +19,10 @@ from cli.swarm.deploy.retry import retried
 PATH: Final = "/swarm/wireguard"
 TIMEOUT_S: Final = 120
 POLL_S: Final = 0.3
+PROBES_S: Final = 12.0
+"""Until a node has found a path broken, and its next heartbeat has said so."""
+CONFIRM_S: Final = 7.0
+"""More than a heartbeat: a path may be silent for a moment while the nodes change their addresses."""
 
 
 def main(words: Sequence[str]) -> str:
@@ -25,7 +30,7 @@ def main(words: Sequence[str]) -> str:
     parser.add_argument("action", nargs="?", choices=["on", "off"], help="change the setting, and wait for all nodes")
     parser.add_argument("--port", type=int, default=0, help=f"with on: the UDP port (default {PORT})")
     parser.add_argument("--subnet", default="", help=f"with on: addresses in the tunnel (default {SUBNET})")
-    parser.add_argument("--force", action="store_true", help="with off: also if workers are behind NAT")
+    parser.add_argument("--force", action="store_true", help="with off: also if nodes then lose their overlay networks")
     parser.add_argument("--json", action="store_true", help="print JSON")
     parser.add_target()
     given = parser.parse(words)
@@ -33,11 +38,37 @@ def main(words: Sequence[str]) -> str:
         raise InvalidArgument("--port and --subnet need the action on")
     with connect(given, changes=given.action is not None) as client:
         if given.action == "off" and not given.force:
-            _refuse_with_nat(status_of(client))
-        if given.action is not None:
+            _turn_off_if_overlays_work(client)
+        elif given.action is not None:
             switch(client, WireGuardChange(enabled=given.action == "on", subnet=given.subnet, port=given.port))
         status = status_of(client)
     return output.as_json(status) if given.json else _text(status)
+
+
+def _turn_off_if_overlays_work(client: Client) -> None:
+    """Hosts that were added with WireGuard may have no open port for VXLAN. Only the nodes' probes can tell, and only
+    once they use that port. Raises Conflict after turning it on again."""
+    before = status_of(client)
+    _refuse_with_nat(before)
+    known = _broken_paths(client).keys()
+    switch(client, WireGuardChange(enabled=False))
+    if before.state == "off" or len(before.nodes) < 2:
+        return
+    began, first_seen = time.monotonic(), dict[str, float]()
+    while first_seen or time.monotonic() - began < PROBES_S:
+        time.sleep(POLL_S)
+        broken, now = _broken_paths(client), time.monotonic()
+        first_seen = {key: first_seen.get(key, now) for key in broken.keys() - known}
+        if any(now - since > CONFIRM_S for since in first_seen.values()):
+            switch(client, WireGuardChange(enabled=True, subnet=before.subnet, port=before.port))
+            lines = [f"{broken[key].what}. Hint: {broken[key].hint}" for key in sorted(first_seen)]
+            summary = "WireGuard is on again, because overlay networks did not work without it:"
+            raise Conflict("\n  ".join([summary, *map(output.printable, lines)]))
+
+
+def _broken_paths(client: Client) -> dict[str, ProblemEntry]:
+    problems = flattened(retried(lambda: client.get("/swarm/troubles", list[Problem])))
+    return {problem.key: problem for problem in problems if problem.key.startswith("overlay/")}
 
 
 def _refuse_with_nat(status: WireGuardStatus) -> None:

@@ -80,7 +80,7 @@ def changed(view: View, change: WireGuardChange) -> WireGuardConfig | None:
     try:
         subnet = IPv4Network(config.subnet)
     except ValueError as error:
-        raise InvalidArgument(f"invalid Subnet: {error}") from None
+        raise InvalidArgument(f"invalid Subnet: it must be an IPv4 subnet such as {SUBNET} ({error})") from None
     if subnet.prefixlen not in PREFIX_LENGTHS or not subnet.is_private or subnet.is_loopback or subnet.is_reserved:
         raise InvalidArgument(f"invalid Subnet {subnet}: it must be private, with a prefix length from 8 to 24")
     if not 0 < config.port < 1 << 16:

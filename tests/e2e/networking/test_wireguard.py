@@ -171,6 +171,17 @@ def test_a_worker_behind_nat_is_relayed_and_loses_access_when_it_is_removed(lab)
     until(lambda: f"{behind['Address']}/32" not in peers(), what="the peer to be removed")
 
 
+def test_it_is_turned_on_again_if_a_firewall_drops_plain_vxlan(lab):
+    rule = 'type filter hook input priority 0; iifname != "shoal-wg" udp dport 4789 drop;'
+    nft(lab, "w1", f"table inet provider {{ chain input {{ {rule} }}; }}")
+    try:
+        refusal = wireguard(lab, "off", status=1)
+        assert ("WireGuard is on again" in refusal, "UDP port 4789" in refusal) == (True, True)
+        wait_served(lab, "m1")
+    finally:
+        nft(lab, "w1", "delete table inet provider")
+
+
 def test_turning_it_off_fails_no_request(lab):
     with no_failed_request(lab):
         assert wireguard(lab, "off") == "WireGuard is off\n"
