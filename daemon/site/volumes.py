@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Final
 
 from api.errors import Conflict, ShoalError
-from api.types.objects import Service
+from api.types.objects import Node, Service
 from api.types.site import FAILED, NO_BACKUP, PRESENT, RESTORE, DataPlan
 from api.types.volumeorders import Repository
 from api.types.volumepeers import Snapshot
@@ -26,7 +26,7 @@ from manager.site.report import time_text
 from manager.store.view import View
 from manager.volumes.backups import repository_of
 from manager.volumes.membership import node_name
-from manager.volumes.targets import serving_nodes
+from manager.volumes.targets import is_ready, other_set_on, serving_nodes
 
 POLL_S: Final = 0.1
 TRANSFER_S: Final = 300.0
@@ -70,7 +70,9 @@ class SiteVolumes:
     async def survey(self, waiting: Sequence[Service]) -> None:
         """Find out what there is of the data of these services. Changes nothing."""
         names = {service.spec.name for service in waiting}
-        for place, members in data.places(self._old).items():
+        new = await self._manager.current_view()
+        for place, all_members in data.places(self._old).items():
+            members = [member for member in all_members if not self._was_scaled_away(new, member)]
             if any(member.service in names for member in members):
                 successor = self._successors.get(place.node_id, next(iter(self._successors.values())))
                 self._items.append(Item(place, members, successor))
@@ -91,6 +93,32 @@ class SiteVolumes:
                 item.state = PRESENT
             elif item.place.is_directory:
                 self._explain_directory(item, new)
+        self._check_room(new)
+
+    def _was_scaled_away(self, new: View, member: Member) -> bool:
+        """By the user, after the first attempt. That lets a service start on fewer hosts than it had."""
+        service, before = new.service_named(member.service), self._old.service_named(member.service)
+        if service is None or before is None or member.slot not in service.slots or member.slot not in before.slots:
+            return False
+        is_removed = service.slots[member.slot].removed_at and not before.slots[member.slot].removed_at
+        # At scale 0 no replica starts, so all of them still get their data.
+        return bool(is_removed) and any(not slot.removed_at for slot in service.slots.values())
+
+    def _check_room(self, new: View) -> None:
+        """A node has one volume of each name, so replicas with their own copies need as many nodes as before."""
+        nodes = sum(map(is_ready, new.all(Node)))
+        by_name: dict[str, list[Item]] = {}
+        for item in self._items:
+            if item.state in (RESTORE, PRESENT) and not item.place.is_directory:
+                by_name.setdefault(item.place.name, []).append(item)
+        for items in by_name.values():
+            items.sort(key=lambda item: (item.state != PRESENT, item.members[0].slot))
+            for item in items[nodes:]:
+                item.state = FAILED
+                item.message = (
+                    f"{len(items)} replicas have their own copy of it, so they need {len(items)} nodes. Add nodes, or "
+                    f"after this restore run shoal scale {item.members[0].service}={nodes}"
+                )
 
     async def _snapshots(self, names: set[str]) -> tuple[dict[str, list[Snapshot]], dict[str, str]]:
         """By service name: the snapshots in its repository, or why that cannot be read."""
@@ -222,7 +250,9 @@ class SiteVolumes:
             return successor
         if volume_set.node_id not in self._successors:
             return volume_set.node_id
-        suitable = serving_nodes(self._manager.store.view(), volume_set)[0]
+        view = self._manager.store.view()
+        suitable = serving_nodes(view, volume_set)[0]
+        suitable = [node_id for node_id in suitable if other_set_on(view, volume_set, node_id) is None]
         return suitable[0] if suitable and successor not in suitable else successor
 
     async def _idle_set(self, member: Member) -> VolumeSet | None:

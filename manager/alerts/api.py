@@ -96,6 +96,8 @@ class AlertsApi:
         """From this manager, to one receiver; without a name to all, and to the heartbeat's monitor."""
         await self._catch_up()
         view = self._store.view()
+        if view.is_rehearsal:  # its heartbeat would tell the monitor that the site itself is alive
+            raise Conflict("this swarm is a rehearsal, so it sends nothing to the site's receivers")
         message = decide.new_message(TEST, [], origin_of(view, self._node_id), self._store.clock.now_ns())
         receivers = [find_receiver(view, name)] if name else view.all(AlertReceiver)
         attempts = [self._test(receiver, message) for receiver in receivers]

@@ -21,6 +21,7 @@ from daemon.site.api import SiteApi
 from daemon.site.backups import while_leading
 from daemon.site.host import Host
 from daemon.site.repository import SiteRepository
+from daemon.site.volumes import SiteVolumes
 from daemon.volumes.api import VolumeApi
 from manager import operations as ops
 from manager.site.report import site_problems
@@ -80,6 +81,12 @@ class Site:
     async def restore(self, location, **more):
         fields = {"repository": str(location), "credentials": CREDENTIALS, "key": KEY}
         return await self.api().restore(SiteRestoreBody(**fields | more))
+
+    def service(self, name):
+        return self.store.view().service_named(name)
+
+    def slots(self, name):
+        return self.service(name).slots.values()
 
     def problems(self):
         return [problem.what for problem in site_problems(self.store.view(), CLOCK.now_ns())]
@@ -320,6 +327,8 @@ async def test_a_rehearsal_sends_and_writes_nothing_until_it_takes_over(sites, l
             await writing
     with pytest.raises(Conflict, match="is a rehearsal"):
         await new.set(location)
+    with pytest.raises(Conflict, match="is a rehearsal"):
+        await alerts(new.swarm.first).test("")
     assert (hook.requests, listed(location)) == ([], snapshots)
 
     await new.api().take_over()
@@ -381,3 +390,31 @@ async def test_volumes_are_backed_up_again_when_the_repository_is_replaced(sites
     assert (planned_with(repository_id).snapshot, planned_with(repository_id).started_at) == ("1234", now)
     lost = planned_with("of the lost repository")
     assert (lost.snapshot, lost.run_id) == ("", "run")
+
+
+async def test_replicas_with_their_own_copies_need_their_nodes_or_are_scaled_away(sites, location):
+    old, new = await sites("old"), await sites("new")
+    await old.set(location)
+    await old.swarm.add_worker("w1")
+    spec = service_spec("files", 2, mounts=[Mount(type="volume", source="data", target="/data")])
+    await old.control.create_service(replace(spec, labels={"shoal.backup": "@yearly"}))
+    await old.swarm.until(lambda: len({slot.home for slot in old.slots("files")} - {""}) == 2)
+    ((await volume(old.node)) / "file").write_text("rows")
+    for slot in (1, 2):
+        await old.node.backups.run(order(location, name=f"files.{slot}", owner=old.store.view().cluster().id))
+    await old.back_up()
+
+    async def planned_data():
+        plan = await new.restore(location, dry_run=True)
+        return sorted((row.services, row.state, "need 2 nodes" in row.message) for row in plan.data)
+
+    assert await planned_data() == [(["files.1"], "restore", False), (["files.2"], "failed", True)]
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(SiteVolumes, "restore", lambda volumes: asyncio.sleep(0))  # these nodes run no transfers
+        assert "shoal scale files=1" in (await new.restore(location)).blocked["files"]
+    await new.swarm.until(lambda: len(new.store.view().tasks_of_service(new.service("files").id)) == 2)
+    service = new.service("files")
+    one = replace(service.spec, mode=service_spec(replicas=1).mode)
+    await new.control.update_service(service.id, one, service.meta.version)
+    await new.swarm.until(lambda: any(slot.removed_at for slot in new.slots("files")))
+    assert [state for _, state, _ in await planned_data()] == ["restore"]
