@@ -4,17 +4,29 @@ from __future__ import annotations
 
 from typing import Final
 
-_OWN: Final = {"up": "deploy", "down": "rm STACK", "top": "ps", "stop": "scale SERVICE=0", "start": "scale SERVICE=1"}
-"""Compose's verbs."""
+_ON_ANY_NODE: Final = "on a manager's socket /run/shoal/swarm.sock, which reaches the containers of all nodes"
+_ADVICE: Final = {
+    "up": "shoal deploy",
+    "down": "shoal rm STACK",
+    "top": "shoal ps",
+    "stop": "shoal scale SERVICE=0",
+    "start": "shoal scale SERVICE=COUNT",
+    "compose": "shoal deploy, ps, logs and exec: docker compose does not see a deployed stack",
+    "config": "docker compose config to check the file, or docker config for the swarm's configs",
+    "inspect": "shoal status SERVICE, or docker service inspect STACK_SERVICE",
+    "cp": f"docker cp {_ON_ANY_NODE}",
+    "stats": f"docker stats {_ON_ANY_NODE}",
+}
+"""For the verbs with which a user of Compose means the project, and docker the containers of one host."""
 _DOCKER: Final = """
-    attach build builder buildx commit compose config container context cp create diff events export image images
-    import info inspect kill load login logout manifest network pause plugin port pull push rename rmi save search
-    secret service stack stats swarm system tag unpause update wait
+    attach build builder buildx commit container context create diff events export image images import info kill load
+    login logout manifest network pause plugin port pull push rename rmi save search secret service stack swarm system
+    tag unpause update wait
 """
 
 
-def hint(name: str, program: str) -> str:
+def hint(name: str) -> str:
     """A sentence to append to an error, or ""."""
-    if name in _OWN:
-        return f". Use {program} {_OWN[name]}"
+    if name in _ADVICE:
+        return f". Use {_ADVICE[name]}"
     return f". Use docker {name}, which works with Shoal" if name in _DOCKER.split() else ""

@@ -62,7 +62,7 @@ def _dispatch(words: list[str]) -> int:
         from cli.parser import suggestion
 
         kind = "option" if name.startswith("-") else "command"
-        hint = dockerhints.hint(name, output.program) or suggestion(name, COMMANDS)
+        hint = dockerhints.hint(name) or suggestion(name, COMMANDS)
         output.error(f"unknown {kind} {name}{hint}\nRun '{output.program} help' for a list.")
         return USAGE_STATUS
     command = COMMANDS[name]

@@ -31,6 +31,8 @@ class Parser(argparse.ArgumentParser):
         """`examples`: the words after the command's name. `add_parser` passes `prog` instead of `name`."""
         prog = options.pop("prog", None) or f"{output.program} {name}"
         self.examples = [f"{prog} {each}".rstrip() for each in examples]
+        self.advice = ""
+        """A further line for errors."""
         epilog = "\n  ".join(["examples:", *self.examples]) if examples else None
         super().__init__(prog, description=description, epilog=epilog, formatter_class=_Formatter, **options)
 
@@ -67,7 +69,12 @@ class Parser(argparse.ArgumentParser):
             raise argparse.ArgumentError(action, f"invalid choice: {value!r}{hint}")
 
     def error(self, message: str) -> NoReturn:
-        self.exit(2, f"{self.prog}: error: {output.printable(message)}\nRun '{self.prog} --help' for usage.\n")
+        lines = [
+            f"{self.prog}: error: {output.printable(message)}",
+            self.advice,
+            f"Run '{self.prog} --help' for usage.",
+        ]
+        self.exit(2, "".join(f"{line}\n" for line in lines if line))
 
 
 def suggestion(word: str, names: Iterable[str]) -> str:

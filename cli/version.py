@@ -9,7 +9,7 @@ from api.errors import ShoalError
 from cli import output
 from cli.parser import Parser
 from cli.swarm.connection import connect
-from daemon.version import with_commit
+from daemon.version import SHORT_DIGITS, with_commit
 
 
 def main(words: Sequence[str]) -> str:
@@ -20,7 +20,16 @@ def main(words: Sequence[str]) -> str:
     try:
         with connect(given, changes=False) as client:
             found = client.get("/version", dict[str, Any])
-            return output.printable(f"daemon: {found['Version']} at {client.target.name}")
+            return output.printable(f"daemon: {_own_version(found)} at {client.target.name}")
     except ShoalError as error:  # a laptop may have no swarm yet
         output.warn(error.message)
         return ""
+
+
+def _own_version(response: dict[str, Any]) -> str:
+    """`Version` is that of the dockerd whose API the daemon has."""
+    for component in response.get("Components") or ():
+        if component["Name"] == "Shoal":
+            commit = component.get("Details", {}).get("GitCommit", "")
+            return f"{component['Version']}+{commit[:SHORT_DIGITS]}" if commit else str(component["Version"])
+    return f"not Shoal, but an engine of version {response['Version']}"

@@ -42,6 +42,8 @@ def main(words: Sequence[str]) -> NoReturn:
     add_task_arguments(parser)
     parser.add_target()
     at = words.index("--") if "--" in words else len(words)
+    if "--" not in words:
+        parser.advice = f"Put -- before a command that has options: {output.program} exec db -- ls -l"
     given = parser.parse(words[:at])
     given.command += words[at + 1 :]
     try:

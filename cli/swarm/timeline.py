@@ -13,6 +13,7 @@ from api.types.history import ENTRIES_MAX, EVENT, KINDS, Timeline, TimelineEntry
 from base.clock import NS, parse_time
 from cli import output
 from cli.parser import NODE, SERVICE, Parser
+from cli.swarm import project
 from cli.swarm.connection import connect
 from cli.swarm.logs import since_of
 
@@ -42,6 +43,7 @@ def main(words: Sequence[str]) -> str:
         if given.node:
             _parameter(client, given.node, "node")
         if given.service:
+            given.service = project.full_name(client, given.service)
             query[_parameter(client, given.service, "service", "stack")] = given.service
         found = client.get("/swarm/timeline", Timeline, since=since, **query)
     output.warn(*(f"the entries of manager {each.node} are missing: {each.reason}" for each in found.missing))

@@ -22,7 +22,7 @@ from cli.progress import Progress as Display
 from cli.swarm import project
 from cli.swarm.connection import connect, service_path
 from cli.swarm.deploy.model import ONE_OFF, SCHEDULE
-from cli.swarm.deploy.progress import Phase, Progress, judge
+from cli.swarm.deploy.progress import Phase, Progress, judge, same_template
 from cli.swarm.deploy.retry import retried
 from cli.swarm.deploy.rollout import UNSCHEDULABLE_S
 from cli.swarm.services import service_named, services_named, tasks_of
@@ -179,7 +179,16 @@ def _finish(client: Client, sent: Mapping[str, _Sent], given: argparse.Namespace
 def _progress(client: Client, update: _Sent) -> Progress:
     (report,) = client.get("/swarm/status", list[ServiceReport], service=update.id)
     tasks = tasks_of(client, update.id)
-    state = judge(report, tasks, update.spec["TaskTemplate"], update.old_tasks, sent=update.replaces_tasks)
+    stored = client.get(service_path(update.id), ServiceView).spec
+    # A count holds whatever tasks a deployment brings meanwhile. A restart is over once another spec has replaced it.
+    template = update.spec["TaskTemplate"] if update.replaces_tasks else stored["TaskTemplate"]
+    state = judge(report, tasks, template, update.old_tasks, sent=update.replaces_tasks)
+    if update.replaces_tasks:
+        is_superseded = not same_template(template, stored["TaskTemplate"]) and state.phase is not Phase.ROLLING_BACK
+    else:
+        is_superseded = stored["Mode"] != update.spec["Mode"]
+    if is_superseded and state.phase is not Phase.FAILED:
+        return Progress(Phase.FAILED, "another command has changed it since")
     leaving = [task for task in tasks if task.desired_state == "remove" and task.status.state == "running"]
     if state.phase is Phase.DONE and (leaving or report.running_tasks > report.desired_tasks):
         return Progress(Phase.WORKING, f"{state.text}, stopping the others")

@@ -6,6 +6,7 @@ import json
 
 import pytest
 
+from daemon import VERSION
 from lab import swarm
 from lab.lab import running
 from lab.paths import NEWER, VENV_BIN, newer
@@ -93,7 +94,7 @@ def test_commands_mean_the_stack_of_the_directory(shop):
         ["m1", "leader", "ready"],
         ["w1", "worker", "ready"],
     ]
-    assert shop.shoal("version").splitlines()[1].startswith("daemon: ")
+    assert shop.shoal("version").splitlines()[1].startswith(f"daemon: {VERSION}")
 
 
 def test_scale_and_restart_keep_the_build_of_a_rollback_and_run_no_job(shop):

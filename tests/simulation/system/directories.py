@@ -1,5 +1,8 @@
-"""Services with data that change their node, or are removed. `python -m tests.simulation.system.directories CASE` plays
-one case, in a process of its own, and prints the violations that the checkers have found."""
+"""Services with data that change their node, are restarted, or are removed.
+
+`python -m tests.simulation.system.directories CASE` plays one case, in a process of its own, and prints the violations
+that the checkers have found.
+"""
 
 from __future__ import annotations
 
@@ -189,6 +192,17 @@ async def removal_keeps_a_volume_of_a_service_that_has_not_started(user):
     await world.docker("service", "rm", "report")
     assert not await _is_kept_by_removals(world)
     await _deploy_site_again(user)
+
+
+@case
+async def restart_ends_when_a_deployment_replaces_it(user):
+    world = user.world
+    await _deploy(user, volume="data")
+    restart = world.user.spawn(world.shoal("restart", NAME))
+    await world.sleep(1)
+    await _deploy(user, volume="data", build=2)
+    assert restart.done()
+    assert "another command has changed it" in restart.result().output
 
 
 async def _deploy_site_again(user):

@@ -19,6 +19,13 @@ def test_an_unknown_command_names_the_one_to_use(name, hint, capsys):
     assert hint in capsys.readouterr().err
 
 
+def test_exec_says_how_to_pass_a_command_with_options(capsys):
+    with pytest.raises(SystemExit):
+        main(["exec", "db", "ls", "-l"])
+    error = capsys.readouterr().err
+    assert ("unrecognized arguments: -l\n" in error, "Put -- before" in error) == (True, True)
+
+
 def test_only_the_volumes_that_a_stack_has_created_and_uses_alone_go_with_it():
     def volume(name, stack, *slots, driver="local"):
         return SwarmVolume(name=name, node_id="n", node="n", stack=stack, slots=list(slots), driver=driver)
