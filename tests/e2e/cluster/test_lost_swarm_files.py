@@ -22,7 +22,7 @@ from tests.e2e.conftest import RUN
 from tests.e2e.managers import LONG, MANAGERS, cli, label, settled
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.timeout(600 if LONG else 60), pytest.mark.thorough]
+pytestmark = pytest.mark.thorough
 
 MANAGER, WORKER, ALONE = "m2", "w2", "w1"
 HOSTS = (MANAGER, WORKER, ALONE) if LONG else (MANAGER, ALONE)

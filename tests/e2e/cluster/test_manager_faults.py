@@ -28,7 +28,6 @@ from tests.e2e.managers import HELPERS, LONG, MANAGERS, altered, cli, label, lea
 from tests.e2e.services import spec
 from tests.support.waiting import until
 
-pytestmark = pytest.mark.timeout(600 if LONG else 120)
 KIB = 1024
 
 

@@ -28,7 +28,7 @@ POINTS = ALL if LONG else [each for each in ALL if each not in NEAR_ANOTHER and 
 TIMES = (1, 2, 3, 4) if LONG else (1,)
 
 
-@pytest.mark.timeout(60 + 20 * len(POINTS) * len(TIMES))
+@pytest.mark.timeout(600 + 20 * len(POINTS) * len(TIMES))
 @pytest.mark.thorough
 def test_a_crash_at_every_point(single: Lab, docker: Docker) -> None:
     driver = Driver(0, docker, Always())

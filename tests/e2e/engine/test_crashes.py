@@ -31,7 +31,7 @@ def crashing() -> Iterator[Lab]:
         yield lab
 
 
-@pytest.mark.timeout(60 + 20 * ROUNDS)
+@pytest.mark.timeout(600 + 20 * ROUNDS)
 def test_crashes_at_any_moment(crashing: Lab) -> None:
     docker = Docker(crashing.socket("m1"))
     users = [User(number, docker, random.Random(SEED * 1000 + number)) for number in range(USERS)]

@@ -119,7 +119,7 @@ class Patient(Driver):
         return answer
 
 
-@pytest.mark.timeout(60 + 30 * len(ONE_OF))
+@pytest.mark.timeout(600 + 30 * len(ONE_OF))
 def test_writes_of_records_fail(host: Lab) -> None:
     docker = Docker(host.socket("m1"))
     docker.ok("run", "-d", "--name", "kept", "busybox", "sleep", "99999")

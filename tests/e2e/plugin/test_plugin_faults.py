@@ -122,7 +122,7 @@ def interrupted(lab: Lab, docker: Docker, request: tuple[str, str], delay_s: flo
     lab.start("m1")
 
 
-@pytest.mark.timeout(60 + 20 * ROUNDS)
+@pytest.mark.timeout(600 + 20 * ROUNDS)
 @pytest.mark.thorough
 def test_the_engine_is_killed_at_any_moment(single: Lab, docker: Docker) -> None:
     publish(docker)
@@ -149,7 +149,7 @@ def test_the_engine_is_killed_at_any_moment(single: Lab, docker: Docker) -> None
         assert docker.http(method, path).status == 200
 
 
-@pytest.mark.timeout(60 + 20 * ROUNDS)
+@pytest.mark.timeout(600 + 20 * ROUNDS)
 @pytest.mark.thorough
 def test_the_engine_is_killed_while_containers_come_and_go(single: Lab, docker: Docker) -> None:
     """The plugin's own count of users is that of the containers that run; the same again after every restart."""

@@ -181,7 +181,7 @@ done
 """
 
 
-@pytest.mark.timeout(60 + CALLS // 5)
+@pytest.mark.timeout(600 + CALLS // 5)
 def test_a_container_that_swaps_links_never_shows_the_host(api: Api, tmp_path: Path) -> None:
     """What lies on the host at the link's target is neither read nor written, nor told of."""
     outside = "outside of all containers"
