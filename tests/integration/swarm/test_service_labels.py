@@ -108,5 +108,5 @@ def test_a_job_runs_by_the_clock_and_by_hand(api: Api) -> None:
     update(TaskTemplate={**found["Spec"]["TaskTemplate"], "ForceUpdate": 1})
     until(lambda: len(tasks(api, "nightly", "complete")) == 1, what="a run by hand")
     update(Labels={"shoal.schedule": "* * * * * *"})
-    until(lambda: len(tasks(api, "nightly", "complete")) >= 3, what="runs by the clock")
+    until(lambda: len(tasks(api, "nightly", "complete")) >= 3, what="three scheduled runs")
     api.ok("DELETE", "/services/nightly")
