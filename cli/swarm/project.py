@@ -7,7 +7,7 @@ from pathlib import Path
 
 from api.client.client import Client
 from api.errors import InvalidArgument, ShoalError
-from api.types.stacks import STACK_LABEL
+from api.types.stacks import STACK_LABEL, StackHistory
 from api.types.swarm_views import SpecView
 from cli import output
 from cli.swarm.deploy.compose import FILE_NAMES, Project
@@ -26,8 +26,7 @@ def deployed_stack_here(client: Client) -> str:
         name = stack_here(client)
     except ShoalError:
         return ""
-    exists = bool(name) and bool(client.get("/services", list[SpecView], filters={"label": [f"{STACK_LABEL}={name}"]}))
-    return name if exists else ""
+    return name if name and _is_deployed(client, name) else ""
 
 
 def required_stack(client: Client) -> str:
@@ -42,17 +41,28 @@ def required_stack(client: Client) -> str:
 
 def full_name(client: Client, name: str | None) -> str:
     """`web` stands for `shop_web` in the project of the stack `shop`, and None for that stack. A service or a stack
-    with exactly this name comes first, so that a command means the same in every directory if it can."""
+    with exactly this name comes first, so that a command means the same in every directory if it can. For the same
+    reason, the name stands for itself if the swarm or the Compose file cannot be read."""
     if name is None:
         return required_stack(client)
     if not name or not _has_file():
         return name
-    specs = [service.spec for service in client.get("/services", list[SpecView])]
+    try:
+        specs = [service.spec for service in client.get("/services", list[SpecView])]
+    except ShoalError:
+        # The timeline needs no quorum, and a backup of named volumes no swarm. Other commands report the error.
+        return name
     stacks = {spec["Name"]: (spec.get("Labels") or {}).get(STACK_LABEL, "") for spec in specs}
     if name in stacks or name in stacks.values():
         return name
-    candidates = {stack: service for service, stack in stacks.items() if service == f"{stack}_{name}"}
-    return candidates.get(stack_here(client), name) if candidates else name
+    candidates = {stack: str(service) for service, stack in stacks.items() if service == f"{stack}_{name}"}
+    if not candidates:
+        return name
+    try:
+        return candidates.get(stack_here(client), name)
+    except ShoalError as error:
+        output.warn(f"{name} is taken as a full name: {error.message}")
+        return name
 
 
 def stack_and_numbers(client: Client, name: str | None, numbers: list[int]) -> tuple[str, list[int]]:
@@ -61,9 +71,14 @@ def stack_and_numbers(client: Client, name: str | None, numbers: list[int]) -> t
         return required_stack(client), numbers
     if not (name.isascii() and name.isdigit()) or not _has_file():
         return name, numbers
-    if client.get("/services", list[SpecView], filters={"label": [f"{STACK_LABEL}={name}"]}):
+    # A stack that was removed has no services, but still has its history.
+    if _is_deployed(client, name) or client.get(f"/swarm/stacks/{name}/revisions", StackHistory).revisions:
         return name, numbers
     return required_stack(client), [int(name), *numbers]
+
+
+def _is_deployed(client: Client, stack: str) -> bool:
+    return bool(client.get("/services", list[SpecView], filters={"label": [f"{STACK_LABEL}={stack}"]}))
 
 
 def _has_file() -> bool:

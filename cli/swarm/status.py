@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import argparse
+import sys
 import time
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
@@ -38,8 +39,8 @@ def main(words: Sequence[str]) -> str:
         "name",
         nargs="?",
         metavar=f"{STACK}|{SERVICE}",
-        help="a stack for a table of its services, or a service for its details (default: the stack of this "
-        "directory's Compose file; otherwise, and with --json, all services)",
+        help="a stack for a table of its services, or a service for its details (default on a terminal: the stack "
+        "of this directory's Compose file; otherwise, and with --json, all services)",
     )
     parser.add_argument("-a", "--all", action="store_true", help="all services, also in a project's directory")
     parser.add_argument("--json", action="store_true", help="print JSON, with one object per service")
@@ -65,8 +66,8 @@ def _chosen_name(client: Client, given: argparse.Namespace) -> str | None:
     """None for all services."""
     if given.name is not None:
         return project.full_name(client, given.name)
-    # Programs that were written before commands knew the project expect all services.
-    if given.all or given.json:
+    # A script or a monitor expects all services, in whichever directory it runs. It would miss a note about the rest.
+    if given.all or given.json or not sys.stdout.isatty():
         return None
     return project.deployed_stack_here(client) or None
 

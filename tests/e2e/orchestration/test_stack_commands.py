@@ -82,9 +82,9 @@ def shop(tmp_path_factory):
 def test_commands_mean_the_stack_of_the_directory(shop):
     assert shop.shoal("ls").splitlines()[1].split()[:3] == ["shop", "3", "2/2"]
     assert [line.split()[:3] for line in shop.shoal("ps", "db").splitlines()[1:]] == [["shop_db.1", "w1", "running"]]
-    for command in ("ps", "status"):
-        assert ("shop_web" in shop.shoal(command), "other" in shop.shoal(command)) == (True, False)
-        assert "other" in shop.shoal(command, directory="/")
+    assert ("shop_web" in shop.shoal("ps"), "other" in shop.shoal("ps")) == (True, False)
+    assert "other" in shop.shoal("ps", directory="/")
+    assert "other" in shop.shoal("status"), "a program gets all services, in every directory"
     assert "other" in shop.shoal("status", "--all")
     assert "other" in shop.shoal("status", "--json")
     assert "started" in shop.shoal("logs")
