@@ -119,6 +119,8 @@ SECTIONS: dict[str, list[Limit]] = {
     ],
     "Volumes and backups": [
         Limit("`shoal.backup.command`", "worker.volumes.backups.COMMAND_S", seconds),
+        Limit("the wait of `shoal site backup` (`--timeout`)", "cli.swarm.site.command.BACKUP_TIMEOUT_S", seconds),
+        Limit("a backup of the site's state and builds", "daemon.site.backups.RUN_S", seconds),
         Limit("the delay before a failed backup is retried", "manager.volumes.backups.RETRY_NS", nanoseconds),
         Limit(
             "the delay before a failed check of a repository is retried",

@@ -81,6 +81,9 @@ def planned(view: View, service: Service, now: int, new_id: Callable[[], str]) -
     for number, slot in service.slots.items():
         if policy is None:
             slots[number] = replace(slot, backup=None)
+        elif not slot.home and slot.backup is not None and slot.backup.run_id:
+            # No node would ever end this run, and the site's backup waits for its turn at the repository.
+            slots[number] = replace(slot, backup=_ended(slot.backup, "no node has the volumes any more", now))
         elif slot.home and (not slot.removed_at or (slot.backup is not None and slot.backup.run_id)):
             status = slot.backup or BackupStatus(since=now, started_at=now)
             if not policy.repository and (site := view.site_backup()) is not None:

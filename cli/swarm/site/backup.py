@@ -8,7 +8,7 @@ import time
 from typing import Final
 
 from api.client.client import Client
-from api.errors import Cancelled, InvalidArgument, Upstream
+from api.errors import Cancelled, InvalidArgument, Unavailable, Upstream
 from api.types.site import SiteReport, SiteSettingsBody, SiteSnapshotView, SiteSource
 from cli import output
 from cli.progress import waiting
@@ -62,7 +62,7 @@ def configure(client: Client, given: argparse.Namespace) -> str:
         _confirm_key(given)
     with waiting("opening the repository"), client.timeout(None):
         client.request("POST", "/swarm/site", body)
-    return _await_backup(client)
+    return _await_backup(client, given.timeout)
 
 
 def _confirm_key(given: argparse.Namespace) -> None:
@@ -86,12 +86,20 @@ def turn_off(client: Client, given: argparse.Namespace) -> str:
 
 def back_up(client: Client, given: argparse.Namespace) -> str:
     client.request("POST", "/swarm/site/backup", check=given.check)
-    return _await_backup(client)
+    return _await_backup(client, given.timeout)
 
 
-def _await_backup(client: Client) -> str:
+def _await_backup(client: Client, timeout_s: float) -> str:
+    """The managers end a run whose node has gone, and a new leader repeats an unfinished one."""
+    deadline = time.monotonic() + timeout_s
     with waiting("backing up the site"):
         while (report := report_of(client)).pending:
+            if time.monotonic() > deadline:
+                raise Unavailable(
+                    f"the backup has not ended after {timeout_s:g} s, and continues in the background. It waits for "
+                    f"running backups of volumes, which {output.program} volume ls shows. {output.program} site shows "
+                    "its result"
+                )
             time.sleep(POLL_S)
     if not report.repository:
         raise Cancelled("the backup was turned off meanwhile")

@@ -15,6 +15,8 @@ from cli.swarm.connection import connect
 from cli.swarm.site import backup, restore
 
 TIMEOUT_S: Final = 600
+BACKUP_TIMEOUT_S: Final = 3600
+"""A first backup uploads every build, after the backups of volumes that are running."""
 _SOURCE: Final = "--repository s3:s3.example.com/my-bucket --credentials backup.env"
 
 Run = Callable[[Client, argparse.Namespace], str]
@@ -50,6 +52,9 @@ def _parser() -> Parser:
     command("off", backup.turn_off, "stop backing up the site", "")
     backing_up = command("backup", backup.back_up, "back up the state and the builds now", "", "--check")
     backing_up.add_argument("--check", action="store_true", help="also read the backup back, and remove old ones")
+    for awaiting in (setting, backing_up):
+        limit = f"how long to wait for the backup (default {BACKUP_TIMEOUT_S})"
+        awaiting.add_argument("--timeout", type=int, default=BACKUP_TIMEOUT_S, metavar="SECONDS", help=limit)
     listing = command("snapshots", backup.snapshots, "list the site backups in a repository", "", _SOURCE)
     _add_source(listing, required=False)
     for printing in (status, listing):

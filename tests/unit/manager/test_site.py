@@ -1,9 +1,11 @@
 """The decisions of the site's backup and restore."""
 
+import argparse
+
 import pytest
 from msgspec.structs import replace
 
-from api.errors import Conflict, InvalidArgument, NotFound
+from api.errors import Conflict, InvalidArgument, NotFound, Unavailable
 from api.server.access.fields import FIELDS
 from api.types.objects import (
     BackupStatus,
@@ -22,6 +24,7 @@ from api.types.volumepeers import Snapshot
 from api.types.volumesets import VolumeSet
 from base.clock import NS
 from cli.swarm.site import protection
+from cli.swarm.site.backup import back_up
 from manager.scheduler import restoring
 from manager.site import contents, data, objects, outlook, schedule, snapshots, successors
 from manager.site.report import report, site_problems
@@ -113,6 +116,29 @@ def test_the_site_and_the_volumes_take_turns_at_the_repository():
 
     assert turns(1, 2) == turns(2, 2) == (True, False)
     assert turns(2, 1) == turns(0, 1) == (False, True)
+
+
+@pytest.mark.parametrize("home", ["a", ""])
+def test_a_volume_backup_whose_node_is_gone_does_not_hold_up_the_site(home):
+    status = BackupStatus(run_id="run", node_id="a", started_at=1, copied_at=1, repository="/backups")
+    service = replace(database(), slots={1: SlotStatus(home=home, backup=status)})
+    site = replace(FRESH, ready_at=2)
+    assert not backups.is_turn_of_site(view_of(service, site), site)
+    service, _ = backups.planned(view_of(service, site), backups.following_moves(service, lambda: "new"), NOW, str)
+    assert backups.is_turn_of_site(view_of(service, site), site)
+    assert service.slots[1].backup.error
+
+
+def test_the_wait_for_a_backup_has_a_time_limit():
+    class Manager:
+        def request(self, *words, **query):
+            pass
+
+        def get(self, path, kind):
+            return kind(repository="/backups", pending=True)
+
+    with pytest.raises(Unavailable, match="continues in the background"):
+        back_up(Manager(), argparse.Namespace(check=False, timeout=-1))
 
 
 def test_readers_get_neither_the_location_nor_what_an_error_quotes():
