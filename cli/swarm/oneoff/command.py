@@ -25,7 +25,7 @@ from cli.swarm.deploy.model import IMAGE_ID
 from cli.swarm.deploy.progress import reason
 from cli.swarm.deploy.swarm import Deployed, deployed
 from cli.swarm.logins import auth_header
-from cli.swarm.oneoff import livedata, terminal
+from cli.swarm.oneoff import leftovers, livedata, terminal
 from cli.swarm.oneoff.spec import Overrides, one_off
 from cli.swarm.services import tasks_of
 
@@ -98,6 +98,7 @@ def _run(client: Client, given: argparse.Namespace) -> int:
     )
     spec = one_off(service.spec, overrides, secrets.token_hex(3), _node_of(client, service))
     headers = auth_header(container.image) if given.with_registry_auth else {}
+    leftovers.remove_abandoned(client, time.time_ns())
     try:
         identifier = client.post("/services/create", ServiceCreated, spec, headers, localImage=bool(build)).id
         task = _prepared(client, identifier)

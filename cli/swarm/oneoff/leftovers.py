@@ -1,0 +1,36 @@
+"""Removes the temporary services of `shoal run` whose client was killed before it could do so."""
+
+from __future__ import annotations
+
+import contextlib
+import re
+from typing import Final
+
+from api.client.client import Client
+from api.errors import ShoalError
+from api.types.stacks import ONE_OFF_LABEL
+from api.types.swarm_views import SpecView, TaskView
+from base.clock import NS, parse_time
+from cli.swarm.connection import service_path
+from cli.swarm.services import tasks_of
+
+ABANDONED_NS: Final = 3600 * NS
+"""Since the task's end. A client that still runs has read the exit status long before."""
+_NAME: Final = re.compile(r".+-run-[0-9a-f]{6}")
+_EXITED: Final = ("complete", "failed", "rejected")
+"""Not the states of a task whose node is down, where the command may still run."""
+
+
+def remove_abandoned(client: Client, now: int) -> None:
+    """A failure does not stop the user's command; the next one tries again."""
+    with contextlib.suppress(ShoalError):
+        for service in client.get("/services", list[SpecView], filters={"label": [ONE_OFF_LABEL]}):
+            if not _NAME.fullmatch(service.spec["Name"]):
+                continue
+            tasks = tasks_of(client, service.id)
+            if tasks and all(_has_exited_long_ago(task, now) for task in tasks):
+                client.request("DELETE", service_path(service.id))
+
+
+def _has_exited_long_ago(task: TaskView, now: int) -> bool:
+    return task.status.state in _EXITED and now - parse_time(task.updated_at) > ABANDONED_NS
