@@ -93,3 +93,29 @@ async def test_a_long_error_widens_no_page(api, width, tmp_path):
                 await tab.until_text(text)
                 await tab.overview(tmp_path / f"{width}-{number}.png", whole=True)
                 assert max(await tab.run(FITS)) <= 0, page
+
+
+@pytest.fixture(scope="module")
+def wide_service(api):
+    """Without tasks, so its image need not exist."""
+    template = {"ContainerSpec": {"Image": "127.0.0.1:1/a-company/an-image-with-a-long-name:2026-01-31"}}
+    ports = [{"TargetPort": 80, "PublishedPort": port} for port in range(38080, 38088)]
+    body = {"Name": "a_service_with_a_long_name", "TaskTemplate": template, "Mode": {"Replicated": {"Replicas": 0}}}
+    api.ok("POST", "/services/create", body | {"EndpointSpec": {"Ports": ports}})
+    yield body["Name"]
+    api.ok("DELETE", f"/services/{body['Name']}")
+
+
+async def test_the_table_of_services_fits_beside_the_events_and_on_a_tablet(api, wide_service):
+    async with Browser() as browser:
+        with shown(api.path) as link:
+            tab = await browser.open(link)
+            await tab.until_text(wide_service)
+            await tab.fill("input[type=search]", wide_service)  # the other rows change with time
+            await tab.until("document.querySelectorAll('.services tr[data-id]').length === 1")
+            for width in (1280, 1180, 900, 660):
+                await tab.call(
+                    "Emulation.setDeviceMetricsOverride", width=width, height=800, deviceScaleFactor=1, mobile=False
+                )
+                await tab.until(f"innerWidth === {width}")
+                assert max(await tab.run(FITS)) <= 0, width
