@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 import json
 import os
+import select
 import shutil
 import signal
 import socket
@@ -291,6 +292,28 @@ def cmdline(pid: int) -> bytes:
     with contextlib.suppress(OSError):
         return Path(f"/proc/{pid}/cmdline").read_bytes()
     return b""
+
+
+async def test_a_detached_exec_has_its_result_although_the_daemon_is_slower_than_its_monitor(
+    bench: Bench, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    cid, _ = await bench.create(["sleep", "60"])
+    await bench.runtime.start(cid)
+    fork_monitor = bench.runtime._zygote.fork_monitor
+
+    async def fork_and_wait_for_its_end(plan: dict) -> socket.socket:
+        control = await fork_monitor(plan)
+        hang_up = select.poll()
+        hang_up.register(control, select.POLLRDHUP)
+        await eventually(lambda: hang_up.poll(0))
+        return control
+
+    monkeypatch.setattr(bench.runtime._zygote, "fork_monitor", fork_and_wait_for_its_end)
+    process = await bench.exec(cid, ["sh", "-c", "exit 7"], detached=True)
+    assert (await process.wait()).code == 7
+    with pytest.raises(InvalidArgument, match="executable file not found"):
+        await bench.exec(cid, ["no-such-program"], detached=True)
+    await bench.runtime.delete(cid)
 
 
 async def test_a_detached_exec_ends_though_nobody_reads_it(bench: Bench) -> None:

@@ -76,10 +76,11 @@ class Peers:
 
         self._reactor.add(listener.fileno(), IN, accepted)
 
-    def add(self, peer: socket.socket) -> None:
+    def add(self, peer: socket.socket) -> Connection:
         connection = Connection(peer)
         self._open[connection.fd] = connection
         self._reactor.add(connection.fd, IN, lambda events: self._ready(connection, events))
+        return connection
 
     def _ready(self, connection: Connection, events: int) -> None:
         if events & OUT:

@@ -2,7 +2,7 @@
 
 Pure. Both sides share this module, so it imports only the standard library. The first frame of a connection states its
 purpose: ATTACH (output, and stdin back) or CONTROL (start, resize, the exit). The monitor answers with READY, FAILED or
-ENDED.
+ENDED. The connection that a monitor is forked with is for control, and has no such frame.
 """
 
 from __future__ import annotations

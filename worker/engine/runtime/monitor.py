@@ -132,7 +132,8 @@ class Monitor:
         self._oom_unreported = False
         """A process was killed while no daemon was connected."""
         self._fence = fence.Fence(plan["fence"]) if plan.get("fence") else None
-        self._peers.add(connection)
+        # The daemon's first connection needs no greeting: a short process can end before a busy daemon sends one.
+        self._peers.add(connection).role = frames.CONTROL
 
     def run(self) -> None:
         """From creation to the end of the process."""

@@ -79,7 +79,6 @@ class MonitoredProcess(asyncio.Protocol):
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast(asyncio.Transport, transport)
-        self._transport.write(frames.frame(frames.CONTROL))
 
     def data_received(self, data: bytes) -> None:
         self.silent = False
@@ -385,8 +384,12 @@ async def connect(
     loop = asyncio.get_running_loop()
     process = MonitoredProcess(directory, exit_file, on_lost)
     if existing is not None:
+        # No greeting: if the monitor has left already, a write would close the connection with its reports unread.
         existing.setblocking(False)
-    await loop.create_unix_connection(lambda: process, sock=existing or await _dial(directory / "sock"))
+        await loop.create_unix_connection(lambda: process, sock=existing)
+    else:
+        transport, _ = await loop.create_unix_connection(lambda: process, sock=await _dial(directory / "sock"))
+        transport.write(frames.frame(frames.CONTROL))
     return process
 
 
