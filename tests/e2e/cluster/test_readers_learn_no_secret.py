@@ -23,7 +23,8 @@ from tests.e2e.cluster.test_alerts import Drill, drill_on
 from tests.e2e.services import spec
 from tests.support.waiting import until
 
-PART = re.compile(r"zq\d+qz")
+PART = re.compile(r"zqzqz\d+qzqzq")
+"""Long enough that no random ID contains it."""
 _numbers = itertools.count()
 HOSTS = ("m1", "w1")
 ON_WORKER = {"Placement": {"Constraints": ["node.hostname==w1"]}}
@@ -32,7 +33,7 @@ CLOSED = "127.0.0.1:1"
 
 def marker(*separators: str) -> str:
     """Its parts are found one by one, so a mask that stops at a separator fails."""
-    return "".join(f"zq{next(_numbers)}qz{separator}" for separator in (*separators, ""))
+    return "".join(f"zqzqz{next(_numbers)}qzqzq{separator}" for separator in (*separators, ""))
 
 
 def text() -> str:
