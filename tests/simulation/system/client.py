@@ -229,7 +229,9 @@ def _build(world, command, words):
 
 
 async def register_build(host, service, names):
+    """Only a host's own cache repeats a build. On another host the image has another time, and so another ID."""
     variables = [f"{name}={value}" for name, value in service.build_arguments().items()]
-    config = minimal_config({"Env": variables}, [], "2026-01-01T00:00:00Z", "", HOST)
+    created = f"2026-01-01T00:{host.address.rpartition('.')[2]:0>2}:00Z"
+    config = minimal_config({"Env": variables}, [], created, "", HOST)
     async with host.engine.store.ingest() as ingestion:
         return await ingestion.register(config, [reference.parse(name).tagged() for name in names])

@@ -11,6 +11,7 @@ import shlex
 import subprocess
 import sys
 import tempfile
+import textwrap
 import time
 from pathlib import Path
 
@@ -119,6 +120,8 @@ class _Player:
         done = subprocess.run(
             command, env=environment, input=stdin, capture_output=True, text=True, timeout=COMMAND_S, check=False
         )
+        # A difference may show only at the end, when the output of every command is needed to explain it.
+        print(textwrap.indent(done.stdout + done.stderr, "    | "), end="", flush=True)
         if bool(done.returncode) == bool(entry.status):
             return ""
         return (

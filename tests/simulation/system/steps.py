@@ -220,7 +220,11 @@ async def add_or_remove_service(user, rng):
 @step(3)
 async def deploy(user, rng):
     options = [option for option, share in (("--prune", 0.7), ("--atomic", 0.15)) if rng.random() < share]
-    await user.deploy(*options, host=_manager(user, rng), accident=accidents.draw(user, rng))
+    host, accident = _manager(user, rng), accidents.draw(user, rng)
+    # Mostly through the same manager as before: any other one builds all images anew, and so replaces all tasks.
+    if user.built_on in user.world.working_managers() and rng.random() < 0.8:
+        host = user.built_on
+    await user.deploy(*options, host=host, accident=accident)
 
 
 @step(4)

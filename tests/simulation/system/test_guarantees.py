@@ -20,7 +20,7 @@ FOUND_IN_0_3_1 = {
     "data stays": "--seed 17 --steps rename_volume:1056111127",
     "success is true": "--seed 5 --steps change_secret:990598696 change_secret:346521436",
     "no side effects": "--seed 6 --steps docker_scale:797974269",
-    "old until new": "--seed 24 --steps full_disk:4",
+    "old until new": "--seed 24 --steps full_disk:23",
     "spread": "--seed 28 --steps docker_scale:679580400 new_build:490292265",
     "protection holds": "--seed 14 --steps toggle_admin_page:250759716",
     "convergence": "--seed 6 --steps clock_step:10",

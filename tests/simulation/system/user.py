@@ -39,6 +39,8 @@ class User:
         self.accident_share = 0.0
         self.second_client = None
         self.replayable = True
+        self.built_on = None
+        """The host that has built the deployed images; None if that is not known."""
         self._projects = {}
         """By commit."""
         self._passwords = []
@@ -77,8 +79,10 @@ class User:
         project = self.world.project
         self._projects[project.commit] = project
         unchanged = self.deployed is not None and not self.scaled and _for_tasks(self.deployed) == _for_tasks(project)
+        host = host or self.world.default_manager()
+        has_cache, self.built_on = host is self.built_on, host
         async with contextlib.AsyncExitStack() as checks:
-            if unchanged and "--prune" not in options:
+            if unchanged and has_cache and "--prune" not in options:
                 # The accident may be a second client that scales this service down.
                 resized = project.with_role("web")[0].full_name if accident is not None else ""
                 what = "a deployment that changes no container"
@@ -97,7 +101,7 @@ class User:
 
     async def rollback(self, *, host=None, accident=None):
         async with self.spreading():
-            was_calm, self.deployed = self.is_calm(), None
+            was_calm, self.deployed, self.built_on = self.is_calm(), None, None
             command = await self.world.shoal("rollback", STACK, TIMEOUT, host=host, accident=accident)
             number = re.search(r"is (?:back|already) at revision (\d+)", command.output)
             history = await self.world.inspect(f"/swarm/stacks/{STACK}/revisions") if number else None
@@ -132,11 +136,14 @@ class User:
 
     def _password_in_force(self, project):
         """A rollback keeps the last deployed password, so that no revoked one becomes valid. All nodes must agree."""
-        accepted = {lines for _, _, lines in self._accepted_users()}
+        accepted = self.accepted_passwords()
         for password in reversed(self._passwords):
             if replace(project, password=password).users().strip() in accepted:
                 return password
         return self._passwords[-1]
+
+    def accepted_passwords(self):
+        return {lines for _, _, lines in self._accepted_users()}
 
     def _accepted_users(self):
         """For each host and protected service: their names, and the lines of the htpasswd file."""
