@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 KINDS = ("lose request", "lose response", "kill client", "second client", "lose request and scale", "kill leader")
+DEPLOYING = ("/update", "/update", "/services", "/secrets", "/revisions", "/result")
 
 
-def draw(user, rng):
+def draw(user, rng, targets=DEPLOYING):
     """A function for `Command.accident`, or None. It acts at one of the command's requests that change something."""
     kind, happens, number = rng.choice(KINDS), rng.random() < user.accident_share, rng.randint(1, 2)
-    target = rng.choice(["/update", "/update", "/services", "/secrets", "/revisions", "/result"])
+    target = rng.choice(targets)
     count = rng.randint(1, 6)
     if not happens:
         return None

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import errno
+import importlib.util
 import shutil
 from functools import partial
 from types import SimpleNamespace
@@ -55,6 +56,8 @@ from worker.engine.registry.registries import Registries
 from worker.engine.volumes.store import VolumeStore
 
 API_PORT = 2375
+HAS_SITE_BACKUP = importlib.util.find_spec("api.server.routers.site") is not None
+"""The simulation also runs release 0.3.1, which has none."""
 
 
 class Engine:
@@ -150,6 +153,15 @@ class Host(Computer):
         engine = self.engine = Engine(self, clock)
         images = SwarmImages(engine, config)
         volumes = SwarmVolumes(engine, config, images.source, lambda: self.swarm.manager())
+        services = [(images.run, "images", OnFailure.RESTART), (volumes.run, "volumes", OnFailure.EXIT)]
+        site_routes = []
+        if HAS_SITE_BACKUP:
+            from api.server.routers import site
+            from daemon.site.loader import Site
+
+            site_backup = Site(engine, config, images, volumes, lambda: self.swarm.manager())
+            services.append((site_backup.run, "site-backup", OnFailure.RESTART))
+            site_routes = site.routes(site_backup.api)
         self.swarm = Swarm(
             config,
             task_engine(engine, images.source, TunnelApi(engine, None).reach, options=False),
@@ -157,13 +169,13 @@ class Host(Computer):
             self._description,
             clock,
             partial(engine.events.publish, scope="swarm"),
-            [(images.run, "images", OnFailure.RESTART), (volumes.run, "volumes", OnFailure.EXIT)],
+            services,
         )
         self.networks.refresh_description = self.swarm.refresh_description
         await engine.start_up()
         await volumes.start_up()
         await self.swarm.start_up()
-        app = App(self._routes(images, volumes), server_name="Shoal")
+        app = App([*self._routes(images, volumes), *site_routes], server_name="Shoal")
         self.network.listen(API_PORT, lambda end: Stream(end).attach(app.protocol_factory()()))
 
     def _routes(self, images, volumes):

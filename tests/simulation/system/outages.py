@@ -38,6 +38,9 @@ class Monitor:
     async def run(self):
         while True:
             await asyncio.sleep(LOOK_S)
+            if self._world.is_being_restored:  # nobody is left who could send
+                self._outages, self._expected_since = {}, {}
+                continue
             now_s, down = self._world.now_s, self._what_is_down()
             self._outages = {name: self._outages.get(name) or Outage(now_s, words) for name, words in down.items()}
             can_send = any(self._world.hosts[name].daemon_runs for name in MANAGERS)

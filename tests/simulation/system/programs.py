@@ -7,7 +7,9 @@ import hashlib
 import json
 import secrets
 import shutil
+import time
 from dataclasses import dataclass, field
+from datetime import UTC, datetime
 from pathlib import Path
 
 from worker.volumes.indexes import Summary
@@ -17,16 +19,16 @@ RESTIC_S = 1.0
 
 
 def files_in(directory):
-    return {
-        str(path.relative_to(directory)): path.read_text() for path in sorted(directory.rglob("*")) if path.is_file()
-    }
+    """Each character of a content stands for one byte."""
+    files = [path for path in sorted(directory.rglob("*")) if path.is_file()]
+    return {str(path.relative_to(directory)): path.read_bytes().decode("latin-1") for path in files}
 
 
 def write_files(directory, files):
     directory.mkdir(parents=True, exist_ok=True)
     for name, text in files.items():
         (directory / name).parent.mkdir(parents=True, exist_ok=True)
-        (directory / name).write_text(text)
+        (directory / name).write_bytes(text.encode("latin-1"))
 
 
 async def rsync_send(stream, directory):
@@ -68,6 +70,7 @@ class Snapshot:
     paths: list
     tags: list
     files: dict
+    """For each path: the content of a file, or the files of a directory."""
 
 
 @dataclass
@@ -96,17 +99,30 @@ class Repository:
             case "backup":
                 return self._back_up(directory, arguments, options)
             case "snapshots":
-                return _printed([vars(snapshot) for snapshot in self.snapshots])
+                tags = set(options["tag"].split(","))
+                return _printed([vars(found) | {"files": None} for found in self.snapshots if tags <= set(found.tags)])
+            case "dump":
+                return 0, self._snapshot(arguments[0]).files[arguments[1].removeprefix("/")].encode("latin-1"), ""
             case "restore":
-                snapshot = next(found for found in self.snapshots if found.id.startswith(arguments[0]))
+                snapshot = self._snapshot(arguments[0])
                 for name in (word.removeprefix("--include=/") for word in words if word.startswith("--include=")):
                     write_files(directory / name, snapshot.files[name])
         return 0, b"", ""
 
+    def _snapshot(self, prefix):
+        return next(found for found in self.snapshots if found.id.startswith(prefix))
+
     def _back_up(self, directory, names, options):
-        files = {name: files_in(directory / name) for name in names}
-        time, tags = options["time"].replace(" ", "T") + "Z", options["tag"].split(",")
-        self.snapshots.append(Snapshot(secrets.token_hex(32), time, options["host"], names, tags, files))
+        files = {}
+        for name in names:
+            path = directory / name
+            files[name] = files_in(path) if path.is_dir() else path.read_bytes().decode("latin-1")
+        if "time" in options:
+            taken = options["time"].replace(" ", "T") + "Z"
+        else:
+            taken = datetime.fromtimestamp(time.time(), UTC).strftime("%Y-%m-%dT%H:%M:%S.%fZ")
+        tags = options["tag"].split(",")
+        self.snapshots.append(Snapshot(secrets.token_hex(32), taken, options["host"], names, tags, files))
         return _printed({"snapshot_id": self.snapshots[-1].id, "total_files_processed": sum(map(len, files.values()))})
 
 

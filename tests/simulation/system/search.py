@@ -13,18 +13,23 @@ import traceback
 from pathlib import Path
 
 from tests.simulation.system import scenario
+from tests.simulation.system.host import HAS_SITE_BACKUP
 from tests.simulation.system.observer import INTERNAL_ERROR
 
 RUN_S = 300
 """Of real time."""
 LOADED_LATE = ("daemon.swarm.membership", "daemon.swarm.imagepins", "daemon.volumes.api", "worker.volumes.agent")
 COMMANDS = ("alerts", "deploy.command", "deploy.rollback", "status", "volume", "wireguard")
+SITE_BACKUP = ("daemon.site.api", "daemon.site.loader", "cli.swarm.site.command")
 
 
 def prepare():
     """Loads what the product loads on demand, once for all runs."""
     for name in (*LOADED_LATE, *(f"cli.swarm.{command}" for command in COMMANDS)):
         importlib.import_module(name)
+    if HAS_SITE_BACKUP:
+        for name in SITE_BACKUP:
+            importlib.import_module(name)
     gc.freeze()
 
 

@@ -43,6 +43,15 @@ FOUND_BY_SEARCH = {
     "a site that crashes without a quorum": "--seed 4099",
 }
 
+DISASTERS = {
+    "a new build that only the automatic backup has": (
+        "--seed 6 --steps back_up:1 back_up_site:1 new_build:1 lose_all_hosts:1 rollback:1 deploy:1"
+    ),
+    "a rename after the last backup of the volume": (
+        "--seed 17 --steps back_up:1 back_up_site:1 rename_service:73085434 lose_all_hosts:2 rollback:1"
+    ),
+}
+
 
 def simulate(*words, tree=ROOT):
     """In a process of its own, because the simulation replaces parts of the standard library."""
@@ -67,6 +76,13 @@ def test_a_sequence_that_violated_a_guarantee_keeps_it(guarantee):
 def test_a_sequence_that_a_search_found_keeps_every_guarantee(words):
     done = simulate(*words.split(), "--output")
     assert done.returncode == 0, done.stdout + done.stderr
+
+
+@pytest.mark.parametrize("words", DISASTERS.values(), ids=DISASTERS)
+def test_the_site_returns_after_the_loss_of_all_hosts(words):
+    done = simulate(*words.split(), "--output")
+    assert done.returncode == 0, done.stdout + done.stderr
+    assert "restored shop_dbdata on" in done.stdout
 
 
 @pytest.fixture(scope="module")

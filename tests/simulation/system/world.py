@@ -66,6 +66,8 @@ class World:
         self.images = {}
         """The service of the Compose file that each image was built for, by the image's ID."""
         self.site_hangs = self.site_crashes = False
+        self.is_being_restored = False
+        """All hosts were lost, and the new swarm is not the site yet."""
         self.transcript = []
         self.observer = Observer(self)
         self._commands_running = 0
