@@ -37,7 +37,7 @@ class Parser(argparse.ArgumentParser):
         super().__init__(prog, description=description, epilog=epilog, formatter_class=_Formatter, **options)
 
     def add_target(self, *, nested: bool = False) -> None:
-        """For `cli.swarm.connection.connect`. `nested`: the parent parser has these flags too."""
+        """For `cli.swarm.common.connection.connect`. `nested`: the parent parser has these flags too."""
         default = argparse.SUPPRESS if nested else None
         self.add_argument(
             "-H",

@@ -8,7 +8,7 @@ from typing import Any
 from api.errors import ShoalError
 from cli import output
 from cli.parser import Parser
-from cli.swarm.connection import connect
+from cli.swarm.common.connection import connect
 from daemon.version import SHORT_DIGITS, with_commit
 
 

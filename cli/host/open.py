@@ -25,7 +25,7 @@ from api.wire.hosts import DEFAULT_HOST
 from base import logsetup
 from cli import output
 from cli.parser import Parser
-from cli.swarm.connection import connect
+from cli.swarm.common.connection import connect
 from daemon.ui.sessions import Grant
 
 ADDRESS = "127.0.0.1"

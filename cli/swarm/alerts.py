@@ -20,7 +20,7 @@ from base.clock import NS, parse_duration
 from cli import output
 from cli.output import printable
 from cli.parser import NODE, SERVICE, STACK, Parser
-from cli.swarm.connection import connect
+from cli.swarm.common.connection import connect
 
 TEST_S: Final = 90.0
 """More than a manager waits for a receiver."""

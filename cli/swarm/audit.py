@@ -13,8 +13,8 @@ from api.types.audit import RESULTS, TAIL_MAX, AuditEntry, AuditReport
 from base.clock import NS
 from cli import output
 from cli.parser import SERVICE, STACK, Parser
-from cli.swarm.connection import connect
-from cli.swarm.logs import since_of
+from cli.swarm.common.connection import connect
+from cli.swarm.common.times import since_of
 
 
 def main(words: Sequence[str]) -> str:

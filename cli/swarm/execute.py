@@ -15,10 +15,10 @@ from api.errors import ShoalError, Unavailable
 from api.types.exec import ExecBody, ExecInspect, ExecResponse, ExecStartBody
 from cli import output
 from cli.parser import SERVICE, Parser
-from cli.swarm.connection import connect
-from cli.swarm.oneoff import terminal
+from cli.swarm.common import terminal
+from cli.swarm.common.connection import connect
+from cli.swarm.common.services import add_task_arguments, running_task
 from cli.swarm.oneoff.command import FAILED, variable
-from cli.swarm.services import add_task_arguments, running_task
 
 SHELL: Final = ["sh", "-c", "command -v bash >/dev/null && exec bash; exec sh"]
 EXIT_S: Final = 5.0

@@ -15,9 +15,9 @@ from api.client.tls import CHUNK_BYTES
 from api.errors import Conflict, InvalidArgument, ShoalError
 from cli import output
 from cli.parser import SERVICE, Parser
-from cli.swarm.connection import connect
-from cli.swarm.oneoff.terminal import exiting_on_signals
-from cli.swarm.services import add_task_arguments, running_task
+from cli.swarm.common.connection import connect
+from cli.swarm.common.services import add_task_arguments, running_task
+from cli.swarm.common.terminal import exiting_on_signals
 
 CONNECTS_AT_ONCE = 4
 """Beyond 10 connections, each needs an SSH login, and by default sshd drops some of more than 10 unfinished logins."""

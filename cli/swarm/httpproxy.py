@@ -13,7 +13,7 @@ from cli import output
 from cli.output import printable
 from cli.parser import Parser
 from cli.swarm import accesslog
-from cli.swarm.connection import connect
+from cli.swarm.common.connection import connect
 from cli.swarm.status import route_lines
 
 

@@ -11,7 +11,6 @@ import sys
 import threading
 import time
 from collections.abc import Iterator, Sequence
-from datetime import datetime
 from typing import Final, NamedTuple
 
 from api.client.client import Client
@@ -21,12 +20,14 @@ from api.types.logs import LogBatchView
 from api.types.logsearch import LogSearchMessage
 from api.types.stacks import STACK_LABEL
 from api.types.swarm_views import NodeView, ServiceView, TaskView
-from base.clock import NS, parse_moment, parse_time, rfc3339nano
+from base.clock import NS, parse_time, rfc3339nano
 from cli import output
 from cli.parser import SERVICE, STACK, Parser
-from cli.swarm import accesslog, project
-from cli.swarm.connection import connect
-from cli.swarm.services import services_named
+from cli.swarm import accesslog
+from cli.swarm.common import project
+from cli.swarm.common.connection import connect
+from cli.swarm.common.services import services_named
+from cli.swarm.common.times import since_of
 
 QUIET_S: Final = 0.2
 HOLD_S: Final = 2.0
@@ -89,19 +90,6 @@ def main(words: Sequence[str]) -> str:
         else:
             _print(client, services, given, since, pattern)
     return ""
-
-
-def since_of(text: str | None, now: int) -> int:
-    """A time without a zone is local, as for docker. Raises InvalidArgument."""
-    try:
-        if text and re.match(r"\d{4}-", text):
-            return max(int(datetime.fromisoformat(text).timestamp() * 1e6) * 1000, 0)
-        hours = re.sub(r"^(\d+)d$", lambda found: f"{int(found[1]) * 24}h", text or "0")
-        return max(parse_moment(hours, now), 0)
-    except (ValueError, OverflowError):
-        raise InvalidArgument(
-            f"invalid --since {text}: use a duration such as 90m, or a time such as 2026-01-31T14:00:00Z"
-        ) from None
 
 
 def _seconds(moment: int) -> str:

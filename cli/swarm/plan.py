@@ -8,7 +8,7 @@ from api.client.stackplan import dry_run, evaluate, lines
 from api.errors import InvalidArgument
 from cli import output
 from cli.parser import STACK, Parser
-from cli.swarm.connection import connect
+from cli.swarm.common.connection import connect
 
 
 def main(words: Sequence[str]) -> str:

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 from api.types.debug import RootCaStatus
 from cli.parser import Parser
-from cli.swarm.connection import connect
+from cli.swarm.common.connection import connect
 
 
 def main(words: Sequence[str]) -> str:

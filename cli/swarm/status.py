@@ -18,9 +18,9 @@ from api.types.site import SiteReport
 from cli import output
 from cli.output import moment, printable
 from cli.parser import SERVICE, STACK, Parser
-from cli.swarm import project
-from cli.swarm.connection import connect, service_path
-from cli.swarm.services import services_of_stack
+from cli.swarm.common import project
+from cli.swarm.common.connection import connect, service_path
+from cli.swarm.common.services import services_of_stack
 from cli.swarm.site import protection
 from cli.swarm.site.backup import warn_about
 

@@ -13,9 +13,9 @@ from api.types.history import ENTRIES_MAX, EVENT, KINDS, Timeline, TimelineEntry
 from base.clock import NS, parse_time
 from cli import output
 from cli.parser import NODE, SERVICE, Parser
-from cli.swarm import project
-from cli.swarm.connection import connect
-from cli.swarm.logs import since_of
+from cli.swarm.common import project
+from cli.swarm.common.connection import connect
+from cli.swarm.common.times import since_of
 
 
 def main(words: Sequence[str]) -> str:

@@ -24,10 +24,10 @@ from cli import output
 from cli.output import printable
 from cli.parser import NODE, SERVICE, Parser
 from cli.progress import Progress, waiting
-from cli.swarm import project
 from cli.swarm import volumetext as text
-from cli.swarm.connection import connect
-from cli.swarm.services import service_named
+from cli.swarm.common import project
+from cli.swarm.common.connection import connect
+from cli.swarm.common.services import service_named
 from cli.swarm.stacks import remove
 from cli.swarm.volumestart import lacks_build, onward_move, start_failure
 

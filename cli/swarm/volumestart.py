@@ -11,11 +11,11 @@ from api.types.swarm_views import NodeView, ServiceView, TaskView
 from api.types.volumeviews import TransferView
 from cli.output import printable, program
 from cli.progress import waiting
-from cli.swarm.connection import service_path
+from cli.swarm.common.connection import service_path
+from cli.swarm.common.retry import retried
+from cli.swarm.common.services import tasks_of
 from cli.swarm.deploy.progress import reason
-from cli.swarm.deploy.retry import retried
 from cli.swarm.nodes.state import name_of
-from cli.swarm.services import tasks_of
 
 POLL_S: Final = 0.2
 UNSCHEDULABLE_S: Final = 20.0

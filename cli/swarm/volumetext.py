@@ -5,17 +5,9 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from api.types.volumeviews import BackupView, CopyProgress, SnapshotView, StandbyView, SwarmVolume, TransferView
-from base.clock import NS, parse_time
 from base.text import human_size
 from cli.output import moment, printable, table
-
-
-def age(time: str, now: int) -> str:
-    seconds = max(-(-(now - parse_time(time)) // NS), 0)
-    for unit, size in (("days", 86400), ("h", 3600), ("min", 60)):
-        if seconds >= 2 * size:
-            return f"{seconds // size} {unit}"
-    return f"{seconds} s"
+from cli.swarm.common.times import age
 
 
 def volume_table(volumes: Sequence[SwarmVolume], now: int) -> str:

@@ -13,8 +13,8 @@ from api.types.swarm_views import NodeView
 from api.types.wireguard import PORT, SUBNET, WireGuardChange, WireGuardStatus
 from cli import output
 from cli.parser import Parser
-from cli.swarm.connection import connect
-from cli.swarm.deploy.retry import retried
+from cli.swarm.common.connection import connect
+from cli.swarm.common.retry import retried
 
 PATH: Final = "/swarm/wireguard"
 TIMEOUT_S: Final = 120

@@ -19,7 +19,7 @@ from cli import output
 from cli.output import printable
 from cli.parser import Parser
 from cli.swarm.access import context
-from cli.swarm.connection import connect
+from cli.swarm.common.connection import connect
 
 PATH: Final = "/swarm/access"
 

@@ -18,11 +18,11 @@ from api.types.base import Api
 from api.types.container import ContainerBrief, MountPoint
 from api.types.mountsharing import is_anonymous
 from api.types.swarm import Mount, ServiceSpec, VolumeOptions
+from cli.swarm.common.services import tasks_of
 from cli.swarm.deploy import images
 from cli.swarm.deploy.model import ANONYMOUS, IMAGE_ID, STACK, StackService, holds_data, service_name
 from cli.swarm.deploy.service import with_data
 from cli.swarm.deploy.swarm import Deployed, replicas_of
-from cli.swarm.services import tasks_of
 
 KEPT: Final = (
     "keeps its anonymous volumes, so it stays on its node: it has no failover, and is down during each update. Only "

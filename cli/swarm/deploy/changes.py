@@ -19,9 +19,9 @@ from api.wire import publishing, runoptions, templates
 from api.wire.references import files_of
 from api.wire.specdiff import differences
 from api.wire.specform import normal_task
+from cli.swarm.common.retry import once, retried
 from cli.swarm.deploy.differences import unchanged_jobs
 from cli.swarm.deploy.model import SCHEDULE, SOURCE, STACK, File, Stack, StackService
-from cli.swarm.deploy.retry import once, retried
 from cli.swarm.deploy.swarm import Deployed, replicas_of
 
 

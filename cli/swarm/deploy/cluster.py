@@ -17,6 +17,7 @@ from api.types.swarm import NodeSpec, ServiceSpec
 from api.types.swarm_views import NodeView, ServiceView
 from api.types.volumelocations import Location, Locations
 from api.types.volumeviews import PathsBody, SwarmVolume, SwarmVolumes
+from cli.swarm.common.services import tasks_of
 from cli.swarm.deploy.lock import history_of
 from cli.swarm.deploy.model import ONE_OFF, Stack
 from cli.swarm.deploy.sources import (
@@ -32,7 +33,6 @@ from cli.swarm.deploy.sources import (
     written_data,
 )
 from cli.swarm.deploy.swarm import Deployed, deployed, replicas_of
-from cli.swarm.services import tasks_of
 
 PATHS_MAX: Final = 1000
 """In one request."""

@@ -18,7 +18,7 @@ from api.types.system import SystemInfo
 from api.wire import accesscontrol
 from cli import output
 from cli.parser import STACK, Parser
-from cli.swarm.connection import connect
+from cli.swarm.common.connection import connect
 from cli.swarm.deploy import differences, hostnetworks, images, kept, pruning, references, selection
 from cli.swarm.deploy.builds import built
 from cli.swarm.deploy.compose import Project

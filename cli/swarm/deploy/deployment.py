@@ -20,6 +20,8 @@ from api.types.volumeviews import Images
 from cli import output
 from cli.parser import Parser
 from cli.progress import Progress
+from cli.swarm.common.retry import retried
+from cli.swarm.common.services import tasks_of
 from cli.swarm.deploy import datachanges, datachecks, images, writers
 from cli.swarm.deploy.changes import Changes, remove_old_versions
 from cli.swarm.deploy.cluster import survey
@@ -29,12 +31,10 @@ from cli.swarm.deploy.model import IMAGE_ID, Stack, StackService
 from cli.swarm.deploy.notes import grouped
 from cli.swarm.deploy.placement import Placer
 from cli.swarm.deploy.readback import changes_by_others
-from cli.swarm.deploy.retry import retried
 from cli.swarm.deploy.revert import Present, Revert, is_migration, with_present_protection
 from cli.swarm.deploy.rollout import CONTINUES, Rollout
 from cli.swarm.deploy.selection import with_dependencies
 from cli.swarm.deploy.swarm import Deployed, services_of
-from cli.swarm.services import tasks_of
 
 TIMEOUT_S: Final = 600
 POLL_S: Final = 0.5

@@ -14,9 +14,9 @@ from api.client.client import Client
 from api.errors import Conflict
 from api.types.swarm_views import NodeView, ServiceView, TaskView
 from cli import output
-from cli.swarm.deploy.retry import retried
+from cli.swarm.common.retry import retried
+from cli.swarm.common.services import tasks_of
 from cli.swarm.deploy.swarm import services_of
-from cli.swarm.services import tasks_of
 
 POLL_S: Final = 0.2
 _ACTIVE: Final = ("assigned", "accepted", "preparing", "ready", "starting", "running")

@@ -15,8 +15,8 @@ from api.types.swarm import ServiceSpec
 from api.wire.specdiff import differences
 from cli import output
 from cli.parser import STACK, Parser
-from cli.swarm import project
-from cli.swarm.connection import connect
+from cli.swarm.common import project
+from cli.swarm.common.connection import connect
 from cli.swarm.deploy.changes import remove_old_versions
 from cli.swarm.deploy.lock import history_of, stack_path
 from cli.swarm.deploy.revert import target_of

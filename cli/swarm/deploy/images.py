@@ -17,9 +17,9 @@ from api.types.image import ImageBrief
 from api.types.swarm import HealthCheck, ServiceSpec
 from api.types.volumeviews import Images
 from base.clock import rfc3339nano
+from cli.swarm.common.logins import auth_header
 from cli.swarm.deploy.model import IMAGE, IMAGE_ID, Stack, StackService, pinned_image, tagged
 from cli.swarm.deploy.swarm import Deployed
-from cli.swarm.logins import auth_header
 
 _DENIED: Final = ("manifest unknown", "unauthorized", "denied", LOGIN_REFUSED)
 

@@ -19,7 +19,7 @@ from api.client.client import Client, segment
 from api.errors import Conflict, InvalidArgument, NotSupported, ShoalError
 from api.types.stacks import LOCK_S, LockBody, Result, ResultBody, RevisionBody, RevisionNumber, StackHistory
 from cli import output
-from cli.swarm.deploy.retry import retried
+from cli.swarm.common.retry import retried
 
 RENEW_S: Final = LOCK_S / 6
 POLL_S: Final = 0.5

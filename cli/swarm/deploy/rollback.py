@@ -11,8 +11,8 @@ from api.types.swarm_views import SpecView
 from api.wire.references import VERSION_OF
 from cli import output
 from cli.parser import STACK, Parser
-from cli.swarm import project
-from cli.swarm.connection import connect
+from cli.swarm.common import project
+from cli.swarm.common.connection import connect
 from cli.swarm.deploy import passwords
 from cli.swarm.deploy.deployment import Deployment, add_arguments, manager_info
 from cli.swarm.deploy.lock import history_of, locked

@@ -24,14 +24,14 @@ from api.wire.stdcopy import Deframer
 from base.clock import NS
 from cli.output import printable
 from cli.progress import Progress as Display
+from cli.swarm.common.logins import auth_header
+from cli.swarm.common.retry import once, retried
+from cli.swarm.common.services import tasks_of
 from cli.swarm.deploy.changes import Changes
 from cli.swarm.deploy.model import IMAGE_ID, SCHEDULE, StackService
 from cli.swarm.deploy.progress import Phase, Progress, judge, reason, same_template
 from cli.swarm.deploy.readback import changes_by_others, deviations, with_changes_since
-from cli.swarm.deploy.retry import once, retried
 from cli.swarm.deploy.swarm import Json, deployed, services_of
-from cli.swarm.logins import auth_header
-from cli.swarm.services import tasks_of
 
 POLL_S: Final = 0.1
 POLL_MAX_S: Final = 1.0

@@ -9,8 +9,8 @@ from api.errors import NotFound, NotSupported
 from api.types.access import VersionKey
 from api.types.swarm_views import SpecView
 from api.wire.references import unkeyed_names
+from cli.swarm.common.retry import retried
 from cli.swarm.deploy.model import SOURCE, Versioning
-from cli.swarm.deploy.retry import retried
 
 
 def versioning_of(client: Client) -> Versioning:

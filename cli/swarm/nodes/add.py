@@ -20,7 +20,7 @@ from api.types.wireguard import LINK, PORT, WireGuardChange, WireGuardNode, Wire
 from api.wire.iptables import WEB_PORTS, accept_command
 from cli import output
 from cli.swarm import wireguard
-from cli.swarm.connection import connect
+from cli.swarm.common.connection import connect
 from cli.swarm.nodes import contexts, facts, firewall, packages, swarm
 from cli.swarm.nodes.host import SOCKET, Host
 from cli.swarm.nodes.remove import undo_join

@@ -13,8 +13,8 @@ from api.types.container import TASK_ID_LABEL
 from api.types.swarm_views import NodeView
 from api.types.system import SystemInfo
 from cli import output
-from cli.swarm.connection import connect
-from cli.swarm.deploy.retry import retried
+from cli.swarm.common.connection import connect
+from cli.swarm.common.retry import retried
 from cli.swarm.nodes import facts, packages, swarm
 from cli.swarm.nodes.host import SOCKET, Host
 from cli.swarm.nodes.state import RESTORE, State, is_healthy, is_manager, labels_of, name_of, ssh_of

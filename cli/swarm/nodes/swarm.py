@@ -14,7 +14,7 @@ from api.types.servicestatus import ServiceReport
 from api.types.swarm_views import NodeView, ServiceView, SwarmView, TaskView
 from api.wire import pools
 from cli import output
-from cli.swarm.deploy.retry import retried
+from cli.swarm.common.retry import retried
 from cli.swarm.nodes import firewall
 from cli.swarm.nodes.host import Host
 from cli.swarm.nodes.state import FIREWALL, SSH, State, address_of, labels_of, name_of

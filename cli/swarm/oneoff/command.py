@@ -18,16 +18,16 @@ from api.types.swarm_views import NodeView, ServiceCreated, ServiceView, TaskVie
 from api.wire.taskerrors import non_zero_exit
 from cli import output
 from cli.parser import SERVICE, Parser
-from cli.swarm import project
-from cli.swarm.connection import connect, service_path
+from cli.swarm.common import project, terminal
+from cli.swarm.common.connection import connect, service_path
+from cli.swarm.common.logins import auth_header
+from cli.swarm.common.services import tasks_of
 from cli.swarm.deploy.images import local_image
 from cli.swarm.deploy.model import IMAGE_ID
 from cli.swarm.deploy.progress import reason
 from cli.swarm.deploy.swarm import Deployed, deployed
-from cli.swarm.logins import auth_header
-from cli.swarm.oneoff import leftovers, livedata, terminal
+from cli.swarm.oneoff import leftovers, livedata
 from cli.swarm.oneoff.spec import Overrides, one_off
-from cli.swarm.services import tasks_of
 
 FAILED: Final = 125
 """The exit status if the command could not be run, as for `docker run`."""

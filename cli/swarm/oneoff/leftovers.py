@@ -11,8 +11,8 @@ from api.errors import ShoalError
 from api.types.stacks import ONE_OFF_LABEL
 from api.types.swarm_views import SpecView, TaskView
 from base.clock import NS, parse_time
-from cli.swarm.connection import service_path
-from cli.swarm.services import tasks_of
+from cli.swarm.common.connection import service_path
+from cli.swarm.common.services import tasks_of
 
 ABANDONED_NS: Final = 3600 * NS
 """Since the task's end. A client that still runs has read the exit status long before."""

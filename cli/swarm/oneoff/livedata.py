@@ -21,10 +21,10 @@ from api.types.lease import is_exclusive
 from api.types.mountsharing import repository_of
 from api.types.swarm import ServiceSpec
 from api.wire import httplabels
+from cli.swarm.common.services import tasks_of
 from cli.swarm.deploy.model import SCHEDULE, VOLUMES
 from cli.swarm.deploy.sources import written
 from cli.swarm.deploy.swarm import Deployed, replicas_of
-from cli.swarm.services import tasks_of
 
 _SERVERS: Final = frozenset(
     {

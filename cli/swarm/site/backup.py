@@ -12,10 +12,10 @@ from api.errors import Cancelled, InvalidArgument, Unavailable, Upstream
 from api.types.site import SiteReport, SiteSettingsBody, SiteSnapshotView, SiteSource
 from cli import output
 from cli.progress import waiting
-from cli.swarm.deploy.retry import retried
+from cli.swarm.common.retry import retried
+from cli.swarm.common.times import age
 from cli.swarm.site import protection
 from cli.swarm.site.files import content_of, create_key
-from cli.swarm.volumetext import age
 
 POLL_S: Final = 0.3
 

@@ -11,7 +11,7 @@ from api.client.client import Client
 from api.errors import InvalidArgument
 from api.types.site import DEFAULT_KEEP, KEEP_ALL
 from cli.parser import Parser
-from cli.swarm.connection import connect
+from cli.swarm.common.connection import connect
 from cli.swarm.site import backup, restore
 
 TIMEOUT_S: Final = 600

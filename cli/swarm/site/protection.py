@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from api.types.site import SiteReport
-from cli.swarm.volumetext import age
+from cli.swarm.common.times import age
 
 
 def last_backup(report: SiteReport, now: int) -> str:

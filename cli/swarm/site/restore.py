@@ -14,11 +14,11 @@ from api.types.site import NO_BACKUP, PRESENT, RESTORE, DataPlan, SiteRestoreBod
 from api.types.swarm_views import TaskView
 from cli import output
 from cli.progress import waiting
-from cli.swarm.deploy.retry import retried
+from cli.swarm.common.retry import retried
+from cli.swarm.common.times import age
 from cli.swarm.nodes.swarm import confirm
 from cli.swarm.site.backup import report_of
 from cli.swarm.site.files import content_of
-from cli.swarm.volumetext import age
 
 POLL_S: Final = 0.3
 STEADY_S: Final = 5.0

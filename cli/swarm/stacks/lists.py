@@ -14,10 +14,10 @@ from api.types.swarm_views import NodeView, ServiceView, SpecView, TaskView
 from base.clock import parse_time
 from cli import output
 from cli.parser import SERVICE, STACK, Parser
-from cli.swarm import project
-from cli.swarm.connection import connect
-from cli.swarm.services import services_named
-from cli.swarm.volumetext import age
+from cli.swarm.common import project
+from cli.swarm.common.connection import connect
+from cli.swarm.common.services import services_named
+from cli.swarm.common.times import age
 
 ERROR_MAX = 100
 """Characters in the table; `--json` has all of them."""

@@ -16,9 +16,9 @@ from api.types.volumeviews import RemovalBody, SwarmVolume, SwarmVolumes
 from base.text import human_size
 from cli import output
 from cli.parser import STACK, Parser
-from cli.swarm.connection import connect
+from cli.swarm.common.connection import connect
+from cli.swarm.common.retry import retried
 from cli.swarm.deploy.lock import Lock, history_of, locked, stack_path
-from cli.swarm.deploy.retry import retried
 from cli.swarm.deploy.sources import mounts_of
 from cli.swarm.nodes.swarm import confirm, wait
 

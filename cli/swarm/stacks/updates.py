@@ -19,13 +19,13 @@ from base.clock import NS
 from cli import output
 from cli.parser import SERVICE, STACK, Parser
 from cli.progress import Progress as Display
-from cli.swarm import project
-from cli.swarm.connection import connect, service_path
+from cli.swarm.common import project
+from cli.swarm.common.connection import connect, service_path
+from cli.swarm.common.retry import retried
+from cli.swarm.common.services import service_named, services_named, tasks_of
 from cli.swarm.deploy.model import ONE_OFF, SCHEDULE
 from cli.swarm.deploy.progress import Phase, Progress, judge, same_template
-from cli.swarm.deploy.retry import retried
 from cli.swarm.deploy.rollout import UNSCHEDULABLE_S
-from cli.swarm.services import service_named, services_named, tasks_of
 
 TIMEOUT_S: Final = 600
 POLL_S: Final = 0.2

@@ -13,8 +13,9 @@ from api.types.swarm import ServiceSpec
 from api.wire.specdiff import differences
 from cli import output
 from cli.progress import Progress
+from cli.swarm.common.times import since_of
 from cli.swarm.forward import ports_of
-from cli.swarm.logs import Joiner, since_of
+from cli.swarm.logs import Joiner
 
 SPEC = """{"Labels": {"shoal.backup.repository": "rest:https://me:%s@host/", "app.token": "%s"},
 "TaskTemplate": {"LogDriver": {"Name": "splunk", "Options": {"splunk-token": "%s"}}, "ContainerSpec": {

@@ -10,7 +10,8 @@ import pytest
 
 from api.errors import InvalidArgument, Unavailable
 from api.types.stacks import STACK_LABEL
-from cli.swarm import project, status
+from cli.swarm import status
+from cli.swarm.common import project
 
 STACKS = {"shop_web": "shop", "blog_web": "blog", "other": ""}
 

@@ -10,7 +10,7 @@ import pytest
 
 from api.types.auth import decode_auth
 from api.types.swarm import ContainerSpec, EndpointSpec, NetworkAttachmentConfig, PortConfig, ServiceSpec, TaskSpec
-from cli.swarm.logins import auth_header
+from cli.swarm.common.logins import auth_header
 from cli.swarm.oneoff.spec import Overrides, one_off
 from manager.controlapi.validate import service_spec
 

@@ -6,18 +6,18 @@ import argparse
 
 from api.client.client import Client, segment
 from api.errors import Conflict, NotFound
+from api.types.stacks import STACK_LABEL
 from api.types.swarm_views import NodeView, ServiceView, TaskView
 from base.clock import parse_time
 from cli import output
 from cli.parser import NODE, Parser, suggestion
-from cli.swarm import project
-from cli.swarm.connection import not_empty, service_path
-from cli.swarm.deploy.model import STACK
+from cli.swarm.common import project
+from cli.swarm.common.connection import not_empty, service_path
 
 
 def services_of_stack(client: Client, name: str) -> list[ServiceView]:
     """Empty if there is no such stack, or if a service has exactly that name. A stack wins over a prefix of an ID."""
-    services = client.get("/services", list[ServiceView], filters={"label": [f"{STACK}={not_empty(name)}"]})
+    services = client.get("/services", list[ServiceView], filters={"label": [f"{STACK_LABEL}={not_empty(name)}"]})
     namesakes = client.get("/services", list[ServiceView], filters={"name": [name]}) if services else []
     return [] if any(each.spec["Name"] == name for each in namesakes) else services
 
@@ -39,7 +39,7 @@ def service_named(client: Client, name: str) -> ServiceView:
         return client.get(service_path(name), ServiceView)
     except NotFound as error:
         specs = [each.spec for each in client.get("/services", list[ServiceView])]
-        stacks = {spec["Name"]: (spec.get("Labels") or {}).get(STACK, "") for spec in specs}
+        stacks = {spec["Name"]: (spec.get("Labels") or {}).get(STACK_LABEL, "") for spec in specs}
         if members := sorted(service for service, stack in stacks.items() if stack == name):
             raise NotFound(f"{name} is a stack. Choose one of its services: {', '.join(members)}") from None
         hint = suggestion(name, [*stacks, *stacks.values()])
