@@ -14,6 +14,8 @@ import re
 import shutil
 import subprocess
 import tempfile
+import time
+from datetime import datetime
 from pathlib import Path
 from typing import Final
 from urllib.parse import urlsplit
@@ -33,6 +35,7 @@ _PROXIES: Final = ("HTTP_PROXY", "HTTPS_PROXY", "NO_PROXY", "http_proxy", "https
 _LOG_LINE: Final = re.compile(r"^\d{4}/\d\d/\d\d \d\d:\d\d:\d\d ", re.MULTILINE)
 _COLOR: Final = re.compile(r"\x1b\[[0-9;]*m")
 _ERROR_OF_5: Final = re.compile(r'\bERROR\b.*? error=(".*")')
+_RETRY_AFTER: Final = re.compile(r"rateLimited.*retry after (\d{4}-\d\d-\d\d \d\d:\d\d:\d\d) UTC")
 _CREDENTIAL_CHARACTERS_MIN: Final = 6
 
 
@@ -71,7 +74,20 @@ async def _order(program: str, config: HttpConfig, settings: DnsSettings, reques
         output = await legoprogram.run(argv, environment, RUN_S)
         if chain_pem := _read_chain(directory):
             return chain_pem
-    raise AcmeError(f"lego: {_reason(output, settings)}", refused="Could not create client" not in output)
+    refused, wait_s = "Could not create client" not in output, retry_after_s(output, time.time())
+    raise AcmeError(f"lego: {_reason(output, settings)}", refused=refused, retry_after_s=wait_s)
+
+
+def retry_after_s(output: str, now_s: float) -> float:
+    """lego does not print the header Retry-After, but Let's Encrypt repeats the time in its error. 0 without one."""
+    found = _RETRY_AFTER.search(output)
+    if found is None:
+        return 0.0
+    try:
+        end = datetime.fromisoformat(f"{found[1]}+00:00")
+    except ValueError:
+        return 0.0
+    return max(end.timestamp() - now_s, 0.0)
 
 
 def _arguments(directory: Path, config: HttpConfig, settings: DnsSettings, *, is_4: bool) -> list[str]:

@@ -127,7 +127,8 @@ async def order_by_dns(store: Store, config: HttpConfig, hosts: Sequence[str], s
     def failed(error: AcmeError, certificate: HttpCertificate, now: int) -> HttpCertificate:
         order = renewal.order_of(certificate, directory) or AcmeOrder(directory=directory)
         order = replace(order, key_pem=key_pem, url="")
-        return replace(certificate, order=renewal.failed(order, str(error), now, refused=error.refused))
+        order = renewal.failed(order, str(error), now, refused=error.refused, retry_after_s=error.retry_after_s)
+        return replace(certificate, order=order)
 
     # Let's Encrypt refuses a name that a wildcard in the same order covers.
     names = [host for host in hosts if host.startswith("*") or f"*.{host.partition('.')[2]}" not in hosts]
