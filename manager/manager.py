@@ -241,7 +241,9 @@ class Manager:
             return False
         status, node = self._parts.raft.status(), self.store.view().get(Node, self._identity.node_id)
         demoted = node is not None and node.spec.role == "worker"
-        return status.expects_quorum and not status.removed and not demoted
+        # A new member that the leader has never reached has an empty log, which cannot tell it of its demotion.
+        is_member = status.raft_id in status.members
+        return is_member and status.expects_quorum and not status.removed and not demoted
 
     def is_outsider(self, addr: str) -> bool:
         """Whether this swarm began with `--force-new-cluster`, has a leader, and has no manager at `addr`."""

@@ -36,7 +36,7 @@ def risks(managers: int) -> list[str]:
             "WARNING: Running Swarm in a two-manager configuration. If one is lost, the swarm loses its quorum: use "
             "one manager, or three."
         ]
-    if managers % 2 == 0:
+    if managers > 2 and managers % 2 == 0:
         return [
             f"WARNING: Running Swarm with {managers} managers, which tolerate no more failures than {managers - 1}."
         ]
