@@ -48,6 +48,7 @@ class Debug:
             ],
             peers=self._peers(),
             wireguard_error=(self._networks.wireguard.report or WireGuardReport()).error,
+            wireguard_peers=self._networks.wireguard.peer_results(),
         )
         try:
             manager = self._swarm.manager()

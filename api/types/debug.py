@@ -98,3 +98,6 @@ class NodeCheck(Api, kw_only=True):
     """The nodes that share an overlay network with this one."""
     findings: list[HostCheck] = []
     wireguard_error: str = ""
+    wireguard_peers: dict[str, bool] | None = None
+    """By address in the tunnel: whether the node responds to this one. Without those whose check has no result yet.
+    None in earlier releases."""

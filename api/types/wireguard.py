@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import enum
+from ipaddress import IPv4Network
 from typing import Final
 
+from api.errors import InvalidArgument
 from api.types.base import Api, Record
 
 CONFIG_ID: Final = "wireguard"
@@ -12,6 +14,28 @@ LINK: Final = "shoal-wg"
 PORT: Final = 51820
 SUBNET: Final = "198.18.0.0/16"
 """Reserved for benchmarks (RFC 2544), so neither the internet nor providers' private networks use it."""
+PREFIX_LENGTHS: Final = range(8, 25)
+
+
+def checked_subnet(text: str) -> IPv4Network:
+    """Raises InvalidArgument."""
+    try:
+        subnet = IPv4Network(text)
+    except ValueError as error:
+        raise InvalidArgument(f"invalid Subnet: it must be an IPv4 subnet such as {SUBNET} ({error})") from None
+    if subnet.prefixlen not in PREFIX_LENGTHS or not subnet.is_private or subnet.is_loopback or subnet.is_reserved:
+        raise InvalidArgument(f"invalid Subnet {subnet}: it must be private, with a prefix length from 8 to 24")
+    return subnet
+
+
+def check_port(port: int) -> None:
+    """Raises InvalidArgument."""
+    if not 0 < port < 1 << 16:
+        raise InvalidArgument(f"invalid Port {port}: it must be from 1 to 65535")
+
+
+def firewall_hint(port: int) -> str:
+    return f"firewalls must allow UDP port {port}, and all packets that arrive on {LINK}"
 
 
 class Phase(enum.IntEnum):

@@ -8,7 +8,7 @@ from api.types.network import OPTION_MTU
 from api.types.objects import Node, NodeState, SwarmNetwork
 from api.types.overview import Problem
 from api.types.usage import NodeUsage
-from api.types.wireguard import Phase
+from api.types.wireguard import LINK, Phase
 from api.wire import pools
 from manager.spec.checks import node_problem
 from manager.spec.driveroptions import BETWEEN_HOSTS, PATH_MTU_MIN, inner_mtu
@@ -35,6 +35,8 @@ def path_problems(view: View, usages: Mapping[str, NodeUsage], now: int = 0) -> 
         hint = f"check that firewalls allow UDP port {port} between these nodes, in both directions"
         if config is None:
             hint += _nat_hint([member for member in ready.values() if member.shown_name in (node.shown_name, *others)])
+        elif config.phase >= Phase.USED:
+            hint += f", and all packets that arrive on {LINK}"
         yield node_problem(
             "overlay",
             node,

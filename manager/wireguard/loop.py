@@ -9,10 +9,10 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from api.errors import Conflict, InvalidArgument, NotSupported
+from api.errors import Conflict, NotSupported
 from api.types.levels import WIREGUARD_LEVEL
 from api.types.objects import Node, SwarmNetwork, WireGuardConfig
-from api.types.wireguard import PORT, SUBNET, Phase, WireGuardChange
+from api.types.wireguard import PORT, SUBNET, Phase, WireGuardChange, check_port, checked_subnet
 from api.wire.esp import is_requested
 from manager import operations as ops
 from manager.spec.underlay import outer_address
@@ -24,7 +24,6 @@ from manager.wireguard import plans
 log = logging.getLogger(__name__)
 
 PAUSE_S: Final = 0.1
-PREFIX_LENGTHS: Final = range(8, 25)
 
 
 class WireGuardLoop:
@@ -77,14 +76,8 @@ def changed(view: View, change: WireGuardChange) -> WireGuardConfig | None:
     if not change.enabled:
         return None
     config = WireGuardConfig(subnet=change.subnet or SUBNET, port=change.port or PORT)
-    try:
-        subnet = IPv4Network(config.subnet)
-    except ValueError as error:
-        raise InvalidArgument(f"invalid Subnet: it must be an IPv4 subnet such as {SUBNET} ({error})") from None
-    if subnet.prefixlen not in PREFIX_LENGTHS or not subnet.is_private or subnet.is_loopback or subnet.is_reserved:
-        raise InvalidArgument(f"invalid Subnet {subnet}: it must be private, with a prefix length from 8 to 24")
-    if not 0 < config.port < 1 << 16:
-        raise InvalidArgument(f"invalid Port {config.port}: it must be from 1 to 65535")
+    subnet = checked_subnet(config.subnet)
+    check_port(config.port)
     for node in view.all(Node):
         _check_node(node, subnet)
     for network in view.all(SwarmNetwork):

@@ -13,7 +13,6 @@ from api.errors import Conflict
 from api.types.objects import Node, NodeState, WireGuardConfig
 from api.types.wireguard import (
     CONFIG_ID,
-    LINK,
     Phase,
     WireGuardMember,
     WireGuardNode,
@@ -21,6 +20,7 @@ from api.types.wireguard import (
     WireGuardPlan,
     WireGuardReport,
     WireGuardStatus,
+    firewall_hint,
 )
 from api.wire import pools
 from manager.spec.underlay import outer_address
@@ -196,14 +196,23 @@ def _silent_peers(view: View, node: Node) -> list[str]:
     return sorted(other.shown_name for other in _members(view) if _is_ready(other) and _address(other) in silent)
 
 
+def _is_unreached(view: View, node: Node) -> bool:
+    """Whether it responds to none of the nodes that are up. Its own checks pass if its firewall accepts only responses.
+    A node whose own link has failed makes no checks."""
+    others = [other for other in _members(view) if other.id != node.id and _is_ready(other)]
+    reports = [report for report in map(report_of, others) if not report.error]
+    return bool(reports) and all(_address(node) in report.silent for report in reports)
+
+
 def _node_status(view: View, config: WireGuardConfig, node: Node) -> WireGuardNode:
     """A node is shown as ready only once its tunnels have carried traffic."""
     state, error = _state(view, config, node), report_of(node).error
     if state == "ready" and (silent := _silent_peers(view, node)):
-        hint = f"firewalls must allow UDP port {config.port}, and all packets that arrive on {LINK}"
-        state, error = "failed", f"no response from {', '.join(silent[:NAMED_MAX])}: {hint}"
+        state, error = "failed", f"no response from {', '.join(silent[:NAMED_MAX])}: {firewall_hint(config.port)}"
     elif state == "ready" and report_of(node).checking:
         state = "pending"
+    elif state == "ready" and _is_unreached(view, node):
+        state, error = "failed", f"it responds to no other node: {firewall_hint(config.port)}"
     return WireGuardNode(
         node_id=node.id,
         node=node.shown_name,

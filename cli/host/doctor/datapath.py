@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from api.types.debug import PeerCheck
+from api.types.wireguard import LINK
 from cli.host.doctor.findings import Finding, fault, ok
 
 ETHERNET_MTU = 1500
@@ -14,10 +15,13 @@ def judge(peers: Sequence[PeerCheck]) -> Iterator[Finding]:
     lost = [peer for peer in peers if peer.state in ("silent", "no-contact")]
     for peer in lost:
         what = "has stopped responding" if peer.state == "silent" else "has never responded"
+        hint = f"check that the host is up, and that firewalls allow UDP port {peer.port} in both directions"
+        if peer.in_tunnel:
+            hint += f", and on both hosts all packets that arrive on {LINK}"
         yield fault(
             "overlay",
             f"the node at {peer.addr} {what} to probes over {'WireGuard' if peer.in_tunnel else 'VXLAN'}",
-            f"check that the host is up, and that firewalls allow UDP port {peer.port} in both directions",
+            hint,
         )
     responding = [peer for peer in peers if peer.state == "responds"]
     if not responding:

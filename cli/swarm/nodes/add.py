@@ -16,12 +16,12 @@ from api.client.target import resolve
 from api.errors import Conflict, InvalidArgument, NotFound, NotInSwarm, NotSupported, ShoalError, Unavailable
 from api.types.swarm_views import ManagerStatusView, NodeView, SwarmView
 from api.types.system import SwarmInfo, SystemInfo
-from api.types.wireguard import LINK, PORT, WireGuardChange, WireGuardNode, WireGuardStatus
+from api.types.wireguard import LINK, PORT, WireGuardChange, WireGuardStatus
 from api.wire.iptables import WEB_PORTS, accept_command
 from cli import output
 from cli.swarm import wireguard
 from cli.swarm.common.connection import connect
-from cli.swarm.nodes import contexts, facts, firewall, packages, swarm
+from cli.swarm.nodes import contexts, facts, firewall, packages, promotion, swarm, tunnel
 from cli.swarm.nodes.host import SOCKET, Host
 from cli.swarm.nodes.remove import undo_join
 from cli.swarm.nodes.state import FIREWALL, RESTORE, SSH, address_of, is_healthy, is_manager, labels_of, name_of
@@ -99,6 +99,9 @@ class _Addition:
         self.facts = facts.parse(host.run(facts.SCRIPT, SOCKET, manager, what="check the host"))
         self._wireguard = (client and _wireguard_of(client)) or WireGuardStatus()
         self._encrypts = not given.no_wireguard if client is None else self._wireguard.state in ("on", "turning on")
+        self._change = WireGuardChange(enabled=True, subnet=given.wireguard_subnet, port=given.wireguard_port)
+        tunnel.check_choice(self._change, self._wireguard, is_new=client is None and self._encrypts)
+        self._tunnel_port = self._wireguard.port or given.wireguard_port or PORT
         self._skew_s = abs(self.facts.time - time.time())
         self._node_id = self._membership() if self.facts.has_socket else ""
         self._joined_paused = False
@@ -117,6 +120,7 @@ class _Addition:
             raise InvalidArgument(f"{self._address} is not an IP address: pass --advertise-addr ADDRESS") from None
         is_one = client is None or given.manager or (self._node is not None and self._node.spec["Role"] == "manager")
         self.role = "manager" if is_one else "worker"
+        self._promotes = given.manager and self._node is not None and not promotion.is_complete(self._node)
 
     def _own_address(self) -> str:
         """For the first node. SSH prefers IPv6, but WireGuard needs IPv4."""
@@ -147,22 +151,32 @@ class _Addition:
                 f"{self._address} is public, and neither ufw nor firewalld is on. Overlay traffic is not "
                 "authenticated: run shoal wireguard on, or allow UDP port 4789 only between the nodes"
             )
+        advertised = _info(self._host.daemon).node_addr if self._promotes else self._given.advertise_addr
+        if advertised and facts.lacks_address(self.facts, advertised):
+            yield (
+                f"{self._host.name} does not have its advertised address {advertised}. Unless that is forwarded to "
+                "it, as a cloud's public address is, the node cannot be a manager"
+            )
         ports = [*WEB_PORTS, *self._swarm_ports()] if self._client is None else WEB_PORTS
         if refusal := self._refusal(ports):
             yield f"{self._host.name}: {refusal}"
 
     def _swarm_ports(self) -> list[str]:
         """Those without which this node cannot work."""
-        ports = [f"{self._wireguard.port or PORT if self._encrypts else swarm.data_port(self._client)}/udp"]
+        ports = [f"{self._tunnel_port if self._encrypts else swarm.data_port(self._client)}/udp"]
         return [*ports, "2377/tcp"] if self.role == "manager" else ports
 
     def _refusal(self, ports: Sequence[str]) -> str:
         """Empty unless the host's own iptables rules refuse some of these ports. Shoal does not know how the host
         saves its rules, so it leaves them to the user."""
         closed = facts.refused_ports(self.facts, ports)
+        commands = [accept_command(port) for port in closed]
+        # Rules that name only ports apply in the tunnel too.
+        in_tunnel = [f"{swarm.data_port(self._client)}/udp"] if self._encrypts and not self._node_id else []
+        if not closed and facts.refused_ports(self.facts, in_tunnel):
+            closed = [f"the packets on {LINK}"]
         if not closed:
             return ""
-        commands = [accept_command(port) for port in closed]
         if self._encrypts:
             commands.append(f"iptables -I INPUT -i {LINK} -j ACCEPT")
         advice = "Run this there, and save the rules, for example with netfilter-persistent save:"
@@ -186,9 +200,11 @@ class _Addition:
         # A swarm of one needs none of these ports yet, and gets a warning instead.
         if self._client is not None and not self._node_id and (refusal := self._refusal(self._swarm_ports())):
             raise Conflict(f"cannot add {host.name}, and nothing was changed: {refusal}")
+        if self._promotes and (refusal := self._refusal(["2377/tcp"])):
+            raise Conflict(f"cannot promote {host.name}, and nothing was changed: {refusal}")
         yield from self._installation()
         if found.firewall:
-            public = f"80, 443 and {self._wireguard.port or PORT}/udp"
+            public = f"80, 443 and {self._tunnel_port}/udp"
             yield f"open ports {public} in {found.firewall}, and the swarm's ports for the other nodes", self._open
         if guarded := swarm.with_firewalls(self._others):
             text = f"open the swarm's ports for {self._address} on {', '.join(map(name_of, guarded))}"
@@ -196,8 +212,8 @@ class _Addition:
         if not self._node_id:
             action = "create a new swarm" if self._client is None else f"join the swarm as a {self.role}"
             yield f"{action}, with the address {self._address}", self._enter
-        elif self._node is not None and self._node.spec["Role"] != self.role:
-            yield "promote it to a manager", lambda: swarm.update(self._manager, self._node_id, Role="manager")
+        elif self._promotes:
+            yield "promote it to a manager", self._promote
         yield f"record {host.name} in the node's label {SSH}, and wait until the node is ready", self._record
         if self._encrypts:
             yield "turn on WireGuard" if self._client is None else "wait for its WireGuard link", self._encrypt
@@ -240,7 +256,7 @@ class _Addition:
 
     def _open(self) -> None:
         peers, port = map(address_of, self._others), swarm.data_port(self._client)
-        script = firewall.script(self.facts.firewall, peers, port, wireguard_port=self._wireguard.port or PORT)
+        script = firewall.script(self.facts.firewall, peers, port, wireguard_port=self._tunnel_port)
         self._host.run(script, self._address, what="change the firewall")
 
     def _enter(self) -> None:
@@ -270,6 +286,9 @@ class _Addition:
                 raise Unavailable(f"{self._host.name} failed to join: {error.message}. {hint}") from None
         self._node_id = _info(self._host.daemon).node_id
 
+    def _promote(self) -> None:
+        promotion.promote(self._manager, self._node_id, self._host, self._given.timeout)
+
     def _record(self) -> None:
         def missing() -> list[str]:
             node = self._manager.get(f"/nodes/{self._node_id}", NodeView)
@@ -294,20 +313,13 @@ class _Addition:
             output.warn("a swarm with two managers needs both. Add a third one")
 
     def _encrypt(self) -> None:
-        own: list[WireGuardNode] = []
-
-        def missing() -> list[str]:
-            own[:] = [node for node in wireguard.status_of(self._manager).nodes if node.node_id == self._node_id]
-            return [] if any(node.error or node.state == "ready" for node in own) else ["WireGuard"]
-
         if self._client is not None:
-            swarm.wait(missing, self._given.timeout)
-            if own[0].error:
-                raise self._without_tunnel(own[0].error)
+            if fault := tunnel.find_fault(self._client, self._node_id, self._given.timeout):
+                raise self._without_tunnel(fault)
         elif _wireguard_of(self._manager) is None:
             output.warn("this release has no WireGuard. After shoal node upgrade, run shoal wireguard on")
         else:
-            wireguard.switch(self._manager, WireGuardChange(enabled=True))
+            wireguard.switch(self._manager, self._change)
 
     def _without_tunnel(self, reason: str) -> ShoalError:
         """Undoes this command's join, unless the cause may be a node that had failed before."""

@@ -8,6 +8,7 @@ from collections.abc import Callable, Sequence
 from typing import Final
 
 from api.errors import InvalidArgument
+from api.types.wireguard import PORT, SUBNET
 from cli import output
 from cli.parser import NODE, Parser
 from cli.swarm.nodes import packages, rolling
@@ -53,6 +54,9 @@ def _parser() -> Parser:
     adding.add_argument("--advertise-addr", default="", metavar="ADDRESS", help="its IP address for the other nodes")
     adding.add_argument("--new-swarm", action="store_true", help="create a swarm even if you already use one")
     adding.add_argument("--no-wireguard", action="store_true", help="leave a new swarm's traffic unencrypted")
+    port, subnet = f"for a new swarm (default {PORT})", f"for a new swarm (default {SUBNET})"
+    adding.add_argument("--wireguard-port", type=int, default=0, metavar="PORT", help=f"WireGuard's UDP port, {port}")
+    adding.add_argument("--wireguard-subnet", default="", metavar="SUBNET", help=f"addresses in the tunnel, {subnet}")
     adding.add_argument("--name", default="shoal", help="the docker context for a new swarm (default shoal)")
     upgrading = command("upgrade", rolling.upgrade, "upgrade Shoal, one node at a time", "w1 w2", "--package shoal.deb")
     rebooting = command("reboot", rolling.reboot, "reboot hosts, one at a time", "w1 w2", "--if-required")

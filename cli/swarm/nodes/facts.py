@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Iterator
+from ipaddress import ip_address
 from typing import Final
 
 import msgspec
@@ -36,6 +37,7 @@ dpkg-query -W -f '${db:Status-Status} ${Version}\n' shoal | sed -n 's/^installed
 grep -qs '^ *[0-9]*: [0-9A-F]*:0949 [0-9A-F:]* 0A ' /proc/net/tcp /proc/net/tcp6 && echo has_swarm_port=true
 [ -n "$2" ] && ip -o route get "$2" | sed -n 's/.* src \([^ ]*\).*/source=\1/p'
 ip -4 -o route get 192.0.2.1 | sed -n 's/.* src \([^ ]*\).*/ipv4=\1/p'
+echo "addresses=$(ip -o address show | awk '{ sub("/.*", "", $4); printf "%s ", $4 }')"
 echo "iptables=$(iptables -w -S | tr '\n' '\t')"
 ufw status | grep -q '^Status: active' && echo firewall=ufw
 firewall-cmd --state >/dev/null && echo firewall=firewalld
@@ -66,6 +68,8 @@ class Facts(msgspec.Struct, frozen=True, kw_only=True):
     """Its address on the route to the manager."""
     ipv4: str = ""
     """Its address on the default route."""
+    addresses: str = ""
+    """Of all its links, with spaces between them."""
     firewall: str = ""
     iptables: str = ""
     """The filter table, with tabs between the rules."""
@@ -100,6 +104,15 @@ def refused_ports(facts: Facts, ports: Iterable[str]) -> list[str]:
     if facts.firewall or not rules.refuses or not rules.is_simple:
         return []
     return [port for port in ports if port not in rules.ports]
+
+
+def lacks_address(facts: Facts, address: str) -> bool:
+    """False if the host's addresses could not be read."""
+    try:
+        own = [ip_address(text) for text in facts.addresses.split()]
+        return bool(own) and ip_address(address) not in own
+    except ValueError:  # a node may advertise a name
+        return False
 
 
 def _numbers(version: str) -> tuple[int, ...]:

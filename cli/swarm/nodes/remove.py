@@ -56,12 +56,29 @@ def undo_join(client: Client, node: NodeView, host: Host, guarded: list[NodeView
 
 def _take_out(client: Client, node: NodeView, host: Host | None, guarded: list[NodeView], timeout_s: int) -> None:
     if is_manager(node) or node.spec["Role"] == "manager":
-        swarm.update(client, node.id, Role="worker")
-        swarm.wait(lambda: _not_demoted(client, node, host), timeout_s)
-    if host is not None and host.daemon.get("/info", SystemInfo).swarm.node_id:
-        host.daemon.request("POST", "/swarm/leave")
+        demote(client, node.id, host, timeout_s)
+    if host is not None:
+        swarm.wait(lambda: _leave(host), timeout_s)
     swarm.change_firewalls(guarded, address_of(node), swarm.data_port(client), remove=True)
     client.request("DELETE", f"/nodes/{node.id}", force=True)
+
+
+def demote(client: Client, node_id: str, host: Host | None, timeout_s: int) -> None:
+    swarm.update(client, node_id, Role="worker")
+    swarm.wait(lambda: _not_demoted(client, node_id, host), timeout_s)
+
+
+def _leave(host: Host) -> list[str]:
+    """Returns what is missing. A demoted node refuses until it has a worker's certificate, with advice that is meant
+    for a manager."""
+    try:
+        if host.daemon.get("/info", SystemInfo).swarm.node_id:
+            host.daemon.request("POST", "/swarm/leave")
+    except Unavailable as error:
+        if "participating as a manager" not in error.message:
+            raise
+        return ["the demotion"]
+    return []
 
 
 def _log_in(stack: contextlib.ExitStack, node: NodeView) -> Host:
@@ -160,6 +177,6 @@ def _not_drained(now: State, before: State, node: NodeView, *, force: bool) -> I
         yield from now.regressions(before)
 
 
-def _not_demoted(client: Client, node: NodeView, host: Host | None) -> list[str]:
+def _not_demoted(client: Client, node_id: str, host: Host | None) -> list[str]:
     on_host = host is not None and host.daemon.get("/info", SystemInfo).swarm.control_available
-    return ["the demotion"] if on_host or is_manager(client.get(f"/nodes/{node.id}", NodeView)) else []
+    return ["the demotion"] if on_host or is_manager(client.get(f"/nodes/{node_id}", NodeView)) else []

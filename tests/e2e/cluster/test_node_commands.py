@@ -114,6 +114,8 @@ def test_hosts_of_real_providers_work_or_are_refused_with_the_cause(lab, laptop)
     run(lab, "w1", *(f"iptables -A INPUT {match} -j ACCEPT" for match in accepted), "iptables -A INPUT -j REJECT")
     refusal = add(w1, status=1)
     assert "nothing was changed: its iptables rules refuse 51820/udp" in refusal
+    run(lab, "w1", "iptables -I INPUT -p udp --dport 51820 -j ACCEPT")
+    assert "nothing was changed: its iptables rules refuse the packets on shoal-wg" in add(w1, status=1)
     assert_w1_is_outside()
     run(lab, "w1", *(line for line in map(str.strip, refusal.splitlines()) if line.startswith("iptables -I")))
 
@@ -140,3 +142,38 @@ def test_hosts_of_real_providers_work_or_are_refused_with_the_cause(lab, laptop)
     laptop.shoal("volume", "move", "db", "w1")
     until(lambda: lab.docker("w1", "ps", "-q"), what="the task on w1")
     assert lab.docker("w1", "exec", lab.docker("w1", "ps", "-q").strip(), "md5sum", "/data/a")[:32] in digest
+
+
+@pytest.mark.thorough
+@pytest.mark.timeout(600)
+def test_a_firewall_on_the_link_and_a_wrong_address_leave_nothing_half_done(lab, laptop):
+    w1 = f"root@{lab.host('w1').address}"
+
+    def add(*words, status=0):
+        return laptop.shoal("node", "add", *words, "--yes", status=status)
+
+    def nodes():
+        return laptop.run("docker", "node", "ls", "--format", "{{.Hostname}}:{{.ManagerStatus}}").split()
+
+    m1 = f"root@{lab.host('m1').address}"
+    assert "invalid Subnet" in add(m1, "--wireguard-subnet=8.8.0.0/16", status=1)
+    add(m1, "--wireguard-port=51821", "--wireguard-subnet=10.200.0.0/24")
+    assert "10.200.0." in laptop.shoal("wireguard")
+    assert "only to a new swarm" in add(w1, "--wireguard-port=51822", status=1)
+    run(lab, "w1", "nft add table inet own")
+    run(lab, "w1", "nft add chain inet own input { type filter hook input priority 0 ; policy drop ; }")
+    for match in ("iif lo", "ct state established,related", "tcp dport { 22, 80, 443, 2377 }", "udp dport 51821"):
+        run(lab, "w1", f"nft add rule inet own input {match} accept")
+    refusal = add(w1, status=1)
+    assert "left the swarm again" in refusal
+    assert "all packets that arrive on shoal-wg" in refusal
+    assert nodes() == ["m1:Leader"]
+
+    run(lab, "w1", "nft add rule inet own input iifname shoal-wg accept")
+    assert "does not have its advertised address 10.99.0.77" in add(w1, "--advertise-addr=10.99.0.77")
+    refusal = add(w1, "--manager", "--timeout=10", status=1)
+    assert "w1 stays a worker" in refusal
+    assert "at 10.99.0.77, TCP port 2377" in refusal
+    assert nodes() == ["m1:Leader", "w1:"]
+    assert "removed w1" in laptop.shoal("node", "remove", "w1", "--yes")
+    assert "w1 is a manager" in add(w1, "--manager")

@@ -160,6 +160,19 @@ def test_ports_that_iptables_certainly_refuses(rules, refused):
     assert facts.refused_ports(found, ["80/tcp", "443/tcp", "2377/tcp"]) == refused
 
 
+@pytest.mark.parametrize(
+    ("own", "address", "is_missing"),
+    [
+        ("10.0.0.7 fd00::7 ", "10.0.0.77", True),
+        ("10.0.0.7 fd00::7 ", "fd00:0::7", False),
+        ("10.0.0.7 ", "node.example", False),
+        ("", "10.0.0.7", False),
+    ],
+)
+def test_an_advertised_address_that_the_host_certainly_lacks(own, address, is_missing):
+    assert facts.lacks_address(facts.parse(f"{GOOD}addresses={own}"), address) is is_missing
+
+
 def test_a_longer_release_number_is_another_release():
     assert [is_build_of(version, "0.3.1") for version in ("0.3.1", "0.3.1+1", "0.3.10")] == [True, True, False]
 

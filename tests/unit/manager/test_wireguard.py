@@ -188,6 +188,17 @@ async def test_a_node_is_ready_only_if_the_nodes_that_are_up_respond_to_it():
     assert shown() == ("ready", "")
 
 
+async def test_a_node_that_responds_to_no_other_has_failed_although_its_own_checks_pass():
+    swarm = await turned_on({"m1": "10.0.0.1", "w1": "10.0.0.2", "w2": "10.0.0.3"})
+    silent = [swarm.node("w1").wireguard.address]
+    await swarm.report("m1", silent=silent)
+    assert plans.status_of(swarm.store.view()).nodes[1].state == "ready"
+    await swarm.report("w2", silent=silent)
+    shown = plans.status_of(swarm.store.view()).nodes[1]
+    assert shown.state == "failed"
+    assert "all packets that arrive on shoal-wg" in shown.error
+
+
 @pytest.mark.parametrize(
     ("name", "advertised", "is_refused"),
     [("n1", "192.168.0.7", True), ("n1", "5.5.5.5", False), ("n1", "", False), ("w1", "192.168.0.7", False)],

@@ -17,7 +17,7 @@ import msgspec
 from msgspec.structs import replace
 
 from api.errors import Conflict, Internal, ShoalError
-from api.types.wireguard import LINK, Phase, WireGuardPlan, WireGuardReport
+from api.types.wireguard import LINK, Phase, WireGuardPlan, WireGuardReport, firewall_hint
 from base.atomicfile import write_durably
 from base.offload import Pool
 from base.supervise import OnFailure, TaskOwner, to_its_end
@@ -92,6 +92,9 @@ class WireGuard:
     @property
     def plan(self) -> WireGuardPlan:
         return self._plan
+
+    def peer_results(self) -> dict[str, bool]:
+        return self._peers.results()
 
     def confirm(self) -> None:
         """The overlays have applied the managers' last message."""
@@ -207,7 +210,7 @@ class WireGuard:
         if not silent:
             self._set(replace(self.report, applied=plan.version, error=""))
         elif asyncio.get_running_loop().time() - self._since_s > PATIENCE_S:
-            hint = f"firewalls must allow UDP port {plan.port}, and all packets that arrive on {LINK}"
+            hint = firewall_hint(plan.port)
             self._set(replace(self.report, error=f"no response from {', '.join(silent[:5])}: {hint}"))
 
     async def _check_peers(self) -> None:

@@ -1,7 +1,8 @@
 """Checks that the other nodes respond through the tunnel.
 
-A check is a TCP connection to a closed port. Its refusal proves a handshake, and that both firewalls pass the link's
-packets. WireGuard's own handshake times would not do: it makes none while the nodes have nothing to send.
+A check is a TCP connection to a closed port. Its refusal proves a handshake, and that the peer's firewall passes the
+link's packets. It says nothing of this host's firewall, which may accept only responses. WireGuard's own handshake
+times would not do: it makes none while the nodes have nothing to send.
 """
 
 from __future__ import annotations
@@ -28,6 +29,10 @@ class PeerChecks:
         self.silent: list[str] = []
         self.undecided = False
         """A peer has failed, but not yet for long enough."""
+
+    def results(self) -> dict[str, bool]:
+        """Whether each peer responds, without those that are undecided."""
+        return dict.fromkeys(self.silent, False) | dict.fromkeys(self._responded_at, True)
 
     async def run(self, addresses: Collection[str]) -> None:
         """One round, for the peers that are due."""

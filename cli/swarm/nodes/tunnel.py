@@ -1,0 +1,64 @@
+"""The WireGuard link of an added node: a new swarm's settings, and the trial in both directions."""
+
+from __future__ import annotations
+
+from api.client.client import Client
+from api.errors import InvalidArgument
+from api.types.debug import NodeCheck
+from api.types.system import SystemInfo
+from api.types.wireguard import (
+    PORT,
+    SUBNET,
+    WireGuardChange,
+    WireGuardStatus,
+    check_port,
+    checked_subnet,
+    firewall_hint,
+)
+from cli.swarm import wireguard
+from cli.swarm.nodes import swarm
+
+
+def check_choice(change: WireGuardChange, present: WireGuardStatus, *, is_new: bool) -> None:
+    """Raises InvalidArgument. An existing swarm accepts its own values, so that a command can be repeated."""
+    if is_new:
+        checked_subnet(change.subnet or SUBNET)
+        check_port(change.port or PORT)
+    elif change.port not in (0, present.port) or change.subnet not in ("", present.subnet):
+        raise InvalidArgument("--wireguard-port and --wireguard-subnet apply only to a new swarm with WireGuard")
+
+
+def find_fault(manager: Client, node_id: str, timeout_s: int) -> str:
+    """Waits for the node's checks of the other nodes, and for the manager's check of it. Empty if they pass."""
+    fault = ""
+
+    def missing() -> list[str]:
+        nonlocal fault
+        status = wireguard.status_of(manager)
+        node = next((node for node in status.nodes if node.node_id == node_id), None)
+        if node is not None and node.error:
+            fault = node.error
+            return []
+        if node is None or node.state != "ready":
+            return ["WireGuard"]
+        # The node's own checks also pass behind a firewall that accepts only responses.
+        responds = _responds(manager, node_id, node.address)
+        if responds is None:
+            return ["its response through WireGuard"]
+        if not responds:
+            fault = f"it does not respond to the manager: {firewall_hint(status.port)}"
+        return []
+
+    swarm.wait(missing, timeout_s)
+    return fault
+
+
+def _responds(manager: Client, node_id: str, address: str) -> bool | None:
+    """None while the manager's check has no result. True if it makes none: of itself, without a link, or in an earlier
+    release."""
+    if manager.get("/info", SystemInfo).swarm.node_id == node_id:
+        return True
+    check = manager.get("/debug/node", NodeCheck)
+    if check.wireguard_peers is None or check.wireguard_error:
+        return True
+    return check.wireguard_peers.get(address)
