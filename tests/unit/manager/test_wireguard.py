@@ -21,7 +21,7 @@ from manager.wireguard import plans
 from manager.wireguard.loop import advance, changed
 from tests.support.manager_networks import fill, network, node
 from tests.support.manager_store import new_store
-from worker.engine.networks.wireguard.config import settings
+from worker.engine.networks.wireguard.config import lasting_part, settings
 
 ON, OFF = WireGuardChange(enabled=True), WireGuardChange(enabled=False)
 
@@ -208,3 +208,13 @@ async def test_a_worker_behind_nat_is_promoted_only_with_its_public_address(name
     worker = replace(found, description=replace(found.description, advertised_host=advertised))
     with pytest.raises(Conflict, match="behind NAT") if is_refused else contextlib.nullcontext():
         plans.check_promotion(worker)
+
+
+def test_only_a_changed_configuration_changes_the_listing_of_the_link():
+    def listed(port="51820", addresses="198.18.0.2/32,198.18.0.3/32", endpoint="(none)", received="0"):
+        peer = ["peer", "(none)", endpoint, addresses, received, received, "0", "off"]
+        return lasting_part(f"secret\tpublic\t{port}\toff\n" + "\t".join(peer) + "\n")
+
+    assert listed() == listed(addresses="198.18.0.3/32,198.18.0.2/32", endpoint="10.0.0.2:51820", received="92")
+    assert len({listed(), listed(port="1"), listed(addresses="198.18.0.2/32"), lasting_part("")}) == 4
+    assert "secret" not in listed()

@@ -38,6 +38,14 @@ def settings(plan: WireGuardPlan, private_key: str, *, behind_nat: bool) -> str:
     return "\n".join(lines) + "\n"
 
 
+def lasting_part(dump: str) -> str:
+    """Of `wg show LINK dump`: the public key, the port, and each peer's key and addresses. Endpoints, handshakes and
+    counters change by themselves."""
+    own, *peers = [line.split("\t") for line in dump.splitlines()] or [[]]
+    listed = sorted(" ".join([fields[0], *sorted(fields[3].split(","))]) for fields in peers)
+    return "\n".join([" ".join(own[1:3]), *listed])
+
+
 def _is_ipv4(text: str) -> bool:
     try:
         IPv4Address(text)

@@ -135,6 +135,8 @@ class WireGuard:
                 if new:
                     self._wake.set()
                 return
+            if new:  # the peers' time to respond begins now, however long this host has taken to configure them
+                self._since_s = asyncio.get_running_loop().time()
             is_new_link = report.public_key != self._keys[1]
             checking = report.checking or (is_new_link and bool(plan.peers))
             report = replace(report, public_key=self._keys[1], behind_nat=behind_nat, checking=checking)
@@ -177,8 +179,7 @@ class WireGuard:
 
     def _write_peers(self, settings: str) -> None:
         def listed() -> str:
-            found = (link.wg("show", LINK, each) for each in ("public-key", "listen-port", "allowed-ips"))
-            return "\n".join(sorted("".join(found).split()))
+            return config.lasting_part(link.wg("show", LINK, "dump"))
 
         if self._written.get("peers") != (settings, listed()):
             link.wg("syncconf", LINK, link.STDIN, text=settings)
