@@ -192,9 +192,10 @@ class Site:
         finally:
             ended.set()
             thread.join()
-        print(f"{len(statuses)} requests")
+            failed = [status for status in statuses if status != "200"]
+            print(f"{len(failed)} of {len(statuses)} requests failed")
         assert statuses
-        assert [each for each in statuses if each != "200"] == []
+        assert failed == []
 
 
 def test_new_hosts_become_an_encrypted_site(package, tmp_path):
