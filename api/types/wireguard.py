@@ -119,6 +119,8 @@ class WireGuardStatus(Api, kw_only=True):
 
     state: str = "off"
     """`off`, `turning on`, `on` or `turning off`."""
+    phase: str = ""
+    """`prepared`, `used` or `enforced`. Empty when off, and in earlier releases."""
     subnet: str = ""
     port: int = 0
     relay: str = ""

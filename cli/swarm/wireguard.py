@@ -18,6 +18,7 @@ from cli.swarm.common.retry import retried
 
 PATH: Final = "/swarm/wireguard"
 TIMEOUT_S: Final = 120
+"""For each phase, so that a change that advances on slow hosts is not undone."""
 POLL_S: Final = 0.3
 PROBES_S: Final = 12.0
 """Until a node has found a path broken, and its next heartbeat has said so."""
@@ -89,9 +90,12 @@ def switch(client: Client, change: WireGuardChange) -> None:
     nodes = retried(lambda: client.get("/nodes", list[NodeView]))
     were_up = {node.id for node in nodes if node.status.state == "ready"}
     retried(lambda: client.request("POST", PATH, change))
-    deadline = time.monotonic() + TIMEOUT_S
+    deadline, phases_seen = time.monotonic() + TIMEOUT_S, {""}
     while True:
         status = status_of(client)
+        if status.phase not in phases_seen:
+            phases_seen.add(status.phase)
+            deadline = time.monotonic() + TIMEOUT_S
         failed = [f"{each.node}: {each.error}" for each in status.nodes if each.state == "failed" and change.enabled]
         if change.enabled and was_off:  # the change may be what has cut it off
             lost = [node.node for node in status.nodes if node.state == "down" and node.node_id in were_up]

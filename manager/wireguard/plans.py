@@ -232,6 +232,7 @@ def status_of(view: View) -> WireGuardStatus:
     relay = _relay(_members(view)) if any(each.behind_nat for each in nodes) else None
     return WireGuardStatus(
         state="turning off" if not config.enabled else "on" if is_on else "turning on",
+        phase=config.phase.name.lower() if config.phase else "",
         subnet=config.subnet,
         port=config.port,
         relay=relay.shown_name if relay is not None else "",
