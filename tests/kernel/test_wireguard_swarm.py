@@ -19,15 +19,22 @@ SLOW_S = 600
 SERVER = "mkdir /www; head -c 1000000 /dev/zero >/www/index.html; exec httpd -f -h /www"
 
 
+class PinnedDocker(Docker):
+    """The CLI falls back to API version 1.24 if its first request takes too long."""
+
+    def environment(self):
+        return super().environment() | {"DOCKER_API_VERSION": "1.41"}
+
+
 def test_tasks_reach_each_other_through_the_kernel_s_link():
     need_bridge_filter()  # a lab's hosts have no modules to load
-    with running(f"t{os.getpid()}-kwg", workers=1, registry=False, timeout_s=SLOW_S) as lab:
+    with running(f"t{os.getpid()}-kwg", workers=1, timeout_s=SLOW_S) as lab:
         if lab.run("m1", "ip", "link", "add", "trial", "type", "wireguard").returncode:
             pytest.skip("the kernel has no WireGuard")
         for name in ("m1", "w1"):
             lab.provide_wireguard(name)
         swarm.form(lab, timeout_s=SLOW_S)
-        docker = Docker(lab.socket("m1"))
+        docker = PinnedDocker(lab.socket("m1"))
         docker.ok("swarm", "update", "--dispatcher-heartbeat", "120s")
         switched = lab.run("m1", SHOAL, "wireguard", "on", timeout_s=SLOW_S)
         assert "WireGuard is on" in switched.stdout, switched
