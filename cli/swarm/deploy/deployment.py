@@ -29,7 +29,7 @@ from cli.swarm.deploy.handover import has_started, wait_for_removed_writers
 from cli.swarm.deploy.lock import Lock, history_of
 from cli.swarm.deploy.model import IMAGE_ID, Stack, StackService
 from cli.swarm.deploy.notes import grouped
-from cli.swarm.deploy.placement import Placer
+from cli.swarm.deploy.placement.placer import Placer
 from cli.swarm.deploy.readback import changes_by_others
 from cli.swarm.deploy.revert import Present, Revert, is_migration, with_present_protection
 from cli.swarm.deploy.rollout import CONTINUES, Rollout

@@ -13,7 +13,7 @@ from api.types.volumelocations import LOCATION_LABEL, SHARE_LABEL, Location
 from api.types.volumeviews import SwarmVolume
 from cli.swarm.deploy import datachecks
 from cli.swarm.deploy.model import ANONYMOUS, Stack, Workstation
-from cli.swarm.deploy.placement import Placer
+from cli.swarm.deploy.placement.placer import Placer
 from cli.swarm.deploy.sources import Cluster
 from cli.swarm.deploy.stack import translate
 from cli.swarm.deploy.swarm import Deployed
