@@ -6,7 +6,6 @@ import argparse
 import contextlib
 import os
 import signal
-import time
 from collections.abc import Sequence
 from typing import Final, NoReturn
 
@@ -17,6 +16,7 @@ from cli import output
 from cli.parser import SERVICE, Parser
 from cli.swarm.common import terminal
 from cli.swarm.common.connection import connect
+from cli.swarm.common.polling import Poll
 from cli.swarm.common.services import add_task_arguments, running_task
 from cli.swarm.oneoff.command import FAILED, variable
 
@@ -80,9 +80,9 @@ def _execute(client: Client, given: argparse.Namespace) -> int:
 
     with client.hijack(f"{path}/start", ExecStartBody(tty=tty)) as stream:
         terminal.pump(stream, terminal=tty, resize=resize)
-    deadline = time.monotonic() + EXIT_S
+    poll = Poll(EXIT_S, interval_s=0.05)
     while (state := client.get(f"{path}/json", ExecInspect)).running or state.exit_code is None:
-        if time.monotonic() > deadline:
+        if poll.expired:
             raise Unavailable("lost the connection to the command, which may still be running")
-        time.sleep(0.05)
+        poll.pause()
     return state.exit_code

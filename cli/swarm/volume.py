@@ -27,13 +27,13 @@ from cli.progress import Progress, waiting
 from cli.swarm import volumetext as text
 from cli.swarm.common import project
 from cli.swarm.common.connection import connect
+from cli.swarm.common.polling import Poll
 from cli.swarm.common.services import service_named
 from cli.swarm.stacks import remove
 from cli.swarm.volumestart import lacks_build, onward_move, start_failure
 
 T = TypeVar("T")
 
-POLL_S: Final = 0.2
 PATIENCE_S: Final = 60.0
 """How long a command that waits goes on without a response, as during a leader election."""
 CREDENTIALS_MAX: Final = 500 << 10
@@ -142,13 +142,13 @@ def _post(client: Client, path: str, kind: type[T], body: object) -> T:
 
 def _polled(client: Client, path: str, kind: type[T], **query: object) -> T:
     """A new leader may not know a transfer yet."""
-    deadline = time.monotonic() + PATIENCE_S
+    poll = Poll(PATIENCE_S)
     while True:
-        time.sleep(POLL_S)
+        poll.pause()
         try:
             return client.get(f"/swarm/volumes{path}", kind, None, **query)
         except (Internal, NotFound, Unavailable):
-            if time.monotonic() > deadline:
+            if poll.expired:
                 raise
 
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from typing import Final
 
 from api.client.client import Client
@@ -12,12 +11,12 @@ from api.types.volumeviews import TransferView
 from cli.output import printable, program
 from cli.progress import waiting
 from cli.swarm.common.connection import service_path
+from cli.swarm.common.polling import Poll
 from cli.swarm.common.retry import retried
 from cli.swarm.common.services import tasks_of
 from cli.swarm.deploy.progress import reason
 from cli.swarm.nodes.state import name_of
 
-POLL_S: Final = 0.2
 UNSCHEDULABLE_S: Final = 20.0
 START_S: Final = 600.0
 """A database may have to replay its log before it is healthy."""
@@ -33,7 +32,7 @@ def start_failure(client: Client, service: str, transfer: TransferView) -> str:
         view = retried(lambda: client.get(service_path(service), ServiceView))
     except NotFound:
         return ""  # restored for a service that is deployed later
-    name, began = view.spec["Name"], time.monotonic()
+    name, poll = view.spec["Name"], Poll(START_S)
     earlier = {task.id for task in retried(lambda: tasks_of(client, view.id)) if task.status.state in _FAILED}
     with waiting(f"starting {name}"):
         while True:
@@ -45,11 +44,10 @@ def start_failure(client: Client, service: str, transfer: TransferView) -> str:
             failed = [task for task in tasks if task.status.state in _FAILED and task.id not in earlier]
             if len(failed) >= FAILURES_MAX:
                 return _text(name, failed[-1])
-            waited = time.monotonic() - began
             for task in late:
-                if waited > START_S or (waited > UNSCHEDULABLE_S and _is_stuck(task)):
+                if poll.expired or (poll.elapsed_s > UNSCHEDULABLE_S and _is_stuck(task)):
                     return _text(name, task)
-            time.sleep(POLL_S)
+            poll.pause()
 
 
 def onward_move(client: Client, service: str, transfer: TransferView) -> str:

@@ -5,8 +5,8 @@ from __future__ import annotations
 import argparse
 import contextlib
 import sys
-import time
 from collections.abc import Collection, Iterable, Mapping, Sequence
+from functools import partial
 from typing import Final
 
 from api.client.client import Client
@@ -20,6 +20,7 @@ from api.types.volumeviews import Images
 from cli import output
 from cli.parser import Parser
 from cli.progress import Progress
+from cli.swarm.common.polling import Poll
 from cli.swarm.common.retry import retried
 from cli.swarm.common.services import tasks_of
 from cli.swarm.deploy import datachanges, datachecks, images, writers
@@ -338,23 +339,19 @@ class Deployment:
 
     def _wait_for_jobs(self, changes: Changes) -> None:
         """The lock does not cover a migration whose client has detached or gone."""
-        deadline = time.monotonic() + self._given.timeout
-        if changes.lines:
-            for name, service in changes.current.items():
-                told = False
-                while is_migration(service.spec) and self._is_active(service):
-                    if time.monotonic() > deadline:
-                        raise Conflict(
-                            f"nothing was deployed: the job {name} still runs. docker service rm {name} ends it"
-                        )
-                    if not told:
-                        output.note(f"waiting for the job {name} to end")
-                    told = True
-                    time.sleep(POLL_S)
+        if not changes.lines:
+            return
+        poll = Poll(self._given.timeout, POLL_S)
+        for name, service in changes.current.items():
+            if is_migration(service.spec) and poll.await_end(partial(self._running_job, name, service)):
+                raise Conflict(f"nothing was deployed: the job {name} still runs. docker service rm {name} ends it")
 
-    def _is_active(self, job: Deployed) -> bool:
+    def _running_job(self, name: str, job: Deployed) -> str:
+        """Empty if it has ended."""
         tasks = retried(lambda: tasks_of(self._client, job.id))
-        return any(task.status.state in _ACTIVE and task.desired_state in ("running", "complete") for task in tasks)
+        if any(task.status.state in _ACTIVE and task.desired_state in ("running", "complete") for task in tasks):
+            return f"the job {name}"
+        return ""
 
     def _clean_up(self) -> None:
         """Only with the lock: another deployment creates its secrets before its services. The next one tries again."""

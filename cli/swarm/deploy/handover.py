@@ -6,35 +6,31 @@ not hold it back either.
 
 from __future__ import annotations
 
-import time
 from collections.abc import Collection
 from typing import Final
 
 from api.client.client import Client
 from api.errors import Conflict
 from api.types.swarm_views import NodeView, ServiceView, TaskView
-from cli import output
+from cli.swarm.common.polling import Poll
 from cli.swarm.common.retry import retried
 from cli.swarm.common.services import tasks_of
 from cli.swarm.deploy.swarm import services_of
 
-POLL_S: Final = 0.2
 _ACTIVE: Final = ("assigned", "accepted", "preparing", "ready", "starting", "running")
 
 
 def wait_for_removed_writers(client: Client, sources: Collection[str], timeout_s: float) -> None:
     """`sources`: volumes and paths. Raises Conflict after the time limit."""
-    deadline, told = time.monotonic() + timeout_s, False
-    while sources and (writers := retried(lambda: _removed_writers(client, sources))):
-        what = f"task {writers[0].id} of a removed service"
-        if time.monotonic() > deadline:
-            raise Conflict(
-                f"{what} still writes to data that another service takes over. Deploy again once it has ended"
-            )
-        if not told:
-            output.note(f"waiting for {what} to end")
-        told = True
-        time.sleep(POLL_S)
+
+    def first_writer() -> str:
+        writers = retried(lambda: _removed_writers(client, sources))
+        return f"task {writers[0].id} of a removed service" if writers else ""
+
+    if not sources:
+        return
+    if writer := Poll(timeout_s).await_end(first_writer):
+        raise Conflict(f"{writer} still writes to data that another service takes over. Deploy again once it has ended")
 
 
 def has_started(client: Client, successor: str, stack: str, sources: Collection[str]) -> bool:

@@ -9,7 +9,6 @@ import secrets
 import signal
 import socket
 import threading
-import time
 from collections.abc import Iterator
 from typing import Final
 
@@ -19,6 +18,7 @@ from api.client.client import Client, segment
 from api.errors import Conflict, InvalidArgument, NotSupported, ShoalError
 from api.types.stacks import LOCK_S, LockBody, Result, ResultBody, RevisionBody, RevisionNumber, StackHistory
 from cli import output
+from cli.swarm.common.polling import Poll
 from cli.swarm.common.retry import retried
 
 RENEW_S: Final = LOCK_S / 6
@@ -57,7 +57,7 @@ class Lock:
 
     def acquire(self, timeout_s: float) -> None:
         """Raises Conflict if another deployment keeps the lock."""
-        body, deadline, told = LockBody(token=self._token, holder=_user()), time.monotonic() + timeout_s, ""
+        body, poll = LockBody(token=self._token, holder=_user()), Poll(timeout_s, POLL_S)
         while True:
             try:
                 retried(lambda: self._client.request("POST", f"{self._path}/lock", body))
@@ -66,12 +66,10 @@ class Lock:
                 output.warn(f"this deployment has no lock and no history: {error.message}")
                 return
             except Conflict as error:
-                if time.monotonic() >= deadline:
+                if poll.expired:
                     raise Conflict(f"nothing was deployed: {error.message}. Try again later") from None
-                if told != error.message:
-                    told = error.message
-                    output.note(f"waiting: {told}")
-            time.sleep(POLL_S)
+                poll.note(f"waiting: {error.message}")
+            poll.pause()
         self._held = True
         threading.Thread(target=self._renew, name="lock", daemon=True).start()
 

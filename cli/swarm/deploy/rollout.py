@@ -25,6 +25,7 @@ from base.clock import NS
 from cli.output import printable
 from cli.progress import Progress as Display
 from cli.swarm.common.logins import auth_header
+from cli.swarm.common.polling import Poll
 from cli.swarm.common.retry import once, retried
 from cli.swarm.common.services import tasks_of
 from cli.swarm.deploy.changes import Changes
@@ -104,7 +105,7 @@ class Rollout:
 
     def _follow(self, timeout_s: float) -> None:
         """Raises InvalidArgument with a report on each service that failed or was not ready in time."""
-        began = time.monotonic()
+        poll = Poll(timeout_s)
         while True:
             self._step()
             active = [watch for watch in self._watches.values() if not watch.finished]
@@ -113,11 +114,10 @@ class Rollout:
                 raise self._failure(failed, "failed")
             if not active and not self._waiting and self._is_deployed():
                 return
-            elapsed = time.monotonic() - began
-            if elapsed > timeout_s:
+            if poll.expired:
                 late = [name for name, watch in self._watches.items() if not watch.finished]
                 raise self._failure([*failed, *late], f"is not ready after {timeout_s:g} s{CONTINUES}")
-            time.sleep(min(max(POLL_S, elapsed / 50), POLL_MAX_S))
+            poll.pause(min(max(POLL_S, poll.elapsed_s / 50), POLL_MAX_S))
 
     def _is_deployed(self) -> bool:
         """Reads everything back: a service that was ready early may have failed, or been changed, since. Raises

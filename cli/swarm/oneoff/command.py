@@ -21,6 +21,7 @@ from cli.parser import SERVICE, Parser
 from cli.swarm.common import project, terminal
 from cli.swarm.common.connection import connect, service_path
 from cli.swarm.common.logins import auth_header
+from cli.swarm.common.polling import Poll
 from cli.swarm.common.services import tasks_of
 from cli.swarm.deploy.images import local_image
 from cli.swarm.deploy.model import IMAGE_ID
@@ -128,16 +129,16 @@ def _node_of(client: Client, service: Deployed) -> str:
 
 def _prepared(client: Client, service_id: str) -> TaskView:
     """The task, once it has a container. That waits for our connection."""
-    began = time.monotonic()
+    poll = Poll(UNSCHEDULABLE_S)
     while True:
         for task in tasks_of(client, service_id):
             status = task.status
-            stuck = status.state == "pending" and status.err and time.monotonic() - began > UNSCHEDULABLE_S
+            stuck = status.state == "pending" and status.err and poll.expired
             if stuck or status.state in _ENDED:
                 raise InvalidArgument(f"cannot start the task: {reason(task)}")
             if status.container_status:
                 return task
-        time.sleep(min(POLL_S + (time.monotonic() - began) / 20, 1))
+        poll.pause(min(POLL_S + poll.elapsed_s / 20, 1))
 
 
 def _attach(client: Client, task_id: str, *, tty: bool) -> None:
@@ -153,8 +154,8 @@ def _attach(client: Client, task_id: str, *, tty: bool) -> None:
 
 
 def _status(client: Client, task_id: str) -> int:
-    deadline = time.monotonic() + STATUS_S
-    while time.monotonic() < deadline:
+    poll = Poll(STATUS_S, POLL_S)
+    while not poll.expired:
         with contextlib.suppress(Unavailable):
             task = client.get(f"/tasks/{task_id}", TaskView)
             status = task.status
@@ -164,7 +165,7 @@ def _status(client: Client, task_id: str) -> int:
             if status.state in _ENDED:
                 output.error(f"the task did not finish: {reason(task)}")
                 return code if code > 0 else FAILED
-        time.sleep(POLL_S)
+        poll.pause()
     raise Unavailable(f"lost the connection to task {task_id}. It is being stopped, and may not have finished")
 
 

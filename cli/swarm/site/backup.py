@@ -12,6 +12,7 @@ from api.errors import Cancelled, InvalidArgument, Unavailable, Upstream
 from api.types.site import SiteReport, SiteSettingsBody, SiteSnapshotView, SiteSource
 from cli import output
 from cli.progress import waiting
+from cli.swarm.common.polling import Poll
 from cli.swarm.common.retry import retried
 from cli.swarm.common.times import age
 from cli.swarm.site import protection
@@ -91,16 +92,16 @@ def back_up(client: Client, given: argparse.Namespace) -> str:
 
 def _await_backup(client: Client, timeout_s: float) -> str:
     """The managers end a run whose node has gone, and a new leader repeats an unfinished one."""
-    deadline = time.monotonic() + timeout_s
+    poll = Poll(timeout_s, POLL_S)
     with waiting("backing up the site"):
         while (report := report_of(client)).pending:
-            if time.monotonic() > deadline:
+            if poll.expired:
                 raise Unavailable(
                     f"the backup has not ended after {timeout_s:g} s, and continues in the background. It waits for "
                     f"running backups of volumes, which {output.program} volume ls shows. {output.program} site shows "
                     "its result"
                 )
-            time.sleep(POLL_S)
+            poll.pause()
     if not report.repository:
         raise Cancelled("the backup was turned off meanwhile")
     if failure := _failure(report):

@@ -14,6 +14,7 @@ from api.types.site import NO_BACKUP, PRESENT, RESTORE, DataPlan, SiteRestoreBod
 from api.types.swarm_views import TaskView
 from cli import output
 from cli.progress import waiting
+from cli.swarm.common.polling import Poll
 from cli.swarm.common.retry import retried
 from cli.swarm.common.times import age
 from cli.swarm.nodes.swarm import confirm
@@ -129,7 +130,7 @@ def _data_line(row: DataPlan, now: int, *, allow_empty: bool) -> str:
 
 def _await_services(client: Client, names: Sequence[str], timeout_s: float) -> dict[str, str]:
     """By name, why a service does not run. One that keeps failing is not awaited until the time limit."""
-    deadline, steady_since = time.monotonic() + timeout_s, time.monotonic()
+    poll, steady_since = Poll(timeout_s, POLL_S), 0.0
     known: set[str] = set()
     while True:
         reports = retried(lambda: client.get("/swarm/status", list[ServiceReport]))
@@ -138,11 +139,11 @@ def _await_services(client: Client, names: Sequence[str], timeout_s: float) -> d
         # A database without a health check may start, and then exit because of the restored data.
         running = _running_tasks(client, {report.id for report in awaited if not _keeps_failing(report)})
         if running != known:
-            known, steady_since = running, time.monotonic()
-        is_steady = time.monotonic() - steady_since >= STEADY_S
-        if (is_steady and all(map(_keeps_failing, late))) or time.monotonic() > deadline:
+            known, steady_since = running, poll.elapsed_s
+        is_steady = poll.elapsed_s - steady_since >= STEADY_S
+        if (is_steady and all(map(_keeps_failing, late))) or poll.expired:
             return {report.name: _reason(report) for report in late}
-        time.sleep(POLL_S)
+        poll.pause()
 
 
 def _running_tasks(client: Client, service_ids: set[str]) -> set[str]:

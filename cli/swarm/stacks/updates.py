@@ -5,7 +5,6 @@ from __future__ import annotations
 import argparse
 import re
 import sys
-import time
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from typing import Any, Final, NamedTuple
@@ -21,6 +20,7 @@ from cli.parser import SERVICE, STACK, Parser
 from cli.progress import Progress as Display
 from cli.swarm.common import project
 from cli.swarm.common.connection import connect, service_path
+from cli.swarm.common.polling import Poll
 from cli.swarm.common.retry import retried
 from cli.swarm.common.services import service_named, services_named, tasks_of
 from cli.swarm.deploy.model import ONE_OFF, SCHEDULE
@@ -28,7 +28,6 @@ from cli.swarm.deploy.progress import Phase, Progress, judge, same_template
 from cli.swarm.deploy.rollout import UNSCHEDULABLE_S
 
 TIMEOUT_S: Final = 600
-POLL_S: Final = 0.2
 TRIES: Final = 10
 """For a service that another command keeps changing."""
 
@@ -136,11 +135,12 @@ def _update(client: Client, service_id: str, change: Callable[[Spec], Spec], *, 
             output.warn(*(response.warnings or ()))
         return _Sent(service_id, spec, old_tasks, replaces_tasks)
 
+    poll = Poll()
     for _ in range(TRIES - 1):
         try:
             return retried(send)
         except OutOfSequence:
-            time.sleep(POLL_S)
+            poll.pause()
     return retried(send)
 
 
@@ -148,14 +148,14 @@ def _finish(client: Client, sent: Mapping[str, _Sent], given: argparse.Namespace
     """Raises InvalidArgument with the reason of each service that has failed, or is not ready in time."""
     if given.detach:
         return f"submitted; {output.program} status shows the progress"
-    began, width = time.monotonic(), max(map(len, sent))
+    poll, width = Poll(given.timeout), max(map(len, sent))
     states = dict.fromkeys(sent, Progress(Phase.WORKING, ""))
-    since = dict.fromkeys(sent, began)
+    since = dict.fromkeys(sent, 0.0)
     with Display(sys.stdout) as display:
         while True:
             waiting, failed = [], []
             for name, update in sent.items():
-                state, now = retried(partial(_progress, client, update)), time.monotonic()
+                state, now = retried(partial(_progress, client, update)), poll.elapsed_s
                 if (state.phase, state.fresh) != (states[name].phase, states[name].fresh):
                     since[name] = now
                 states[name] = state
@@ -167,9 +167,9 @@ def _finish(client: Client, sent: Mapping[str, _Sent], given: argparse.Namespace
                 elif not is_done:
                     waiting.append(name)
                 display.show(f"{name:<{width}}  {state.text}", name, done=is_done)
-            if not waiting or time.monotonic() - began > given.timeout:
+            if not waiting or poll.expired:
                 break
-            time.sleep(POLL_S)
+            poll.pause()
     if failed or waiting:
         what = f"not {verb}" if failed else f"not {verb} after {given.timeout} s; that continues in the background"
         raise InvalidArgument("\n".join([f"{what}:", *(_reason(name, states[name]) for name in (*failed, *waiting))]))
