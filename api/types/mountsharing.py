@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
+import operator
 import posixpath
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from pathlib import PurePosixPath
+from typing import TypeVar
 
 from api.types.swarm import Mount, ServiceSpec, TaskSpec
+
+T = TypeVar("T")
 
 ANONYMOUS_LABEL = "com.docker.stack.anonymous"
 """On a volume that a Compose file does not name: its path in the container."""
@@ -84,6 +88,15 @@ def is_same_program(one: TaskSpec, other: TaskSpec) -> bool:
     """Whether both run the same command of the same image, in any version."""
     first, second = one.container_spec, other.container_spec
     return repository_of(one) == repository_of(other) and (first.command, first.args) == (second.command, second.args)
+
+
+def have_own_data(one: Collection[T], other: Collection[T], is_same: Callable[[T, T], bool] = operator.eq) -> bool:
+    """Whether each also has data that the other lacks. Then they are two servers that share a further directory."""
+
+    def has_more(first: Collection[T], second: Collection[T]) -> bool:
+        return any(not any(is_same(own, theirs) for theirs in second) for own in first)
+
+    return has_more(one, other) and has_more(other, one)
 
 
 def writable_local_volumes(mounts: Iterable[Mount]) -> list[str]:

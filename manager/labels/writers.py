@@ -10,7 +10,14 @@ from msgspec.structs import replace
 
 from api.errors import InvalidArgument
 from api.types.lease import is_exclusive
-from api.types.mountsharing import is_local_volume, is_same_program, place_of, written_data, written_directories
+from api.types.mountsharing import (
+    have_own_data,
+    is_local_volume,
+    is_same_program,
+    place_of,
+    written_data,
+    written_directories,
+)
 from api.types.objects import Service, Task, TaskState
 from api.types.stacks import STACK_LABEL, Result, StackRevision
 from api.types.swarm import ServiceSpec
@@ -42,11 +49,6 @@ def uses_of(task: Task) -> set[Use]:
             place = place_of(replace(mount, source=templates.expand(mount.source, known, "mount")))
             found.add(Use(place, subpath, posixpath.normpath(mount.target)))
     return found
-
-
-def have_own_data(one: set[Use], other: set[Use]) -> bool:
-    """Whether each also has data that the other lacks. Then they are two servers that share a further directory."""
-    return bool(one - other) and bool(other - one)
 
 
 def may_share(service: Service) -> bool:

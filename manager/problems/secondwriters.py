@@ -7,7 +7,7 @@ from collections.abc import Iterator, Sequence
 from typing import Final
 
 from api.types.lease import is_exclusive
-from api.types.mountsharing import is_same_program, place_of, repository_of, written_data
+from api.types.mountsharing import have_own_data, is_same_program, place_of, repository_of, written_data
 from api.types.objects import Service, Task, TaskState
 from api.types.overview import Problem
 from api.types.stacks import ONE_OFF_LABEL
@@ -17,7 +17,7 @@ from base.clock import NS
 from manager.cron.schedule import SCHEDULE
 from manager.labels.volumelabels import is_protected
 from manager.labels.volumesets import node_name
-from manager.labels.writers import Use, have_own_data, last_deployed, may_share, uses_of, were_deployed_together
+from manager.labels.writers import Use, last_deployed, may_share, uses_of, were_deployed_together
 from manager.spec.checks import as_warning, service_problem
 from manager.store.view import View
 

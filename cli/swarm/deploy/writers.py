@@ -7,7 +7,7 @@ from graphlib import CycleError, TopologicalSorter
 from typing import Final, NamedTuple
 
 from api.types.lease import is_exclusive
-from api.types.mountsharing import is_same_program, overlap, repository_of
+from api.types.mountsharing import have_own_data, is_same_program, overlap, repository_of
 from api.types.swarm import ServiceSpec
 from api.types.volumelocations import SHARE_LABEL
 from api.wire import httplabels
@@ -125,7 +125,7 @@ def other_writers(
             at_same_path = [data for data in taken if any(_is_same_mount(data, used) for used in old)]
             own = written_data(spec, 1, cluster)
             # A stored revision cannot get the label that would allow it.
-            may_refuse = not stack.is_rollback and not _have_own_data(own, old)
+            may_refuse = not stack.is_rollback and not have_own_data(own, old, _is_same_data)
             is_certain = may_refuse and _is_second_instance(spec, other.spec)
             if is_certain and any(not _is_external(data) and not _is_disposable(data) for data in at_same_path):
                 found.refusals.append(
@@ -137,17 +137,16 @@ def other_writers(
     return found
 
 
-def _have_own_data(one: Sequence[Data], other: Sequence[Data]) -> bool:
-    """Whether each also has data that the other lacks. Then they are two servers that share a further directory."""
-    return len(_among(one, other)) < len(one) and len(_among(other, one)) < len(other)
-
-
 def _is_disposable(data: Data) -> bool:
     return f"{data.target}/".startswith(_DISPOSABLE) or f"{data.place}/".startswith(_LOGS)
 
 
+def _is_same_data(one: Data, other: Data) -> bool:
+    return not one.names.isdisjoint(other.names)
+
+
 def _is_same_mount(one: Data, other: Data) -> bool:
-    return one.target == other.target and not one.names.isdisjoint(other.names)
+    return one.target == other.target and _is_same_data(one, other)
 
 
 def _is_second_instance(spec: ServiceSpec, other: ServiceSpec) -> bool:
