@@ -20,6 +20,8 @@ Spec = ServiceSpec | NodeSpec | SwarmSpec
 SHOWN_MAX: Final = 100
 """Characters of a value."""
 _CONTAINER: Final = "TaskTemplate.ContainerSpec."
+_ZERO_COUNTS: Final = frozenset({"replicas", "delay", "stop_grace_period"})
+"""The fields in which 0 has another effect than no value."""
 _HIDDEN: Final = re.compile(
     r"Env\..*|Args|Command|Healthcheck\.Test|(TaskDefaults\.)?LogDriver\.Options\..*|CAConfig\.SigningCA.*"
     r"|\w*Labels\..*(passw|secret|token|auth|command).*",
@@ -97,7 +99,7 @@ def _flat(spec: msgspec.Struct, path: str = "") -> dict[str, Any]:
             found[name] = value.id
         elif isinstance(value, msgspec.Struct):
             found |= _flat(value, name)
-        elif (value or (value == 0 and field.name == "replicas")) and value != field.default:
+        elif (value or (value == 0 and field.name in _ZERO_COUNTS)) and value != field.default:
             found[name] = value
     return found
 

@@ -31,7 +31,12 @@ from api.types.swarm import (
 
 
 def normal_service(spec: ServiceSpec) -> ServiceSpec:
-    return replace(spec, task_template=normal_task(spec.task_template))
+    """Unlike the form of its tasks, it keeps a restart delay of 5 s. That makes the same containers as no delay, but
+    only a service without a delay restarts a task at once."""
+    task = normal_task(spec.task_template)
+    delay = (spec.task_template.restart_policy or RestartPolicy()).delay
+    policy = replace(task.restart_policy or RestartPolicy(), delay=delay)
+    return replace(spec, task_template=replace(task, restart_policy=policy))
 
 
 def normal_task(task: TaskSpec) -> TaskSpec:

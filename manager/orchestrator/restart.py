@@ -18,6 +18,7 @@ from base.diskerrors import NO_SPACE
 from manager.cron.schedule import is_labelled
 from manager.labels.exclusive import fenced_at
 from manager.labels.stopdelay import stop_delay_ns
+from manager.spec.specequal import specs_equal
 
 STOP_WAIT_NS: Final = 60 * NS
 """A successor waits no longer for the end of an earlier task: a long grace period must not leave its slot empty."""
@@ -123,6 +124,14 @@ def release_time(task: Task, before: Sequence[Task], nodes: Mapping[str, Node]) 
     return None if None in times else max(time or 0 for time in times)
 
 
+def _is_restart(task: Task, last: Task) -> bool:
+    """Whether `task` follows `last` without an update. A change that keeps the tasks, such as a restart delay of 5 s
+    in place of none, gives the spec a new version too."""
+    if last.spec_version == task.spec_version:
+        return True
+    return last.job_iteration == task.job_iteration and specs_equal(last.spec, task.spec)
+
+
 def _release_time(task: Task, before: Sequence[Task], nodes: Mapping[str, Node]) -> int | None:
     stopping = [other for other in before if not stopped(other, nodes)]
     if (task.host_ports or task.generic_resources) and any(other.node_id == task.node_id for other in stopping):
@@ -134,11 +143,13 @@ def _release_time(task: Task, before: Sequence[Task], nodes: Mapping[str, Node])
     if not before:
         return 0
     last = before[-1]
-    if last.status.state not in SELF_ENDED or last.spec_version != task.spec_version or lost_with_node(last):
+    if last.status.state not in SELF_ENDED or lost_with_node(last):
         return 0
     delay = policy_of(task).delay
-    if delay is not None:
+    if delay is not None and _is_restart(task, last):
         return task.meta.created_at + delay
+    if last.spec_version != task.spec_version:
+        return 0
     # The default delay slows down a program that keeps crashing. One that has worked should serve again at once.
     if last.status.ran_at and last.status.timestamp - last.status.ran_at >= WORKED_NS:
         return 0

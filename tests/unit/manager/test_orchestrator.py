@@ -108,6 +108,19 @@ def test_a_task_that_has_worked_restarts_at_once_unless_a_delay_is_given(ran_s, 
     assert summary(plan(service, [failed], now=5000))[0][1] == ("new", 1, desired)
 
 
+@pytest.mark.parametrize(
+    ("before", "after", "force", "desired"),
+    [(None, 5 * NS, 0, "ready"), (5 * NS, None, 0, "running"), (None, 5 * NS, 1, "running")],
+)
+def test_a_changed_delay_applies_to_the_tasks_that_were_kept(before, after, force, desired) -> None:
+    old = make.service(task=make.template(restart=RestartPolicy(delay=before)))
+    template = replace(make.template(restart=RestartPolicy(delay=after)), force_update=force)
+    service = make.service(task=template, version=2)
+    failed = make.task(old, 1, state=S.FAILED, at=5000)
+    failed = replace(failed, status=replace(failed.status, ran_at=failed.status.timestamp - 3600 * NS))
+    assert summary(plan(service, [failed], now=5000))[0][1] == ("new", 1, desired)
+
+
 def test_no_delay_starts_at_once() -> None:
     service = make.service(task=make.template(restart=RestartPolicy(delay=0)))
     found = plan(service, [make.task(service, 1, state=S.COMPLETE)])

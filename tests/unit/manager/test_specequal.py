@@ -5,6 +5,8 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from api.types.swarm import ContainerSpec, Mount, Placement, ResourceRequirements, Resources, RestartPolicy, TaskSpec
+from api.wire.specdiff import differences
+from base.clock import NS
 from manager.spec.specequal import specs_equal
 from tests.unit.manager import make
 
@@ -52,3 +54,17 @@ def test_other_images_and_values_make_other_tasks() -> None:
     assert not specs_equal(template(image="app"), template(image="app:1"))
     assert not specs_equal(template(image="docker.io/example.com/app"), template(image="example.com/app"))
     assert not specs_equal(template(stop_grace_period=0), template())
+
+
+def test_a_restart_delay_of_five_seconds_is_a_change_that_replaces_no_task() -> None:
+    given = replace(BARE, restart_policy=RestartPolicy(delay=5 * NS))
+    assert specs_equal(BARE, given)
+    lines = differences(make.service(task=BARE).spec, make.service(task=given).spec)
+    assert list(lines) == ["    RestartPolicy.Delay: none -> 5000000000"]
+
+
+def test_a_duration_of_zero_is_a_change() -> None:
+    container = replace(BARE.container_spec, stop_grace_period=0)
+    given = TaskSpec(container_spec=container, restart_policy=RestartPolicy(delay=0))
+    lines = differences(make.service(task=BARE).spec, make.service(task=given).spec)
+    assert list(lines) == ["    RestartPolicy.Delay: none -> 0", "    StopGracePeriod: none -> 0"]
