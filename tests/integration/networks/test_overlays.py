@@ -24,6 +24,8 @@ from worker.engine.networks.kernel.rtnl import RouteSocket
 from worker.engine.networks.overlay import vxlan
 from worker.engine.networks.overlay.isolation import BridgeFilters
 from worker.engine.networks.overlay.state import OverlayState
+from worker.engine.networks.probes import packets, sockets
+from worker.engine.networks.probes.ring import WATCHED, Notice
 from worker.engine.syscalls import netns
 
 pytestmark = pytest.mark.root
@@ -215,3 +217,21 @@ async def test_a_stale_node_opens_no_connection_to_a_reused_address(
                 assert arrives(1, kind, 0.3 if reused else 5) != reused
     finally:
         pool.close()
+
+
+def test_a_notice_of_the_probes_reaches_the_other_node(paths: tuple[Path, Path]) -> None:
+    """With IPv6 addresses, which make the longest notice."""
+    address, gateway = "fd00" + ":ffff" * 7, OVERLAY.pools[0].gateway
+    notice = Notice(address, (address,) * WATCHED, alarm=True)
+
+    def body() -> list[object]:
+        subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
+        subprocess.run(["ip", "addr", "add", OVERLAY.local, "dev", "lo"], check=True)
+        vxlan.ensure(paths[0], OVERLAY)
+        with sockets.open_receiver(paths[0], gateway) as receiver, sockets.open_sender(ipv6=False) as sender:
+            packet = packets.notice(OVERLAY.vni, ADDRESS, gateway, packets.BROADCAST, notice)
+            sender.sendto(packet, (OVERLAY.local, vxlan.PORT))
+            select.select([receiver], [], [], 30)
+            return list(sockets.replies(receiver))
+
+    assert netns.in_new(body) == [notice]

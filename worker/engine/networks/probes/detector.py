@@ -10,15 +10,24 @@ from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field
 
 from worker.engine.networks.overlay.routing import LOST, Reachability
+from worker.engine.networks.probes.ring import Notice, Ring
 
 TICK_S = 0.1
 """The period of `due`, and of retries."""
 INTERVAL_S, PER_SECOND = 0.4, 200
 """Nodes with backends are probed at this interval, or less often if there are too many for this rate."""
-IDLE_INTERVAL_S, IDLE_PER_SECOND = 5.0, 20
-"""The same for nodes that get no traffic from this node."""
+WATCH_INTERVAL_S = 0.3
+"""For the nodes that this node watches for the others, who need time for their own probes after its alarm."""
+IDLE_INTERVAL_S, IDLE_PER_SECOND = 5.0, 2.4
+"""As INTERVAL_S and PER_SECOND, for nodes that get no traffic from this node or that others watch."""
+IDLE_INTERVAL_MAX_S, IDLE_PER_SECOND_MAX = 30.0, 20
+"""The rate grows again at this interval, so that a blocked pair is found within a minute."""
 PER_TICK_MAX = 50
 """Including retries. This bounds the cost when all nodes fall silent at once."""
+SUSPECT_ATTEMPTS = 3
+"""This probe without a reply raises an alarm. An earlier one would do so all the time on a network with some loss."""
+PLAN_S = 1.0
+"""The period of `Ring.plan`."""
 LOST_MAX = 8
 """A node is silent after this many lost probes in a row."""
 RECOVERY_S = 3.0
@@ -26,7 +35,7 @@ RECOVERY_S = 3.0
 then."""
 ROUND_TRIP_MAX_S = 2.0
 
-assert PER_SECOND + IDLE_PER_SECOND < PER_TICK_MAX / TICK_S
+assert PER_SECOND + IDLE_PER_SECOND_MAX < PER_TICK_MAX / TICK_S
 
 
 @dataclass
@@ -59,10 +68,12 @@ class Detector:
         self.peers: dict[str, Peer] = {}
         self._former = dict(lost or {})
         """The lost nodes that are not probed now. Only a reply ends such a verdict."""
-        self._interval_s = {True: INTERVAL_S, False: IDLE_INTERVAL_S}
+        self._interval_s, self._idle_interval_s = INTERVAL_S, IDLE_INTERVAL_S
+        self._ring = Ring()
+        self._planned_s = float("-inf")
 
-    def watch(self, backends: Collection[str], others: Collection[str]) -> None:
-        """Probe these nodes from now on."""
+    def watch(self, backends: Collection[str], others: Collection[str], local: str = "") -> None:
+        """Probe these nodes from now on. `local`: this node's address."""
         known, self.peers = self.peers, {}
         for node in dict.fromkeys((*backends, *others)):
             peer = known.pop(node, None) or Peer(backend=False, reachability=self._former.pop(node, None))
@@ -72,10 +83,24 @@ class Detector:
             peer.old_tasks = peer.backend and (peer.old_tasks or not peer.lost)
             self.peers[node] = peer
         self._former |= {node: peer.reachability for node, peer in known.items() if peer.reachability and peer.lost}
-        self._interval_s = {
-            True: max(INTERVAL_S, len(backends) / PER_SECOND),
-            False: max(IDLE_INTERVAL_S, (len(self.peers) - len(backends)) / IDLE_PER_SECOND),
-        }
+        self._interval_s = max(INTERVAL_S, len(backends) / PER_SECOND)
+        spread_s = min(len(self.peers) / IDLE_PER_SECOND, IDLE_INTERVAL_MAX_S)
+        self._idle_interval_s = max(IDLE_INTERVAL_S, spread_s, len(self.peers) / IDLE_PER_SECOND_MAX)
+        self._ring.set_peers(local, self.peers, backends)
+        self._planned_s = float("-inf")
+
+    def received(self, notice: Notice, now_s: float) -> None:
+        if notice.sender not in self.peers:
+            return
+        if notice.alarm:  # one tick is not enough for all backends, so the suspects come first
+            for node in notice.watched:
+                if self._ring.is_left_to_others(node, now_s):
+                    self.peers[node].sent_s = float("-inf")
+        self._ring.received(notice, now_s)
+
+    def notices(self, now_s: float) -> list[tuple[str, Notice]]:
+        """The notices to send now, each with its receiver. Call after `due`."""
+        return self._ring.notices(now_s)
 
     def replied(self, node: str, sent_s: float, now_s: float) -> None:
         peer = self.peers.get(node)
@@ -98,12 +123,18 @@ class Detector:
                 known = peer.reachability in (Reachability.RESPONDS, Reachability.SILENT)
                 peer.reachability = Reachability.SILENT if known else Reachability.NO_CONTACT
                 peer.recovering_s = None
-        waiting = [node for node, peer in self.peers.items() if self._is_due(peer, now_s)]
+        if now_s - self._planned_s >= PLAN_S:
+            self._planned_s = now_s
+            responding = {node for node, peer in self.peers.items() if peer.reachability is Reachability.RESPONDS}
+            self._ring.plan(responding, now_s)
+        waiting = [node for node, peer in self.peers.items() if self._is_due(node, peer, now_s)]
         chosen = sorted(waiting, key=lambda node: self.peers[node].sent_s)[:PER_TICK_MAX]
         for node in chosen:
             peer = self.peers[node]
             peer.sent_s = now_s
             peer.attempts += 1
+            if peer.attempts == SUSPECT_ATTEMPTS and peer.reachability is Reachability.RESPONDS:
+                self._ring.suspect(node, now_s)
             if len(peer.unanswered) < LOST_MAX:
                 peer.unanswered.append(now_s)
         return chosen
@@ -111,11 +142,17 @@ class Detector:
     def verdicts(self) -> dict[str, Reachability]:
         return self._former | {node: peer.reachability for node, peer in self.peers.items() if peer.reachability}
 
-    def _is_due(self, peer: Peer, now_s: float) -> bool:
+    def _is_due(self, node: str, peer: Peer, now_s: float) -> bool:
         overdue = bool(peer.unanswered) and now_s - peer.unanswered[0] >= 0.75 * _timeout_s(peer)
         if overdue and not peer.lost:
             return True
-        return now_s - peer.sent_s >= self._interval_s[peer.backend] - TICK_S / 2
+        if node in self._ring.watched:
+            interval_s = WATCH_INTERVAL_S
+        elif peer.backend and not self._ring.is_left_to_others(node, now_s):
+            interval_s = self._interval_s
+        else:
+            interval_s = self._idle_interval_s
+        return now_s - peer.sent_s >= interval_s - TICK_S / 2
 
 
 def _timeout_s(peer: Peer) -> float:

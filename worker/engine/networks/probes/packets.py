@@ -3,6 +3,9 @@
 A probe is an ICMP echo request for the overlay's gateway address, inside VXLAN (RFC 7348). Every node has that address
 on the overlay's bridge, so the kernel of the receiving node responds, whatever its daemon and its containers do. The
 source is the address of a local endpoint, because the other node knows the way back only to those.
+
+A notice of the ring has the form of a reply, with the token 0 and a text after it. So it reaches the same socket, and
+a node of an earlier release ignores it as the reply to no probe.
 """
 
 from __future__ import annotations
@@ -12,12 +15,17 @@ from ipaddress import IPv4Address
 from typing import NamedTuple
 
 from api.wire.ipam import mac_of
+from worker.engine.networks.probes.ring import Notice
 
 BROADCAST = b"\xff" * 6
 ECHO_ID = 0x5348
 """The ICMP identifier of all probes."""
+FRAME_MAX = 512
+"""Bytes that are read of a frame; enough for a notice with IPv6 addresses."""
+_NOTICE_TOKEN = 0
+_WATCH, _ALARM = "watch", "alarm"
 _VXLAN_HAS_VNI = 0x08000000
-_IPV4, _ICMP, _ECHO_REQUEST = 0x0800, 1, 8
+_IPV4, _ICMP, _ECHO_REQUEST, _ECHO_REPLY = 0x0800, 1, 8, 0
 _ETHERNET_BYTES, _IP_BYTES, _IP6_BYTES, _UDP_BYTES, _ICMP_BYTES = 14, 20, 40, 8, 8
 _PAYLOAD = struct.Struct("!Q")
 
@@ -30,7 +38,7 @@ REPLY_FILTER = (
     (0x15, 0, 3, 0),
     (0x28, 0, 0, 38),  # load the ICMP identifier
     (0x15, 0, 1, ECHO_ID),
-    (0x06, 0, 0, 128),  # accept
+    (0x06, 0, 0, FRAME_MAX),  # accept
     (0x06, 0, 0, 0),  # reject
 )
 """A classic BPF program that accepts only replies to probes: (code, jump if true, jump if false, operand)."""
@@ -49,11 +57,28 @@ def request(vni: int, source: str, gateway: str, mac: bytes, token: int) -> byte
         mac: of the other node's bridge; BROADCAST if it is unknown.
         token: a random 64-bit number that the reply repeats.
     """
-    icmp = _with_checksum(struct.pack("!BBHHH", _ECHO_REQUEST, 0, 0, ECHO_ID, 0) + _PAYLOAD.pack(token), at=2)
+    return _in_vxlan(vni, source, mac, _echo(_ECHO_REQUEST, source, gateway, _PAYLOAD.pack(token)))
+
+
+def notice(vni: int, source: str, gateway: str, mac: bytes, content: Notice) -> bytes:
+    """The UDP payload of a notice. The arguments are those of `request`."""
+    text = " ".join((_ALARM if content.alarm else _WATCH, content.sender, *content.watched)).encode()
+    if len(text) % 2:  # for the checksum
+        text += b" "
+    # From the gateway, because `drop_replies` matches that address.
+    return _in_vxlan(vni, source, mac, _echo(_ECHO_REPLY, gateway, gateway, _PAYLOAD.pack(_NOTICE_TOKEN) + text))
+
+
+def _echo(kind: int, source: str, destination: str, payload: bytes) -> bytes:
+    """An IP packet with an ICMP echo message."""
+    icmp = _with_checksum(struct.pack("!BBHHH", kind, 0, 0, ECHO_ID, 0) + payload, at=2)
     header = struct.pack("!BBHHHBBH", 0x45, 0, _IP_BYTES + len(icmp), 0, 0, 64, _ICMP, 0)
-    ip = _with_checksum(header + IPv4Address(source).packed + IPv4Address(gateway).packed, at=10)
+    return _with_checksum(header + IPv4Address(source).packed + IPv4Address(destination).packed, at=10) + icmp
+
+
+def _in_vxlan(vni: int, source: str, mac: bytes, packet: bytes) -> bytes:
     ethernet = mac + bytes.fromhex(mac_of(IPv4Address(source)).replace(":", "")) + struct.pack("!H", _IPV4)
-    return struct.pack("!II", _VXLAN_HAS_VNI, vni << 8) + ethernet + ip + icmp
+    return struct.pack("!II", _VXLAN_HAS_VNI, vni << 8) + ethernet + packet
 
 
 def padded(probe: bytes, size: int, *, ipv6: bool) -> bytes:
@@ -62,12 +87,18 @@ def padded(probe: bytes, size: int, *, ipv6: bool) -> bytes:
     return probe.ljust(size - (_IP6_BYTES if ipv6 else _IP_BYTES) - _UDP_BYTES, b"\0")
 
 
-def reply(frame: bytes) -> Reply | None:
-    """Parse a frame that has passed REPLY_FILTER; None if it is too short."""
+def reply(frame: bytes) -> Reply | Notice | None:
+    """Parse a frame that has passed REPLY_FILTER; None if it is malformed."""
     start = _ETHERNET_BYTES + _IP_BYTES + _ICMP_BYTES
     if len(frame) < start + _PAYLOAD.size:
         return None
-    return Reply(_PAYLOAD.unpack_from(frame, start)[0], frame[6:12])
+    (token,) = _PAYLOAD.unpack_from(frame, start)
+    if token != _NOTICE_TOKEN:
+        return Reply(token, frame[6:12])
+    words = frame[start + _PAYLOAD.size :].decode(errors="replace").split()
+    if len(words) < 2 or words[0] not in (_WATCH, _ALARM):
+        return None
+    return Notice(words[1], tuple(words[2:]), alarm=words[0] == _ALARM)
 
 
 def drop_replies(link: str, gateway: str) -> str:

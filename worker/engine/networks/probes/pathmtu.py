@@ -17,6 +17,8 @@ TRIES = 3
 """First one size is tried this often, then all sizes."""
 TRY_S, REPLY_S = 0.4, 2.0
 CHECK_S, RAISE_S = 10.0, 300.0
+CHECKS_PER_SECOND, CHECK_MAX_S = 1.2, 30.0
+"""With more paths than this rate allows, each is checked less often."""
 
 
 @dataclass
@@ -81,7 +83,7 @@ class PathMtu:
         mtus = {path.mtu for path in self._paths.values() if path.mtu}
         return sorted(node for node, path in self._paths.items() if len(mtus) > 1 and path.mtu == min(mtus))
 
-    @staticmethod
-    def _finish(path: _Path, now_s: float) -> None:
+    def _finish(self, path: _Path, now_s: float) -> None:
+        check_s = min(max(CHECK_S, len(self._paths) / CHECKS_PER_SECOND), CHECK_MAX_S)
         path.mtu = path.largest or path.mtu
-        path.due_s, path.tries, path.largest = now_s + CHECK_S, 0, 0
+        path.due_s, path.tries, path.largest = now_s + check_s, 0, 0

@@ -23,6 +23,8 @@ class Paths:
     """By network: the local addresses. Those that other nodes have known for longer come first."""
     backends: set[str] = field(default_factory=set)
     """The nodes to which this node sends traffic."""
+    local: str = ""
+    """This node's underlay address."""
 
     def has(self, node: str, path: Path) -> bool:
         return path.network_id in self.networks.get(node, ()) and path.source in self.sources[path.network_id]
@@ -46,6 +48,7 @@ def paths(state: OverlayState, present: Collection[str]) -> Paths:
         if not sources:
             continue
         found.sources[network.id] = sources
+        found.local = network.local
         backends = {task.node for task in tasks if task.serving or task.node_down}
         for node in sorted(backends.union(endpoint.node for endpoint in network.ingress_endpoints)):
             if node and node != network.local and (":" in node) == (":" in network.local):

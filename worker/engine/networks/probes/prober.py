@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import secrets
+import select
 import socket
 import time
 from collections.abc import Awaitable, Callable, Mapping
@@ -24,6 +25,7 @@ from worker.engine.networks.overlay.routing import LOST, Reachability
 from worker.engine.networks.probes import packets, paths, sockets
 from worker.engine.networks.probes.detector import ROUND_TRIP_MAX_S, TICK_S, Detector
 from worker.engine.networks.probes.pathmtu import PathMtu
+from worker.engine.networks.probes.ring import Notice
 
 log = logging.getLogger(__name__)
 
@@ -80,6 +82,8 @@ class Prober:
         self._senders: dict[bool, socket.socket] = {}
         self._receivers: dict[str, tuple[int, socket.socket]] = {}
         """By network id, with the generation of the namespace."""
+        self._readable = select.poll()
+        """Has all receivers: a notice can arrive on any network."""
         self._encrypted: set[str] = set()
         """The nodes that can be probed only on encrypted networks."""
         self._verdicts: dict[str, Reachability] = {}
@@ -127,6 +131,7 @@ class Prober:
             now_s = time.monotonic()
             self._receive(now_s)
             self._send_due(now_s)
+            self._send_notices(now_s)
             self._measure(now_s)
             self._conclude()
             await asyncio.sleep(TICK_S)
@@ -157,6 +162,7 @@ class Prober:
         for network_id, (generation, receiver) in list(self._receivers.items()):
             if network_id not in needed or generation != present[network_id]:
                 del self._receivers[network_id]
+                self._readable.unregister(receiver)
                 await to_its_end(self._pool.run(receiver.close))
         for network_id in needed - self._receivers.keys():
             namespace = self._overlays.path(network_id)
@@ -168,17 +174,22 @@ class Prober:
                 del present[network_id]
             else:
                 self._receivers[network_id] = present[network_id], receiver
+                self._readable.register(receiver, select.POLLIN)
         if not needed <= self._receivers.keys():
             found = paths.paths(state, self._receivers)
         self._paths, self._paths_s = found, time.monotonic()
         self._working = {node: known for node, known in self._working.items() if found.has(node, known[0])}
-        self._detector.watch(found.backends, found.networks)
+        self._detector.watch(found.backends, found.networks, found.local)
         self._mtus.keep(plain)
         self._encrypted = found.networks.keys() - plain
 
     def _receive(self, now_s: float) -> None:
-        for network_id in {sent.path.network_id for sent in self._sent.values()} & self._receivers.keys():
-            for reply in sockets.replies(self._receivers[network_id][1]):
+        ready = dict(self._readable.poll(0))
+        for receiver in [receiver for _, receiver in self._receivers.values() if receiver.fileno() in ready]:
+            for reply in sockets.replies(receiver):
+                if isinstance(reply, Notice):
+                    self._detector.received(reply, now_s)
+                    continue
                 if (sent := self._sent.pop(reply.token, None)) is None:
                     continue
                 if self._paths.has(sent.node, sent.path):
@@ -200,6 +211,14 @@ class Prober:
             path, mac = working
             self._send(_Sent(node, path, now_s, 0), mac)
 
+    def _send_notices(self, now_s: float) -> None:
+        for node, notice in self._detector.notices(now_s):
+            path, mac = self._working.get(node) or (self._paths.choose(node, 0), packets.BROADCAST)
+            network = self._overlays.state.networks.get(path.network_id)
+            if network is not None:
+                packet = packets.notice(network.vni, path.source, network.pools[0].gateway, mac, notice)
+                self._transmit(packet, node, vxlan.udp_port(network))
+
     def _measure(self, now_s: float) -> None:
         measurements = 0
         for node, working in self._working.items():
@@ -220,11 +239,14 @@ class Prober:
         token, ipv6 = secrets.randbits(64), ":" in probe.node
         packet = packets.request(network.vni, probe.path.source, network.pools[0].gateway, mac, token)
         self._sent[token] = probe
+        self._transmit(packets.padded(packet, probe.size, ipv6=ipv6), probe.node, vxlan.udp_port(network))
+
+    def _transmit(self, packet: bytes, node: str, port: int) -> None:
+        ipv6 = ":" in node
         with suppress(OSError):  # no route, or too large for the host's link: the same as a lost probe
             if ipv6 not in self._senders:
                 self._senders[ipv6] = sockets.open_sender(ipv6=ipv6)
-            target = (probe.node, vxlan.udp_port(network))
-            self._senders[ipv6].sendto(packets.padded(packet, probe.size, ipv6=ipv6), target)
+            self._senders[ipv6].sendto(packet, (node, port))
 
     def _conclude(self) -> None:
         verdicts = self._detector.verdicts()

@@ -14,6 +14,7 @@ from api.errors import ShoalError
 from worker.engine.networks.kernel.nft import apply_here
 from worker.engine.networks.overlay.vxlan import VXLAN
 from worker.engine.networks.probes import packets
+from worker.engine.networks.probes.ring import Notice
 from worker.engine.syscalls import netns
 
 log = logging.getLogger(__name__)
@@ -60,9 +61,9 @@ def open_receiver(namespace: Path, gateway: str) -> socket.socket:
     return netns.call(namespace, inside)
 
 
-def replies(receiver: socket.socket) -> Iterator[packets.Reply]:
-    """The replies that have arrived."""
+def replies(receiver: socket.socket) -> Iterator[packets.Reply | Notice]:
+    """The replies and notices that have arrived."""
     with suppress(OSError):  # none is left, or the link has been removed
         for _ in range(_READS_MAX):
-            if (reply := packets.reply(receiver.recv(128))) is not None:
+            if (reply := packets.reply(receiver.recv(packets.FRAME_MAX))) is not None:
                 yield reply
