@@ -103,6 +103,10 @@ def main() -> int:
     peers.add_argument("--turns", type=positive, default=3, help="of each system (default 3)")
     peers.add_argument("--idle", type=positive, default=15, help="seconds of measuring idle CPU (default 15)")
     peers.add_argument("--quick", action="store_true", help="a fifth of the tasks")
+    hosts = commands.add_parser("hosts", help="real daemons on 10, 30 and 60 hosts: an idle worker, a rolling update")
+    hosts.add_argument("--sizes", type=positive, nargs="+", default=[10, 30, 60], help="hosts (default 10 30 60)")
+    hosts.add_argument("--turns", type=positive, default=3, help="of each size (default 3)")
+    hosts.add_argument("--idle", type=positive, default=30, help="seconds of watching the workers (default 30)")
     arguments = parser.parse_args()
     if Path(sys.prefix) != ROOT / ".venv":  # started by the machine's Python
         os.execv(PYTHON, [str(PYTHON), str(Path(__file__).resolve()), *sys.argv[1:]])
@@ -115,6 +119,7 @@ def main() -> int:
     from benchmarks import engine as engine_benchmark
     from benchmarks import failover as failover_benchmark
     from benchmarks import growth as growth_benchmark
+    from benchmarks import hosts as hosts_benchmark
     from benchmarks import https as https_benchmark
     from benchmarks import images as images_benchmark
     from benchmarks import network as network_benchmark
@@ -158,6 +163,8 @@ def main() -> int:
             peers_benchmark.run(
                 names=arguments.systems, turns=arguments.turns, idle_s=arguments.idle, quick=arguments.quick
             )
+        elif arguments.what == "hosts":
+            hosts_benchmark.run(sizes=arguments.sizes, turns=arguments.turns, idle_s=arguments.idle)
         elif arguments.what == "store":
             store_benchmark.run(arguments.objects)
         elif arguments.what == "simulated":
