@@ -16,6 +16,7 @@ from __future__ import annotations
 
 import ctypes
 import os
+import select
 import socket
 import struct
 import sys
@@ -34,6 +35,8 @@ CONTEXTS_MAX = 256
 """Each context uses at most three descriptors. More contexts wait for a free one."""
 THREAD_NAME = b"shoald-nft"
 """Of the threads that change rules. The kernel reports it with each transaction."""
+IDLE_MS = 2000
+"""After this time without a new context, the helper returns its free memory to the kernel."""
 
 _PR_SET_NAME = 15
 _HEADER = struct.Struct("=BI")
@@ -99,8 +102,13 @@ class _Server:
 
     def run(self, control: socket.socket) -> None:
         """Returns when the daemon has closed `control`."""
+        waiting = select.poll()
+        waiting.register(control, select.POLLIN)
         while True:
             self._free_slots.acquire()
+            # glibc keeps what the threads of closed contexts have freed. Other C libraries lack the function.
+            if not waiting.poll(IDLE_MS) and hasattr(libc, "malloc_trim"):
+                libc.malloc_trim(0)
             message, descriptors, _, _ = socket.recv_fds(control, 1, 2)
             if not message:
                 return
