@@ -28,10 +28,11 @@ from api.wire.architectures import unsupported
 from base import diskerrors, faultpoint, logsetup, openfiles, privileges, tlsclient
 from base.privileges import Capability
 from base.supervise import OnFailure, TaskOwner, exit_handlers
-from daemon import stackdump
+from daemon import codesnapshot, stackdump
 from daemon.config import settings as daemon_config
 from daemon.systemd import ServiceManager, host_ends
 from daemon.userns import remapped
+from daemon.version import ROOT
 from worker.engine.syscalls.mountns import enter_private_mount_namespace
 
 if TYPE_CHECKING:
@@ -115,6 +116,7 @@ async def _serve(config: daemon_config.Config, words: Sequence[str], manager: Se
         import aiohttp  # noqa: F401
     from daemon.daemon import Daemon
 
+    codesnapshot.install(ROOT)
     stop = asyncio.Event()
     loop = asyncio.get_running_loop()
     _watch_children_by_pidfd(loop)
