@@ -16,8 +16,7 @@ from base.mirroredfile import MirroredFile, aside_name
 from ca.autolock import FILE as LOCK_FILE
 from ca.autolock import KeySealer
 from manager.cluster import raftkeys
-from manager.cluster.logfiles import ASIDE_PATTERN, KEYS, LOCK, LOG_FILE, PARTS, logs_set_aside
-from manager.manager import CERTIFICATES
+from manager.cluster.logfiles import ASIDE_PATTERN, CERTIFICATES, KEYS, LOCK, LOG_FILE, PARTS, logs_set_aside
 
 log = logging.getLogger(__name__)
 

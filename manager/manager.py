@@ -60,7 +60,7 @@ from manager.cluster.castore import CaStore
 from manager.cluster.logfiles import LOG_FILE
 from manager.cluster.membership import Membership, new_raft_id
 from manager.cluster.raftconfig import DEFAULT, raft_settings
-from manager.cluster.raftkeys import RaftKeys
+from manager.cluster.raftkeys import RaftKeys, raft_keys
 from manager.cluster.roles import role_now
 from manager.cluster.rootrotation import RootKeeper
 from manager.configrollout import ConfigRollout
@@ -105,16 +105,10 @@ from raft.transport.grpc import GrpcTransport
 
 log = logging.getLogger(__name__)
 
-CERTIFICATES = "certificates"
 STOP_GRACE_S = 0.5
 REMOVED_POLL_S = 0.5
 VOTE_S, VOTE_POLL_S = 5.0, 0.05
 """After catching up, a member gets its vote at the leader's next look, a second later at most."""
-
-
-def raft_keys(state_dir: Path, clock: Clock, sealer: KeySealer | None = None) -> RaftKeys:
-    """The keys of the log in a node's state directory. Blocks; raises as `RaftKeys`."""
-    return RaftKeys(state_dir / CERTIFICATES, clock, log_exists=(state_dir / LOG_FILE).exists(), sealer=sealer)
 
 
 class ManagerConfig(msgspec.Struct, frozen=True):

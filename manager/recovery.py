@@ -14,8 +14,8 @@ from base.clock import Clock
 from ca.autolock import KeySealer
 from manager import logarchive
 from manager.cluster import raftkeys
-from manager.cluster.logfiles import LOG_FILE
-from manager.manager import CERTIFICATES, raft_keys
+from manager.cluster.logfiles import CERTIFICATES, LOG_FILE
+from manager.cluster.raftkeys import raft_keys
 from raft import recovery
 from raft.errors import StorageCorrupt
 from raft.storage.sqlite import SqliteStorage

@@ -42,9 +42,8 @@ from cli.parser import Parser
 from daemon.config.settings import Config
 from daemon.swarm.splitbrain import STILL_LED, live_leader
 from daemon.swarm.state import NodeState, is_member, read_state, write_state
-from manager.cluster.logfiles import LOG_FILE
+from manager.cluster.logfiles import CERTIFICATES, LOG_FILE
 from manager.cluster.raftkeys import FILE as KEYS_FILE
-from manager.manager import CERTIFICATES
 from manager.recovery import addresses, check_log, force_new_cluster
 
 MAGIC = b"SHOALBK1"

@@ -5,11 +5,14 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 from api.errors import Unavailable
 from ca.autolock import KeySealer
 from manager import logarchive
-from manager.manager import Manager
+
+if TYPE_CHECKING:
+    from manager.manager import Manager
 
 RETRY_S = 0.5
 

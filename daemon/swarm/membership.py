@@ -11,6 +11,7 @@ import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Sequence
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 from api.errors import Conflict, Internal, InvalidArgument, NotInSwarm, ShoalError, Unauthorized, Unavailable
 from api.rpc.swarm_methods import DISPATCHER_ATTACH, DISPATCHER_DETACH
@@ -39,13 +40,15 @@ from daemon.swarm.step import NOT_IN_SWARM, Event, Phase, shown, step
 from manager import logarchive
 from manager.cluster.bootstrap import init_cluster
 from manager.events import Emit
-from manager.manager import Manager
 from manager.recovery import force_new_cluster
 from manager.wireguard import plans as wireguard
 from worker.agent.agent import Agent
 from worker.agent.clockskew import ClockSeen
 from worker.agent.limits import REBOOT_AWAY_S, RESTART_AWAY_S
 from worker.exec.controller import TaskEngine
+
+if TYPE_CHECKING:
+    from manager.manager import Manager
 
 log = logging.getLogger(__name__)
 

@@ -7,6 +7,7 @@ promoted and demoted (`step`). `membership` decides when a member starts and sto
 from __future__ import annotations
 
 import asyncio
+import importlib
 import logging
 import random
 import secrets
@@ -15,7 +16,7 @@ from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import grpc
 import msgspec
@@ -45,13 +46,15 @@ from daemon.swarm.step import Action, RaftLog, RoleEvent, manager_steps, rejoins
 from manager.cluster.bootstrap import Bootstrap
 from manager.cluster.logfiles import LOG_FILE
 from manager.events import Emit, emit_changes, emit_leader_changes, emit_reachability
-from manager.manager import Manager, ManagerConfig
 from manager.recovery import fault_of_log, lay_log_aside, retire_log
 from raft.errors import LogRolledBack, StorageCorrupt
 from worker.agent.agent import Agent
 from worker.agent.hoststats import HostStats
 from worker.exec.controller import TaskEngine
 from worker.peers.channel import PeerChannel
+
+if TYPE_CHECKING:
+    from manager.manager import Manager
 
 log = logging.getLogger(__name__)
 
@@ -409,6 +412,10 @@ class SwarmMember:
     # --- the manager --------------------------------------------------------------------------------------------
 
     async def _start_manager(self, founding: Bootstrap | None) -> None:
+        # A worker does without this code. In a thread: the agent and the API go on meanwhile.
+        await asyncio.to_thread(importlib.import_module, "manager.manager")
+        from manager.manager import Manager, ManagerConfig
+
         if self._original:
             raise Unavailable(CLONED.format(self._original))
         config = ManagerConfig(self._directory, self.state.listen_addr, self.state.advertise_addr)

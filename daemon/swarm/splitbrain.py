@@ -8,12 +8,15 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Collection, Sequence
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 from api.errors import Conflict, Unavailable
 from api.types.dispatch import ManagerPeer, SessionMessage
 from base.clock import Clock
-from manager.manager import Manager
 from worker.agent.probe import Connect, probe_managers
+
+if TYPE_CHECKING:
+    from manager.manager import Manager
 
 OVERRIDE_FILE = "allow-force-new-cluster"
 """In the swarm directory: lets the next `--force-new-cluster` pass. The docker CLI has no flag for that."""

@@ -7,6 +7,8 @@ from pathlib import Path
 from raft.storage.highwater import SUFFIX as MARK
 
 LOG_FILE = "raft.db"
+CERTIFICATES = "certificates"
+"""The directory beside the log that has its keys."""
 PARTS = ("", "-wal", "-shm", MARK)
 """The log's files: their names after `raft.db`."""
 KEYS, LOCK = ".keys", ".lock"

@@ -18,6 +18,7 @@ from base.atomicfile import write_durably
 from base.clock import NS, Clock
 from base.mirroredfile import MirroredFile
 from ca.autolock import KeySealer
+from manager.cluster.logfiles import CERTIFICATES, LOG_FILE
 from raft.storage.encryption import KEY_BYTES, KeyRing
 
 FILE = "swarm-raft.keys"
@@ -142,3 +143,8 @@ def set_aside(directory: Path) -> None:
 def forget(directory: Path) -> None:
     """Remove the keys of a former manager."""
     MirroredFile.beside(directory, FILE).remove()
+
+
+def raft_keys(state_dir: Path, clock: Clock, sealer: KeySealer | None = None) -> RaftKeys:
+    """The keys of the log in a node's state directory. Blocks; raises as `RaftKeys`."""
+    return RaftKeys(state_dir / CERTIFICATES, clock, log_exists=(state_dir / LOG_FILE).exists(), sealer=sealer)

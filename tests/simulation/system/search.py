@@ -18,7 +18,13 @@ from tests.simulation.system.observer import INTERNAL_ERROR
 
 RUN_S = 300
 """Of real time."""
-LOADED_LATE = ("daemon.swarm.membership", "daemon.swarm.imagepins", "daemon.volumes.api", "worker.volumes.agent")
+LOADED_LATE = (
+    "daemon.swarm.membership",
+    "daemon.swarm.imagepins",
+    "daemon.volumes.api",
+    "manager.manager",
+    "worker.volumes.agent",
+)
 COMMANDS = ("alerts", "deploy.command", "deploy.rollback", "status", "volume", "wireguard")
 SITE_BACKUP = ("daemon.site.api", "daemon.site.loader", "cli.swarm.site.command")
 
