@@ -62,6 +62,8 @@ def install(root: Path) -> None:
         sys.meta_path.insert(0, Snapshot(root))
     except OSError as error:
         log.warning("failed to read the daemon's own files, so restart it right after an upgrade error=%s", error)
+    else:
+        log.debug("kept the source of the modules that are not loaded")
 
 
 def _modules_of(package: str, directory: str) -> Iterator[tuple[str, str]]:

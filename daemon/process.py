@@ -116,7 +116,8 @@ async def _serve(config: daemon_config.Config, words: Sequence[str], manager: Se
         import aiohttp  # noqa: F401
     from daemon.daemon import Daemon
 
-    codesnapshot.install(ROOT)
+    # The start does not wait for it: on a slow disk, reading some hundred files takes seconds.
+    threading.Thread(target=codesnapshot.install, args=(ROOT,), name="code-snapshot", daemon=True).start()
     stop = asyncio.Event()
     loop = asyncio.get_running_loop()
     _watch_children_by_pidfd(loop)

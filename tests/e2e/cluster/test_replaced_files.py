@@ -23,7 +23,8 @@ def test_a_daemon_joins_a_swarm_and_becomes_a_manager_after_its_files_were_repla
     start = f"import sys; sys.path.insert(0, {str(tmp_path)!r}); from daemon.main import main; sys.exit(main())"
     with running(f"{RUN}-files", managers=1, workers=1, registry=False) as lab:
         lab.stop("w1")
-        lab.start("w1", program=[sys.executable, "-I", "-c", start])
+        lab.start("w1", program=[sys.executable, "-I", "-c", start, "--log-level=debug"])
+        until(lambda: "kept the source" in lab.log("w1").read_text(), what="the snapshot")
         for path in tmp_path.rglob("*.py"):
             replacement = path.with_suffix(".new")
             replacement.write_text(path.read_text() + OTHER_RELEASE)
@@ -32,4 +33,4 @@ def test_a_daemon_joins_a_swarm_and_becomes_a_manager_after_its_files_were_repla
         swarm.form(lab)
         lab.docker("m1", "node", "promote", "w1")
         until(lambda: lab.docker("w1", "info", "-f", "{{.Swarm.ControlAvailable}}").strip() == "true", what="a manager")
-        assert "Traceback" not in lab.log("w1").read_text()
+        assert "another release" not in lab.log("w1").read_text()
