@@ -21,7 +21,9 @@ class Swarm:
         self.backends, self.old = set(self.nodes[backends]), set(self.nodes[old])
         self.detectors = {node: Detector() for node in self.nodes if node not in self.old}
         for node, detector in self.detectors.items():
-            detector.watch(self.backends - {node}, [other for other in self.nodes if other != node], node)
+            others = [other for other in self.nodes if other != node]
+            # In a list, because the order of a set differs between runs.
+            detector.watch([other for other in others if other in self.backends], others, node)
         self.dead, self.blocked = set(), set()
         self.now_s, self.packets, self.notices = 0.0, 0, 0
         self._loss, self._chance = loss, random.Random(1)
@@ -94,12 +96,12 @@ def test_a_small_swarm_probes_all_backends_and_sends_no_notices() -> None:
 
 
 @pytest.mark.parametrize("size", [60, 100])
-@pytest.mark.parametrize("phase", range(3))
+@pytest.mark.parametrize("phase", range(4))
 def test_all_nodes_find_a_dead_host_within_two_seconds(size, phase) -> None:
     swarm = Swarm(size)
     swarm.run(phase * TICK_S)
     swarm.power_off(swarm.nodes[30:31])
-    swarm.run(1.9)
+    swarm.run(1.8)
     assert swarm.all_know_the_dead()
 
 

@@ -128,7 +128,7 @@ class Detector:
             responding = {node for node, peer in self.peers.items() if peer.reachability is Reachability.RESPONDS}
             self._ring.plan(responding, now_s)
         waiting = [node for node, peer in self.peers.items() if self._is_due(node, peer, now_s)]
-        chosen = sorted(waiting, key=lambda node: self.peers[node].sent_s)[:PER_TICK_MAX]
+        chosen = sorted(waiting, key=lambda node: _priority(self.peers[node]))[:PER_TICK_MAX]
         for node in chosen:
             peer = self.peers[node]
             peer.sent_s = now_s
@@ -153,6 +153,12 @@ class Detector:
         else:
             interval_s = self._idle_interval_s
         return now_s - peer.sent_s >= interval_s - TICK_S / 2
+
+
+def _priority(peer: Peer) -> tuple[int, float]:
+    """Lowest first. After an alarm all backends are due at once, which must not delay the verdict on a suspect."""
+    is_suspect = bool(peer.unanswered) and not peer.lost
+    return (0 if is_suspect else 1), peer.sent_s
 
 
 def _timeout_s(peer: Peer) -> float:
