@@ -35,7 +35,7 @@ RULES = {
     ),
     "manager/dispatcher/* worker/agent/*": "*/test_manager_faults.py */test_service_faults.py */test_failover.py",
     "api/types/* api/rpc/* tests/wirenames/pinned.txt": "*/test_release_upgrade.py",
-    "worker/peers/* daemon/swarmwide/*": "*/test_peer_port.py */test_swarm_wide_api.py",
+    "worker/peers/* daemon/swarmwide/* daemon/nodeservice.py": "*/test_peer_port.py */test_swarm_wide_api.py",
     "daemon/ui/* api/client/stackcli.py manager/overview/* manager/problems/*": "*/test_web_ui.py */test_observing.py",
     "daemon/history/* worker/tasklogs/* cli/swarm/logs.py": "*/test_history_with_old_node.py",
     "manager/alerts/* manager/problems/* manager/spec/checks.py daemon/hostchecks/*": "*/test_alerts.py",

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from api.types.base import Api, Record
+from api.types.peers import MissingNode
 
 AUDIT_READ_SERVICE: Final = "audit-read"
 """On the peer channel: an `AuditQuery`, then `AuditBatch` until one is `last`."""
@@ -73,11 +74,6 @@ class AuditQuery(Record, frozen=True, kw_only=True):
 class AuditBatch(Record, frozen=True, kw_only=True):
     entries: list[AuditEntry] = []
     last: bool = False
-
-
-class MissingNode(Api, kw_only=True):
-    node: str
-    reason: str
 
 
 class AuditReport(Api, kw_only=True):

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Final, NamedTuple
 
 from api.types.base import Api, Record
+from api.types.peers import MissingNode
 
 HISTORY_SERVICE: Final = "history"
 """On the peer channel: a `HistoryQuery`, then a `HistoryPage`."""
@@ -124,11 +125,6 @@ class ServiceHistory(Api, kw_only=True):
     exits: int
     first_failure: TimelineEntryView | None
     last_failure: str
-
-
-class MissingNode(Api, kw_only=True):
-    node: str
-    reason: str
 
 
 class Timeline(Api, kw_only=True):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from api.types.base import Record
+from api.types.base import Api, Record
 
 PEER_PORT: Final = 7946
 """Docker uses this TCP port for gossip, so the firewalls of swarms have it open already."""
@@ -14,6 +14,13 @@ class PeerAddress(Record, frozen=True, kw_only=True):
     node_id: str
     addr: str = ""
     """The node's IP address. Without one, the connection goes through a manager."""
+
+
+class MissingNode(Api, kw_only=True):
+    """In a manager's response: a node that it could not ask."""
+
+    node: str
+    reason: str
 
 
 class PeerGreeting(Record, frozen=True, kw_only=True):

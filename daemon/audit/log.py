@@ -5,15 +5,15 @@ The node that receives a request writes its entry, because only it knows the cli
 
 from __future__ import annotations
 
-import asyncio
 import socket
 import time
 from contextlib import suppress
+from functools import partial
 from itertools import chain
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
-from api.errors import Forbidden, ShoalError, Unavailable
+from api.errors import ShoalError
 from api.server.access.audit import Target
 from api.types.audit import (
     AUDIT_COPY_SERVICE,
@@ -22,16 +22,16 @@ from api.types.audit import (
     AuditEntry,
     AuditQuery,
     AuditReport,
-    MissingNode,
 )
+from api.types.levels import AUDIT_LEVEL
 from api.types.objects import Node
 from base.clock import timestamp
 from base.ids import hex_id
 from base.supervise import OnFailure, TaskOwner
 from daemon.audit import targets
-from daemon.audit.copies import BATCH, Copies, has_audit_log
+from daemon.audit.copies import BATCH, Copies
 from daemon.audit.store import DIRECTORY, AuditStore, newest
-from daemon.swarmwide.nodes import Nodes, is_manager, within
+from daemon.nodeservice import Nodes, NodeService, ask_all, within
 from worker.engine.containers.engine import Containers
 
 if TYPE_CHECKING:
@@ -52,30 +52,24 @@ class AuditLog:
         self._containers = containers
         self._store = AuditStore(data_root / DIRECTORY, _lost)
         self._copies = Copies()
-        self._member: SwarmMember | None = None
+        self._service = NodeService("use the audit log")
         self._owner = TaskOwner("audit")
         self.problems = self._store.problems
 
     def start(self) -> None:
         self._owner.supervise(self._store.run, name="write", on_failure=OnFailure.RESTART)
-        self._owner.supervise(lambda: self._copies.run(self._nodes), name="copy", on_failure=OnFailure.RESTART)
+        self._owner.supervise(lambda: self._copies.run(self._service.nodes), name="copy", on_failure=OnFailure.RESTART)
 
     async def close(self) -> None:
         """After the API, and before the swarm."""
         await self._owner.close()
         await self._store.flush()
         with suppress(ShoalError):
-            await within(CLOSE_S, self._copies.send(self._nodes()))
-
-    def _nodes(self) -> Nodes | None:
-        member = self._member
-        if member is None or member.manager is None:
-            return None
-        return Nodes(member.manager.store.view(), member.identity.node_id, member.peers, set())
+            await within(CLOSE_S, self._copies.send(self._service.nodes()))
 
     def find(self, kind: str, ref: str) -> Target:
         found = targets.in_engine(self._containers, kind, ref)
-        if found is None and (nodes := self._nodes()) is not None:
+        if found is None and (nodes := self._service.nodes()) is not None:
             found = targets.in_swarm(nodes.view, kind, ref)
         return found or Target(ref)
 
@@ -85,9 +79,8 @@ class AuditLog:
             self._store.add("denied", entry)
             return
         self._store.add("changes", entry)
-        if (node_id or not entry.action.startswith(LOCAL_KINDS)) and (nodes := self._nodes()) is not None:
-            assert self._member is not None
-            keepers = set(dict(self._member.remote_managers()))
+        if (node_id or not entry.action.startswith(LOCAL_KINDS)) and (nodes := self._service.nodes()) is not None:
+            keepers = self._service.manager_ids()
             if node_id != nodes.own_id and (node := nodes.view.get(Node, node_id)) is not None:
                 entry.forwarded_to = node.shown_name
                 keepers.add(node_id)
@@ -96,56 +89,40 @@ class AuditLog:
     async def serve(self, member: SwarmMember) -> None:
         """A `daemon.swarm.node.MemberService`."""
 
-        def authorize(stream: PeerStream) -> None:
-            if not is_manager(member, stream):
-                raise Forbidden(f"node {stream.peer.node_id} is not a manager, so it may not use the audit log")
-
         async def handle_read(stream: PeerStream) -> None:
-            authorize(stream)
             entries = await self._store.read(await stream.receive(AuditQuery))
             for at in range(0, len(entries), BATCH):
                 await stream.send(AuditBatch(entries=entries[at : at + BATCH]))
             await stream.send(AuditBatch(last=True))
 
         async def handle_copy(stream: PeerStream) -> None:
-            authorize(stream)
             for entry in (await stream.receive(AuditBatch)).entries:
                 self._store.add("copies", entry)
             await stream.send(AuditBatch())
 
-        member.peers.serve(AUDIT_READ_SERVICE, handle_read)
-        member.peers.serve(AUDIT_COPY_SERVICE, handle_copy)
-        self._member = member
-        try:
-            await asyncio.Event().wait()
-        finally:
-            self._member = None
+        await self._service.serve(member, {AUDIT_READ_SERVICE: handle_read, AUDIT_COPY_SERVICE: handle_copy})
 
     async def read(self, query: AuditQuery) -> AuditReport:
         """On a manager, from all nodes. Needs no leader. Raises Internal."""
-        nodes = self._nodes()
+        nodes = self._service.nodes()
         report = AuditReport(entries=await self._store.read(query), swarm=nodes is not None, missing=[])
 
-        async def ask(nodes: Nodes, node: Node) -> None:
-            try:
-                entries = await within(READ_S, _read_node(nodes, node, query))
-            except ShoalError as error:
-                report.missing.append(MissingNode(node=node.shown_name, reason=error.message))
-            else:  # an entry that this node has is not replaced by another node's version
-                report.entries = newest(chain(entries, report.entries), query.tail + 1)
+        async def merge_from(nodes: Nodes, node: Node) -> None:
+            """As each node responds, so that the entries of all nodes are never in memory together."""
+            entries = await _read_node(nodes, node, query)
+            # An entry that this node has is not replaced by another node's version.
+            report.entries = newest(chain(entries, report.entries), query.tail + 1)
 
         if nodes is not None:
-            await asyncio.gather(*(ask(nodes, node) for node in nodes.view.all(Node) if node.id != nodes.own_id))
-        report.missing.sort(key=lambda each: each.node)
+            report.missing = (await ask_all(nodes.others(), partial(merge_from, nodes), READ_S)).missing()
         report.more, report.entries = len(report.entries) > query.tail, report.entries[-query.tail :]
         return report
 
 
 async def _read_node(nodes: Nodes, node: Node, query: AuditQuery) -> list[AuditEntry]:
-    if not has_audit_log(node):
-        raise Unavailable("its release writes no audit log")
     entries: list[AuditEntry] = []
-    async with nodes.connect(node, AUDIT_READ_SERVICE) as stream:
+    if_older = "its release writes no audit log"
+    async with nodes.connect(node, AUDIT_READ_SERVICE, level=AUDIT_LEVEL, if_older=if_older) as stream:
         await stream.send(query)
         while len(entries) <= query.tail + 1 and not (batch := await stream.receive(AuditBatch)).last:
             entries += batch.entries

@@ -9,12 +9,12 @@ from typing import TYPE_CHECKING, Final
 
 from msgspec.structs import replace
 
-from api.errors import Forbidden, ShoalError, Unavailable
+from api.errors import ShoalError
 from api.types.levels import TIMELINE_LEVEL
 from api.types.logsearch import LOG_SEARCH_SERVICE, LogMatches, LogSearch, LogSearchMessage
 from api.types.objects import Node
 from base.supervise import alongside
-from daemon.swarmwide.nodes import Nodes, is_manager, within
+from daemon.nodeservice import OLDER_RELEASE, Nodes, NodeService, is_older, within
 from worker.tasklogs.search import LogSearcher
 
 if TYPE_CHECKING:
@@ -26,54 +26,36 @@ SILENCE_S: Final = 15.0
 QUEUED_MAX: Final = 16
 
 
-def nodes_of(member: SwarmMember | None) -> Nodes:
-    """Raises Unavailable."""
-    if member is None or member.manager is None:
-        raise Unavailable("this node is no longer a manager")
-    return Nodes(member.manager.store.view(), member.identity.node_id, member.peers, set())
-
-
-def is_outdated(node: Node) -> bool:
-    return node.description is not None and node.description.level < TIMELINE_LEVEL
-
-
 class SwarmLogSearch:
     """One per daemon."""
 
     def __init__(self, searcher: LogSearcher) -> None:
         self._searcher = searcher
-        self._member: SwarmMember | None = None
+        self._service = NodeService("read logs")
 
     async def run(self, member: SwarmMember) -> None:
         """A `daemon.swarm.node.MemberService`."""
 
         async def handle(stream: PeerStream) -> None:
-            if not is_manager(member, stream):
-                raise Forbidden(f"node {stream.peer.node_id} is not a manager, so it may not read logs")
             async with aclosing(self._searcher.search(await stream.receive(LogSearch))) as found:
                 async for matches in found:
                     await stream.send(matches)
             await stream.send(LogMatches(done=True))
 
-        member.peers.serve(LOG_SEARCH_SERVICE, handle)
-        self._member = member
-        try:
-            await asyncio.Event().wait()
-        finally:
-            self._member = None
+        await self._service.serve(member, {LOG_SEARCH_SERVICE: handle})
 
     def search(self, search: LogSearch, node: str = "") -> AsyncGenerator[LogSearchMessage, None]:
         """Nodes are read as fast as the caller reads. Needs no leader. `node`: the ID of the only one to ask.
         Raises Unavailable."""
-        nodes = nodes_of(self._member)
-        return self._merged(nodes, [each for each in nodes.view.all(Node) if node in ("", each.id)], search)
+        nodes = self._service.require_nodes()
+        return self._merged(nodes, [asked for asked in nodes.view.all(Node) if node in ("", asked.id)], search)
 
     async def _merged(
         self, nodes: Nodes, asked: list[Node], search: LogSearch
     ) -> AsyncGenerator[LogSearchMessage, None]:
         queue = asyncio.Queue[LogSearchMessage | None](QUEUED_MAX)
 
-        async def ask_all() -> None:
+        async def search_all() -> None:
             try:
                 async with asyncio.TaskGroup() as group:
                     for node in asked:
@@ -83,7 +65,7 @@ class SwarmLogSearch:
                 raise
             await queue.put(None)
 
-        async with alongside(ask_all()) as asking:
+        async with alongside(search_all()) as asking:
             while (message := await queue.get()) is not None:
                 yield message
             await asking
@@ -92,8 +74,8 @@ class SwarmLogSearch:
         self, nodes: Nodes, node: Node, search: LogSearch, queue: asyncio.Queue[LogSearchMessage | None]
     ) -> None:
         empty = LogSearchMessage(node_id=node.id, node=node.shown_name)
-        if is_outdated(node):
-            await queue.put(replace(empty, missing="it runs an older release", outdated=True))
+        if is_older(node, TIMELINE_LEVEL):
+            await queue.put(replace(empty, missing=OLDER_RELEASE, outdated=True))
             return
         source = self._searcher.search(search) if node.id == nodes.own_id else _remote(nodes, node, search)
         try:

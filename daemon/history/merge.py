@@ -10,7 +10,6 @@ from msgspec.structs import replace
 from api.types.history import (
     PROBLEM,
     HistoryPage,
-    MissingNode,
     Rates,
     RatesQuery,
     ServiceHistory,
@@ -21,6 +20,7 @@ from api.types.history import (
     Usage,
 )
 from api.types.overview import FAULT
+from api.types.peers import MissingNode
 from base.clock import NS, rfc3339nano
 
 SAME_PROBLEM_NS: Final = 60 * NS

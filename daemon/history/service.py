@@ -2,23 +2,23 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from msgspec.structs import replace
 
-from api.errors import Forbidden, NotFound, ShoalError, Unavailable
-from api.types.history import HISTORY_SERVICE, HistoryPage, HistoryQuery, MissingNode, Rates, Timeline, TimelineQuery
+from api.errors import NotFound
+from api.types.history import HISTORY_SERVICE, HistoryPage, HistoryQuery, Rates, Timeline, TimelineQuery
+from api.types.levels import TIMELINE_LEVEL
 from api.types.objects import Node, Service
+from api.types.peers import MissingNode
 from base.clock import NS, Clock
 from base.supervise import OnFailure, TaskOwner, Work
 from daemon.engine import Engine
 from daemon.history import merge, usage
-from daemon.history.logs import is_outdated, nodes_of
 from daemon.history.store import HistoryStore
-from daemon.swarmwide.nodes import WAIT_S, Nodes, is_manager, within
+from daemon.nodeservice import Nodes, NodeService, ask_all
 
 if TYPE_CHECKING:
     from daemon.swarm.node import SwarmMember
@@ -34,47 +34,43 @@ class SwarmHistory:
         self._engine = engine
         self._store = store
         self._clock = clock
-        self._member: SwarmMember | None = None
+        self._service = NodeService("read the history")
 
     async def run(self, member: SwarmMember) -> None:
         """A `daemon.swarm.node.MemberService`."""
         from daemon.history import recorder, sampler  # a host without a swarm does not load the manager
 
         async def handle(stream: PeerStream) -> None:
-            if not is_manager(member, stream):
-                raise Forbidden(f"node {stream.peer.node_id} is not a manager, so it may not read the history")
             await stream.send(await self._store.read(await stream.receive(HistoryQuery)))
 
-        member.peers.serve(HISTORY_SERVICE, handle)
         store, owner = self._store, TaskOwner("history")
         tasks: dict[str, Work[None]] = {
             "write": store.run,
             "rates": partial(sampler.sample, self._engine, store, self._clock, lambda: member.agent.connected),
             "timeline": partial(recorder.record_timeline, member, store),
         }
-        self._member = member
         self._engine.events.keep = partial(recorder.record_event, member.identity.node_id, store)
         try:
             for name, work in tasks.items():
                 owner.supervise(work, name=name, on_failure=OnFailure.RESTART)
-            await asyncio.Event().wait()
+            await self._service.serve(member, {HISTORY_SERVICE: handle})
         finally:
-            self._member = self._engine.events.keep = None
+            self._engine.events.keep = None
             await owner.close()
 
     async def timeline(self, query: TimelineQuery) -> Timeline:
         """From all managers, so that each fills the gaps of the others. `query.node_id` may be a host name."""
-        nodes = nodes_of(self._member)
+        nodes = self._service.require_nodes()
         if query.node_id and (node := _node_named(nodes, query.node_id)) is not None:
             query = replace(query, node_id=node.id)
         managers = [node for node in nodes.view.all(Node) if node.manager_status is not None]
         pages, missing = await self._ask_all(nodes, managers, HistoryQuery(timeline=query))
-        present = {service.id for service in nodes_of(self._member).view.all(Service)}
+        present = {service.id for service in self._service.require_nodes().view.all(Service)}
         return merge.timeline(pages, query.limit, present, missing)
 
     async def rates(self, *, service: str, node: str, since_ns: int) -> Rates:
         """Of a service on all nodes or on one, or of a whole node. Raises NotFound."""
-        nodes, now_s = nodes_of(self._member), self._clock.now_ns() // NS
+        nodes, now_s = self._service.require_nodes(), self._clock.now_ns() // NS
         asked = nodes.view.all(Node)
         if node:
             if (found := _node_named(nodes, node)) is None:
@@ -95,25 +91,13 @@ class SwarmHistory:
     async def _ask_all(
         self, nodes: Nodes, asked: Sequence[Node], query: HistoryQuery
     ) -> tuple[list[HistoryPage], list[MissingNode]]:
-        pages, missing = list[HistoryPage](), list[MissingNode]()
-
-        async def ask(node: Node) -> None:
-            try:
-                pages.append(await within(WAIT_S, self._ask(nodes, node, query)))
-            except ShoalError as error:
-                missing.append(MissingNode(node=node.shown_name, reason=error.message))
-
-        async with asyncio.TaskGroup() as group:
-            for node in asked:
-                group.create_task(ask(node), name="history/node")
-        return pages, sorted(missing, key=lambda each: each.node)
+        responses = await ask_all(asked, lambda node: self._ask(nodes, node, query))
+        return [page for _, page in responses.results], responses.missing()
 
     async def _ask(self, nodes: Nodes, node: Node, query: HistoryQuery) -> HistoryPage:
         if node.id == nodes.own_id:
             return await self._store.read(query)
-        if is_outdated(node):
-            raise Unavailable("it runs an older release")
-        async with nodes.connect(node, HISTORY_SERVICE) as stream:
+        async with nodes.connect(node, HISTORY_SERVICE, level=TIMELINE_LEVEL) as stream:
             await stream.send(query)
             return await stream.receive(HistoryPage)
 

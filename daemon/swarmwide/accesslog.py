@@ -10,12 +10,12 @@ from typing import TYPE_CHECKING, Final
 
 from msgspec.structs import replace
 
-from api.errors import Forbidden, Internal, ShoalError, Unavailable
+from api.errors import Internal, ShoalError, Unavailable
 from api.types.accesslog import ACCESS_LOG_SERVICE, AccessEntry, AccessMessage, AccessPage, AccessQuery, AccessRequest
 from api.types.levels import HTTP_OPTIONS_LEVEL
 from api.types.objects import Node, Service
 from base.clock import rfc3339nano
-from daemon.swarmwide.nodes import Nodes, is_manager, within
+from daemon.nodeservice import Nodes, NodeService, within
 from worker.engine.networks.httpproxy.logfiles import LogFiles
 
 if TYPE_CHECKING:
@@ -62,13 +62,16 @@ async def merged(
     ready = deque[tuple[str, AccessEntry]](maxlen=tail)
     for source in sources:
         source.more = True
-    while empty := [each for each in sources if each.more and not each.entries]:
-        failures = zip(empty, await asyncio.gather(*(each.fill() for each in empty)), strict=True)
-        yield [AccessMessage(node=each.name, missing=reason) for each, reason in failures if reason]
-        while (waiting := [each for each in sources if each.entries or each.more]) and all(s.entries for s in waiting):
-            first = min(waiting, key=lambda each: each.entries[0].time_ns)
+    while unread := [source for source in sources if source.more and not source.entries]:
+        failures = zip(unread, await asyncio.gather(*(source.fill() for source in unread)), strict=True)
+        yield [AccessMessage(node=source.name, missing=reason) for source, reason in failures if reason]
+        # The oldest entry is known only while each node that has more has one in memory.
+        while waiting := [source for source in sources if source.entries or source.more]:
+            if not all(source.entries for source in waiting):
+                break
+            first = min(waiting, key=lambda source: source.entries[0].time_ns)
             ready.append((first.name, first.entries.popleft()))
-        if tail is None or not any(each.more for each in sources):
+        if tail is None or not any(source.more for source in sources):
             yield [_message(node, entry, services) for node, entry in ready]
             ready.clear()
 
@@ -96,22 +99,15 @@ class AccessLogs:
 
     def __init__(self, files: LogFiles) -> None:
         self._files = files
-        self._member: SwarmMember | None = None
+        self._service = NodeService("read access logs")
 
     async def run(self, member: SwarmMember) -> None:
         """A `daemon.swarm.node.MemberService`."""
 
         async def handle(stream: PeerStream) -> None:
-            if not is_manager(member, stream):
-                raise Forbidden(f"node {stream.peer.node_id} is not a manager, so it may not read access logs")
             await stream.send(await self._read_own(await stream.receive(AccessQuery)))
 
-        member.peers.serve(ACCESS_LOG_SERVICE, handle)
-        self._member = member
-        try:
-            await asyncio.Event().wait()
-        finally:
-            self._member = None
+        await self._service.serve(member, {ACCESS_LOG_SERVICE: handle})
 
     async def read(self, query: AccessQuery, *, follow: bool) -> AsyncGenerator[list[AccessMessage], None]:
         """From the nodes that run the proxy. Raises Unavailable."""
@@ -130,28 +126,21 @@ class AccessLogs:
             tail = None
             await asyncio.sleep(FOLLOW_S)
 
-    def _nodes(self) -> Nodes:
-        member = self._member
-        if member is None or member.manager is None:
-            raise Unavailable("this node is no longer a manager")
-        return Nodes(member.manager.store.view(), member.identity.node_id, member.peers, set())
-
     def _proxies(self) -> tuple[Nodes, list[Node]]:
         from manager.httpproxy.routes import listeners_of  # a host without a swarm does not load the manager
 
-        nodes = self._nodes()
+        nodes = self._service.require_nodes()
         return nodes, [node for node in nodes.view.all(Node) if listeners_of(nodes.view, node) is not None]
 
     async def _read_node(self, node_id: str, query: AccessQuery) -> AccessPage:
-        nodes = self._nodes()
+        nodes = self._service.require_nodes()
         if node_id == nodes.own_id:
             return await self._read_own(query)
         node = nodes.view.get(Node, node_id)
         if node is None:
             raise Unavailable("it has left the swarm")
-        if node.description is None or node.description.level < HTTP_OPTIONS_LEVEL:
-            raise Unavailable("its release writes no access log")
-        async with nodes.connect(node, ACCESS_LOG_SERVICE) as stream:
+        if_older = "its release writes no access log"
+        async with nodes.connect(node, ACCESS_LOG_SERVICE, level=HTTP_OPTIONS_LEVEL, if_older=if_older) as stream:
             await stream.send(query)
             return await stream.receive(AccessPage)
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Iterable
 from functools import partial
 from typing import TYPE_CHECKING, Final
@@ -18,10 +17,11 @@ from api.server.http import Route, flag
 from api.types.exec import ExecResponse
 from api.types.objects import Node
 from api.types.remotecontainers import API_SERVICE, LOOKUP_SERVICE, ContainerLookup
+from daemon.nodeservice import Nodes, NodeService
 from daemon.swarmwide.endpoints import EXEC_CREATE, FORWARDED, LIST, OF_EXECS, OF_TASKS_ONLY
 from daemon.swarmwide.forward import forward
 from daemon.swarmwide.listing import list_all
-from daemon.swarmwide.nodes import Nodes, is_manager
+from daemon.swarmwide.nodes import ContainerSearch, node_of_task
 from daemon.swarmwide.server import ContainerServer, match
 from worker.engine.containers.engine import Containers
 
@@ -37,21 +37,17 @@ class SwarmWideApi:
     def __init__(self, containers: Containers, authz: AuthzMiddleware | None) -> None:
         self._containers = containers
         self._authz = authz
-        self._member: SwarmMember | None = None
+        self._service = NodeService("reach other nodes' containers")
         self._logged: set[str] = set()
         self._execs: dict[str, str] = {}
         """The nodes of recent execs. For any other exec, all nodes are asked."""
 
     async def run(self, member: SwarmMember) -> None:
         """A `daemon.swarm.node.MemberService`."""
-        server = ContainerServer(self._containers, self._authz, partial(is_manager, member))
-        member.peers.serve(LOOKUP_SERVICE, server.handle_lookup)
-        member.peers.serve(API_SERVICE, server.handle_api)
-        self._member = member
+        server = ContainerServer(self._containers, self._authz)
         try:
-            await asyncio.Event().wait()
+            await self._service.serve(member, {LOOKUP_SERVICE: server.handle_lookup, API_SERVICE: server.handle_api})
         finally:
-            self._member = None
             await server.close()
 
     def routes(self, local: Iterable[Route]) -> list[Route]:
@@ -63,20 +59,14 @@ class SwarmWideApi:
             for route in local
         ]
 
-    def _nodes(self) -> Nodes | None:
-        member = self._member
-        if member is None or member.manager is None:
-            return None
-        return Nodes(member.manager.store.view(), member.identity.node_id, member.peers, self._logged)
-
     async def _list(self, route: Route, request: web.Request) -> web.StreamResponse:
-        nodes = self._nodes()
+        nodes = self._service.nodes()
         if nodes is None or flag(request, "local"):
             return await route.handler(request)
-        return await list_all(request, route.handler, nodes)
+        return await list_all(request, route.handler, ContainerSearch(nodes, self._logged))
 
     async def _route(self, route: Route, request: web.Request) -> web.StreamResponse:
-        nodes = self._nodes()
+        nodes = self._service.nodes()
         node = await self._owner(route, request, nodes) if nodes is not None else None
         if nodes is None or node is None:
             return await route.handler(request)
@@ -95,18 +85,19 @@ class SwarmWideApi:
         here = match(self._containers, lookup)
         if here.exact:
             return None
-        known = nodes.view.get(Node, self._execs.get(ref, "")) if is_exec else nodes.of_task(ref)
+        known = nodes.view.get(Node, self._execs.get(ref, "")) if is_exec else node_of_task(nodes, ref)
         if known is not None or (route.method, route.path) in OF_TASKS_ONLY or (here.found and len(ref) >= 12):
             return known
-        found = await nodes.look_up(lookup)
-        exact = [node for node, each in found if each.exact]
+        search = ContainerSearch(nodes, self._logged)
+        found = await search.look_up(lookup)
+        exact = [node for node, container in found if container.exact]
         owners = exact or [node for node, _ in found]
         if len(owners) > 1 or (owners and here.found and not exact):
             names = [*([nodes.own_name] if here.found and not exact else []), *(owner.shown_name for owner in owners)]
             raise Conflict(f"{ref} matches containers on several nodes ({', '.join(names)}): use the container's ID")
-        if not owners and not here.found and nodes.failures:
+        if not owners and not here.found and search.failures:
             missing = "No such exec instance" if is_exec else "No such container"
-            raise NotFound(f"{missing}: {ref} ({'; '.join(nodes.failures.values())})")
+            raise NotFound(f"{missing}: {ref} ({'; '.join(search.failures.values())})")
         return owners[0] if owners else None
 
     def _remember_exec(self, response: web.StreamResponse, node: Node) -> None:

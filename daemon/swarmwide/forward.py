@@ -18,9 +18,9 @@ from api.types.access import CLIENT_HEADER, ROLE_HEADER, ROLES_LEVEL
 from api.types.objects import Node
 from api.types.remotecontainers import API_SERVICE
 from base.supervise import alongside
+from daemon.nodeservice import Nodes
 from daemon.swarmwide.client import Exchange
 from daemon.swarmwide.endpoints import HIJACKING, UPLOAD
-from daemon.swarmwide.nodes import Nodes
 
 _RETURNED: Final = ("Content-Type", PATH_STAT)
 """The response headers that a node determines."""

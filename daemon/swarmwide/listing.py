@@ -12,9 +12,10 @@ from api.server.http import Handler, filters, flag, integer, text
 from api.types.objects import Node, Task, TaskState
 from api.types.remotecontainers import API_SERVICE
 from base.clock import NS
+from daemon.nodeservice import WAIT_S, Nodes
 from daemon.swarmwide.client import Exchange
 from daemon.swarmwide.forward import role_headers, target_for
-from daemon.swarmwide.nodes import WAIT_S, Nodes
+from daemon.swarmwide.nodes import ContainerSearch
 
 NODE_LABEL: Final = "shoal.node"
 SIZES_S: Final = 60.0
@@ -30,13 +31,13 @@ class _Required(msgspec.Struct, rename="pascal"):
     labels: dict[str, str]
 
 
-async def list_all(request: web.Request, local: Handler, nodes: Nodes) -> web.StreamResponse:
+async def list_all(request: web.Request, local: Handler, search: ContainerSearch) -> web.StreamResponse:
     wanted = filters(request)
     if any(text(request, name) or wanted.get(name) for name in ("since", "before")):
         raise InvalidArgument(
             "the filters since and before cannot be applied to the containers of all nodes: ask one node's own socket"
         )
-    own = await local(request)
+    nodes, own = search.nodes, await local(request)
     assert isinstance(own, web.Response)
     assert isinstance(own.body, bytes)
 
@@ -51,16 +52,16 @@ async def list_all(request: web.Request, local: Handler, nodes: Nodes) -> web.St
         return _rows(body, node.shown_name)
 
     rows = _rows(own.body, nodes.own_name)
-    for _, some in await nodes.ask_all(ask, SIZES_S if flag(request, "size") else WAIT_S):
+    for _, some in await search.ask_others(ask, SIZES_S if flag(request, "size") else WAIT_S):
         rows += some
     if not wanted:
-        tasks = [task for node_id in nodes.failures for task in nodes.view.tasks_on_node(node_id)]
+        tasks = [task for node_id in search.failures for task in nodes.view.tasks_on_node(node_id)]
         rows += [_last_known(task, nodes) for task in tasks if _should_run(task)]
     rows.sort(key=lambda row: -row["Created"])
     limit = integer(request, "limit", 0) or 0
     body = msgspec.json.encode(rows[:limit] if limit > 0 else rows) + b"\n"
     response = web.Response(body=body, content_type="application/json")
-    for failure in nodes.failures.values():
+    for failure in search.failures.values():
         response.headers.add("Warning", f"199 shoald {_quoted(failure)}")
     return response
 

@@ -4,11 +4,10 @@ from __future__ import annotations
 
 import asyncio
 import socket
-from collections.abc import Callable
 from contextlib import closing, suppress
 from typing import TYPE_CHECKING, Final
 
-from api.errors import Forbidden, InvalidArgument, NotFound, ShoalError
+from api.errors import InvalidArgument, NotFound, ShoalError
 from api.server.access.control import ForwardedAccess
 from api.server.app import App
 from api.server.authorization import AuthzMiddleware
@@ -41,15 +40,14 @@ def match(containers: Containers, lookup: ContainerLookup) -> ContainerMatch:
 
 
 class ContainerServer:
-    def __init__(
-        self, containers: Containers, authz: AuthzMiddleware | None, is_manager: Callable[[PeerStream], bool]
-    ) -> None:
+    """Its handlers check no caller: `daemon.nodeservice.NodeService` does."""
+
+    def __init__(self, containers: Containers, authz: AuthzMiddleware | None) -> None:
         """`authz`: this node's own plugins, which authorize the forwarded requests too."""
         self._containers = containers
-        self._is_manager = is_manager
         routes = [*container.routes(containers), *exec_router.routes(containers.execs)]
         self._app = App(
-            [each for each in routes if (each.method, each.path) in {LIST, *FORWARDED}],
+            [route for route in routes if (route.method, route.path) in {LIST, *FORWARDED}],
             server_name="Shoal",
             access=ForwardedAccess(),
         )
@@ -58,16 +56,10 @@ class ContainerServer:
     async def close(self) -> None:
         await self._app.close()
 
-    def _authorize(self, stream: PeerStream) -> None:
-        if not self._is_manager(stream):
-            raise Forbidden(f"node {stream.peer.node_id} is not a manager, so it may not reach other nodes' containers")
-
     async def handle_lookup(self, stream: PeerStream) -> None:
-        self._authorize(stream)
         await stream.send(match(self._containers, await stream.receive(ContainerLookup)))
 
     async def handle_api(self, stream: PeerStream) -> None:
-        self._authorize(stream)
         near, far = socket.socketpair()
         reader, writer = await asyncio.open_unix_connection(sock=near, limit=READ_BYTES)
         with closing(writer):

@@ -124,7 +124,7 @@ FIELDS: Final[dict[str, Fields]] = {
     "genericresource.DiscreteResource": Fields("Kind Value"),
     "genericresource.GenericResource": Fields("NamedResourceSpec DiscreteResourceSpec"),
     "genericresource.NamedResource": Fields("Kind Value"),
-    "history.MissingNode": Fields("Node", Reason=error),
+    "peers.MissingNode": Fields("Node", Reason=error),
     "history.Rates": Fields("Start StepSeconds CPUs MemoryBytes RequestsPerSecond ErrorsPerSecond Missing"),
     "history.ServiceHistory": Fields("ID Name Removed LastEntry Failures Exits FirstFailure LastFailure"),
     "history.Timeline": Fields("Entries More Services Missing"),
