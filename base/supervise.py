@@ -16,6 +16,7 @@ from collections.abc import AsyncIterator, Callable, Coroutine
 from typing import Any, Final, TypeVar
 
 from base import taskhealth
+from base.backoff import backoff
 from base.taskhealth import Health
 from base.taskhealth import OnFailure as OnFailure
 
@@ -117,7 +118,7 @@ async def supervised(
                 for handler in exit_handlers:
                     handler(reason)
                 raise TaskFailed(reason)
-            await asyncio.sleep(min(BACKOFF_MIN_S * 2 ** min(failures - 1, 16), BACKOFF_MAX_S))
+            await asyncio.sleep(backoff(failures, BACKOFF_MIN_S, BACKOFF_MAX_S))
     finally:
         del taskhealth.supervised[health]
 

@@ -8,6 +8,7 @@ import random
 from collections.abc import Awaitable, Callable
 
 from api.errors import ShoalError
+from base.backoff import backoff
 from base.clock import NS, Clock
 from ca.identity import Identity
 
@@ -28,7 +29,7 @@ def renewal_at(issued_ns: int, expires_ns: int, chance: float) -> int:
 
 def retry_after_s(failures: int) -> float:
     """How long to wait after the n-th failure in a row."""
-    return min(RETRY_MAX_S, RETRY_FIRST_S * 2.0 ** min(failures - 1, 16))
+    return backoff(failures, RETRY_FIRST_S, RETRY_MAX_S)
 
 
 class Renewer:

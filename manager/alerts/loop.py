@@ -21,6 +21,7 @@ from api.errors import Unavailable
 from api.types.alerts import AlertReceiver, Mailbox, Message
 from api.types.objects import Node
 from base.atomicfile import write_durably
+from base.backoff import backoff
 from base.clock import NS, parse_time
 from manager.alerts import decide, senders
 from manager.alerts.relay import Relay
@@ -132,7 +133,7 @@ class Notifier:
 
     async def _deliver(self, name: str) -> None:
         """Until the queue is empty."""
-        pause_s = RETRY_S
+        failures = 0
         while (receiver := self._store.view().get(AlertReceiver, name)) and (
             queue := self._mailboxes.get(receiver).queue
         ):
@@ -141,11 +142,11 @@ class Notifier:
                 complaint = await self._send(receiver, message)
             except DeliveryError as error:
                 await self._failed(receiver, message, str(error))
-                await self._pause(receiver, pause_s)
-                pause_s = min(2 * pause_s, RETRY_MAX_S)
+                failures += 1
+                await self._pause(receiver, backoff(failures, RETRY_S, RETRY_MAX_S))
             else:
                 log.info("alert sent receiver=%s status=%s id=%s", name, message.status, message.id)
-                now, pause_s = self._store.clock.now_ns(), RETRY_S
+                now, failures = self._store.clock.now_ns(), 0
                 await self._record(name, partial(decide.delivered, message=message, error=complaint, now=now))
 
     async def _send(self, receiver: AlertReceiver, message: Message) -> str:

@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from api.types.httpproxy import AcmeOrder, HttpCertificate, HttpConfig
 from api.wire.httplabels import INTERNAL, OFF, SECRET, is_acme
+from base.backoff import backoff
 from base.clock import NS
 from manager.httpproxy.routes import routed_services
 from manager.httpproxy.x509 import Bundle, read_bundle
@@ -183,6 +184,6 @@ def failed(order: AcmeOrder, error: str, now: int, *, refused: bool, retry_after
         url="" if refused else order.url,
         failures=order.failures + 1,
         error=error,
-        retry_at=now + min(first_s * 3 ** min(order.failures, 10), longest_s) * NS,
+        retry_at=now + int(backoff(order.failures + 1, first_s, longest_s, factor=3)) * NS,
         retry_after=now + int(min(retry_after_s, RETRY_AFTER_MAX_S) * NS) if retry_after_s > 0 else 0,
     )

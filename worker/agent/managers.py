@@ -8,6 +8,7 @@ from collections.abc import Collection, Sequence
 
 from api.errors import Forbidden, ShoalError
 from api.rpc.errors import NoResponse
+from base.backoff import backoff
 from worker.agent.limits import (
     BACKOFF_FIRST_S,
     BACKOFF_LONG_S,
@@ -100,7 +101,7 @@ def choose(
 
 def backoff_s(failures: int, rng: random.Random) -> float:
     """The wait before the next try, after `failures` in a row (full jitter)."""
-    ceiling = min(BACKOFF_MAX_S, BACKOFF_FIRST_S * 2.0 ** min(max(failures - 1, 0), 16))
+    ceiling = backoff(failures, BACKOFF_FIRST_S, BACKOFF_MAX_S)
     if failures > BACKOFF_SHORT_TRIES:
-        ceiling = min(BACKOFF_LONG_S, BACKOFF_MAX_S * 2.0 ** min(failures - BACKOFF_SHORT_TRIES, 16))
+        ceiling = backoff(failures - BACKOFF_SHORT_TRIES, 2 * BACKOFF_MAX_S, BACKOFF_LONG_S)
     return ceiling * rng.random()

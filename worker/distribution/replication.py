@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Final
 from api.errors import Forbidden, ShoalError, Unavailable
 from api.rpc.swarm_methods import IMAGES_NEEDED, MANAGER
 from api.types.imagetransfer import IMAGES_SERVICE, SYNC_SERVICE, ImageAck, NeededImages, NeededImagesRequest
+from base.backoff import backoff
 from worker.distribution import local
 from worker.distribution.link import SwarmLink
 from worker.distribution.server import ImageServer
@@ -33,8 +34,8 @@ class Replication:
         self._store = store
         self._source = source
         self._due = asyncio.Event()
-        self._retries: dict[str, tuple[float, float]] = {}
-        """For images that failed to arrive: the time of the next attempt, and the pause before it."""
+        self._retries: dict[str, tuple[float, int]] = {}
+        """For images that failed to arrive: the time of the next attempt, and the number of failures."""
 
     async def run(self, link: SwarmLink) -> None:
         """Serve and keep images for as long as the node is a member."""
@@ -64,16 +65,16 @@ class Replication:
         names = {image: pin.name for pin in needed.keep for image in pin.images}
         self._retries = {image: retry for image, retry in self._retries.items() if image in names}
         for image, name in names.items():
-            due, pause_s = self._retries.get(image, (0.0, 0.0))
+            due, failures = self._retries.get(image, (0.0, 0))
             if loop.time() < due:
                 continue
             try:
                 await self._source.fetch_pinned(image)
             except (ShoalError, OSError) as error:
-                if not pause_s:
+                if not failures:
                     log.warning("failed to fetch a spare copy of an image name=%s id=%s error=%s", name, image, error)
-                pause_s = min(2 * pause_s or SYNC_S / 2, RETRY_MAX_S)
-                self._retries[image] = loop.time() + pause_s, pause_s
+                failures += 1
+                self._retries[image] = loop.time() + backoff(failures, SYNC_S / 2, RETRY_MAX_S), failures
             else:
                 self._retries.pop(image, None)
 

@@ -20,6 +20,7 @@ from api.types.volumepeers import READ, Mode
 from api.types.volumesets import Progress, TransferKind
 from api.wire.volumenames import old_copy_name
 from base import diskerrors
+from base.backoff import backoff
 from base.clock import NS
 from base.supervise import alongside, to_its_end
 from worker.engine.containers.dockerpaths import of_dockerd
@@ -235,7 +236,7 @@ class Jobs:
                     if failures > 1:  # one failure is common: a task restarted during the freeze
                         await self._report(VolumeReport(id=order.set_id, error=message_of(error)))
                     # Each attempt may freeze the service, so attempts slow down to the interval.
-                    await asyncio.sleep(min(RETRY_S * 4 ** min(failures - 1, 10), order.interval_ns / NS))
+                    await asyncio.sleep(backoff(failures, RETRY_S, order.interval_ns / NS, factor=4))
 
     async def _refresh(self, order: StandbyOrder, copy_id: str, replicas: dict[str, Replica]) -> None:
         last = self._copies.complete(copy_id)

@@ -16,6 +16,7 @@ from pathlib import Path
 
 from api.errors import Internal, NotFound, ShoalError
 from base import faultpoint
+from base.backoff import backoff
 from base.clock import NS, Clock
 from base.offload import Pool
 from base.supervise import OnFailure, TaskOwner, cancel_and_wait
@@ -43,7 +44,7 @@ SOCKET_PATH_MAX = 107
 
 def delay_s(failures: int) -> float:
     """The delay before the next start, after so many short runs in a row."""
-    return min(DELAY_MAX_S, FIRST_DELAY_S * 2.0 ** min(failures, 16))
+    return backoff(failures + 1, FIRST_DELAY_S, DELAY_MAX_S)
 
 
 class Instance:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import msgspec
 
 from api.types.container import RestartPolicy
+from base.backoff import backoff
 from base.clock import NS
 
 FIRST_DELAY_S = 0.1
@@ -37,7 +38,7 @@ def after_exit(
     if policy.name == "on-failure" and (exit_code == 0 or (limit and failures >= limit)):
         return None
     steady = ran_ns >= STEADY_NS
-    delay_s = FIRST_DELAY_S if steady else min(DELAY_MAX_S, FIRST_DELAY_S * 2.0 ** min(failures, 16))
+    delay_s = FIRST_DELAY_S if steady else backoff(failures + 1, FIRST_DELAY_S, DELAY_MAX_S)
     return RestartDecision(delay_s, 1 if steady and not limit else failures + 1)
 
 
