@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import re
 from collections.abc import AsyncIterator
 from typing import Any, TypeVar
 
@@ -13,6 +12,7 @@ import msgspec
 from yarl import URL
 
 from api.client import uiuser
+from api.client.exchange import Exchange
 from api.client.responses import decode, error_of
 from api.errors import KIND_HEADER, Unavailable, Upstream
 
@@ -70,19 +70,32 @@ class AsyncClient:
 
     async def take_over(self, path: str, value: Any) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
         """POST a JSON value and turn the connection into a byte stream. Raises Upstream if the daemon refuses."""
-        body = msgspec.json.encode(value)
-        user = "".join(f"{name}: {text}\r\n" for name, text in uiuser.headers().items())
+        headers = uiuser.headers() | {"Connection": "Upgrade", "Upgrade": "tcp", "Content-Type": "application/json"}
         reader, writer = await asyncio.open_unix_connection(self._socket, limit=HEAD_BYTES_MAX)
         try:
-            head = (
-                f"POST /{VERSION}/{path} HTTP/1.1\r\nHost: shoald\r\nConnection: Upgrade\r\nUpgrade: tcp\r\n"
-                f"{user}Content-Type: application/json\r\nContent-Length: {len(body)}\r\n\r\n"
-            )
-            writer.write(head.encode() + body)
-            response = await reader.readuntil(b"\r\n\r\n")
-            if not re.match(rb"HTTP/1\.1 101 ", response):
-                raise Upstream(response.partition(b"\r\n")[0].decode(errors="replace"))
+            exchange = Exchange(_HeadOnly(reader, writer))
+            await exchange.request("POST", f"/{VERSION}/{path}", headers, msgspec.json.encode(value))
+            await exchange.read_head()
+            if exchange.status != 101:
+                raise Upstream(f"the daemon responded with {exchange.status}")
         except BaseException:
             writer.close()
             raise
         return reader, writer
+
+
+class _HeadOnly:
+    """Reads no further than the end of a response's head, so the reader keeps all that follows."""
+
+    def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        self._reader = reader
+        self._writer = writer
+
+    async def read(self) -> bytes:
+        try:
+            return await self._reader.readuntil(b"\r\n\r\n")
+        except asyncio.IncompleteReadError:
+            return b""
+
+    async def write(self, data: bytes) -> None:
+        self._writer.write(data)

@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import asyncio
 from contextlib import nullcontext, suppress
-from typing import Final
+from typing import TYPE_CHECKING, Final
 from urllib.parse import quote
 
 import msgspec
 from aiohttp import web
 
+from api.client.exchange import Exchange
 from api.errors import Forbidden, ShoalError, Unavailable
 from api.server.http import MULTIPLEXED, RawStream, Route, filters, hijack, is_admin, sent
 from api.server.requestkeys import HEADERS, IDENTITY, STREAMING
@@ -19,8 +20,10 @@ from api.types.objects import Node
 from api.types.remotecontainers import API_SERVICE
 from base.supervise import alongside
 from daemon.nodeservice import Nodes
-from daemon.swarmwide.client import Exchange
 from daemon.swarmwide.endpoints import HIJACKING, UPLOAD
+
+if TYPE_CHECKING:
+    from worker.peers.stream import PeerStream
 
 _RETURNED: Final = ("Content-Type", PATH_STAT)
 """The response headers that a node determines."""
@@ -39,11 +42,11 @@ async def forward(request: web.Request, route: Route, nodes: Nodes, node: Node) 
         async with nodes.connect(node, API_SERVICE) as stream:
             exchange = Exchange(stream)
             await exchange.request(request.method, target_for(request, node), headers, body)
-            async with alongside(_upload(request, exchange)) if body is None else nullcontext():
+            async with alongside(_upload(request, exchange, stream)) if body is None else nullcontext():
                 await exchange.read_head()
             if exchange.status == 101 and endpoint in HIJACKING:
                 connection = await hijack(request, framed=exchange.headers.get("content-type") == MULTIPLEXED)
-                await _join(connection, exchange)
+                await _join(connection, stream, exchange.after_head)
                 return connection.response
             return await _respond(request, exchange)
     except (Unavailable, Forbidden) as error:
@@ -70,11 +73,11 @@ def target_for(request: web.Request, node: Node) -> str:
     return url.raw_path_qs
 
 
-async def _upload(request: web.Request, exchange: Exchange) -> None:
+async def _upload(request: web.Request, exchange: Exchange, stream: PeerStream) -> None:
     try:
         await exchange.upload(request.content.iter_any())
     except Exception:
-        await exchange.write(b"")  # the client is gone: the node must not wait for the rest
+        await stream.end()  # the client is gone: the node must not wait for the rest
         raise
 
 
@@ -95,17 +98,19 @@ async def _respond(request: web.Request, exchange: Exchange) -> web.StreamRespon
     return response
 
 
-async def _join(connection: RawStream, exchange: Exchange) -> None:
+async def _join(connection: RawStream, stream: PeerStream, first_output: bytes) -> None:
     """Copy both ways until the process has ended, or the client or the node is gone."""
 
     async def up() -> None:
         while data := await connection.read():
-            await exchange.write(data)
-        await exchange.write(b"")
+            await stream.write(data)
+        await stream.end()
 
     async def down() -> None:
         with suppress(ShoalError, OSError):
-            while data := await exchange.read():
+            if first_output:
+                await connection.write(first_output)
+            while data := await stream.read():
                 await connection.write(data)
 
     async with alongside(up()), alongside(down()) as output, alongside(connection.wait_lost()) as lost:

@@ -7,13 +7,13 @@ from typing import Any, Final
 import msgspec
 from aiohttp import web
 
+from api.client.exchange import Exchange
 from api.errors import InvalidArgument, Unavailable
 from api.server.http import Handler, filters, flag, integer, text
 from api.types.objects import Node, Task, TaskState
 from api.types.remotecontainers import API_SERVICE
 from base.clock import NS
 from daemon.nodeservice import WAIT_S, Nodes
-from daemon.swarmwide.client import Exchange
 from daemon.swarmwide.forward import role_headers, target_for
 from daemon.swarmwide.nodes import ContainerSearch
 

@@ -10,7 +10,8 @@ from urllib.parse import quote, unquote
 import pytest
 from aiohttp.test_utils import make_mocked_request
 
-from api.errors import Forbidden, Unavailable
+from api.client.exchange import Exchange
+from api.errors import Forbidden, InvalidArgument, Unavailable
 from api.rpc.server import Subject
 from api.rpc.swarm_methods import MANAGER, WORKER
 from api.server.access.identity import Identity, Role, lowered
@@ -18,7 +19,6 @@ from api.server.requestkeys import IDENTITY
 from api.types.access import ROLE_HEADER
 from base.supervise import alongside
 from daemon.swarmwide.api import SwarmWideApi
-from daemon.swarmwide.client import Exchange
 from daemon.swarmwide.forward import role_headers, target_for
 
 CHUNKED = b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n"
@@ -39,16 +39,38 @@ async def test_only_a_current_manager_is_served(node_id: str, role: str) -> None
                 await handler(SimpleNamespace(peer=Subject(node_id, role, "swarm")))
 
 
+class Stream:
+    def __init__(self, response: bytes, size: int = 1000) -> None:
+        self._pieces = iter([response[at : at + size] for at in range(0, len(response), size)])
+        self.sent = b""
+
+    async def read(self) -> bytes:
+        return next(self._pieces, b"")
+
+    async def write(self, data: bytes) -> None:
+        self.sent += data
+
+
 async def body_of(response: bytes, size: int) -> bytes:
-    pieces = iter([response[at : at + size] for at in range(0, len(response), size)])
-
-    async def read() -> bytes:
-        return next(pieces, b"")
-
-    stream: Any = SimpleNamespace(read=read)
-    exchange = Exchange(stream)
+    exchange = Exchange(Stream(response, size))
+    await exchange.request("GET", "/", {})
     await exchange.read_head()
     return await exchange.body()
+
+
+async def test_output_that_arrives_with_the_head_of_an_upgrade_is_kept() -> None:
+    exchange = Exchange(Stream(b"HTTP/1.1 101 UPGRADED\r\nConnection: Upgrade\r\nUpgrade: tcp\r\n\r\noutput"))
+    await exchange.request("POST", "/", {"Connection": "Upgrade", "Upgrade": "tcp"})
+    await exchange.read_head()
+    assert (exchange.status, exchange.after_head) == (101, b"output")
+
+
+async def test_a_clients_text_adds_no_line_to_the_request() -> None:
+    stream = Stream(b"")
+    await Exchange(stream).request("GET", "/a%2Fb?path=gr\u00fc\udcff \r\n", {})
+    assert stream.sent.startswith(b"GET /a%2Fb?path=gr%C3%BC%FF%20%0D%0A HTTP/1.1\r\n")
+    with pytest.raises(InvalidArgument):
+        await Exchange(stream).request("GET", "/", {"Content-Type": "a\r\nb: c"})
 
 
 @pytest.mark.parametrize("size", [1, 7, 1000])
