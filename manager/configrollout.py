@@ -12,13 +12,13 @@ from collections.abc import Mapping
 
 import msgspec
 
+from api.types.labels import BACKUP_SECRET
 from api.types.objects import Service
 from api.types.secret import TYPES, Config, Kind, Secret
 from api.types.swarm import ServiceSpec
 from api.wire import secretenv
 from manager.labels import follow, revisions
 from manager.labels.definitions import FOLLOW
-from manager.labels.volumelabels import SECRET
 from manager.labels.volumesets import backup_secret
 from manager.store.store import Batch, Store
 from manager.store.transitions import Component
@@ -57,7 +57,7 @@ def _step(batch: Batch) -> str:
                 with batch.isolated(service.id) as outcome:
                     spec = moved(service, kind, older, dependency)
                     if kind == "secret" and backup_secret(batch.view, service) in older.values():
-                        spec = msgspec.structs.replace(spec, labels=spec.labels | {SECRET: dependency.spec.name})
+                        spec = msgspec.structs.replace(spec, labels=spec.labels | {BACKUP_SECRET: dependency.spec.name})
                     if spec is not service.spec:
                         updated = revisions.updated(batch.view, service, spec, batch.now)
                         batch.put(msgspec.structs.replace(updated, job=service.job))  # a job does not run again for it

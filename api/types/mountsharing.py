@@ -8,12 +8,11 @@ from collections.abc import Callable, Collection, Iterable, Mapping
 from pathlib import PurePosixPath
 from typing import TypeVar
 
+from api.types.labels import ANONYMOUS_LABEL
 from api.types.swarm import Mount, ServiceSpec, TaskSpec
 
 T = TypeVar("T")
 
-ANONYMOUS_LABEL = "com.docker.stack.anonymous"
-"""On a volume that a Compose file does not name: its path in the container."""
 _OF_THE_HOST = ("/", "/etc/localtime", "/etc/timezone", "/tmp", "/var/tmp")
 _PER_TASK_PLACEHOLDERS = (".Task.ID", ".Task.Name")
 

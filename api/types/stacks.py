@@ -9,7 +9,6 @@ from api.types.base import Api, Record
 from api.types.objects import Meta
 from api.types.swarm import ServiceSpec
 
-STACK_LABEL: Final = "com.docker.stack.namespace"
 ONE_OFF_LABEL: Final = "com.docker.compose.oneoff"
 """On the temporary services of `shoal run`."""
 LOCK_S: Final = 30

@@ -10,9 +10,9 @@ from collections.abc import Callable
 from typing import Final
 
 from api.types.auth import LOGIN_REFUSED
+from api.types.labels import BACKUP, STACK_LABEL
 from api.types.mountsharing import is_local_volume, written_directories
 from api.types.objects import Task
-from api.types.stacks import STACK_LABEL
 from api.types.swarm import Resources
 from api.types.victims import HOST_OUT_OF_MEMORY
 from api.wire import publishing
@@ -42,7 +42,7 @@ def _unavailable(task: Task) -> str:
     commands = []
     if "shoal.volumes.standby" in task.labels:
         commands.append(f"shoal volume failover {service}")
-    if "shoal.backup" in task.labels:
+    if BACKUP in task.labels:
         commands.append(f"shoal volume restore --replace {service}")
     if commands and _local_volumes(task):
         text += f". If the node with its data does not come back, run {' or '.join(commands)}"

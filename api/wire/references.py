@@ -6,11 +6,11 @@ import re
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Final, NamedTuple
 
+from api.types.labels import BACKUP_SECRET
 from api.types.swarm import ServiceSpec
 from api.types.swarm_views import SpecView
 from api.wire import secretenv
 
-BACKUP_SECRET: Final = "shoal.backup.secret"
 VERSION_OF: Final = "com.docker.stack.source"
 """On a secret or config that `shoal deploy` has created: its name without the version."""
 KEYED: Final = "com.docker.stack.keyed"

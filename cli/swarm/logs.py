@@ -16,9 +16,9 @@ from typing import Final, NamedTuple
 from api.client.client import Client
 from api.client.responses import decode
 from api.errors import InvalidArgument, NotFound, NotSupported, ShoalError, Unavailable
+from api.types.labels import STACK_LABEL
 from api.types.logs import LogBatchView
 from api.types.logsearch import LogSearchMessage
-from api.types.stacks import STACK_LABEL
 from api.types.swarm_views import NodeView, ServiceView, TaskView
 from base.clock import NS, parse_time, rfc3339nano
 from cli import output

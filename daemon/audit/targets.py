@@ -7,9 +7,9 @@ from typing import TYPE_CHECKING
 
 from api.errors import ShoalError
 from api.server.access.audit import Target
+from api.types.labels import STACK_LABEL
 from api.types.objects import Service, SwarmNetwork, Task
 from api.types.secret import Config, Secret
-from api.types.stacks import STACK_LABEL
 from worker.engine.containers.engine import Containers
 
 if TYPE_CHECKING:

@@ -13,9 +13,9 @@ from msgspec.structs import replace
 
 from api.types.base import fields_of
 from api.types.history import EVENT, TASK, TimelineEntry
+from api.types.labels import STACK_LABEL
 from api.types.objects import MISPLACED, Node, NodeState, Service, Task, TaskState
 from api.types.overview import FAULT, WARNING
-from api.types.stacks import STACK_LABEL
 from api.types.swarm import ServiceSpec
 from base.clock import NS
 from daemon.history import features

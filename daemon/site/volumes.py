@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Final
 
 from api.errors import Conflict, ShoalError
+from api.types.labels import BACKUP
 from api.types.objects import Node, Service
 from api.types.site import FAILED, NO_BACKUP, PRESENT, RESTORE, DataPlan
 from api.types.volumeorders import Repository
@@ -17,7 +18,6 @@ from api.types.volumesets import Member, VolumeSet
 from api.types.volumeviews import BackupBody, PathsBody
 from daemon.site.repository import SiteRepository
 from daemon.volumes.api import PATHS_MAX, VolumeApi
-from manager.labels.definitions import BACKUP
 from manager.labels.volumelabels import bind_sources, inherits_repository
 from manager.manager import Manager
 from manager.site import data

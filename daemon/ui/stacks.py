@@ -29,11 +29,11 @@ from api.client.stackplan import dry_run, evaluate, lines
 from api.client.target import Target
 from api.errors import InvalidArgument, ShoalError, Unavailable, Upstream
 from api.types.base import Api
+from api.types.labels import STACK_LABEL
 from api.types.swarm_views import SpecView
 from base.offload import Pool
 from manager.controlapi.secrets import DATA_BYTES, NAME_LENGTH_MAX
 
-NAMESPACE = "com.docker.stack.namespace"
 SOURCE = "shoal.stack.file"
 """Label of the config with a stack's compose file."""
 COMMANDS_MAX = 8
@@ -144,7 +144,7 @@ class Stacks:
         data, old = text.encode(), await self._kept(name)
         title = _config_name(name, data)
         if all(config.spec["Name"] != title for config in old):
-            labels = {NAMESPACE: name, SOURCE: "true"}
+            labels = {STACK_LABEL: name, SOURCE: "true"}
             spec = {"Name": title, "Labels": labels, "Data": base64.b64encode(data).decode()}
             await self._api.call("POST", "configs/create", object, spec)
         for config in old:
@@ -153,7 +153,7 @@ class Stacks:
                     pass  # a config that stays is a former file, and the next deployment tries again
 
     async def _kept(self, name: str) -> list[SpecView]:
-        filters = quote(msgspec.json.encode({"label": [f"{NAMESPACE}={name}", f"{SOURCE}=true"]}))
+        filters = quote(msgspec.json.encode({"label": [f"{STACK_LABEL}={name}", f"{SOURCE}=true"]}))
         return await self._api.call("GET", "configs", list[SpecView], query=f"filters={filters}")
 
 

@@ -17,9 +17,9 @@ import msgspec
 from msgspec.structs import asdict, replace
 
 from api.types.alerts import ALL, FIRING, RESOLVED, Incident, Mailbox, Message, Silence
+from api.types.labels import STACK_LABEL
 from api.types.objects import Node, Service
 from api.types.overview import FAULT, Problem, ProblemEntry, flattened
-from api.types.stacks import STACK_LABEL
 from api.wire.descriptions import problem_reason
 from api.wire.logins import without_logins
 from base.clock import NS, rfc3339nano

@@ -21,8 +21,8 @@ from api.types.alerts import (
     Silence,
     SilenceBody,
 )
+from api.types.labels import STACK_LABEL
 from api.types.objects import Node, Service
-from api.types.stacks import STACK_LABEL
 from base.clock import NS
 from manager.httpproxy.x509 import read_roots
 from manager.spec.checks import CHECKS

@@ -15,6 +15,7 @@ from typing import Final, NamedTuple
 import msgspec
 
 from api.errors import InvalidArgument
+from api.types.labels import SCALE
 from api.types.objects import ScalingStep, Service, Task, TaskState
 from api.types.swarm import ReplicatedService, ResourceRequirements, Resources, ServiceSpec, TaskSpec
 from api.types.usage import TaskUsage
@@ -23,8 +24,6 @@ from base.text import whole
 from manager.cron import schedule as cron
 from manager.spec import updatestatus
 
-SCALE: Final = "shoal.scale"
-"""On a service: the minimum and maximum replica count, and the target usage: `2-10 cpu=60% memory=80%`."""
 GROW_S: Final = 15.0
 """For so long the tasks have to be too few before there are more."""
 SHRINK_S: Final = 300.0

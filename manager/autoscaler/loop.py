@@ -13,6 +13,7 @@ from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field
 from typing import Final, Protocol
 
+from api.types.labels import SCALE
 from api.types.objects import Service
 from api.types.swarm import ServiceSpec
 from api.types.usage import TaskUsage
@@ -67,7 +68,7 @@ class Scaler:
         view, now, at = self._store.view(), self._store.clock.now_ns(), self._store.clock.monotonic()
         policies = {}
         for each in view.all(Service):
-            if autoscaling.SCALE in each.spec.labels:
+            if SCALE in each.spec.labels:
                 with isolated(each.id):
                     if (policy := autoscaling.of_labels(each.spec.labels)) is not None:
                         policies[each.id] = policy

@@ -4,11 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
+from api.types.labels import VOLUMES
 from api.types.mountsharing import writable_local_volumes
 from api.types.objects import Task, TaskState, Waiting
 from api.wire.hints import hint
 from base.clock import NS
-from manager.labels.definitions import STAY, VOLUMES, is_pinned
+from manager.labels.definitions import STAY, is_pinned
 
 _STEPS = {
     TaskState.NEW: "allocating addresses and ports",

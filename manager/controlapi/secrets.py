@@ -15,9 +15,10 @@ from typing import Final, TypeVar
 import msgspec
 
 from api.errors import Conflict, InvalidArgument, NotSupported, OutOfSequence
+from api.types.labels import STACK_LABEL
 from api.types.objects import Service
 from api.types.secret import TYPES, Config, DependencySpec, Kind, Secret
-from api.types.stacks import STACK_LABEL, StackRevision
+from api.types.stacks import StackRevision
 from api.types.swarm import ConfigReference, ContainerSpec, SecretReference, ServiceSpec
 from api.wire import httplabels, secretenv, templates
 from api.wire.references import VERSION_OF, files_of

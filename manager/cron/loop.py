@@ -7,6 +7,7 @@ import asyncio
 import logging
 from typing import Final
 
+from api.types.labels import SCHEDULE
 from api.types.objects import Service
 from base.clock import NS
 from manager.cron import runs
@@ -49,9 +50,7 @@ def step(batch: Batch) -> int | None:
             return batch.now
         with batch.isolated(service.id):
             if (table := cron.of_labels(service.spec.labels)) is not None:
-                _advance(
-                    batch, service, table, delegated=program is not None and cron.SCHEDULE not in service.spec.labels
-                )
+                _advance(batch, service, table, delegated=program is not None and SCHEDULE not in service.spec.labels)
                 following = table.wake_at(batch.now)
                 wake_at = following if wake_at is None else min(wake_at, following)
     return wake_at

@@ -12,6 +12,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from api.types.labels import STACK_LABEL
 from api.types.objects import Node, ScheduledRun, ScheduleStatus, Service, Task, TaskState
 from api.types.swarm import ReplicatedService, ServiceSpec
 from base.clock import NS
@@ -28,7 +29,6 @@ SMALL_STEP_NS: Final = 120 * NS
 """After a step back by at most this, a schedule waits until the clock has caught up."""
 RUNS_LEVEL: Final = 3
 """The first level whose leaders keep the tasks of a run beyond the replica count of the spec."""
-_STACK: Final = "com.docker.stack.namespace"
 
 
 def has_runs(service: Service) -> bool:
@@ -131,7 +131,7 @@ def _scaled(view: View, status: ScheduleStatus, before: ServiceSpec, after: Serv
     replicas = _replicas(after)
     if before.labels != after.labels or not specs_equal(before.task_template, after.task_template):
         return replace(status, declared_replicas=replicas)
-    if _STACK in after.labels and replicas == status.declared_replicas:
+    if STACK_LABEL in after.labels and replicas == status.declared_replicas:
         return status
     run = status.run
     if run is None:
@@ -189,7 +189,7 @@ def _started(view: View, service: Service, table: cron.CronSchedule, now: int) -
     assert status is not None
     spec = with_force_update(service.spec, service.spec.task_template.force_update + 1)
     # A stack's service keeps the replica count of its file, so that deploying the file again changes nothing.
-    in_file = _STACK in spec.labels and has_runs(service) and not _has_old_managers(view.all(Node))
+    in_file = STACK_LABEL in spec.labels and has_runs(service) and not _has_old_managers(view.all(Node))
     if spec.mode.replicated is not None and not in_file:
         spec = replace(spec, mode=replace(spec.mode, replicated=ReplicatedService(replicas=size)))
     run = _new_run(view, size, now, status.queued) if has_runs(service) else None

@@ -12,12 +12,11 @@ import msgspec
 from cronsim import CronSim, CronSimError
 
 from api.errors import InvalidArgument
+from api.types.labels import SCHEDULE
 from api.types.objects import Service
 from api.types.swarm import ServiceSpec
 from base.clock import NS, parse_duration
 
-SCHEDULE: Final = "shoal.schedule"
-"""Times as in a crontab: `0 3 * * *`, `@daily` or `@every 1h`."""
 ZONE: Final = "shoal.schedule.zone"
 TIMEZONE: Final = "shoal.schedule.timezone"
 """The same as `ZONE`."""

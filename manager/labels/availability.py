@@ -6,10 +6,10 @@ from collections.abc import Mapping
 from typing import Final
 
 from api.errors import InvalidArgument
+from api.types.labels import SCHEDULE
 from api.types.swarm import ServiceSpec
 from base.clock import NS
 from base.text import whole
-from manager.cron import schedule as cron
 from manager.labels.definitions import duration
 
 MIN_AVAILABLE: Final = "shoal.min-available"
@@ -27,7 +27,7 @@ def check_min_available(spec: ServiceSpec) -> None:
         return
     if whole(text) is None:
         raise InvalidArgument(f"label {MIN_AVAILABLE}: {text!r} is not a number of tasks. Example: {MIN_AVAILABLE}=2")
-    if spec.mode.is_job or cron.SCHEDULE in spec.labels:
+    if spec.mode.is_job or SCHEDULE in spec.labels:
         raise InvalidArgument(
             f"label {MIN_AVAILABLE}: jobs and scheduled services have no tasks that keep serving. Remove the label"
         )

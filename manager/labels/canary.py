@@ -12,17 +12,15 @@ from typing import Final
 from msgspec.structs import replace
 
 from api.errors import InvalidArgument
+from api.types.labels import CANARY, VOLUMES
 from api.types.objects import CanaryStatus, Service, Task, TaskState
 from api.types.swarm import ServiceSpec, UpdateConfig
 from api.wire import httplabels, runoptions
 from base.text import whole
 from manager.cron import schedule as cron
-from manager.labels.definitions import VOLUMES
 from manager.spec import updatestatus
 from manager.spec.specequal import specs_equal
 
-CANARY: Final = "shoal.canary"
-"""On a service: the number of tasks that get a new task template before its promotion."""
 PROMOTE: Final = "shoal.promote"
 """On a service: a new value promotes the current spec."""
 TOKENS_MAX: Final = 32

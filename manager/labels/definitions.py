@@ -7,6 +7,7 @@ from collections.abc import Mapping
 from typing import Final
 
 from api.errors import InvalidArgument
+from api.types.labels import BACKUP, VOLUMES
 from api.wire import publishing
 from base.clock import parse_duration
 
@@ -29,14 +30,9 @@ FOLLOW: Final = "shoal.follow"
 the name of the replaced secret or config."""
 
 
-VOLUMES: Final = "shoal.volumes"
-"""On a service: where a task starts again whose earlier task had local volumes on a node. `stay`: on this node alone,
-and the task waits while it is away; `prefer`: elsewhere, with new volumes, while the node takes no tasks;
-`move`: as `stay`, but a drain or a constraint moves the volumes (`manager.volumes`)."""
 STAY: Final = "stay"
 PREFER: Final = "prefer"
 MOVE: Final = "move"
-BACKUP: Final = "shoal.backup"
 
 
 def check_volumes(labels: Mapping[str, str]) -> None:

@@ -10,6 +10,7 @@ import msgspec
 from msgspec.structs import replace
 
 from api.errors import InvalidArgument
+from api.types.labels import AFTER, STACK_LABEL
 from api.types.objects import Service, Task, TaskState
 from api.types.swarm import TaskSpec
 from api.wire.specform import normal_task
@@ -18,14 +19,10 @@ from manager.cron import schedule as cron
 from manager.labels import canary
 from manager.store.view import View
 
-AFTER: Final = "shoal.after"
-"""On a service: names of services, with commas. Its tasks start once all tasks of these run, and are healthy if they
-have a health check. In a stack, the short names of the compose file will do."""
 COMPLETED: Final = "completed"
 """After a name and a colon: the tasks of that service have to exit with 0, as those of a job."""
 WAITING: Final = "waiting for service "
 ABSENT: Final = ", which does not exist"
-STACK: Final = "com.docker.stack.namespace"
 
 
 class Dependency(NamedTuple):
@@ -46,7 +43,7 @@ def check_order(own_name: str, labels: Mapping[str, str]) -> None:
     """Raises InvalidArgument for an empty list, an unknown condition, and a service that would wait for itself."""
     if AFTER not in labels:
         return
-    stack, found = labels.get(STACK, ""), dependencies(labels)
+    stack, found = labels.get(STACK_LABEL, ""), dependencies(labels)
     if not found or not all(each.name for each in found):
         raise InvalidArgument(f"label {AFTER} names no service (example: db,cache)")
     for name, condition in found:
@@ -123,7 +120,7 @@ def _was_assigned(task: Task) -> bool:
 
 
 def _find(view: View, labels: Mapping[str, str], name: str) -> Service | None:
-    return view.service_named(f"{labels.get(STACK, '')}_{name}") or view.service_named(name)
+    return view.service_named(f"{labels.get(STACK_LABEL, '')}_{name}") or view.service_named(name)
 
 
 def _waits_for(view: View, service: Service, service_id: str) -> bool:

@@ -7,16 +7,15 @@ from collections.abc import Mapping
 import msgspec
 from msgspec.structs import replace
 
+from api.types.labels import BACKUP, SCHEDULE, STACK_LABEL
 from api.types.lease import EXCLUSIVE, is_exclusive
 from api.types.mountsharing import is_adopted, volumes_of_all_replicas
 from api.types.objects import Node, NodeState, Service, Task
-from api.types.stacks import STACK_LABEL
 from api.types.swarm import Placement, ServiceSpec
 from api.types.volumelocations import LOCATION_LABEL, SHARE_LABEL, DataLocation, location_id
 from api.types.volumesets import Member, VolumeSet
 from api.wire import constraints, httplabels
-from manager.cron.schedule import SCHEDULE
-from manager.labels.definitions import BACKUP, PREFER, STAY, is_pinned, volume_policy
+from manager.labels.definitions import PREFER, STAY, is_pinned, volume_policy
 from manager.labels.homes import predates_upgrade
 from manager.labels.volumelabels import moves
 from manager.labels.writers import exclusive_rivals

@@ -10,6 +10,7 @@ from difflib import get_close_matches
 from itertools import islice
 from typing import Final
 
+from api.types.labels import SSH
 from api.types.swarm import ServiceSpec
 from api.wire import httplabels, publishing, runoptions, secretenv
 from manager.cron import schedule as cron
@@ -33,7 +34,7 @@ SET_BY_SHOAL: Final = frozenset(
         "shoal.client.role",
         "shoal.node",
         "shoal.selftest",
-        "shoal.ssh",
+        SSH,
         "shoal.ssh.availability",
         "shoal.ssh.firewall",
         "shoal.stack.file",

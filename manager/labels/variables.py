@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
+from api.types.labels import STACK_LABEL
 from api.types.secret import Config, Secret
-from api.types.stacks import STACK_LABEL
 from api.types.swarm import ServiceSpec
 from api.wire import secretenv
 from manager.store.view import View

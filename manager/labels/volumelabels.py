@@ -7,6 +7,7 @@ from collections.abc import Callable, Mapping
 from typing import Final, NamedTuple, TypeVar
 
 from api.errors import InvalidArgument
+from api.types.labels import BACKUP, BACKUP_SECRET, VOLUMES
 from api.types.mountsharing import is_local_volume, is_system_path, volumes_of_all_replicas, written_directories
 from api.types.objects import Service
 from api.types.swarm import ServiceSpec, TaskSpec
@@ -15,8 +16,7 @@ from api.wire import backups, httplabels, templates
 from api.wire.volumenames import bind_name
 from base.clock import NS
 from manager.cron import schedule as cron
-from manager.labels.definitions import BACKUP as BACKUP
-from manager.labels.definitions import MOVE, VOLUMES, duration, is_pinned
+from manager.labels.definitions import MOVE, duration, is_pinned
 from manager.store.view import View
 
 T = TypeVar("T")
@@ -25,7 +25,6 @@ STANDBY: Final = "shoal.volumes.standby"
 KEEP_OLD: Final = "shoal.volumes.keep-old"
 MAX_FREEZE: Final = "shoal.volumes.max-freeze"
 REPOSITORY: Final = "shoal.backup.repository"
-SECRET: Final = "shoal.backup.secret"
 KEEP: Final = "shoal.backup.keep"
 COMMAND: Final = "shoal.backup.command"
 BINDS: Final = "shoal.backup.binds"
@@ -33,7 +32,7 @@ CHECK: Final = "shoal.backup.check"
 TIMEZONE: Final = "shoal.backup.timezone"
 ZONE: Final = "shoal.backup.zone"
 """The same as `TIMEZONE`."""
-_NAMES: Final = (STANDBY, KEEP_OLD, MAX_FREEZE, REPOSITORY, SECRET, KEEP, COMMAND, BINDS, CHECK, TIMEZONE)
+_NAMES: Final = (STANDBY, KEEP_OLD, MAX_FREEZE, REPOSITORY, BACKUP_SECRET, KEEP, COMMAND, BINDS, CHECK, TIMEZONE)
 NAMES: Final = (*_NAMES, ZONE)
 PREFIX: Final = f"{VOLUMES}."
 
@@ -75,7 +74,7 @@ def duration_of(labels: Mapping[str, str], name: str) -> int:
 
 def inherits_repository(labels: Mapping[str, str]) -> bool:
     """Whether the service's backups go to the repository of the site."""
-    return BACKUP in labels and REPOSITORY not in labels and SECRET not in labels
+    return BACKUP in labels and REPOSITORY not in labels and BACKUP_SECRET not in labels
 
 
 def check_repository(view: View, labels: Mapping[str, str]) -> None:
@@ -92,14 +91,14 @@ def backup_policy(labels: Mapping[str, str]) -> BackupPolicy | None:
     if BACKUP not in labels:
         return None
     if not inherits_repository(labels):
-        for name, example in ((REPOSITORY, "sftp:user@host:/srv/backups"), (SECRET, "backup-credentials")):
+        for name, example in ((REPOSITORY, "sftp:user@host:/srv/backups"), (BACKUP_SECRET, "backup-credentials")):
             if not labels.get(name):
                 raise InvalidArgument(f"label {BACKUP} needs the label {name} (example: {name}={example})")
         _named(REPOSITORY, backups.check_location, labels[REPOSITORY])
     return BackupPolicy(
         cron.parse(BACKUP, labels[BACKUP], *cron.zone_of(labels, TIMEZONE, ZONE)),
         labels.get(REPOSITORY, ""),
-        labels.get(SECRET, ""),
+        labels.get(BACKUP_SECRET, ""),
         _named(KEEP, backups.parse_retention, labels.get(KEEP, "")),
         labels.get(COMMAND, ""),
         cron.parse(CHECK, labels[CHECK], *cron.zone_of(labels, TIMEZONE, ZONE)) if CHECK in labels else None,

@@ -6,13 +6,14 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 
 from msgspec.structs import replace
 
+from api.types.labels import BACKUP, BACKUP_SECRET, STACK_LABEL
 from api.types.mountsharing import is_adopted
 from api.types.objects import Node, NodeState, Service, Task, TaskState
 from api.types.volumesets import Member, Phase, VolumeSet
 from api.wire import constraints
-from manager.labels.definitions import BACKUP, is_pinned, volume_policy
+from manager.labels.definitions import is_pinned, volume_policy
 from manager.labels.locations import forbidden_nodes, location_of_slot, new_home
-from manager.labels.volumelabels import SECRET, moves, volume_names
+from manager.labels.volumelabels import moves, volume_names
 from manager.store.view import View
 
 
@@ -132,7 +133,7 @@ def arguments_for(volume_set: VolumeSet, service: Service) -> str:
 
 def backup_secret(view: View, service: Service) -> str:
     """The name of the secret with the service's backup credentials, or empty. A stack's own secret comes first."""
-    name, stack = service.spec.labels.get(SECRET, ""), service.spec.labels.get("com.docker.stack.namespace")
+    name, stack = service.spec.labels.get(BACKUP_SECRET, ""), service.spec.labels.get(STACK_LABEL)
     return f"{stack}_{name}" if name and stack and view.dependency_named("secret", f"{stack}_{name}") else name
 
 

@@ -9,6 +9,7 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from api.errors import InvalidArgument
+from api.types.labels import STACK_LABEL
 from api.types.lease import is_exclusive
 from api.types.mountsharing import (
     have_own_data,
@@ -19,7 +20,7 @@ from api.types.mountsharing import (
     written_directories,
 )
 from api.types.objects import Service, Task, TaskState
-from api.types.stacks import STACK_LABEL, Result, StackRevision
+from api.types.stacks import Result, StackRevision
 from api.types.swarm import ServiceSpec
 from api.types.volumelocations import SHARE_LABEL
 from api.wire import templates

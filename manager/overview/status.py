@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from api.types.labels import SCHEDULE, VOLUMES
 from api.types.objects import Node, NodeState, Service, Task, TaskState
 from api.types.servicestatus import (
     CanaryReport,
@@ -27,7 +28,6 @@ from manager.controlapi.pendingreasons import waiting
 from manager.cron import runs
 from manager.cron import schedule as cron
 from manager.labels import canary, homes, revisions
-from manager.labels.definitions import VOLUMES
 from manager.problems.rules import of_service, unprocessable
 from manager.spec import updatestatus
 from manager.store.view import View
@@ -129,10 +129,10 @@ def _schedule(view: View, service: Service, tasks: Sequence[Task], now: int) -> 
     if not cron.is_labelled(labels):
         return None
     table, note = cron.of_labels(labels), cron.error_of(labels)
-    if cron.SCHEDULE not in labels and (program := cron.cronjob_service(view.all(Service))) is not None:
+    if SCHEDULE not in labels and (program := cron.cronjob_service(view.all(Service))) is not None:
         note = f"swarm-cronjob starts them, in service {program.spec.name}"
     return ScheduleReport(
-        times=labels.get(cron.SCHEDULE) or labels.get(f"{cron.CRONJOB}schedule", ""),
+        times=labels.get(SCHEDULE) or labels.get(f"{cron.CRONJOB}schedule", ""),
         zone=str(table.zone) if table is not None else "",
         overlap=table.overlap if table is not None else "",
         next_run="" if note else _time(runs.next_run(service, now) or 0),

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+from api.types.labels import STACK_LABEL
 from api.types.objects import Node, Service, Task, TaskState
 from api.types.overview import NodeSummary, OverviewMessage, PortSummary, ServiceSummary, TaskSummary, UsageSummary
 from api.types.usage import NodeUsage
@@ -19,8 +20,6 @@ from manager.orchestrator.progress import progress
 from manager.spec.reservations import reservations_of
 from manager.store.memory import Change
 from manager.store.view import View
-
-STACK = "com.docker.stack.namespace"
 
 
 def changed(view: View, changes: Iterable[Change]) -> OverviewMessage:
@@ -127,7 +126,7 @@ def service_summary(view: View, service: Service) -> ServiceSummary:
         id=service.id,
         name=spec.name,
         image=spec.task_template.container_spec.image,
-        stack=spec.labels.get(STACK, ""),
+        stack=spec.labels.get(STACK_LABEL, ""),
         mode=("global" if mode.on_each_node else "replicated") + ("-job" if mode.is_job else ""),
         replicas=replicas,
         update_state=status.state if status is not None else "",

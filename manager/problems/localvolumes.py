@@ -7,10 +7,11 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
+from api.types.labels import VOLUMES
 from api.types.mountsharing import writable_local_volumes
 from api.types.objects import Task, TaskState
 from base.clock import NS
-from manager.labels.definitions import MOVE, VOLUMES
+from manager.labels.definitions import MOVE
 from manager.store.view import View
 
 EXPECTED_MOVE_NS: Final = 60 * 60 * NS

@@ -13,6 +13,7 @@ import msgspec
 from cryptography import x509
 
 from api.errors import InvalidArgument
+from api.types.labels import VOLUMES
 from api.types.mountsharing import start_first_warning, writable_local_volumes
 from api.types.objects import Eviction, EvictionCause, Node, NodeState, Service, Task, TaskState, Waiting
 from api.types.overview import Problem
@@ -26,7 +27,6 @@ from manager.cron import schedule as cron
 from manager.httpproxy.report import proxy_problems, service_problems
 from manager.labels import names as label_names
 from manager.labels.availability import DRAIN_TIMEOUT
-from manager.labels.definitions import VOLUMES
 from manager.labels.dependson import ABSENT, WAITING
 from manager.labels.volumelabels import REPOSITORY
 from manager.orchestrator.progress import progress

@@ -6,6 +6,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import Final
 
+from api.types.labels import SCALE, SCHEDULE
 from api.types.lease import is_exclusive
 from api.types.mountsharing import have_own_data, is_same_program, place_of, repository_of, written_data
 from api.types.objects import Service, Task, TaskState
@@ -14,7 +15,6 @@ from api.types.stacks import ONE_OFF_LABEL
 from api.types.volumelocations import SHARE_LABEL
 from api.wire import httplabels
 from base.clock import NS
-from manager.cron.schedule import SCHEDULE
 from manager.labels.volumelabels import is_protected
 from manager.labels.volumesets import node_name
 from manager.labels.writers import Use, last_deployed, may_share, uses_of, were_deployed_together
@@ -23,7 +23,6 @@ from manager.store.view import View
 
 TOGETHER_NS: Final = 2 * NS
 """Services that were created within this time come from one file."""
-AUTOSCALED: Final = "shoal.scale"
 WHY: Final = "two servers on the same files corrupt a database"
 
 
@@ -65,7 +64,7 @@ def _keeps_writing(service: Service) -> bool:
 
 def _of_replicas(view: View, service: Service, tasks: Sequence[Task], where: str) -> Iterator[Problem]:
     name, slots = service.spec.name, {task.slot for task in tasks}
-    if len(slots) < 2 or AUTOSCALED in service.spec.labels or not _was_single(view, service):
+    if len(slots) < 2 or SCALE in service.spec.labels or not _was_single(view, service):
         return
     yield service_problem(
         "two-writers",

@@ -16,13 +16,14 @@ from collections.abc import Callable, Collection, Hashable, Iterable, Mapping, S
 
 import msgspec
 
+from api.types.labels import BACKUP, VOLUMES
 from api.types.mountsharing import is_local_volume
 from api.types.objects import Node, Task, TaskState
 from api.wire import constraints
 from api.wire.taskerrors import NO_SUITABLE_NODE
 from base.clock import NS
 from base.diskerrors import NO_SPACE
-from manager.labels.definitions import BACKUP, VOLUMES, is_pinned
+from manager.labels.definitions import is_pinned
 from manager.labels.locations import NodeLimit
 from manager.scheduler.filters import DISK, PIPELINE, NodeInfo, follows, host_ports
 from manager.scheduler.load import FAILED, Totals

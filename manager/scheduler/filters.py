@@ -8,6 +8,7 @@ from typing import Final
 
 import msgspec
 
+from api.types.labels import BACKUP
 from api.types.lease import is_exclusive
 from api.types.levels import (
     HTTP_PROXY_LEVEL,
@@ -134,7 +135,7 @@ def _constraints(task: Task) -> Callable[[NodeInfo], bool]:
 
 def _release(task: Task) -> Callable[[NodeInfo], bool]:
     needed = max(need(task.spec).level, need(task.endpoint).level, JOBS_LEVEL if task.job_iteration is not None else 0)
-    if is_exclusive(task.labels) or volumelabels.moves(task.labels) or volumelabels.BACKUP in task.labels:
+    if is_exclusive(task.labels) or volumelabels.moves(task.labels) or BACKUP in task.labels:
         # A task whose data is on an older node keeps running there; only what needs the new release is refused.
         needed = max(needed, PEERS_LEVEL if is_exclusive(task.labels) or not task.home else 0)
     if task.node_networks:

@@ -8,8 +8,9 @@ from msgspec.structs import replace
 
 from api.types.alerts import AlertReceiver, AlertSettings
 from api.types.httpproxy import HttpCertificate, HttpConfig
+from api.types.labels import STACK_LABEL
 from api.types.objects import Meta, Node, Service, SlotStatus, SwarmNetwork, TaskState
-from api.types.stacks import ONE_OFF_LABEL, STACK_LABEL, StackRevision
+from api.types.stacks import ONE_OFF_LABEL, StackRevision
 from api.types.swarm import ServiceMode, ServiceSpec
 from api.types.volumelocations import DataLocation
 from api.types.volumesets import VolumeSet

@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final
 
+from api.types.labels import BACKUP
 from api.types.mountsharing import writable_local_volumes, written_directories
 from api.types.objects import Service, SlotStatus
 from api.types.overview import Problem
 from api.types.site import SiteReport
 from base.clock import NS, rfc3339nano
 from manager.controlapi.pendingreasons import span
-from manager.labels.definitions import BACKUP
 from manager.labels.volumelabels import volume_names
 from manager.site import contents
 from manager.site.schedule import DAY_NS

@@ -8,6 +8,7 @@ from collections.abc import Mapping, Sequence
 from msgspec.structs import replace
 
 from api.errors import InvalidArgument, NotFound, Unavailable
+from api.types.labels import SSH
 from api.types.objects import Node
 from api.types.swarm import ServiceSpec
 from api.types.volumelocations import DataLocation
@@ -16,9 +17,6 @@ from manager.controlapi.lookup import find_node
 from manager.site import contents
 from manager.store.view import View
 from manager.volumes.targets import is_ready
-
-_OF_THE_HOST = "shoal.ssh"
-"""Begins the labels by which `shoal node` reaches a host. With an old one, it would log in to the old host."""
 
 
 def chosen(old: View, new: View, given: Mapping[str, str]) -> dict[str, str]:
@@ -70,7 +68,8 @@ class Successors:
         inherited: dict[str, dict[str, str]] = {}
         for lost, successor in self.pairs:
             for name, value in lost.spec.labels.items():
-                if not name.startswith(_OF_THE_HOST):
+                # With the old node's labels, `shoal node` would log in to the old host.
+                if not name.startswith(SSH):
                     is_address = bool(value) and value == lost.status.addr
                     inherited.setdefault(successor.id, {}).setdefault(
                         name, successor.status.addr if is_address else value

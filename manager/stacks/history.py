@@ -8,12 +8,11 @@ from typing import Final
 from msgspec.structs import replace
 
 from api.errors import InvalidArgument
+from api.types.labels import SCALE, SCHEDULE, STACK_LABEL
 from api.types.objects import Service, SwarmNetwork
-from api.types.stacks import ONE_OFF_LABEL, STACK_LABEL, Result, StackRevision
+from api.types.stacks import ONE_OFF_LABEL, Result, StackRevision
 from api.types.swarm import ServiceMode, ServiceSpec
 from base.clock import NS
-from manager.autoscaler.decide import SCALE
-from manager.cron.schedule import SCHEDULE
 from manager.store.tables import encode
 from manager.store.view import View
 

@@ -11,6 +11,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from api.errors import InvalidArgument
+from api.types.labels import BACKUP
 from api.types.objects import BackupStatus, Node, Service, SlotStatus, TaskState
 from api.types.site import SiteBackup
 from api.types.volumeorders import BackupOrder, Repository, VolumeReport
@@ -39,7 +40,7 @@ def repository_of(view: View, service: Service) -> Repository:
     """Raises InvalidArgument without the labels, or without their secret."""
     policy = labels.backup_policy(service.spec.labels)
     if policy is None:
-        raise InvalidArgument(f"service {service.spec.name} has no label {labels.BACKUP}")
+        raise InvalidArgument(f"service {service.spec.name} has no label {BACKUP}")
     if policy.repository:
         return repository_with(view, policy.repository, backup_secret(view, service))
     site = view.site_backup()

@@ -8,9 +8,10 @@ from typing import Final
 from msgspec.structs import replace
 
 from api.errors import InvalidArgument
+from api.types.labels import STACK_LABEL
 from api.types.mountsharing import is_system_path, place_of, written_directories
 from api.types.objects import Node, Service, Task, TaskState
-from api.types.stacks import STACK_LABEL, StackRevision
+from api.types.stacks import StackRevision
 from api.types.swarm import Mount, ServiceSpec, TaskSpec
 from api.types.volumelocations import LOCATION_LABEL, NODE_IS, DataLocation, Locations, location_id
 from api.types.volumesets import VolumeSet

@@ -7,11 +7,12 @@ from collections.abc import Collection, Iterator
 
 from msgspec.structs import replace
 
+from api.types.labels import VOLUMES
 from api.types.objects import EvictionCause, Node, NodeState, Service, Task, TaskState
 from api.types.volumesets import OldCopyKind, VolumeSet
 from api.wire.constraints import parse, satisfied
 from manager.labels import canary
-from manager.labels.definitions import MOVE, VOLUMES, volume_policy
+from manager.labels.definitions import MOVE, volume_policy
 from manager.labels.volumelabels import moves, volume_names
 from manager.labels.volumesets import loss
 from manager.orchestrator.slots import meets

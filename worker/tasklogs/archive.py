@@ -11,8 +11,8 @@ from pathlib import Path
 from typing import Final
 
 from api.types.container import TASK_ID_LABEL
+from api.types.labels import STACK_LABEL
 from api.types.logsearch import LoggedTask
-from api.types.stacks import STACK_LABEL
 from base.clock import Clock
 from base.supervise import OnFailure, TaskOwner, to_its_end
 from worker.engine.containers.model import ContainerRecord

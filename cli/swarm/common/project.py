@@ -7,7 +7,8 @@ from pathlib import Path
 
 from api.client.client import Client
 from api.errors import InvalidArgument, ShoalError
-from api.types.stacks import STACK_LABEL, StackHistory
+from api.types.labels import STACK_LABEL
+from api.types.stacks import StackHistory
 from api.types.swarm_views import SpecView
 from cli import output
 from cli.swarm.deploy.compose import FILE_NAMES, Project

@@ -6,7 +6,7 @@ import argparse
 
 from api.client.client import Client, segment
 from api.errors import Conflict, NotFound
-from api.types.stacks import STACK_LABEL
+from api.types.labels import STACK_LABEL
 from api.types.swarm_views import NodeView, ServiceView, TaskView
 from base.clock import parse_time
 from cli import output

@@ -16,11 +16,12 @@ from api.client.client import Client
 from api.errors import NotFound, ShoalError
 from api.types.base import Api
 from api.types.container import ContainerBrief, MountPoint
+from api.types.labels import ANONYMOUS_LABEL
 from api.types.mountsharing import is_anonymous
 from api.types.swarm import Mount, ServiceSpec, VolumeOptions
 from cli.swarm.common.services import tasks_of
 from cli.swarm.deploy import images
-from cli.swarm.deploy.model import ANONYMOUS, IMAGE_ID, STACK, StackService, holds_data, service_name
+from cli.swarm.deploy.model import IMAGE_ID, STACK, StackService, holds_data, service_name
 from cli.swarm.deploy.service import with_data
 from cli.swarm.deploy.swarm import Deployed, replicas_of
 
@@ -144,5 +145,5 @@ def _name(service: str, path: str) -> str:
 
 def _mount(mount: Mount, source: str, stack: str) -> Mount:
     options = mount.volume_options or VolumeOptions()
-    labels = options.labels | {STACK: stack, ANONYMOUS: mount.target}
+    labels = options.labels | {STACK: stack, ANONYMOUS_LABEL: mount.target}
     return replace(mount, type="volume", source=source, volume_options=replace(options, labels=labels))

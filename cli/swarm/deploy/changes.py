@@ -11,6 +11,7 @@ from msgspec.structs import replace
 
 from api.client.client import Client, segment
 from api.errors import InvalidArgument, NotFound, ShoalError
+from api.types.labels import SCHEDULE
 from api.types.network import Network, NetworkCreate
 from api.types.servicestatus import PlannedChange, PlannedResult, PlanRequest
 from api.types.swarm import ServiceSpec
@@ -21,7 +22,7 @@ from api.wire.specdiff import differences
 from api.wire.specform import normal_task
 from cli.swarm.common.retry import once, retried
 from cli.swarm.deploy.differences import unchanged_jobs
-from cli.swarm.deploy.model import SCHEDULE, SOURCE, STACK, File, Stack, StackService
+from cli.swarm.deploy.model import SOURCE, STACK, File, Stack, StackService
 from cli.swarm.deploy.swarm import Deployed, replicas_of
 
 

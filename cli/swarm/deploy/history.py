@@ -10,7 +10,8 @@ from msgspec.structs import replace
 from api.client.client import Client
 from api.errors import Conflict, InvalidArgument, NotFound
 from api.types.base import Api
-from api.types.stacks import STACK_LABEL, RevisionView, StackHistory
+from api.types.labels import STACK_LABEL
+from api.types.stacks import RevisionView, StackHistory
 from api.types.swarm import ServiceSpec
 from api.wire.specdiff import differences
 from cli import output

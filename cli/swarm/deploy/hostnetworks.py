@@ -9,11 +9,12 @@ from typing import Final
 from msgspec.structs import replace
 
 from api.client.client import Client
+from api.types.labels import VOLUMES
 from api.types.network import Network
 from api.types.swarm import Placement
 from api.types.volumeviews import SwarmVolumes
 from cli.swarm.deploy.differences import constraints_of, uses_host_network
-from cli.swarm.deploy.model import VOLUMES, Stack, StackService
+from cli.swarm.deploy.model import Stack, StackService
 from cli.swarm.deploy.swarm import Deployed, replicas_of
 
 GATEWAY_NETWORK: Final = "docker_gwbridge"

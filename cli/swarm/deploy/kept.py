@@ -15,11 +15,12 @@ from msgspec.structs import replace
 
 from api.client.client import Client
 from api.errors import ShoalError
+from api.types.labels import VOLUMES
 from api.types.mountsharing import is_persistent
 from api.types.swarm import DIRECTORY, ConfigReference, FileTarget, Mount, SecretReference, ServiceSpec
 from api.wire.specform import normal_task
 from cli.swarm.deploy import anonymous, images
-from cli.swarm.deploy.model import VOLUMES, StackService
+from cli.swarm.deploy.model import StackService
 from cli.swarm.deploy.swarm import Deployed, replicas_of
 
 Reference = TypeVar("Reference", SecretReference, ConfigReference)

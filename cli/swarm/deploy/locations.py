@@ -7,9 +7,10 @@ from collections.abc import Mapping
 import msgspec
 from msgspec.structs import replace
 
+from api.types.labels import CANARY, SCHEDULE
 from api.types.swarm import Placement, ServiceSpec
 from api.types.volumelocations import LOCATION_LABEL, NODE_IS, Location
-from cli.swarm.deploy.model import IMAGE_ID, SCHEDULE, Stack, StackService
+from cli.swarm.deploy.model import IMAGE_ID, Stack, StackService
 from cli.swarm.deploy.sources import Cluster
 from cli.swarm.deploy.swarm import Deployed
 
@@ -73,7 +74,7 @@ def _keeps_constraint(spec: ServiceSpec, current: Deployed | None, node: str) ->
         return False
     policy = spec.task_template.restart_policy
     may_end = spec.mode.is_job or (policy is not None and policy.condition != "any")
-    return (may_end and SCHEDULE not in spec.labels) or "shoal.canary" in spec.labels
+    return (may_end and SCHEDULE not in spec.labels) or CANARY in spec.labels
 
 
 def _image(spec: ServiceSpec) -> tuple[str, str]:

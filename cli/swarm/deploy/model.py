@@ -8,9 +8,10 @@ from typing import Final
 
 import msgspec
 
+from api.types.labels import STACK_LABEL
 from api.types.network import NetworkCreate
 from api.types.secret import DependencySpec, Kind
-from api.types.stacks import ONE_OFF_LABEL, STACK_LABEL
+from api.types.stacks import ONE_OFF_LABEL
 from api.types.swarm import IMAGE_ID_LABEL, ServiceSpec
 from api.wire.references import VERSION_OF
 
@@ -19,11 +20,6 @@ IMAGE: Final = "com.docker.stack.image"
 """On a service: its image as the file names it."""
 IMAGE_ID: Final = IMAGE_ID_LABEL
 """A rebuild changes it, and so replaces the tasks."""
-ANONYMOUS: Final = "com.docker.stack.anonymous"
-"""On a volume that the file does not name: its path in the container."""
-VOLUMES: Final = "shoal.volumes"
-AFTER: Final = "shoal.after"
-SCHEDULE: Final = "shoal.schedule"
 SOURCE: Final = VERSION_OF
 ONE_OFF: Final = ONE_OFF_LABEL
 """On the temporary services of `shoal run`."""

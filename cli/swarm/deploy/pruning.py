@@ -9,10 +9,10 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Final, NamedTuple
 
+from api.types.labels import CANARY
 from api.types.swarm import ServiceSpec
 from api.wire import httplabels
 from cli.swarm.deploy.model import Stack
-from cli.swarm.deploy.rollout import CANARY
 from cli.swarm.deploy.swarm import Deployed
 
 _UNFINISHED: Final = ("updating", "paused", "rollback_started", "rollback_paused")

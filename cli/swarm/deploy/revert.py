@@ -14,6 +14,7 @@ import msgspec
 from msgspec.structs import replace
 
 from api.errors import InvalidArgument, NotFound
+from api.types.labels import AFTER, SCALE, SCHEDULE, VOLUMES
 from api.types.mountsharing import is_anonymous, is_persistent
 from api.types.secret import DependencySpec
 from api.types.stacks import Result, RevisionView, StackHistory
@@ -22,11 +23,11 @@ from api.types.volumelocations import LOCATION_LABEL, NODE_IS
 from api.wire import accesscontrol, httplabels
 from api.wire.specform import normal_task
 from cli.swarm.deploy.locations import constraints_of, with_constraints
-from cli.swarm.deploy.model import AFTER, IMAGE_ID, SCHEDULE, VOLUMES, File, Stack, StackService, holds_data
+from cli.swarm.deploy.model import IMAGE_ID, File, Stack, StackService, holds_data
 from cli.swarm.deploy.selection import only
 from cli.swarm.deploy.sources import mounts_of, written
 
-_COUNTED_BY_THE_SWARM: Final = {"shoal.scale", SCHEDULE}
+_COUNTED_BY_THE_SWARM: Final = {SCALE, SCHEDULE}
 
 
 def target_of(stack: str, revisions: Sequence[RevisionView], number: int | None) -> RevisionView:

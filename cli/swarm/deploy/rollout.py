@@ -15,6 +15,7 @@ from msgspec.structs import replace
 from api.client.client import Client
 from api.errors import Cancelled, Conflict, Internal, InvalidArgument, NotFound, OutOfSequence, ShoalError, Unavailable
 from api.types.container import ContainerBrief
+from api.types.labels import CANARY, SCHEDULE
 from api.types.servicestatus import PlannedChange, PlannedResult, PlanRequest, ServiceReport
 from api.types.swarm import MONITOR_NS, ServiceSpec
 from api.types.swarm_views import Iteration, NodeView, ServiceCreated, ServiceView, TaskView
@@ -29,7 +30,7 @@ from cli.swarm.common.polling import Poll
 from cli.swarm.common.retry import once, retried
 from cli.swarm.common.services import tasks_of
 from cli.swarm.deploy.changes import Changes
-from cli.swarm.deploy.model import IMAGE_ID, SCHEDULE, StackService
+from cli.swarm.deploy.model import IMAGE_ID, StackService
 from cli.swarm.deploy.progress import Phase, Progress, judge, reason, same_template
 from cli.swarm.deploy.readback import changes_by_others, deviations, with_changes_since
 from cli.swarm.deploy.swarm import Json, deployed, services_of
@@ -43,7 +44,6 @@ BESIDE_OLD_TASK: Final = (
 UNSCHEDULABLE_S: Final = 20.0
 LOG_LINES: Final = 20
 TRIES: Final = 5
-CANARY: Final = "shoal.canary"
 CONTINUES: Final = ", and continues in the background"
 
 

@@ -9,6 +9,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from api.types.genericresource import DiscreteResource, GenericResource
+from api.types.labels import AFTER, VOLUMES
 from api.types.mountsharing import is_persistent, writable_local_volumes
 from api.types.swarm import (
     ContainerSpec,
@@ -38,7 +39,7 @@ from cli.swarm.deploy import references
 from cli.swarm.deploy.container import container_spec
 from cli.swarm.deploy.document import Section
 from cli.swarm.deploy.files import Files
-from cli.swarm.deploy.model import AFTER, IMAGE, STACK, VOLUMES, StackService, Workstation, service_name
+from cli.swarm.deploy.model import IMAGE, STACK, StackService, Workstation, service_name
 from cli.swarm.deploy.mounts import Mounts
 
 COMPLETED: Final = "service_completed_successfully"

@@ -6,12 +6,13 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from graphlib import CycleError, TopologicalSorter
 from typing import Final, NamedTuple
 
+from api.types.labels import BACKUP, VOLUMES
 from api.types.lease import is_exclusive
 from api.types.mountsharing import have_own_data, is_same_program, overlap, repository_of
 from api.types.swarm import ServiceSpec
 from api.types.volumelocations import SHARE_LABEL
 from api.wire import httplabels
-from cli.swarm.deploy.model import STACK, VOLUMES, Stack, StackService
+from cli.swarm.deploy.model import STACK, Stack, StackService
 from cli.swarm.deploy.sources import (
     Cluster,
     Data,
@@ -69,7 +70,7 @@ def replicas_on_one_volume(
     for service in stack.services:
         spec, before = service.spec, current.get(service.spec.name)
         moves = spec.labels.get(VOLUMES) == "move"
-        is_protected = moves or "shoal.backup" in spec.labels or is_exclusive(spec.labels)
+        is_protected = moves or BACKUP in spec.labels or is_exclusive(spec.labels)
         # A rollback returns to sharing that has run before.
         if stack.is_rollback or not is_protected or spec.labels.get(SHARE_LABEL) == "true":
             continue

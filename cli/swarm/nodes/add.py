@@ -14,6 +14,7 @@ from typing import Any, Final
 from api.client.client import Client
 from api.client.target import resolve
 from api.errors import Conflict, InvalidArgument, NotFound, NotInSwarm, NotSupported, ShoalError, Unavailable
+from api.types.labels import SSH
 from api.types.swarm_views import ManagerStatusView, NodeView, SwarmView
 from api.types.system import SwarmInfo, SystemInfo
 from api.types.wireguard import LINK, PORT, WireGuardChange, WireGuardStatus
@@ -24,7 +25,7 @@ from cli.swarm.common.connection import connect
 from cli.swarm.nodes import contexts, facts, firewall, packages, promotion, swarm, tunnel
 from cli.swarm.nodes.host import SOCKET, Host
 from cli.swarm.nodes.remove import undo_join
-from cli.swarm.nodes.state import FIREWALL, RESTORE, SSH, address_of, is_healthy, is_manager, labels_of, name_of
+from cli.swarm.nodes.state import FIREWALL, RESTORE, address_of, is_healthy, is_manager, labels_of, name_of
 
 CLOCK_S: Final = 30
 CONNECT_S: Final = 3.0

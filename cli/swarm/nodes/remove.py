@@ -9,6 +9,7 @@ from collections.abc import Collection, Iterator
 
 from api.client.client import Client
 from api.errors import Conflict, Unavailable
+from api.types.labels import SSH
 from api.types.swarm_views import NodeView
 from api.types.system import SystemInfo
 from cli import output
@@ -16,7 +17,7 @@ from cli.swarm.common.connection import connect
 from cli.swarm.common.retry import retried
 from cli.swarm.nodes import swarm
 from cli.swarm.nodes.host import SOCKET, Host
-from cli.swarm.nodes.state import SSH, State, address_of, is_healthy, is_manager, labels_of, name_of, ssh_of
+from cli.swarm.nodes.state import State, address_of, is_healthy, is_manager, labels_of, name_of, ssh_of
 
 
 def remove(given: argparse.Namespace) -> str:

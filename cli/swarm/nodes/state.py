@@ -8,12 +8,12 @@ from typing import Any, Final
 import msgspec
 
 from api.errors import Conflict, InvalidArgument, NotFound
+from api.types.labels import SSH
 from api.types.nodelabels import RESTORE_AVAILABILITY_LABEL
 from api.types.servicestatus import ServiceReport
 from api.types.swarm_views import ManagerStatusView, NodeView, TaskView
 from cli.parser import suggestion
 
-SSH: Final = "shoal.ssh"
 FIREWALL: Final = "shoal.ssh.firewall"
 SHORT_ID: Final = 12
 RESTORE: Final = RESTORE_AVAILABILITY_LABEL

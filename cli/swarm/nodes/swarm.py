@@ -10,6 +10,7 @@ from typing import Final
 
 from api.client.client import Client
 from api.errors import Cancelled, Conflict, InvalidArgument, NotFound, OutOfSequence, Unavailable
+from api.types.labels import SSH
 from api.types.servicestatus import ServiceReport
 from api.types.swarm_views import NodeView, ServiceView, SwarmView, TaskView
 from api.wire import pools
@@ -17,7 +18,7 @@ from cli import output
 from cli.swarm.common.retry import retried
 from cli.swarm.nodes import firewall
 from cli.swarm.nodes.host import Host
-from cli.swarm.nodes.state import FIREWALL, SSH, State, address_of, labels_of, name_of
+from cli.swarm.nodes.state import FIREWALL, State, address_of, labels_of, name_of
 
 POLL_S: Final = 0.5
 NOTICE_S: Final = 10.0

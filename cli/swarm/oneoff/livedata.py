@@ -17,12 +17,12 @@ from typing import Final, NamedTuple
 from api.client.client import Client
 from api.errors import ShoalError
 from api.types.base import Api
+from api.types.labels import BACKUP, SCHEDULE, VOLUMES
 from api.types.lease import is_exclusive
 from api.types.mountsharing import repository_of
 from api.types.swarm import ServiceSpec
 from api.wire import httplabels
 from cli.swarm.common.services import tasks_of
-from cli.swarm.deploy.model import SCHEDULE, VOLUMES
 from cli.swarm.deploy.sources import written
 from cli.swarm.deploy.swarm import Deployed, replicas_of
 
@@ -99,7 +99,7 @@ def _has_labels_of_database(spec: ServiceSpec) -> bool:
     """Whether Shoal looks after its data, and it is no web application."""
     if is_exclusive(spec.labels):
         return True
-    is_protected = spec.labels.get(VOLUMES) == "move" or "shoal.backup" in spec.labels
+    is_protected = spec.labels.get(VOLUMES) == "move" or BACKUP in spec.labels
     return is_protected and httplabels.HOST not in spec.labels and replicas_of(spec, None) == 1
 
 

@@ -8,8 +8,8 @@ from collections import Counter
 from collections.abc import Sequence
 
 from api.types.base import Api
+from api.types.labels import STACK_LABEL
 from api.types.servicestatus import ServiceReport
-from api.types.stacks import STACK_LABEL
 from api.types.swarm_views import NodeView, ServiceView, SpecView, TaskView
 from base.clock import parse_time
 from cli import output

@@ -9,8 +9,8 @@ from typing import Final, NamedTuple
 
 from api.client.client import Client, segment
 from api.errors import Conflict, Forbidden, InvalidArgument, NotFound, NotSupported
+from api.types.labels import STACK_LABEL
 from api.types.network import Network
-from api.types.stacks import STACK_LABEL
 from api.types.swarm_views import SpecView
 from api.types.volumeviews import RemovalBody, SwarmVolume, SwarmVolumes
 from base.text import human_size

@@ -11,6 +11,7 @@ from typing import Any, Final, NamedTuple
 
 from api.client.client import Client
 from api.errors import InvalidArgument, OutOfSequence
+from api.types.labels import SCHEDULE
 from api.types.servicestatus import ServiceReport
 from api.types.swarm import MONITOR_NS
 from api.types.swarm_views import ServiceUpdated, ServiceView
@@ -23,7 +24,7 @@ from cli.swarm.common.connection import connect, service_path
 from cli.swarm.common.polling import Poll
 from cli.swarm.common.retry import retried
 from cli.swarm.common.services import service_named, services_named, tasks_of
-from cli.swarm.deploy.model import ONE_OFF, SCHEDULE
+from cli.swarm.deploy.model import ONE_OFF
 from cli.swarm.deploy.progress import Phase, Progress, judge, same_template
 from cli.swarm.deploy.rollout import UNSCHEDULABLE_S
 

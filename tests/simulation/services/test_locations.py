@@ -9,7 +9,7 @@ import pytest
 from msgspec.structs import replace
 
 from api.errors import Conflict, InvalidArgument, NotSupported
-from api.types.mountsharing import ANONYMOUS_LABEL
+from api.types.labels import ANONYMOUS_LABEL
 from api.types.objects import Node
 from api.types.secret import DependencySpec
 from api.types.stacks import StackRevision

@@ -9,7 +9,7 @@ from types import SimpleNamespace
 import pytest
 
 from api.errors import InvalidArgument, Unavailable
-from api.types.stacks import STACK_LABEL
+from api.types.labels import STACK_LABEL
 from cli.swarm import status
 from cli.swarm.common import project
 

@@ -13,9 +13,9 @@ from msgspec.structs import replace
 
 from api.errors import InvalidArgument
 from api.types.alerts import FIRING, Destination, Mailbox, ReceiverBody, Silence
+from api.types.labels import STACK_LABEL
 from api.types.objects import UpdateStatus
 from api.types.overview import Problem, flattened
-from api.types.stacks import STACK_LABEL
 from base.clock import NS, rfc3339nano
 from manager.alerts import decide, formats, validate
 from manager.problems.starttimes import StartTimes

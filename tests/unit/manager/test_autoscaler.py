@@ -10,6 +10,7 @@ import pytest
 from msgspec.structs import replace
 
 from api.errors import InvalidArgument
+from api.types.labels import SCALE
 from api.types.objects import Service, Task, UpdateStatus
 from api.types.swarm import ReplicatedService, ResourceRequirements, Resources, ServiceMode, ServiceSpec
 from api.types.usage import TaskUsage
@@ -30,7 +31,7 @@ WISH = "2-10 cpu=60%"
 
 def scaled(count: int | None, label: str = WISH, **more: object) -> Service:
     service = make.service(count, **more)  # type: ignore[arg-type]
-    return replace(service, spec=replace(service.spec, labels={autoscaling.SCALE: label}))
+    return replace(service, spec=replace(service.spec, labels={SCALE: label}))
 
 
 @pytest.mark.parametrize(
@@ -81,7 +82,7 @@ def seen(service: Service, *busy: float, started: float = 9_000, wish: str = WIS
     """A look at tasks that keep so much of a CPU busy."""
     tasks = [make.task(service, slot, updated=started) for slot in range(1, len(busy) + 1)]
     usages = {task.id: TaskUsage(nano_cpus=int(NS * use)) for task, use in zip(tasks, busy, strict=True)}
-    found = scale({autoscaling.SCALE: wish})
+    found = scale({SCALE: wish})
     assert found is not None
     return look(service, found, tasks, usages, 10_000 * NS, 0)
 
@@ -110,7 +111,7 @@ class World(NamedTuple):
 
 def run(load: list[float], *, first: int, lost_at: frozenset[int] = frozenset()) -> World:
     """`load`: CPUs' worth of work at each look. `lost_at`: looks at which another leader begins."""
-    wish = scale({autoscaling.SCALE: WISH})
+    wish = scale({SCALE: WISH})
     assert wish is not None
     now, looks, counts = first, list[Sample](), list[tuple[float, int]]()
     for turn, work in enumerate(load):
@@ -156,7 +157,7 @@ def test_it_settles_under_any_steady_load_whoever_leads(seed: int) -> None:
 
 
 def test_a_number_out_of_range_is_brought_back_at_once() -> None:
-    wish = scale({autoscaling.SCALE: WISH})
+    wish = scale({SCALE: WISH})
     assert wish is not None
     assert next_step(wish, 1, []) == (2, "2 to 10 tasks are allowed")
     assert next_step(wish, 12, []) == (10, "2 to 10 tasks are allowed")
@@ -190,7 +191,7 @@ async def test_autoscaler_adds_replicas_after_leader_change(tmp_path: Path, monk
     async with Swarm(tmp_path) as swarm:
         second = await swarm.add_manager("m2")
         await swarm.add_manager("m3")
-        spec = replace(service_spec("web", 1), labels={autoscaling.SCALE: "1-4 cpu=50%"})
+        spec = replace(service_spec("web", 1), labels={SCALE: "1-4 cpu=50%"})
         for host in swarm.hosts.values():
             host.engine.busy = 0.8
         await swarm.first.control().create_service(spec)

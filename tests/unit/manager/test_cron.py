@@ -11,11 +11,12 @@ import msgspec
 import pytest
 
 from api.errors import InvalidArgument
+from api.types.labels import SCHEDULE
 from api.types.objects import Service
 from api.types.swarm import ReplicatedJob, ReplicatedService, RestartPolicy, ServiceMode, ServiceSpec
 from base.clock import NS
 from manager.controlapi.validate import service_spec as validated
-from manager.cron.schedule import MISSED, OVERLAP, SCHEDULE, ZONE, CronSchedule, cron_schedule, error_of
+from manager.cron.schedule import MISSED, OVERLAP, ZONE, CronSchedule, cron_schedule, error_of
 from manager.store.store import Store
 from tests.unit.manager import make
 from tests.unit.manager.swarm import Swarm, service_spec

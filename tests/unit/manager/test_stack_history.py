@@ -11,8 +11,9 @@ from msgspec.structs import replace
 
 from api.errors import Conflict, InvalidArgument, NotSupported
 from api.types.imagetransfer import NeededImagesRequest
+from api.types.labels import STACK_LABEL
 from api.types.objects import Node
-from api.types.stacks import LOCK_S, STACK_LABEL, LockBody, Result, ResultBody, RevisionBody, StackLock, StackRevision
+from api.types.stacks import LOCK_S, LockBody, Result, ResultBody, RevisionBody, StackLock, StackRevision
 from api.types.swarm import PinnedImage, ServiceSpec
 from base.clock import NS
 from manager.controlapi.featurelevel import check_joiner

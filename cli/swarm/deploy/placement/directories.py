@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from api.types.labels import VOLUMES
 from cli.swarm.deploy import relocation
 from cli.swarm.deploy.locations import Tie, present_node, stored_location
-from cli.swarm.deploy.model import VOLUMES, StackService
+from cli.swarm.deploy.model import StackService
 from cli.swarm.deploy.placement.specs import keeps_node, stays, written_project_paths, written_sources
 from cli.swarm.deploy.placement.state import REACH, State
 from cli.swarm.deploy.sources import bound_paths, project_paths

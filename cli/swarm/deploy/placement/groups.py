@@ -5,9 +5,10 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping, Sequence
 from typing import Final
 
+from api.types.labels import VOLUMES
 from api.types.volumeviews import SwarmVolume
 from cli.swarm.deploy.locations import constraints_of, stored_location
-from cli.swarm.deploy.model import VOLUMES, StackService
+from cli.swarm.deploy.model import StackService
 from cli.swarm.deploy.placement.directories import (
     check_lost_directories,
     check_other_project,

@@ -6,9 +6,10 @@ from collections.abc import Collection, Mapping
 
 from msgspec.structs import replace
 
+from api.types.labels import VOLUMES
 from api.types.volumelocations import SHARE_LABEL, Location
 from cli.swarm.deploy.locations import Tie, refer, stored_location
-from cli.swarm.deploy.model import VOLUMES, Stack
+from cli.swarm.deploy.model import Stack
 from cli.swarm.deploy.placement.directories import locate_directory, place_reader
 from cli.swarm.deploy.placement.groups import find_groups, place_group
 from cli.swarm.deploy.placement.nodechanges import check_constraints, keep_constraints

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+from api.types.labels import BACKUP, VOLUMES
 from api.types.swarm import ServiceSpec
-from cli.swarm.deploy.model import VOLUMES, StackService
+from cli.swarm.deploy.model import StackService
 from cli.swarm.deploy.sources import mounts_of, project_paths, written
 
 
@@ -28,7 +29,7 @@ def keeps_node(spec: ServiceSpec) -> bool:
 
 
 def is_protected(spec: ServiceSpec) -> bool:
-    return spec.labels.get(VOLUMES) == "move" or "shoal.backup" in spec.labels
+    return spec.labels.get(VOLUMES) == "move" or BACKUP in spec.labels
 
 
 def written_sources(spec: ServiceSpec) -> set[str]:

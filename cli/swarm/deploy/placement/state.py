@@ -5,10 +5,11 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import Final
 
+from api.types.labels import SCHEDULE
 from api.types.mountsharing import volumes_of_all_replicas
 from api.wire import constraints
 from cli.swarm.deploy.locations import Tie, constraints_of, present_node, stored_location
-from cli.swarm.deploy.model import SCHEDULE, Stack, StackService
+from cli.swarm.deploy.model import Stack, StackService
 from cli.swarm.deploy.placement.specs import keeps_node, moves
 from cli.swarm.deploy.sources import Cluster, bound_paths, is_path, mounts_of, project_paths, volume_names, written
 from cli.swarm.deploy.swarm import Deployed, replicas_of

@@ -7,12 +7,13 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
+from api.types.labels import ANONYMOUS_LABEL
 from api.types.objects import Node, NodeDescription
 from api.types.swarm import NodeSpec
 from api.types.volumelocations import LOCATION_LABEL, SHARE_LABEL, Location
 from api.types.volumeviews import SwarmVolume
 from cli.swarm.deploy import datachecks
-from cli.swarm.deploy.model import ANONYMOUS, Stack, Workstation
+from cli.swarm.deploy.model import Stack, Workstation
 from cli.swarm.deploy.placement.placer import Placer
 from cli.swarm.deploy.sources import Cluster
 from cli.swarm.deploy.stack import translate
@@ -296,7 +297,7 @@ def test_a_renamed_volume_is_refused() -> None:
 def anonymous(name: str, **keys: Any) -> dict[str, Any]:
     """As `anonymous.keep` leaves it."""
     service = mounting(name, **keys)
-    service["volumes"][0] |= {"target": "/data", "volume": {"labels": {ANONYMOUS: "/data"}}}
+    service["volumes"][0] |= {"target": "/data", "volume": {"labels": {ANONYMOUS_LABEL: "/data"}}}
     return service
 
 

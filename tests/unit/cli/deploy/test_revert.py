@@ -8,11 +8,12 @@ import msgspec
 import pytest
 
 from api.errors import NotFound
+from api.types.labels import ANONYMOUS_LABEL
 from api.types.stacks import Result, RevisionView, StackHistory
 from api.types.swarm import ServiceSpec
 from api.types.volumelocations import LOCATION_LABEL
 from cli.swarm.deploy import passwords
-from cli.swarm.deploy.model import ANONYMOUS, IMAGE_ID
+from cli.swarm.deploy.model import IMAGE_ID
 from cli.swarm.deploy.revert import Present, Revert, scaled_since, target_of, updated_by_hand, with_present_protection
 
 JOB = {"Mode": {"ReplicatedJob": {}}}
@@ -79,7 +80,12 @@ def test_no_migration_runs_again_and_nothing_waits_for_a_failed_one() -> None:
 
 
 def test_a_service_keeps_its_node_and_its_volumes() -> None:
-    kept = {"Type": "volume", "Source": "s_db_var", "Target": "/var", "VolumeOptions": {"Labels": {ANONYMOUS: "/var"}}}
+    kept = {
+        "Type": "volume",
+        "Source": "s_db_var",
+        "Target": "/var",
+        "VolumeOptions": {"Labels": {ANONYMOUS_LABEL: "/var"}},
+    }
     old, new = ({"Placement": {"Constraints": ["node.role==worker", f"node.id=={node}"]}} for node in "ab")
     now = spec("db", "new", new, [DATA, kept], Labels={"shoal.volumes": "stay"})
     (service,) = revert([spec("db", "old", old, [DATA, {"Type": "volume", "Target": "/var"}])], [now]).stack.services

@@ -1,0 +1,34 @@
+"""The names of labels that more than one package reads. A label that only one module parses has its name there.
+
+`tests/unit/api/test_label_names.py` checks that no name is spelled out twice.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+STACK_LABEL: Final = "com.docker.stack.namespace"
+"""On each object of a stack: the stack's name."""
+ANONYMOUS_LABEL: Final = "com.docker.stack.anonymous"
+"""On a volume that a Compose file does not name: its path in the container."""
+
+AFTER: Final = "shoal.after"
+"""On a service: names of services, with commas. Its tasks start once all tasks of these run, and are healthy if they
+have a health check. In a stack, the short names of the compose file will do."""
+BACKUP: Final = "shoal.backup"
+"""On a service: the schedule of its volumes' backups."""
+BACKUP_SECRET: Final = "shoal.backup.secret"
+"""On a service: the secret with the credentials of its repository."""
+CANARY: Final = "shoal.canary"
+"""On a service: the number of tasks that get a new task template before its promotion."""
+SCALE: Final = "shoal.scale"
+"""On a service: the minimum and maximum replica count, and the target usage: `2-10 cpu=60% memory=80%`."""
+SCHEDULE: Final = "shoal.schedule"
+"""On a service: times as in a crontab: `0 3 * * *`, `@daily` or `@every 1h`."""
+VOLUMES: Final = "shoal.volumes"
+"""On a service: where a task starts again whose earlier task had local volumes on a node. `stay`: on this node alone,
+and the task waits while it is away; `prefer`: elsewhere, with new volumes, while the node takes no tasks;
+`move`: as `stay`, but a drain or a constraint moves the volumes (`manager.volumes`)."""
+
+SSH: Final = "shoal.ssh"
+"""On a node: how `shoal node` logs in to its host. The command's other labels begin with this name."""
