@@ -148,7 +148,11 @@ def uncovered(labels: Mapping[str, str], mounts: Mapping[str, str]) -> list[str]
     found = []
     for path, kind in sorted(mounts.items()):
         backed_up = BACKUP not in labels or (kind == "bind" and posixpath.normpath(path) in included_binds(labels))
-        omitting = ["moves"] * (moves(labels) and kind != "external") + ["backups"] * (not backed_up)
+        omitting = []
+        if moves(labels) and kind != "external":  # each node reaches such a volume itself
+            omitting.append("moves")
+        if not backed_up:
+            omitting.append("backups")
         if omitting:
             found.append(f"{' and '.join(omitting)} leave out the {nouns.get(kind, 'mount')} at {path}")
     return found

@@ -27,8 +27,8 @@ def path_problems(view: View, usages: Mapping[str, NodeUsage], now: int = 0) -> 
     port = (cluster.wire.port if cluster is not None else 0) or pools.PORT
     if (config := wireguard.config_of(view)) is not None and config.phase >= Phase.USED:
         port = config.port
-    for node in ready.values() if config is not None else ():
-        if error := wireguard.report_of(node).error:
+    for node in ready.values():
+        if config is not None and (error := wireguard.report_of(node).error):
             what = f"WireGuard does not work on node {node.shown_name}"
             yield node_problem("overlay", node, what, error, "see shoal wireguard", part="wireguard")
     for node, others in _broken({key: node for key, node in ready.items() if node.away_until <= now}, usages):

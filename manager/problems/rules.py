@@ -140,7 +140,7 @@ def _split(view: View, split: Split) -> Iterator[Problem]:
             hint="to keep the old swarm: docker swarm leave --force here, and join it again. To keep this one: stop "
             "the old managers, then run docker swarm init --force-new-cluster here again",
         )
-    for node in view.all(Node) if split.seceded else ():
+    for node in view.all(Node):
         if node.manager_status is not None and node.manager_status.raft_id in split.seceded:
             yield node_problem(
                 "split",

@@ -155,9 +155,11 @@ def _data_left(state: State, node: NodeView) -> list[str]:
 def _plan(state: State, node: NodeView, guarded: list[NodeView]) -> Iterator[str]:
     name = name_of(node)
     if node.status.state == "ready":
-        moved = state.data_on(node, "move")
-        yield f"drain {name}" + f", and move the volumes of {', '.join(moved)}" * bool(moved)
-        yield from (f"  {each}" for each in state.drain_warnings(node))
+        if moved := state.data_on(node, "move"):
+            yield f"drain {name}, and move the volumes of {', '.join(moved)}"
+        else:
+            yield f"drain {name}"
+        yield from (f"  {warning}" for warning in state.drain_warnings(node))
     if left := _data_left(state, node):
         yield f"leave the data of {', '.join(left)} behind"
     if is_manager(node):

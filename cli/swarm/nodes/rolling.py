@@ -35,11 +35,21 @@ def upgrade(given: argparse.Namespace) -> str:
 def reboot(given: argparse.Namespace) -> str:
     def plan(state: State, node: NodeView) -> str:
         drain = state.needs_drain(node)
-        stopped = [each.name for each in state.only_on(node) if not drain or each.volumes or each.mode != "replicated"]
-        parts = [f"{'drain and ' * drain}reboot {name_of(node)}{' if it needs that' * given.if_required}"]
-        parts += [f"{', '.join(stopped)} will be down meanwhile"] * bool(stopped)
-        parts += state.drain_warnings(node) if drain else ()
-        parts += ["the swarm cannot be changed meanwhile"] * state.loses_quorum(node)
+        action = "drain and reboot" if drain else "reboot"
+        condition = " if it needs that" if given.if_required else ""
+        parts = [f"{action} {name_of(node)}{condition}"]
+        # A drain starts replicated tasks elsewhere, unless they have volumes here.
+        stopped = [
+            service.name
+            for service in state.only_on(node)
+            if not drain or service.volumes or service.mode != "replicated"
+        ]
+        if stopped:
+            parts.append(f"{', '.join(stopped)} will be down meanwhile")
+        if drain:
+            parts += state.drain_warnings(node)
+        if state.loses_quorum(node):
+            parts.append("the swarm cannot be changed meanwhile")
         if untied := state.untied_data_on(node):
             parts.append(f"{', '.join(untied)} may start on another node with empty volumes (see shoal.volumes)")
         return "; ".join(parts)
@@ -73,10 +83,10 @@ def _roll(
                 with Host(ssh_of(node)) as host:
                     count += act(_Turn(client, state, node, host, given))
             except ShoalError as error:
-                rest = ", ".join(name_of(state.node(each)) for each in left)
-                raise Conflict(
-                    f"stopped at {name_of(node)}: {error.message}" + f"\nnot {done}: {rest}" * bool(rest)
-                ) from None
+                message = f"stopped at {name_of(node)}: {error.message}"
+                if left:
+                    message += f"\nnot {done}: {', '.join(name_of(state.node(other)) for other in left)}"
+                raise Conflict(message) from None
         return f"{done} {count} of {len(nodes)} nodes"
 
 
