@@ -1,4 +1,4 @@
-"""A manager, composed: the store on its log, the RPC server on the swarm port, and the loops of the leader.
+"""The life of a manager, and what the rest of the daemon may ask it. `parts.py` has what it consists of.
 
 Life: `Manager(...)`, then `run(ready)` until cancelled; `control` is the API for the HTTP server. All promises to
 callers are in Raft: a manager killed at any point comes back with everything it had agreed to.
@@ -18,21 +18,10 @@ from typing import Any
 
 import grpc
 import msgspec
-from cryptography import x509
 
 from api import errors
 from api.rpc.methods import Method
-from api.rpc.server import Handler, Peer, new_server, service, subject_of
-from api.rpc.swarm_methods import (
-    ALERTS_DELIVER,
-    CONTROL_CALL,
-    DISPATCHER_ATTACH,
-    DISPATCHER_DETACH,
-    MANAGERS,
-    NODES,
-    RAFT_JOIN,
-    RAFT_LEAVE,
-)
+from api.rpc.server import Handler
 from api.types.objects import Cluster, Node
 from api.types.overview import Problem
 from api.types.usage import NodeUsage
@@ -41,63 +30,33 @@ from base.supervise import OnFailure, supervised
 from ca.authorities import Authorities
 from ca.autolock import KeySealer
 from ca.identity import Identity
-from ca.server import CaServer
 from ca.tls import ServerTls, channel
-from ca.tokens import new_token
 from manager import operations as ops
-from manager.access import mutations as access_mutations
 from manager.access.api import AccessApi
-from manager.alerts import mutations as alert_mutations
-from manager.alerts import relay
 from manager.alerts.api import AlertsApi
-from manager.alerts.loop import QUORUM_ALERTS, LeaderMailboxes, Notifier, QuorumMailboxes, heartbeats
-from manager.allocator.loop import Allocator
-from manager.attachments import Attachments
-from manager.autoscaler.loop import Scaler
-from manager.cluster import clockwatch, joining
+from manager.alerts.loop import Notifier, QuorumMailboxes
+from manager.cluster import joining
 from manager.cluster.bootstrap import Bootstrap, own_identity
-from manager.cluster.castore import CaStore
 from manager.cluster.logfiles import LOG_FILE
-from manager.cluster.membership import Membership, new_raft_id
+from manager.cluster.membership import new_raft_id
 from manager.cluster.raftconfig import DEFAULT, raft_settings
 from manager.cluster.raftkeys import RaftKeys, raft_keys
 from manager.cluster.roles import role_now
-from manager.cluster.rootrotation import RootKeeper
-from manager.configrollout import ConfigRollout
 from manager.controlapi.control import Control
-from manager.controlapi.featurelevel import check_http_proxy_level
-from manager.controlapi.mutations import Mutations
-from manager.controlapi.secrets import DependencyMutations
 from manager.convergence import Convergence
-from manager.cron.loop import CronLoop
 from manager.dispatcher.dispatcher import Dispatcher
-from manager.dryrun import DryRun
-from manager.forward import LeaderLink
-from manager.httpproxy.loop import CertificateLoop
-from manager.httpproxy.settings import HttpSettings
-from manager.images.directory import ImageDirectory
-from manager.leadership import Leadership, Loops, with_leader_problems
-from manager.logs import ServiceLogs
-from manager.orchestrator.loop import Orchestrator
-from manager.orchestrator.reaper import Reaper
-from manager.orchestrator.rebalancer import Preview, Rebalancer, preview
-from manager.overview.watch import OverviewWatch
-from manager.problems.contacts import ask_managers
+from manager.leadership import Leadership, Loops
+from manager.orchestrator.rebalancer import Preview, preview
+from manager.parts import Parts
 from manager.problems.nodehealth import NodeHealth
-from manager.problems.problemlist import PROBLEM_TIMES, ProblemList
-from manager.problems.rules import Split
-from manager.scheduler.loop import Scheduler
-from manager.site import mutations as site_mutations
+from manager.problems.problemlist import ProblemList
+from manager.server import Server, speaks_for
 from manager.site import rehearsal
-from manager.stacks import mutations as stack_mutations
 from manager.stacks.api import StackApi
 from manager.store.store import Batch, Store
 from manager.store.transitions import Component
 from manager.store.view import View
-from manager.tunnels import Tunnels
-from manager.volumes.loop import VolumeController
-from manager.wireguard.loop import WireGuardLoop
-from raft.errors import LogRolledBack, NotLeader
+from raft.errors import LogRolledBack
 from raft.node import RaftConfig, RaftNode
 from raft.storage.highwater import mark_as_rolled_back
 from raft.storage.sqlite import SqliteStorage
@@ -105,7 +64,6 @@ from raft.transport.grpc import GrpcTransport
 
 log = logging.getLogger(__name__)
 
-STOP_GRACE_S = 0.5
 REMOVED_POLL_S = 0.5
 VOTE_S, VOTE_POLL_S = 5.0, 0.05
 """After catching up, a member gets its vote at the leader's next look, a second later at most."""
@@ -149,12 +107,12 @@ class Manager:
         self._sealer = sealer
         self._local_usage = local_usage
         self._tls = ServerTls(identity, Authorities.root_only(identity.cluster_id, identity.root_pem), clock)
-        self._transport = GrpcTransport(
-            channel_factory=self._channel, own_addr=config.advertise_addr, allow=self._speaks_for
-        )
         self.store = Store(clock)
+        self._transport = GrpcTransport(
+            channel_factory=self._channel, own_addr=config.advertise_addr, allow=partial(speaks_for, self.store)
+        )
         self._keys: RaftKeys | None = None
-        self._parts: _Parts | None = None
+        self._parts: Parts | None = None
 
     @property
     def control(self) -> Control:
@@ -208,13 +166,12 @@ class Manager:
 
     async def current_view(self) -> View:
         """The store with everything that was acknowledged before the call. Raises Unavailable."""
-        await self._running().link.read_barrier()
-        return self.store.view()
+        return await self._running().current_view()
 
     def problems(self) -> list[Problem]:
         """On the leader: all that is wrong now. Raises Unavailable until `run` has come so far."""
         parts = self._running()
-        return parts.problem_list.problems(self._usages(parts.dispatcher))
+        return parts.problem_list.problems(parts.usages())
 
     def counts(self) -> tuple[int, int]:
         """(nodes, managers) as known here, for `docker info`; no barrier."""
@@ -247,13 +204,8 @@ class Manager:
         return status.forced and bool(status.leader_id) and all(each.addr != addr for each in status.members.values())
 
     def rival_addr(self) -> str:
-        """The address of a manager that `--force-new-cluster` removed here and that was seen to lead the old swarm
-        since; "" if there is none."""
-        rival = self._parts.raft.status().rival if self._parts is not None else 0
-        return (self._transport.address(rival) or "an unknown address") if rival else ""
-
-    def _split(self) -> Split:
-        return Split(self.rival_addr(), self.raft.status().seceded)
+        """As `Parts.rival_addr`; "" while the manager starts or stops."""
+        return self._parts.rival_addr() if self._parts is not None else ""
 
     async def settled(self) -> None:
         """Wait (not for long) until this node's own record has come to rest, and Raft counts on its vote."""
@@ -305,28 +257,22 @@ class Manager:
         """
         storage = await asyncio.to_thread(self._open_log)
         new = storage.raft_id() is None
-        server = new_server()
-        handler = _LateHandler()
-        server.add_generic_rpc_handlers((handler,))
+        server = Server(self.store, self._tls)
         try:
-            await self._listen(server)
+            await server.listen(self._config.listen_addr)
             raft_id = storage.raft_id() or (
                 new_raft_id()
                 if self._founding is not None
                 else await joining.ask_to_join(self._config.advertise_addr, self._join_addrs, self._channel)
             )
             parts = self._parts = self._compose(raft_id, storage)
-            handlers = self._handlers(parts)
-            ours = {method: entry for method, entry in handlers.items() if entry[0] == MANAGERS}
-            handler.open(service(ours, verify=self._verify_manager))
-            rest = {method: entry for method, entry in handlers.items() if method not in ours}
-            handler.open(service(rest, verify=self._tls.verify))
+            server.open(self._handlers(parts))
             await self._serve(parts, ready, new)
         except LogRolledBack:
             mark_as_rolled_back(storage.path)
             raise
         finally:
-            await server.stop(STOP_GRACE_S)
+            await server.stop()
             if self._parts is not None:
                 await self._parts.link.close()
             else:
@@ -352,19 +298,9 @@ class Manager:
         """Take this manager out of Raft, so the others don't wait for it. Raises Conflict, Unavailable."""
         await self._running().link.execute(ops.LeaveMember(node_id=self._identity.node_id))
 
-    async def _listen(self, server: grpc.aio.Server) -> None:
-        addr = self._config.listen_addr
-        try:
-            bound = server.add_secure_port(addr, self._tls.credentials)
-        except RuntimeError:
-            bound = 0
-        if not bound:
-            raise errors.Unavailable(f"failed to listen on {addr}: is the port in use?")
-        await server.start()
-
     # --- composition --------------------------------------------------------------------------------------------
 
-    def _compose(self, raft_id: int, storage: SqliteStorage) -> _Parts:
+    def _compose(self, raft_id: int, storage: SqliteStorage) -> Parts:
         raft = RaftNode(
             raft_id=raft_id,
             storage=storage,
@@ -375,118 +311,24 @@ class Manager:
             found_at=self._config.advertise_addr if self._founding is not None else "",
         )
         self.store.bind(raft)
-        membership = Membership(self.store, raft, self._transport.responds_elsewhere)
-        writes = Mutations(self.store, membership, new_token, self._identity.node_id)
-        link = LeaderLink(raft, self._channel, partial(joining.learn_address, self.store, self._transport))
-        settling = Convergence(self.store).handlers(writes.handlers())
-        keepers = {**RootKeeper(self.store).handlers(), **DependencyMutations(self.store).handlers()}
-        dispatcher = Dispatcher(
-            self.store, lambda: _not_leader(raft), self.rival_addr, raft.previous_leader, raft.read_barrier
-        )
-        volumes = VolumeController(self.store, dispatcher.notify)
-        dispatcher.volume_orders = volumes.orders
-        node_health = NodeHealth(self.store, link.execute)
-        problem_list = ProblemList(
+        return Parts(
             self.store,
-            lambda: raft.status().leader_id,
-            node_health,
-            self._split,
-            self._config.state_dir / PROBLEM_TIMES,
-            partial(ask_managers, self.store, self._identity.node_id, self._channel),
-            self._local_usage,
-        )
-        ours: ops.Handlers = {
-            ops.GetProblemTimes: problem_list.get_times,
-            **volumes.handlers(),
-            ops.RequestTunnel: dispatcher.tunnel_requests.request_tunnel,
-            ops.GetUsage: partial(self._get_usage, dispatcher),
-            **HttpSettings(self.store).handlers(),
-            **WireGuardLoop(self.store).handlers(),
-            **stack_mutations.handlers(self.store),
-            **access_mutations.handlers(self.store),
-            **alert_mutations.handlers(self.store),
-            **site_mutations.handlers(self.store),
-        }
-        link.bind({**settling, **membership.handlers(), **keepers, **ours})
-        logs = ServiceLogs(self.store, raft, self._channel, dispatcher.logs.subscribe)
-        overview_watch = OverviewWatch(self.store, problem_list, node_health)
-        tunnels = Tunnels(self._config.advertise_addr, link.execute, self.store.view)
-        control = Control(self.store, link, self._identity.node_id, logs, overview_watch, tunnels, DryRun)
-        registry = CaStore(self.store, link)
-        attachments = Attachments(self.store, self._identity.node_id, dispatcher.node_progress)
-        return _Parts(
             raft,
-            link,
-            membership,
-            dispatcher,
-            control,
-            CaServer(registry, self._clock),
-            attachments,
-            node_health,
-            overview_watch,
-            problem_list,
-            QuorumMailboxes(self.store, self._config.state_dir / QUORUM_ALERTS),
-            tunnels,
-            volumes,
+            self._transport,
+            node_id=self._identity.node_id,
+            advertise_addr=self._config.advertise_addr,
+            state_dir=self._config.state_dir,
+            channel=self._channel,
+            local_usage=self._local_usage,
         )
 
-    def _usages(self, dispatcher: Dispatcher) -> ops.Usages:
-        return with_leader_problems(dispatcher.usages(), self._identity.node_id)
+    def _handlers(self, parts: Parts) -> dict[Method[Any, Any], tuple[frozenset[str], Handler]]:
+        """The benchmark of commits adds a method here."""
+        return parts.rpc_handlers()
 
-    async def _get_usage(self, dispatcher: Dispatcher, operation: ops.GetUsage) -> ops.Usages:
-        return self._usages(dispatcher)
-
-    def _handlers(self, parts: _Parts) -> dict[Method[Any, Any], tuple[frozenset[str], Handler]]:
-        return {
-            **self._transport.handlers(),
-            **parts.dispatcher.handlers(),
-            **parts.ca.handlers(),
-            **parts.tunnels.handlers(),
-            **ImageDirectory(self.store).handlers(),
-            **parts.volumes.rpc_handlers(),
-            RAFT_JOIN: (MANAGERS, partial(joining.serve_join, parts.link)),
-            RAFT_LEAVE: (MANAGERS, partial(joining.serve_leave, parts.link)),
-            CONTROL_CALL: (MANAGERS, parts.link.serve),
-            ALERTS_DELIVER: (MANAGERS, partial(relay.serve, self.current_view)),
-            DISPATCHER_ATTACH: (NODES, parts.attachments.attach),
-            DISPATCHER_DETACH: (NODES, parts.attachments.detach),
-        }
-
-    def _loops(self, parts: _Parts) -> Loops:
-        """Each start of a loop makes a new object, so that no state outlives a term or a failure."""
-        return {
-            "allocator": lambda: Allocator(self.store, parts.dispatcher.node_progress).run(),
-            "scheduler": lambda: Scheduler(self.store).run(),
-            "orchestrator": lambda: Orchestrator(self.store).run(),
-            "rebalancer": lambda: Rebalancer(self.store).run(),
-            "clock": lambda: clockwatch.run(self.store),
-            "cron": lambda: CronLoop(self.store).run(),
-            "autoscaler": lambda: Scaler(self.store, parts.dispatcher).run(),
-            "config-rollout": lambda: ConfigRollout(self.store).run(),
-            "volumes": parts.volumes.run,
-            "reaper": lambda: Reaper(self.store).run(),
-            "dispatcher": parts.dispatcher.run,
-            "membership": parts.membership.run,
-            "certificates": lambda: CertificateLoop(
-                self.store,
-                lambda view: check_http_proxy_level(view, self._identity.node_id),
-                parts.dispatcher.nodes_have,
-            ).run(),
-            "alerts": lambda: Notifier(
-                self.store,
-                self._identity.node_id,
-                parts.problem_list,
-                LeaderMailboxes(self.store),
-                relay.Relay(self.store, self._identity.node_id, self._channel),
-            ).run(),
-            "alert-heartbeats": lambda: heartbeats(self.store, parts.link.read_barrier),
-            "wireguard": lambda: WireGuardLoop(self.store).run(),
-            "root": lambda: RootKeeper(self.store).run(),
-        }
-
-    async def _serve(self, parts: _Parts, ready: asyncio.Event, new: bool) -> None:
+    async def _serve(self, parts: Parts, ready: asyncio.Event, new: bool) -> None:
         """Only a failure of Raft ends the manager. Everything else is restarted alone."""
-        leader_loops = rehearsal.guarded(self.store, self._loops(parts))
+        leader_loops = rehearsal.guarded(self.store, parts.leader_loops())
         leadership = Leadership(parts.raft, lambda: self._prepare(parts.raft), leader_loops)
         loops: Loops = {
             "leadership": leadership.run,
@@ -559,67 +401,15 @@ class Manager:
                     known = cluster
                 await watch.next()
 
-    def _verify_manager(self, certificate: x509.Certificate, chain_pem: bytes) -> None:
-        """Calls reserved for managers are closed to a demoted manager, although its old certificate is still valid.
-
-        Only after the node has a newer certificate: a lagging manager may not have heard of a promotion yet, and must
-        still listen to the promoted node, which may be its leader.
-        """
-        self._tls.verify(certificate, chain_pem)
-        node = self.store.view().get(Node, subject_of(certificate).node_id)
-        if node is None or role_now(node) == "manager" or not node.certificate.certificate_pem:
-            return
-        newest = x509.load_pem_x509_certificate(node.certificate.certificate_pem)
-        if newest.not_valid_before_utc > certificate.not_valid_before_utc:
-            raise errors.Forbidden(f"node {node.id} is no longer a manager")
-
     # --- small things -------------------------------------------------------------------------------------------
 
     def _channel(self, addr: str) -> grpc.aio.Channel:
         return channel(addr, self._identity, self._identity.root_pem)
 
-    def _speaks_for(self, peer: Peer, raft_id: int) -> bool:
-        """A Raft id in the store belongs to its node alone."""
-        for node in self.store.view().all(Node):
-            if node.manager_status is not None and node.manager_status.raft_id == raft_id:
-                return node.id == peer.node_id
-        return True
-
-    def _running(self) -> _Parts:
+    def _running(self) -> Parts:
         if self._parts is None:
             raise errors.Unavailable("this manager is starting or stopping")
         return self._parts
-
-
-class _Parts(msgspec.Struct, frozen=True):
-    """The parts of a running manager."""
-
-    raft: RaftNode
-    link: LeaderLink
-    membership: Membership
-    dispatcher: Dispatcher
-    control: Control
-    ca: CaServer
-    attachments: Attachments
-    node_health: NodeHealth
-    overview_watch: OverviewWatch
-    problem_list: ProblemList
-    quorum_mailboxes: QuorumMailboxes
-    tunnels: Tunnels
-    volumes: VolumeController
-
-
-class _LateHandler(grpc.GenericRpcHandler):  # type: ignore[misc]
-    """The server must be up before a joiner knows its Raft id; until the services exist, calls find none."""
-
-    def __init__(self) -> None:
-        self._inner: list[grpc.GenericRpcHandler] = []
-
-    def open(self, inner: grpc.GenericRpcHandler) -> None:
-        self._inner.append(inner)
-
-    def service(self, details: grpc.HandlerCallDetails) -> grpc.RpcMethodHandler | None:
-        return next((found for inner in self._inner if (found := inner.service(details)) is not None), None)
 
 
 class _Removed(Exception):
@@ -639,8 +429,3 @@ async def _until_removed(raft: RaftNode, store: Store, node_id: str) -> None:
             break
         confirmed = confirmed or named
         await asyncio.sleep(REMOVED_POLL_S)
-
-
-def _not_leader(raft: RaftNode) -> errors.Unavailable:
-    status = raft.status()
-    return NotLeader(status.leader_id, status.leader_addr)

@@ -33,6 +33,7 @@ RULES = {
     "raft/* ca/* manager/cluster/* manager/store/* manager/manager.py manager/leadership.py daemon/swarm/*": (
         "e2e/cluster/*"
     ),
+    "manager/parts.py manager/server.py": "e2e/cluster/*",
     "manager/dispatcher/* worker/agent/*": "*/test_manager_faults.py */test_service_faults.py */test_failover.py",
     "api/types/* api/rpc/* tests/wirenames/pinned.txt": "*/test_release_upgrade.py",
     "worker/peers/* daemon/swarmwide/* daemon/nodeservice.py": "*/test_peer_port.py */test_swarm_wide_api.py",
