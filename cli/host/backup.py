@@ -44,7 +44,7 @@ from daemon.swarm.splitbrain import STILL_LED, live_leader
 from daemon.swarm.state import NodeState, is_member, read_state, write_state
 from manager.cluster.logfiles import CERTIFICATES, LOG_FILE
 from manager.cluster.raftkeys import FILE as KEYS_FILE
-from manager.recovery import addresses, check_log, force_new_cluster
+from manager.cluster.recovery import addresses, check_log, force_new_cluster
 
 MAGIC = b"SHOALBK1"
 SECRET_BYTES_MIN = 8

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 
 from api.errors import Unavailable
 from ca.autolock import KeySealer
-from manager import logarchive
+from manager.cluster import logarchive
 
 if TYPE_CHECKING:
     from manager.manager import Manager

@@ -37,10 +37,10 @@ from daemon.swarm.restore import completed, found_again
 from daemon.swarm.splitbrain import check_force_new_cluster
 from daemon.swarm.state import NodeState
 from daemon.swarm.step import NOT_IN_SWARM, Event, Phase, shown, step
-from manager import logarchive
+from manager.cluster import logarchive
 from manager.cluster.bootstrap import init_cluster
+from manager.cluster.recovery import force_new_cluster
 from manager.events import Emit
-from manager.recovery import force_new_cluster
 from manager.wireguard import plans as wireguard
 from worker.agent.agent import Agent
 from worker.agent.clockskew import ClockSeen

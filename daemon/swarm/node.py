@@ -45,8 +45,8 @@ from daemon.swarm.state import NodeState, settle, write_state
 from daemon.swarm.step import Action, RaftLog, RoleEvent, manager_steps, rejoins
 from manager.cluster.bootstrap import Bootstrap
 from manager.cluster.logfiles import LOG_FILE
+from manager.cluster.recovery import fault_of_log, lay_log_aside, retire_log
 from manager.events import Emit, emit_changes, emit_leader_changes, emit_reachability
-from manager.recovery import fault_of_log, lay_log_aside, retire_log
 from raft.errors import LogRolledBack, StorageCorrupt
 from worker.agent.agent import Agent
 from worker.agent.hoststats import HostStats

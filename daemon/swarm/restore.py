@@ -15,7 +15,7 @@ from ca.autolock import KeySealer
 from ca.identity import CERTIFICATE, Identity, IdentityStore
 from daemon.swarm.addresses import address_towards, addressed, interface_addresses, readdressed
 from daemon.swarm.state import NodeState, read_state, repair_state, settle, write_state
-from manager.recovery import addresses
+from manager.cluster.recovery import addresses
 from worker.agent.storage import known_managers
 
 log = logging.getLogger(__name__)

@@ -12,7 +12,7 @@ CERTIFICATES = "certificates"
 PARTS = ("", "-wal", "-shm", MARK)
 """The log's files: their names after `raft.db`."""
 KEYS, LOCK = ".keys", ".lock"
-"""Further files of a log that was set aside (manager/logarchive.py)."""
+"""Further files of a log that was set aside (manager/cluster/logarchive.py)."""
 ASIDE_PATTERN = f"{LOG_FILE}.unused-*"
 
 

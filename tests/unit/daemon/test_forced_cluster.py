@@ -19,10 +19,9 @@ from ca.tls import channel
 from cli.host.backup import restore, take
 from daemon.swarm import splitbrain
 from daemon.swarm.splitbrain import OVERRIDE_FILE, SessionGuard
-from manager import logarchive
-from manager.cluster import raftkeys
+from manager.cluster import logarchive, raftkeys
 from manager.cluster.logfiles import logs_set_aside
-from manager.recovery import check_log
+from manager.cluster.recovery import check_log
 from tests.support.waiting import eventually
 from tests.unit.daemon.nodes import Node, join_as_manager
 from tests.unit.manager.swarm import CLOCK, Swarm, free_addr, service_spec

@@ -27,7 +27,7 @@ from manager import operations as ops
 from manager.cluster.bootstrap import own_identity
 from manager.cluster.raftconfig import DEFAULT, raft_settings
 from manager.cluster.raftkeys import FILE, ROTATE_AGE_NS, RaftKeys, raft_keys
-from manager.recovery import fault_of_log, force_new_cluster, lay_log_aside
+from manager.cluster.recovery import fault_of_log, force_new_cluster, lay_log_aside
 from raft.core.membership import decode
 from raft.core.messages import EntryKind, Message
 from raft.node import RaftNode

@@ -12,8 +12,7 @@ from pathlib import Path
 from api.errors import Internal, NotFound, ShoalError, Unauthorized, Unavailable
 from base.clock import Clock
 from ca.autolock import KeySealer
-from manager import logarchive
-from manager.cluster import raftkeys
+from manager.cluster import logarchive, raftkeys
 from manager.cluster.logfiles import CERTIFICATES, LOG_FILE
 from manager.cluster.raftkeys import raft_keys
 from raft import recovery
