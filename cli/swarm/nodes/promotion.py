@@ -37,7 +37,10 @@ def promote(client: Client, node_id: str, host: Host, timeout_s: int) -> None:
     try:
         swarm.wait(missing, min(timeout_s, STATE_S))
     except Conflict as error:
-        name = name_of(client.get(f"/nodes/{node_id}", NodeView))
+        node = client.get(f"/nodes/{node_id}", NodeView)
+        if is_complete(node):  # only this client has lost its connection to the host
+            return
+        name = name_of(node)
         advice = (
             f"The managers must reach it at {address}, TCP port 2377. If that is its address, check the firewalls of "
             f"the host and of your provider. If not, run shoal node remove {name}, and add it again with "

@@ -76,9 +76,7 @@ def _leave(host: Host) -> list[str]:
         if host.daemon.get("/info", SystemInfo).swarm.node_id:
             host.daemon.request("POST", "/swarm/leave")
     except Unavailable as error:
-        if "participating as a manager" not in error.message:
-            raise
-        return ["the demotion"]
+        return ["the demotion" if "participating as a manager" in error.message else error.message]
     return []
 
 
