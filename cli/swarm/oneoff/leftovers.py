@@ -11,6 +11,7 @@ from api.errors import ShoalError
 from api.types.stacks import ONE_OFF_LABEL
 from api.types.swarm_views import SpecView, TaskView
 from base.clock import NS, parse_time
+from cli import output
 from cli.swarm.common.connection import service_path
 from cli.swarm.common.services import tasks_of
 
@@ -30,6 +31,9 @@ def remove_abandoned(client: Client, now: int) -> None:
             tasks = tasks_of(client, service.id)
             if tasks and all(_has_exited_long_ago(task, now) for task in tasks):
                 client.request("DELETE", service_path(service.id))
+                # Nobody may have seen how its command ended.
+                name, state = service.spec["Name"], tasks[-1].status.state
+                output.note(f"removed {name}, which an earlier shoal run has left ({state})")
 
 
 def _has_exited_long_ago(task: TaskView, now: int) -> bool:

@@ -38,7 +38,8 @@ class Manager:
         self.requests.append(f"{method} {path}")
 
 
-def test_only_a_service_whose_command_exited_an_hour_ago_is_removed():
+def test_only_a_service_whose_command_exited_an_hour_ago_is_removed(capsys):
     manager = Manager()
     remove_abandoned(manager, NOW)
     assert manager.requests == ["DELETE /services/web-run-000001", "DELETE /services/web-run-000002"]
+    assert "removed web-run-000001, which an earlier shoal run has left (" in capsys.readouterr().err
