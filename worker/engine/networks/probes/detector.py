@@ -25,7 +25,7 @@ IDLE_INTERVAL_MAX_S, IDLE_PER_SECOND_MAX = 30.0, 20
 PER_TICK_MAX = 50
 """Including retries. This bounds the cost when all nodes fall silent at once."""
 SUSPECT_ATTEMPTS = 3
-"""This probe without a reply raises an alarm. An earlier one would do so all the time on a network with some loss."""
+"""This probe without a reply raises an alarm. Each lower number makes false alarms far more frequent."""
 PLAN_S = 1.0
 """The period of `Ring.plan`."""
 LOST_MAX = 8
