@@ -54,7 +54,8 @@ async def lose_all_hosts(user, rng):
     elif not await back_up_site(user, rng):
         return
     running, passwords = _running(world), user.accepted_passwords()
-    with_backup = await _databases_with_backup(world)
+    specs = await _specs(world)
+    with_backup = _databases_with_backup(world, specs)
 
     await _replace_hosts(user, rng)
     for container, last_row in with_backup.items():
@@ -70,11 +71,20 @@ async def lose_all_hosts(user, rng):
     for name, dataset in world.observer.datasets.items():
         if name not in restored:
             dataset.may_be_gone = dataset.may_be_stale = True
-    await world.shoal("site", "restore", *SOURCE, TIMEOUT, "--take-over", "--allow-empty-volumes")
+    command = await world.shoal("site", "restore", *SOURCE, TIMEOUT, "--take-over", "--allow-empty-volumes")
+    everything_ran = all(name in running for name, spec in specs.items() if "Replicated" in spec["Mode"])
+    text = f"every service ran, and the restore has failed:\n{command.output}"
+    user.require(command.status == 0 or not everything_ran, GUARANTEE, text)
     world.is_being_restored = False
     user.disturb()
     await world.sleep(CALM_S)
     _compare(user, running, passwords)
+    names = sorted(await _specs(world))
+    user.require(names == sorted(specs), GUARANTEE, f"the services were {sorted(specs)}, and are now {names}")
+
+
+async def _specs(world):
+    return {service["Spec"]["Name"]: service["Spec"] for service in await world.inspect("/services")}
 
 
 def _running(world):
@@ -86,9 +96,9 @@ def _running(world):
     return found
 
 
-async def _databases_with_backup(world):
+def _databases_with_backup(world, specs):
     """For each first replica that is backed up, the last row in the newest snapshot of its volume."""
-    labels = {found["Spec"]["Name"]: found["Spec"]["Labels"] for found in await world.inspect("/services")}
+    labels = {name: spec["Labels"] for name, spec in specs.items()}
     last_rows = {}
     for container in world.containers():
         if container.role == "db" and container.slot == "1" and "shoal.backup" in labels[container.service]:
@@ -120,11 +130,15 @@ async def _restore(user, rng):
         for name in list(user.faults):
             await user.end_fault(name)
         await world.sleep(20)
-    await world.shoal(*words)
+    command = await world.shoal(*words)
+    # It may fail only for single services: their data has no backup, or their build crashes.
+    if command.status != 0:
+        user.require("these services do not run" in command.output, GUARANTEE, f"the restore failed:\n{command.output}")
     if is_rehearsal:
         await world.sleep(REHEARSAL_S)
         user.require(_effects_outside(world) == before, GUARANTEE, "a rehearsal has made a snapshot or sent a message")
-        await world.shoal("site", "take-over", "--yes")
+        command = await world.shoal("site", "take-over", "--yes")
+        user.require(command.status == 0, GUARANTEE, f"the take-over has failed:\n{command.output}")
 
 
 def _effects_outside(world):
@@ -140,5 +154,8 @@ def _compare(user, running, passwords):
         user.require(after and set(after) <= set(before), GUARANTEE, text)
         if len(set(before)) == 1 and user.second_client is None:
             user.require(len(after) == len(before), GUARANTEE, text)
-    text = "after the restore, the site accepts other passwords"
-    user.require(user.accepted_passwords() <= passwords, GUARANTEE, text)
+    accepted = user.accepted_passwords()
+    user.require(accepted <= passwords, GUARANTEE, "after the restore, the site accepts other passwords")
+    # A protection that only a canary or an unfinished update has added goes with that spec.
+    has_admin = any(container.env.get("ADMIN") for container in user.world.containers())
+    user.require(accepted or not has_admin, GUARANTEE, "after the restore, the protected route is gone")
