@@ -77,10 +77,14 @@ async def test_proposals_of_a_crowd_go_together_though_they_come_one_by_one(
         send(messages)
 
     monkeypatch.setattr(leader.transport, "send", counted)
-    outcomes = []
-    for number in range(100):
-        outcomes.append(leader.node.submit(f"k{number}=v".encode())[1])
-        await asyncio.sleep(0)
+    outcomes, loop = [], asyncio.get_running_loop()
+    began = loop.time()
+    # The test sets the time between proposals. On a busy machine the real one is longer than the leader waits for more.
+    with monkeypatch.context() as clock:
+        for number in range(100):
+            clock.setattr(loop, "time", lambda now=began + number * 0.00002: now)
+            outcomes.append(leader.node.submit(f"k{number}=v".encode())[1])
+            await asyncio.sleep(0)
     await asyncio.gather(*outcomes)
     assert len(appends) <= 2 * 25, "an Append for each follower and a few proposals, not for each"
 
