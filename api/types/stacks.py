@@ -61,6 +61,8 @@ class StackRevision(Record, frozen=True, kw_only=True):
     """All of the stack, with their pinned images, and with networks by name."""
     size: int = 0
     """Of `services`, in bytes."""
+    unpromoted: list[str] = []
+    """The services whose spec ran only as a canary, as far as the next revision found. See `history.unpromoted_of`."""
 
 
 class LockBody(Api, kw_only=True):
@@ -104,6 +106,8 @@ class RevisionView(Api, kw_only=True):
     result: Result
     changed: list[str] = []
     """The services that differ from the good revision before it."""
+    unpromoted: list[str] = []
+    """The services whose spec in this revision has run only as a canary."""
     services: list[ServiceSpec] = []
     """Only on request."""
 

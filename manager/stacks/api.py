@@ -93,6 +93,7 @@ class StackApi:
                     rollback_to=each.rollback_to,
                     result=Result.INTERRUPTED if left else each.result,
                     changed=history.changed(before, each.services),
+                    unpromoted=history.unpromoted_of(view, each),
                     services=each.services if specs else [],
                 )
             )

@@ -13,6 +13,8 @@ from api.types.objects import Service, SwarmNetwork
 from api.types.stacks import ONE_OFF_LABEL, Result, StackRevision
 from api.types.swarm import ServiceMode, ServiceSpec
 from base.clock import NS
+from manager.labels import canary
+from manager.spec.specequal import specs_equal
 from manager.store.tables import encode
 from manager.store.view import View
 
@@ -37,6 +39,28 @@ def present(view: View, stack: str) -> list[ServiceSpec]:
     """The stack's services, as a revision stores them."""
     specs = (each.spec for each in services_of(view, stack))
     return [_with_network_names(view, spec) for spec in specs if ONE_OFF_LABEL not in spec.labels]
+
+
+def waiting_canaries(view: View, stack: str) -> list[str]:
+    return sorted(service.spec.name for service in services_of(view, stack) if canary.promoted_spec(service))
+
+
+def unpromoted_of(view: View, revision: StackRevision) -> list[str]:
+    """The services whose spec in this revision has run only as a canary. A promotion is no deployment, so it changes
+    no revision: the services themselves show it, until the next revision begins and stores that."""
+    names = []
+    for spec in revision.services:
+        if spec.name in revision.unpromoted and not _is_promoted(view, spec):
+            names.append(spec.name)
+    return names
+
+
+def _is_promoted(view: View, recorded: ServiceSpec) -> bool:
+    service = view.service_named(recorded.name)
+    if service is None:
+        return False
+    promoted = _with_network_names(view, canary.promoted_spec(service) or service.spec)
+    return specs_equal(_unscaled(promoted).task_template, _unscaled(recorded).task_template)
 
 
 def _with_network_names(view: View, spec: ServiceSpec) -> ServiceSpec:

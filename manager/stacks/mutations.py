@@ -69,11 +69,20 @@ def _begin(operation: ops.BeginRevision, batch: Batch) -> int:
     revisions, present = history.of_stack(batch.view, stack), history.present(batch.view, stack)
     number, added = revisions[-1].number + 1 if revisions else 1, []
     if history.is_unrecorded(present, revisions):
-        added.append(history.with_services(history.new(stack, number, now, Result.FOUND), present))
+        found = history.with_services(history.new(stack, number, now, Result.FOUND), present)
+        added.append(replace(found, unpromoted=history.waiting_canaries(batch.view, stack)))
         number += 1
     planned = {spec.name: spec for spec in (*present, *operation.services) if spec.name not in operation.removed}
     revision = history.with_services(history.new(stack, number, now, Result.RUNNING), list(planned.values()))
     added.append(replace(revision, user=lock.holder, commit=operation.commit, rollback_to=operation.rollback_to))
+    # After this deployment, the services no longer show which earlier canaries were promoted. A revision that does not
+    # fit into the transaction stays marked, so a rollback goes back too far rather than to a version that nobody chose.
+    room = 2 * history.REVISION_BYTES_MAX - sum(written.size for written in added)
+    for earlier in reversed(revisions):
+        unpromoted = history.unpromoted_of(batch.view, earlier)
+        if unpromoted != earlier.unpromoted and earlier.size <= room:
+            added.append(replace(earlier, unpromoted=unpromoted))
+            room -= earlier.size
     batch.put(replace(lock, revision=number))
     _store(batch, added)
     return number
@@ -91,6 +100,7 @@ def _finish(operation: ops.FinishRevision, batch: Batch) -> int:
     revision = replace(revision, result=operation.result)
     if operation.result.is_good:
         revision = history.with_services(revision, history.present(batch.view, operation.stack))
+        revision = replace(revision, unpromoted=history.waiting_canaries(batch.view, operation.stack))
         if earlier and earlier[-1].result.is_good and earlier[-1].services == revision.services:
             batch.delete(revision)
             return 0

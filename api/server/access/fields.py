@@ -218,7 +218,7 @@ FIELDS: Final[dict[str, Fields]] = {
     "servicestatus.VolumesReport": Fields("Policy Homes"),
     "servicestatus.WaitReport": Fields("TaskID Slot Node Since Deadline", Reason=error, Hint=own_text, Cause=error),
     "stacks.LockView": Fields("Holder Since ExpiresAt"),
-    "stacks.RevisionView": Fields("Number Time User Commit RollbackTo Result Changed Services"),
+    "stacks.RevisionView": Fields("Number Time User Commit RollbackTo Result Changed Unpromoted Services"),
     "stacks.StackHistory": Fields("Lock Revisions Present"),
     "swarm.AppArmorOptions": Fields("Mode"),
     "swarm.BindOptions": Fields(

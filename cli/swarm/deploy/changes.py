@@ -142,7 +142,10 @@ class Changes:
             if change.kind == "services" and change.verb != "remove":
                 self.changed.add(result.name)
                 refusals += self._without_node(result)
-            lines.append(f"{change.verb} {what}" + (f": {_effect(result.effect)}" if change.verb == "update" else ""))
+            lines.append(
+                f"{change.verb} {what}"
+                + (f": {_effect(result.effect, is_rollback=self.stack.is_rollback)}" if change.verb == "update" else "")
+            )
             lines += changed
         if not self.stack.is_rollback:
             self.notes += unchanged_jobs(self.stack, self.changed)
@@ -260,5 +263,7 @@ def _differs(wanted: NetworkCreate, found: Network) -> bool:
     )
 
 
-def _effect(effect: str) -> str:
+def _effect(effect: str, *, is_rollback: bool) -> str:
+    if is_rollback and effect.endswith("as a canary"):  # the rollout promotes it at once
+        return "its tasks will be replaced"
     return effect.replace("would", "will") or "its tasks stay"

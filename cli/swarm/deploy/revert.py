@@ -14,7 +14,7 @@ import msgspec
 from msgspec.structs import replace
 
 from api.errors import InvalidArgument, NotFound
-from api.types.labels import AFTER, SCALE, SCHEDULE, VOLUMES
+from api.types.labels import AFTER, BACKUP, SCALE, SCHEDULE, VOLUMES
 from api.types.mountsharing import is_anonymous, is_persistent
 from api.types.secret import DependencySpec
 from api.types.stacks import Result, RevisionView, StackHistory
@@ -47,6 +47,54 @@ def target_of(stack: str, revisions: Sequence[RevisionView], number: int | None)
     if not earlier:
         raise NotFound(f"{stack} has no earlier revision that succeeded: choose one of shoal history {stack}")
     return earlier[-1]
+
+
+def without_canaries(stack: str, history: StackHistory, target: RevisionView) -> tuple[list[ServiceSpec], list[str]]:
+    """The specs of a revision that the user has not named, and notes. A rollback gives a spec all tasks, so one that
+    has run only as a canary is replaced by the one that the other tasks had. Raises NotFound."""
+    specs, notes = [], []
+    for spec in target.services:
+        if spec.name not in target.unpromoted or spec in history.present:
+            specs.append(spec)
+            continue
+        number, promoted = _last_promoted(stack, history, target, spec.name)
+        specs.append(promoted)
+        notes.append(
+            f"{spec.name}: returns to revision {number}, because its version of revision {target.number} was never "
+            "promoted"
+        )
+    return specs, notes
+
+
+def _last_promoted(stack: str, history: StackHistory, target: RevisionView, name: str) -> tuple[int, ServiceSpec]:
+    for revision in reversed(history.revisions):
+        if revision.number < target.number and revision.result.is_good and name not in revision.unpromoted:
+            for spec in revision.services:
+                if spec.name == name:
+                    return revision.number, spec
+    raise NotFound(
+        f"the history has no promoted version of {name} before revision {target.number}. End its canary with docker "
+        f"service rollback {name}, or choose a revision of shoal history {stack}"
+    )
+
+
+def stopped_by_hand(history: StackHistory, target: RevisionView) -> set[str]:
+    """The services that have no replicas in `target` because a user had scaled them to 0, as for maintenance."""
+    stopped: set[str] = set()
+    before: set[str] = set()
+    for revision in history.revisions:
+        if revision.number > target.number or not revision.result.is_good:
+            continue
+        without_replicas = {spec.name for spec in revision.services if _has_no_replicas(spec)}
+        stopped &= without_replicas
+        if revision.result == Result.FOUND:
+            stopped |= without_replicas - before
+        before = without_replicas
+    return stopped
+
+
+def _has_no_replicas(spec: ServiceSpec) -> bool:
+    return spec.mode.replicated is not None and spec.mode.replicated.replicas == 0
 
 
 def scaled_since(history: StackHistory, target: RevisionView) -> set[str]:
@@ -107,6 +155,10 @@ class Revert:
         for spec in wanted:
             now = present.specs.get(spec.name) or _with_same_route(spec, present.specs.values())
             self.notes += [f"{spec.name}: {note}" for note in accesscontrol.notes(now, spec)]
+            if spec.name in present.running and _has_no_replicas(spec) and not _has_no_replicas(now):
+                self.notes.append(f"{spec.name}: is stopped, because that revision has no replicas of it")
+            if BACKUP in now.labels and BACKUP not in spec.labels:
+                self.notes.append(f"{spec.name}: is no longer backed up, because that revision lacks {BACKUP}")
         whole = self._stack([*wanted, *(earlier[job] for job in sorted(self._jobs))], earlier)
         self.stack = only(whole, [spec.name for spec in wanted if spec != present.specs.get(spec.name)])
         """Only the services that differ."""

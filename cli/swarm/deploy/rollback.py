@@ -17,7 +17,7 @@ from cli.swarm.common.connection import connect
 from cli.swarm.deploy import passwords
 from cli.swarm.deploy.deployment import Deployment, add_arguments, manager_info
 from cli.swarm.deploy.lock import history_of, locked
-from cli.swarm.deploy.revert import scaled_since, target_of, updated_by_hand
+from cli.swarm.deploy.revert import scaled_since, stopped_by_hand, target_of, updated_by_hand, without_canaries
 
 
 def main(words: Sequence[str]) -> str:
@@ -51,11 +51,19 @@ def main(words: Sequence[str]) -> str:
             )
             deployment = Deployment(client, given.name, lock, node_id, given)
             recorded = [spec for revision in reversed(history.revisions) for spec in revision.services]
-            specs, notes = passwords.kept(target.services, history.present, _sources(client, given.name), recorded)
+            specs = target.services
+            if given.revision is None:
+                specs, notes = without_canaries(given.name, history, target)
+                deployment.notes += notes
+            else:
+                deployment.notes += [f"{name}: was only a canary in that revision" for name in target.unpromoted]
+            specs, notes = passwords.kept(specs, history.present, _sources(client, given.name), recorded)
             deployment.notes += notes
             if given.revision is None:
                 deployment.notes += updated_by_hand(given.name, history, target)
-            changes = deployment.plan_return(specs, scaled_since(history, target))
+            # The end of maintenance must not be undone with the release that followed it.
+            keep_count = scaled_since(history, target) | stopped_by_hand(history, target)
+            changes = deployment.plan_return(specs, keep_count)
             return deployment.carry_out(changes, RevisionBody(commit=target.commit, rollback_to=target.number))
 
 

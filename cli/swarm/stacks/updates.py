@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import argparse
+import contextlib
 import re
 import sys
 from collections.abc import Callable, Mapping, Sequence
@@ -10,8 +11,8 @@ from functools import partial
 from typing import Any, Final, NamedTuple
 
 from api.client.client import Client
-from api.errors import InvalidArgument, OutOfSequence
-from api.types.labels import SCHEDULE
+from api.errors import Conflict, InvalidArgument, OutOfSequence
+from api.types.labels import CANARY, SCHEDULE
 from api.types.servicestatus import ServiceReport
 from api.types.swarm import MONITOR_NS
 from api.types.swarm_views import ServiceUpdated, ServiceView
@@ -84,12 +85,39 @@ def restart(words: Sequence[str]) -> str:
             )
         if skipped:
             output.note(f"not restarted, because that would run them again: {', '.join(skipped)}")
+        restarted = {name: service for name, service in sorted(services.items()) if name not in skipped}
+        for service in restarted.values():
+            _refuse_waiting_canary(client, service)
         sent = {}
-        for name, service in sorted(services.items()):
-            if name not in skipped:
-                change = _with_force_update(service.spec["TaskTemplate"].get("ForceUpdate", 0) + 1)
-                sent[name] = _update(client, service.id, change, replaces_tasks=True)
+        for name, service in restarted.items():
+            change = _with_force_update(service.spec["TaskTemplate"].get("ForceUpdate", 0) + 1)
+            sent[name] = _update(client, service.id, change, replaces_tasks=True)
+            _promote_restart(client, service, sent[name])
         return _finish(client, sent, given, "restarted")
+
+
+def _refuse_waiting_canary(client: Client, service: ServiceView) -> None:
+    """An update reaches only the canary's tasks, unless it gives the canary's version to all."""
+    if CANARY not in (service.spec.get("Labels") or {}):
+        return
+    (report,) = client.get("/swarm/status", list[ServiceReport], service=service.id)
+    if report.canary is not None and report.canary.waiting:
+        raise InvalidArgument(
+            f"nothing was restarted, because the canary of {report.name} waits. First run {output.program} promote "
+            f"{report.name}, or docker service rollback {report.name}"
+        )
+
+
+def _promote_restart(client: Client, before: ServiceView, sent: _Sent) -> None:
+    """A restart brings no new version, so it needs no canary. A version that has arrived meanwhile does."""
+    if CANARY not in (sent.spec.get("Labels") or {}):
+        return
+    path = service_path(sent.id)
+    stored = retried(lambda: client.get(path, ServiceView)).spec["TaskTemplate"]
+    only_restarted = before.spec["TaskTemplate"] | {"ForceUpdate": sent.spec["TaskTemplate"]["ForceUpdate"]}
+    if same_template(only_restarted, stored):
+        with contextlib.suppress(Conflict):  # an earlier attempt has promoted it
+            retried(lambda: client.request("POST", f"{path}/promote"))
 
 
 def _add_arguments(parser: Parser) -> None:

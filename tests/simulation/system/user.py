@@ -130,7 +130,7 @@ class User:
         before = self.world.containers(name)
         command = await self.world.shoal("restart", name, TIMEOUT, host=host)
         self.had_trouble |= command.status != 0
-        if command.status == 0 and was_calm and self.is_calm() and "canary" not in command.output:
+        if command.status == 0 and was_calm and self.is_calm():
             for container in before:
                 self.require(not container.serving, "success is true", f"{container} still serves after a restart")
 
@@ -161,6 +161,8 @@ class User:
             return  # a host may have failed just after the command has seen its tasks run
         for service in project.with_role("web", "worker", "db"):
             running = [found for found in self.world.containers(service.full_name) if not found.stopping]
+            if re.search(rf"\b{service.full_name}: returns to revision", command.output):
+                continue  # that revision's version was only a canary; `rollbacks.py` checks what runs then
             if not running and re.search(rf"\b{service.full_name}\b.*: has no running task", command.output):
                 continue  # a rollback has said that it leaves this service as it is
             planned = [found for found in running if is_as_planned(found, service)]

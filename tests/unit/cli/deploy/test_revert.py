@@ -14,7 +14,15 @@ from api.types.swarm import ServiceSpec
 from api.types.volumelocations import LOCATION_LABEL
 from cli.swarm.deploy import passwords
 from cli.swarm.deploy.model import IMAGE_ID
-from cli.swarm.deploy.revert import Present, Revert, scaled_since, target_of, updated_by_hand, with_present_protection
+from cli.swarm.deploy.revert import (
+    Present,
+    Revert,
+    scaled_since,
+    stopped_by_hand,
+    target_of,
+    updated_by_hand,
+    with_present_protection,
+)
 
 JOB = {"Mode": {"ReplicatedJob": {}}}
 DATA = {"Type": "volume", "Source": "data", "Target": "/data"}
@@ -176,6 +184,21 @@ def test_a_replica_count_belongs_to_the_command_that_changed_it_last(counts: str
     pairs = [word.split(":") for word in counts.split()]
     history = history_with(*((result, spec("web", Mode={"Replicated": {"Replicas": int(n)}})) for result, n in pairs))
     assert scaled_since(history, history.revisions[0]) == expected
+
+
+@pytest.mark.parametrize(
+    ("counts", "expected"),
+    [
+        ("succeeded:1 found:0", {"s_web"}),
+        ("succeeded:1 found:0 succeeded:0", {"s_web"}),
+        ("succeeded:1 succeeded:0 found:0", set()),
+        ("found:0 succeeded:1 succeeded:0", set()),
+    ],
+)
+def test_no_replicas_are_maintenance_only_if_no_deployment_has_set_them(counts: str, expected: set[str]) -> None:
+    pairs = [word.split(":") for word in counts.split()]
+    history = history_with(*((result, spec("web", Mode={"Replicated": {"Replicas": int(n)}})) for result, n in pairs))
+    assert stopped_by_hand(history, history.revisions[-1]) == expected
 
 
 def test_a_rollback_past_a_manual_update_says_so() -> None:

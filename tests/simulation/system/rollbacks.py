@@ -1,0 +1,111 @@
+"""Rollbacks and restarts after canaries and maintenance. `python -m tests.simulation.system.rollbacks CASE` plays one
+case, in a process of its own, and exits with 1 if other containers run than a user expects."""
+
+from __future__ import annotations
+
+import sys
+
+from tests.simulation.system import search
+from tests.simulation.system.project import STACK, Project, Service
+from tests.simulation.system.steps import STEPS
+from tests.simulation.system.user import TIMEOUT
+
+WEB = Service("web", "web", replicas=3, canary=True)
+
+
+async def _deploy(user, service, **changes):
+    world = user.world
+    world.project = world.project.with_changed(world.project.named(service.name), **changes)
+    command = await user.deploy()
+    assert command.status == 0, command.output
+
+
+async def _begin(user, *services):
+    """In place of the project that the run has begun with."""
+    world = user.world
+    world.project = Project((Service("web", "web"),))
+    await user.deploy("--prune", "--allow-empty-volumes")
+    world.project = Project(services)
+    await user.deploy("--allow-empty-volumes")
+
+
+async def _succeed(user, *words):
+    command = await user.world.shoal(*words)
+    assert command.status == 0, command.output
+    await user.world.until_quiet()
+    return command
+
+
+def _builds(user, service):
+    return sorted(int(container.env["BUILD"]) for container in user.world.containers(service.full_name))
+
+
+async def canaries_that_were_not_promoted(user):
+    await _begin(user, WEB)
+    await _deploy(user, WEB, build=2)
+    await _deploy(user, WEB, build=3)
+    await _succeed(user, "rollback", STACK, TIMEOUT)
+    assert _builds(user, WEB) == [1, 1, 1]
+    # Also when the later one was promoted.
+    await _deploy(user, WEB, build=4)
+    await _deploy(user, WEB, build=5)
+    await _succeed(user, "promote", WEB.full_name)
+    await _succeed(user, "rollback", STACK, TIMEOUT)
+    assert _builds(user, WEB) == [1, 1, 1]
+
+
+async def a_canary_that_was_promoted(user):
+    await _begin(user, WEB)
+    for build in (2, 3):
+        await _deploy(user, WEB, build=build)
+        await _succeed(user, "promote", WEB.full_name)
+    command = await _succeed(user, "rollback", STACK, TIMEOUT)
+    assert _builds(user, WEB) == [2, 2, 2]
+    assert "canary" not in command.output.partition("\nshop_web ")[0], command.output
+
+
+async def a_restart_with_the_canary_label(user):
+    await _begin(user, WEB)
+    before = user.world.containers(WEB.full_name)
+    await _succeed(user, "restart", WEB.full_name, TIMEOUT)
+    assert [container.running for container in before] == [False] * 3
+    await _deploy(user, WEB, build=2)
+    command = await user.world.shoal("restart", WEB.full_name, TIMEOUT)
+    assert (command.status, _builds(user, WEB)) == (1, [1, 1, 2]), command.output
+
+
+async def maintenance_before_the_deployment(user):
+    database = Service("store", "db", volume="data", dataset="store", replicas=1)
+    await _begin(user, Service("web", "web"), database)
+    await _succeed(user, "scale", f"{database.full_name}=0")
+    await _deploy(user, database, build=2, backed_up=True)
+    command = await _succeed(user, "rollback", STACK, TIMEOUT)
+    assert _builds(user, database) == [1]
+    assert f"{database.full_name}: is no longer backed up" in command.output
+
+
+CASES = {
+    case.__name__: case
+    for case in (
+        canaries_that_were_not_promoted,
+        a_canary_that_was_promoted,
+        a_restart_with_the_canary_label,
+        maintenance_before_the_deployment,
+    )
+}
+
+
+def main(case):
+    async def play(user, rng):
+        await CASES[case](user)
+        user.deployed, user.had_trouble = None, True
+
+    STEPS["case"] = play, 0
+    search.prepare()
+    result = search.run(1, [("case", 0)])
+    print(*result.violations.values(), sep="\n")
+    return 1 if result.violations else 0
+
+
+if __name__ == "__main__":
+    sys.exit(main(sys.argv[1]))

@@ -1,0 +1,14 @@
+"""A rollback or a restart runs only what the user expects."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.simulation.system import rollbacks
+from tests.simulation.system.test_guarantees import play
+
+
+@pytest.mark.parametrize("case", rollbacks.CASES)
+def test_the_expected_builds_run(case):
+    done = play(rollbacks, case)
+    assert done.returncode == 0, done.stdout + done.stderr
