@@ -192,6 +192,8 @@ def transfer_view(view: View, volume_set: VolumeSet) -> TransferView:
 def _transfer_warnings(view: View, volume_set: VolumeSet, transfer: Transfer) -> Iterator[str]:
     if transfer.kind is TransferKind.FAILOVER and volume_set.standby is not None and volume_set.standby.unchecked:
         yield UNCHECKED
+    if transfer.kind is TransferKind.FAILOVER and _predates_restore(volume_set):
+        yield "the standby copy is older than the last restore, so it has the data that the restore replaced"
     if transfer.target == volume_set.node_id:
         return
     # The managers cannot tell a constraint of an earlier `shoal deploy` from one that the user has written.
@@ -200,6 +202,14 @@ def _transfer_warnings(view: View, volume_set: VolumeSet, transfer: Transfer) ->
             f"the constraint {NODE_IS}{volume_set.node_id} of {service.spec.name} becomes {NODE_IS}{transfer.target}. "
             "If your Compose file has it, change it there too"
         )
+
+
+def _predates_restore(volume_set: VolumeSet) -> bool:
+    standby = volume_set.standby
+    restores = [outcome for outcome in volume_set.outcomes if outcome.kind is TransferKind.RESTORE]
+    return standby is not None and any(
+        not outcome.error and outcome.ended_at > standby.taken_at for outcome in restores
+    )
 
 
 def find_transfer(view: View, transfer_id: str) -> TransferView | None:

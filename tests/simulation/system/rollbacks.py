@@ -1,8 +1,9 @@
-"""Rollbacks and restarts after canaries and maintenance. `python -m tests.simulation.system.rollbacks CASE` plays one
+"""Returns to earlier versions and data, and restarts. `python -m tests.simulation.system.rollbacks CASE` plays one
 case, in a process of its own, and exits with 1 if other containers run than a user expects."""
 
 from __future__ import annotations
 
+import re
 import sys
 
 from tests.simulation.system import search
@@ -84,6 +85,27 @@ async def maintenance_before_the_deployment(user):
     assert f"{database.full_name}: is no longer backed up" in command.output
 
 
+async def a_failover_that_undoes_a_restore(user):
+    world = user.world
+    database = Service("store", "db", volume="data", dataset="store", moves=True, backed_up=True)
+    await _begin(user, Service("web", "web"), database)
+    await world.sleep(20)
+    await user.back_up(database)
+    words, warning = ("volume", "failover", database.full_name, "--force", "--dry-run"), "older than the last restore"
+    plan = (await _succeed(user, *words)).output
+    assert warning not in plan
+    # A restore is followed by a new standby copy at once, unless the standby node is away.
+    standby = re.search(r"would start on (\w+)", plan)[1]
+    user.power_off(world.hosts[standby])
+    await world.sleep(10)
+    command = await user.return_to_older_data(database, "restore", "--replace")
+    assert command.status == 0, command.output
+    user.power_off(world.containers(database.full_name)[0].host)
+    await user.end_fault(f"power {standby}")
+    await world.sleep(30)
+    assert warning in (await _succeed(user, *words)).output
+
+
 CASES = {
     case.__name__: case
     for case in (
@@ -91,6 +113,7 @@ CASES = {
         a_canary_that_was_promoted,
         a_restart_with_the_canary_label,
         maintenance_before_the_deployment,
+        a_failover_that_undoes_a_restore,
     )
 }
 
