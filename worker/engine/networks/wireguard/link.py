@@ -6,9 +6,10 @@ import base64
 import contextlib
 import errno
 import socket
+import struct
 import subprocess
 from collections.abc import Iterable
-from ipaddress import IPv4Interface, IPv4Network
+from ipaddress import IPv4Address, IPv4Interface, IPv4Network, IPv6Address
 from pathlib import Path
 from typing import Final
 
@@ -28,6 +29,7 @@ WG_S: Final = 20.0
 STDIN: Final = "/proc/self/fd/0"
 """A minimal /dev has no /dev/stdin."""
 _IP_MTU: Final = 14
+_ESTABLISHED: Final = "01"
 
 
 def keys(path: Path) -> tuple[str, str]:
@@ -65,6 +67,40 @@ def routes_into(subnet: IPv4Network) -> list[str]:
     """Those over other links. A wider route, such as the default, does not show that anybody uses the subnet."""
     routes = parse_routes(Path("/proc/thread-self/net/route").read_text())
     return [str(destination) for name, destination in routes if name != LINK and destination.subnet_of(subnet)]
+
+
+def connections_into(subnet: IPv4Network) -> list[str]:
+    """The other ends in `subnet` of the host's TCP connections from addresses outside it. They show users of the subnet
+    that only the default route leads to, such as an administrator in a VPN."""
+    found = set()
+    for name in ("tcp", "tcp6"):
+        try:
+            lines = Path("/proc/thread-self/net", name).read_text().splitlines()
+        except FileNotFoundError:  # a kernel without IPv6
+            continue
+        for line in lines[1:]:
+            _, local_text, remote_text, state, *_ = line.split()
+            if state != _ESTABLISHED:
+                continue
+            local, remote = _socket_address(local_text), _socket_address(remote_text)
+            if local is not None and remote is not None and remote in subnet and local not in subnet:
+                found.add(str(remote))
+    return sorted(found)
+
+
+def _socket_address(text: str) -> IPv4Address | None:
+    """Of /proc/net/tcp or tcp6, which print 32-bit words in the host's byte order. None for IPv6."""
+    digits = text.partition(":")[0]
+    packed = b"".join(struct.pack("=I", int(digits[at : at + 8], 16)) for at in range(0, len(digits), 8))
+    return IPv4Address(packed) if len(packed) == 4 else IPv6Address(packed).ipv4_mapped
+
+
+def has_address() -> bool:
+    """A link from a program in user space also exists while WireGuard is off, but without an address."""
+    if (index := index_of(LINK)) is None:
+        return False
+    with RouteSocket() as route:
+        return any(isinstance(address, IPv4Interface) for address in route.subnets(index))
 
 
 def ensure(address: IPv4Interface, mtu: int, owner: str) -> None:

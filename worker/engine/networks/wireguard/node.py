@@ -9,7 +9,7 @@ import asyncio
 import contextlib
 import logging
 from collections.abc import Callable
-from ipaddress import IPv4Interface
+from ipaddress import IPv4Interface, IPv4Network
 from pathlib import Path
 from typing import Final
 
@@ -49,6 +49,10 @@ class WireGuard:
         self._in_force = False
         """The overlays follow the plan's phase."""
         self._since_s = 0.0
+        self._taken_subnet: IPv4Network | None = None
+        """The subnet that this host already routes into the link."""
+        self._cut_off: dict[IPv4Network, list[str]] = {}
+        """By subnet: the addresses that would lose their connections to this host."""
         self._written: dict[str, tuple[str, str]] = {}
         """For the rules and the peers: our text, and how it was listed afterwards."""
         self._peers = PeerChecks()
@@ -65,6 +69,8 @@ class WireGuard:
         except msgspec.DecodeError as error:
             raise Internal(f"{self._plan_file} is damaged ({error}). Remove it: the managers send it again") from None
         else:
+            if self._plan.phase > Phase.PREPARED:  # a client that connects during a boot must not stop the overlays
+                self._taken_subnet = IPv4Interface(self._plan.address).network
             await self._check(new=True)
         self._owner.supervise(self._keep, name="reconciler", on_failure=OnFailure.RESTART)
 
@@ -151,7 +157,8 @@ class WireGuard:
         subnet = IPv4Interface(plan.address).network
         addresses = await self._pool.run(link.addresses_in, subnet)
         routes = await self._pool.run(link.routes_into, subnet)
-        rules = config.rules(plan, self._peer_port, subnet_in_use=bool(addresses or routes))
+        cut_off = await self._find_cut_off(subnet)
+        rules = config.rules(plan, self._peer_port, subnet_in_use=bool(addresses or routes or cut_off))
         if self._written.get("rules") != (rules, await self._listed_rules()):
             await self._nft.run(rules)
             self._written["rules"] = rules, await self._listed_rules()
@@ -160,13 +167,18 @@ class WireGuard:
         # Later, a route only keeps its traffic. It may have been there for as long as the swarm has worked.
         if routes and plan.phase is Phase.PREPARED:
             raise Conflict(f"the host's route to {routes[0]} leads into WireGuard's subnet {subnet}")
+        if cut_off:
+            raise Conflict(
+                f"the host would lose its connection with {cut_off[0]}, which is in WireGuard's subnet {subnet}: "
+                "choose another with shoal wireguard on --subnet"
+            )
         if not self._keys[0]:
             self._keys = await self._pool.run(link.keys, self._key_file)
         mtu = self.mtu
         if new or not mtu:
             mtu = await self._pool.run(link.mtu_towards, [each.endpoint for each in plan.peers])
         await self._pool.run(link.ensure, IPv4Interface(plan.address), mtu, self._host_rules.table)
-        self.mtu = mtu
+        self.mtu, self._taken_subnet = mtu, subnet
         await self._host_rules.set_relayed_links([LINK])
         behind_nat = not await self._pool.run(link.is_own, plan.endpoint)
         try:
@@ -176,6 +188,14 @@ class WireGuard:
                 raise
             raise Conflict(f"UDP port {plan.port} is in use: choose another with shoal wireguard on --port") from None
         return behind_nat
+
+    async def _find_cut_off(self, subnet: IPv4Network) -> list[str]:
+        """A result is kept, or the next attempt would lock out an administrator who has just logged out."""
+        if subnet == self._taken_subnet:
+            return []
+        if not self._cut_off.get(subnet):
+            self._cut_off[subnet] = await self._pool.run(link.connections_into, subnet)
+        return self._cut_off[subnet]
 
     def _write_peers(self, settings: str) -> None:
         def listed() -> str:
@@ -198,6 +218,7 @@ class WireGuard:
         for path in (self._key_file, self._plan_file):
             path.unlink(missing_ok=True)
         self._keys, self._written, self.mtu = ("", ""), {}, 0
+        self._taken_subnet, self._cut_off = None, {}
         self._peers = PeerChecks()
 
     async def _confirm_peers(self) -> None:
