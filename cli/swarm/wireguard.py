@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from typing import Final
 
 from api.client.client import Client
-from api.errors import Conflict, InvalidArgument
+from api.errors import Conflict, InvalidArgument, ShoalError
 from api.types.overview import Problem, ProblemEntry, flattened
 from api.types.swarm_views import NodeView
 from api.types.wireguard import PORT, SUBNET, WireGuardChange, WireGuardStatus
@@ -51,20 +51,57 @@ def _turn_off_if_overlays_work(client: Client) -> None:
     once they use that port. Raises Conflict after turning it on again."""
     before = status_of(client)
     _refuse_with_nat(before)
-    known = _broken_paths(client).keys()
-    switch(client, WireGuardChange(enabled=False))
-    if before.state == "off" or len(before.nodes) < 2:
+    if before.state == "off":
+        _check_while_off(client)
         return
+    # While it is turning off, an earlier command that did not end may have broken the paths.
+    known = set() if before.state == "turning off" else set(_broken_paths(client))
+    restoration = WireGuardChange(enabled=True, subnet=before.subnet, port=before.port)
+    try:
+        switch(client, WireGuardChange(enabled=False))
+        faults = _lasting_faults(client, known) if len(before.nodes) > 1 else []
+        if faults:
+            switch(client, restoration)
+    except KeyboardInterrupt:
+        _restore_after_interruption(client, restoration)
+        raise
+    if faults:
+        raise Conflict(
+            "\n  ".join(["WireGuard is on again, because overlay networks did not work without it:", *faults])
+        )
+
+
+def _restore_after_interruption(client: Client, restoration: WireGuardChange) -> None:
+    """One request is enough: the managers finish the change without this command."""
+    try:
+        retried(lambda: client.request("POST", PATH, restoration))
+    except (ShoalError, KeyboardInterrupt):
+        command = f"shoal wireguard on --subnet {restoration.subnet} --port {restoration.port}"
+        output.warn(f"interrupted: WireGuard may be off, and overlay networks may not work. To restore it: {command}")
+    else:
+        output.warn("interrupted before overlay networks were checked, so WireGuard is turning on again")
+
+
+def _check_while_off(client: Client) -> None:
+    """An earlier command may have been killed before its check. The swarm keeps no record of that, nor of its subnet
+    and port, so this only reports. Raises Conflict."""
+    if len(retried(lambda: client.get("/nodes", list[NodeView]))) < 2:
+        return
+    if faults := _lasting_faults(client, ()):
+        summary = "WireGuard is off, but overlay networks do not work. Repair that, or run shoal wireguard on:"
+        raise Conflict("\n  ".join([summary, *faults]))
+
+
+def _lasting_faults(client: Client, known: Collection[str]) -> list[str]:
+    """Waits for the nodes' probes. Describes the paths that stay broken, without those whose keys are `known`."""
     began, first_seen = time.monotonic(), dict[str, float]()
     while first_seen or time.monotonic() - began < PROBES_S:
         time.sleep(POLL_S)
         broken, now = _broken_paths(client), time.monotonic()
-        first_seen = {key: first_seen.get(key, now) for key in broken.keys() - known}
+        first_seen = {key: first_seen.get(key, now) for key in broken if key not in known}
         if any(now - since > CONFIRM_S for since in first_seen.values()):
-            switch(client, WireGuardChange(enabled=True, subnet=before.subnet, port=before.port))
-            lines = [f"{broken[key].what}. Hint: {broken[key].hint}" for key in sorted(first_seen)]
-            summary = "WireGuard is on again, because overlay networks did not work without it:"
-            raise Conflict("\n  ".join([summary, *map(output.printable, lines)]))
+            return [output.printable(f"{broken[key].what}. Hint: {broken[key].hint}") for key in sorted(first_seen)]
+    return []
 
 
 def _broken_paths(client: Client) -> dict[str, ProblemEntry]:
