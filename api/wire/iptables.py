@@ -5,11 +5,13 @@ from __future__ import annotations
 import re
 from typing import Final, NamedTuple
 
+from api.types.wireguard import LINK
+
 WEB_PORTS: Final = ("80/tcp", "443/tcp")
 _PORTS: Final = re.compile(r"--dports? ([0-9:,]+)")
 _REFUSAL: Final = re.compile(r"-P INPUT DROP|-A INPUT -j (DROP|REJECT)\b.*")
 _PROTOCOL: Final = re.compile(r"-p (tcp|udp) ")
-_HARMLESS: Final = re.compile(r"--dports? |-i lo |-p icmp |state (RELATED,)?ESTABLISHED |--sport ")
+_HARMLESS: Final = re.compile(rf"--dports? |-i lo |-i {LINK} |-p icmp |state (RELATED,)?ESTABLISHED |--sport ")
 """Marks of a rule that accepts no new connection to a port that it does not name, unless it has a negation."""
 
 
@@ -19,7 +21,10 @@ class Input(NamedTuple):
     ports: frozenset[str]
     """Named by rules that do not refuse them, as `443/tcp`."""
     is_simple: bool
-    """No other port can be open: no rule accepts by address or link, or calls another chain."""
+    """No other port can be open: no rule accepts by address or link, or calls another chain. WireGuard's link does not
+    count, because it opens no port to the outside."""
+    accepts_tunnel: bool
+    """A rule accepts packets because they arrive on WireGuard's link."""
 
 
 def read_input(listing: str) -> Input:
@@ -37,7 +42,8 @@ def read_input(listing: str) -> Input:
             if first and protocol:
                 ports.update(f"{number}/{protocol[1]}" for number in range(int(first), int(last or first) + 1))
     is_simple = all(_HARMLESS.search(line) and " ! " not in line for line in incoming if line.startswith("-A INPUT "))
-    return Input(any(map(_REFUSAL.fullmatch, lines)), frozenset(ports), is_simple)
+    accepts_tunnel = any(f" -i {LINK} " in line for line in incoming)
+    return Input(any(map(_REFUSAL.fullmatch, lines)), frozenset(ports), is_simple, accepts_tunnel)
 
 
 def accept_command(port: str) -> str:

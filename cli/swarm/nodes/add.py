@@ -17,12 +17,12 @@ from api.errors import Conflict, InvalidArgument, NotFound, NotInSwarm, NotSuppo
 from api.types.labels import SSH
 from api.types.swarm_views import ManagerStatusView, NodeView, SwarmView
 from api.types.system import SwarmInfo, SystemInfo
-from api.types.wireguard import LINK, PORT, WireGuardChange, WireGuardStatus
+from api.types.wireguard import LINK, PORT, SUBNET, WireGuardChange, WireGuardStatus
 from api.wire.iptables import WEB_PORTS, accept_command
 from cli import output
 from cli.swarm import wireguard
 from cli.swarm.common.connection import connect
-from cli.swarm.nodes import contexts, facts, firewall, packages, promotion, swarm, tunnel
+from cli.swarm.nodes import contexts, facts, firewall, packages, promotion, swarm, tunnel, vxlan
 from cli.swarm.nodes.host import SOCKET, Host
 from cli.swarm.nodes.remove import undo_join
 from cli.swarm.nodes.state import FIREWALL, RESTORE, address_of, is_healthy, is_manager, labels_of, name_of
@@ -86,7 +86,8 @@ def _port_state(hostname: str, port: int) -> str:
     except ConnectionRefusedError:
         return "reachable, unless a firewall rejects it; nothing listens there yet"
     except OSError as error:
-        return f"not reachable from here ({error.strerror or 'no response'}). To serve sites, open it at the provider"
+        advice = "open it in the firewalls of the host and of the provider"
+        return f"not reachable from here ({error.strerror or 'no response'}). To serve sites, {advice}"
     return "open"
 
 
@@ -174,7 +175,7 @@ class _Addition:
         commands = [accept_command(port) for port in closed]
         # Rules that name only ports apply in the tunnel too.
         in_tunnel = [f"{swarm.data_port(self._client)}/udp"] if self._encrypts and not self._node_id else []
-        if not closed and facts.refused_ports(self.facts, in_tunnel):
+        if not closed and facts.refused_ports(self.facts, in_tunnel, in_tunnel=True):
             closed = [f"the packets on {LINK}"]
         if not closed:
             return ""
@@ -198,6 +199,9 @@ class _Addition:
             if self._client is None:
                 advice += ", or --no-wireguard"
             raise NotSupported(f"cannot add {host.name}: WireGuard needs IPv4, not {self._address}. {advice}")
+        if self._encrypts and not self._node_id:
+            subnet = self._wireguard.subnet or self._change.subnet or SUBNET
+            tunnel.check_subnet(subnet, host.name, host.ssh_client, found.addresses)
         # A swarm of one needs none of these ports yet, and gets a warning instead.
         if self._client is not None and not self._node_id and (refusal := self._refusal(self._swarm_ports())):
             raise Conflict(f"cannot add {host.name}, and nothing was changed: {refusal}")
@@ -210,6 +214,11 @@ class _Addition:
         if guarded := swarm.with_firewalls(self._others):
             text = f"open the swarm's ports for {self._address} on {', '.join(map(name_of, guarded))}"
             yield text, lambda: swarm.change_firewalls(guarded, self._address, swarm.data_port(self._client))
+        # Nodes probe only the paths that tasks use, so no later step would notice a closed port.
+        if self._others and not self._node_id and self._wireguard.state == "off":
+            port = swarm.data_port(self._client)
+            text = f"try UDP port {port} between it and another node"
+            yield text, lambda: vxlan.check(host, self._others, port)
         if not self._node_id:
             action = "create a new swarm" if self._client is None else f"join the swarm as a {self.role}"
             yield f"{action}, with the address {self._address}", self._enter
@@ -315,7 +324,8 @@ class _Addition:
 
     def _encrypt(self) -> None:
         if self._client is not None:
-            if fault := tunnel.find_fault(self._client, self._node_id, self._given.timeout):
+            find_fault = tunnel.find_fault if self._joined_paused else tunnel.find_lasting_fault
+            if fault := find_fault(self._client, self._node_id, self._given.timeout):
                 raise self._without_tunnel(fault)
         elif _wireguard_of(self._manager) is None:
             output.warn("this release has no WireGuard. After shoal node upgrade, run shoal wireguard on")

@@ -97,11 +97,11 @@ def obstacles(facts: Facts) -> Iterator[str]:
         yield f"/var/lib has {facts.free_mb} MiB free, but the installation needs {FREE_MB_MIN}"
 
 
-def refused_ports(facts: Facts, ports: Iterable[str]) -> list[str]:
+def refused_ports(facts: Facts, ports: Iterable[str], *, in_tunnel: bool = False) -> list[str]:
     """Those that plain iptables rules certainly refuse, as the images of some providers have them. `ports`: such as
-    `443/tcp`."""
+    `443/tcp`. `in_tunnel`: for packets that arrive on WireGuard's link."""
     rules = read_input(facts.iptables.replace("\t", "\n"))
-    if facts.firewall or not rules.refuses or not rules.is_simple:
+    if facts.firewall or not rules.refuses or not rules.is_simple or (in_tunnel and rules.accepts_tunnel):
         return []
     return [port for port in ports if port not in rules.ports]
 

@@ -73,6 +73,8 @@ class Host:
         self.user = ""
         self.ssh_address = ""
         """The host's end of the SSH connection."""
+        self.ssh_client = ""
+        """The other end, as the host sees it."""
         self._ssh = _Relay(Target(self.url))
         self._sudo: list[str] = []
         self.daemon = Client(Target(self.url), transport=self._ssh)
@@ -96,7 +98,7 @@ class Host:
                 f"the shell of {self.name} prints text at each login ({greeting[0]!r}). Make its start-up file, such "
                 "as .bashrc, print nothing for commands without a terminal"
             )
-        uid, self.user, _, _, self.ssh_address, _ = line.split()
+        uid, self.user, self.ssh_client, _, self.ssh_address, _ = line.split()
         if uid == "0":
             return
         self._sudo = ["sudo", "-n"]

@@ -2,8 +2,12 @@
 
 from __future__ import annotations
 
+import time
+from ipaddress import IPv4Address, IPv4Network
+from typing import Final
+
 from api.client.client import Client
-from api.errors import InvalidArgument
+from api.errors import Conflict, InvalidArgument
 from api.types.debug import NodeCheck
 from api.types.system import SystemInfo
 from api.types.wireguard import (
@@ -18,6 +22,9 @@ from api.types.wireguard import (
 from cli.swarm import wireguard
 from cli.swarm.nodes import swarm
 
+RECHECK_S: Final = 20.0
+"""Until the nodes have repeated a failed check, and reported the result."""
+
 
 def check_choice(change: WireGuardChange, present: WireGuardStatus, *, is_new: bool) -> None:
     """Raises InvalidArgument. An existing swarm accepts its own values, so that a command can be repeated."""
@@ -26,6 +33,36 @@ def check_choice(change: WireGuardChange, present: WireGuardStatus, *, is_new: b
         check_port(change.port or PORT)
     elif change.port not in (0, present.port) or change.subnet not in ("", present.subnet):
         raise InvalidArgument("--wireguard-port and --wireguard-subnet apply only to a new swarm with WireGuard")
+
+
+def check_subnet(subnet: str, host: str, ssh_client: str, addresses: str) -> None:
+    """Raises Conflict if a host that is not yet a node needs addresses of the tunnel's subnet.
+
+    Args:
+        addresses: the host's own, with spaces between them.
+    """
+    users = {address: f"its address {address}" for address in addresses.split()}
+    users[ssh_client] = f"your SSH connection comes from {ssh_client}, which"
+    for address, description in users.items():
+        try:
+            is_inside = IPv4Address(address) in IPv4Network(subnet)
+        except ValueError:  # IPv6, or unknown
+            continue
+        if is_inside:
+            raise Conflict(
+                f"cannot add {host}, and nothing was changed: {description} is in WireGuard's subnet {subnet}. Choose "
+                "another with --wireguard-subnet, or for an existing swarm with shoal wireguard off and on --subnet"
+            )
+
+
+def find_lasting_fault(manager: Client, node_id: str, timeout_s: int) -> str:
+    """For a node that had joined before: its fault may be the result of a check from before a repair."""
+    deadline = time.monotonic() + min(RECHECK_S, timeout_s)
+    while True:
+        fault = find_fault(manager, node_id, timeout_s)
+        if not fault or time.monotonic() > deadline:
+            return fault
+        time.sleep(swarm.POLL_S)
 
 
 def find_fault(manager: Client, node_id: str, timeout_s: int) -> str:

@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import os
 import shlex
+import signal
+import subprocess
 from ipaddress import IPv4Network
 
 import pytest
@@ -11,6 +14,7 @@ from lab import hosts
 from lab.lab import running
 from lab.paths import program, tool_environment
 from tests.e2e.conftest import RUN
+from tests.support.laptop import SHOAL
 from tests.support.sshlab import laptop_for
 from tests.support.waiting import until
 
@@ -177,3 +181,43 @@ def test_a_firewall_on_the_link_and_a_wrong_address_leave_nothing_half_done(lab,
     assert nodes() == ["m1:Leader", "w1:"]
     assert "removed w1" in laptop.shoal("node", "remove", "w1", "--yes")
     assert "w1 is a manager" in add(w1, "--manager")
+
+
+@pytest.mark.timeout(600)
+def test_neither_a_subnet_nor_a_closed_port_cuts_anybody_off(lab, laptop):
+    m1, w1 = (f"root@{lab.host(name).address}" for name in ("m1", "w1"))
+
+    def add(*words, status=0):
+        return laptop.shoal("node", "add", *words, "--yes", status=status)
+
+    # The administrator is in a VPN, to which only the default route leads.
+    run(lab, "registry", "ip address add 192.168.77.5/32 dev lo")
+    for name in ("m1", "w1"):
+        run(lab, name, f"ip route replace default via {lab.host('registry').address}")
+    with (laptop.directory / "ssh_config").open("a") as settings:
+        settings.write("\nBindAddress 192.168.77.5\n")
+    assert "comes from 192.168.77.5" in add(m1, "--wireguard-subnet=192.168.0.0/16", status=1)
+    add(m1, "--no-wireguard")
+    refusal = laptop.shoal("wireguard", "on", "--subnet=192.168.0.0/16", status=1, timeout_s=60)
+    assert "stays off:\n  m1: the host would lose its connection with 192.168.77.5" in refusal
+
+    run(lab, "w1", "nft add table inet own", "nft add chain inet own input { type filter hook input priority 0 ; }")
+    run(lab, "w1", "nft add rule inet own input udp dport 4789 drop")
+    assert "nothing arrives at UDP port 4789 from m1 to it" in add(w1, status=1)
+    assert lab.docker("w1", "info", "-f", "{{.Swarm.LocalNodeState}}") == "inactive\n"
+    run(lab, "w1", "nft delete table inet own")
+    # With a published port, the kernel's VXLAN has the port on m1.
+    create = ("service", "create", "-q", "--init", "--name=web", "-p8080:80", "--update-monitor=1ms")
+    laptop.run("docker", *create, "busybox", "sleep", "1d")
+    assert "was not tried" not in add(w1)
+    assert "WireGuard is on" in laptop.shoal("wireguard", "on")
+
+    # The signal goes to the process group, so also to ssh, as that of Ctrl-C does.
+    run(lab, "w1", "nft add table inet own", "nft add chain inet own input { type filter hook input priority 0 ; }")
+    run(lab, "w1", "nft add rule inet own input iifname eth0 udp dport 4789 drop")
+    command = laptop.command([SHOAL, "wireguard", "off"])
+    with subprocess.Popen(command, env=laptop.environment, stderr=subprocess.PIPE, start_new_session=True) as process:
+        until(lambda: "is off" in lab.run("m1", SHOAL, "wireguard").stdout, what="WireGuard to be off")
+        os.killpg(process.pid, signal.SIGINT)
+        assert b"WireGuard is turning on again" in process.communicate(timeout=60)[1]
+    until(lambda: "WireGuard is on" in laptop.shoal("wireguard"), what="WireGuard to be on")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import subprocess
+from types import SimpleNamespace
 
 import msgspec
 import pytest
@@ -10,10 +11,12 @@ import pytest
 from api.errors import Conflict, InvalidArgument
 from api.types.servicestatus import HomeReport, ServiceReport, VolumesReport
 from api.types.swarm_views import NodeView, TaskView
-from cli.swarm.nodes import facts, firewall, packages
+from api.types.wireguard import WireGuardNode, WireGuardStatus
+from cli.swarm.nodes import facts, firewall, packages, tunnel, vxlan
 from cli.swarm.nodes.host import destination
 from cli.swarm.nodes.rolling import is_build_of
 from cli.swarm.nodes.state import State, name_of
+from daemon.swarm.state import NodeState, write_state
 
 OBJECT = {"Version": {}, "CreatedAt": "", "UpdatedAt": ""}
 GOOD = (
@@ -139,6 +142,7 @@ ORACLE = [
     "-A OUTPUT -p tcp -m tcp --dport 80 -j ACCEPT",
 ]
 WEB = "-A INPUT -p tcp -m multiport --dports 80,440:450 -j ACCEPT"
+TUNNEL = "-A INPUT -i shoal-wg -j ACCEPT"
 
 
 @pytest.mark.parametrize(
@@ -153,6 +157,7 @@ WEB = "-A INPUT -p tcp -m multiport --dports 80,440:450 -j ACCEPT"
         (["-P INPUT DROP", "-A INPUT -p tcp -m tcp ! --dport 25 -j ACCEPT"], []),
         (["-P INPUT DROP", WEB, "-A INPUT -p udp -m udp --dport 2377 -j ACCEPT"], ["2377/tcp"]),
         (["-P INPUT ACCEPT"], []),
+        ([TUNNEL, *ORACLE], ["80/tcp", "443/tcp", "2377/tcp"]),
     ],
 )
 def test_ports_that_iptables_certainly_refuses(rules, refused):
@@ -171,6 +176,51 @@ def test_ports_that_iptables_certainly_refuses(rules, refused):
 )
 def test_an_advertised_address_that_the_host_certainly_lacks(own, address, is_missing):
     assert facts.lacks_address(facts.parse(f"{GOOD}addresses={own}"), address) is is_missing
+
+
+@pytest.mark.parametrize(("rules", "refused"), [([TUNNEL, *ORACLE], []), ([*ORACLE, TUNNEL], ["4789/udp"])])
+def test_a_rule_for_the_link_opens_ports_in_the_tunnel(rules, refused):
+    found = facts.parse(GOOD + "iptables=" + "\t".join(rules))
+    assert facts.refused_ports(found, ["4789/udp"], in_tunnel=True) == refused
+
+
+def test_the_subnet_of_wireguard_must_spare_the_host_and_its_administrator():
+    tunnel.check_subnet("192.168.0.0/16", "m1", "fd00::1", "10.0.0.2 fd00::2 ")
+    with pytest.raises(Conflict, match=r"SSH connection comes from 192\.168\.77\.5"):
+        tunnel.check_subnet("192.168.0.0/16", "m1", "192.168.77.5", "10.0.0.2")
+    with pytest.raises(Conflict, match=r"its address 10\.0\.0\.2 is in"):
+        tunnel.check_subnet("10.0.0.0/16", "m1", "-", "10.0.0.2")
+
+
+@pytest.mark.parametrize(("repaired_s", "fault"), [(12, ""), (1000, "no response from w2")])
+def test_a_repeated_command_waits_for_the_next_check_of_the_tunnel(monkeypatch, repaired_s, fault):
+    slept = []
+
+    def get(path, kind):
+        if path == "/info":
+            return SimpleNamespace(swarm=SimpleNamespace(node_id="w1"))
+        state, error = ("ready", "") if sum(slept) > repaired_s else ("failed", "no response from w2")
+        w1 = WireGuardNode(node_id="w1", node="w1", address="", endpoint="", behind_nat=False, state=state, error=error)
+        return WireGuardStatus(nodes=[w1])
+
+    monkeypatch.setattr(tunnel, "time", SimpleNamespace(monotonic=lambda: sum(slept), sleep=slept.append))
+    assert tunnel.find_lasting_fault(SimpleNamespace(get=get), "w1", 900) == fault
+
+
+def test_a_port_that_cannot_be_tried_causes_a_warning(capsys):
+    vxlan.check(None, [node("m1")], 4789)
+    assert "UDP port 4789 was not tried" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize("address", ["", "10.1.0.2"])
+def test_the_port_is_tried_at_a_node_s_data_path_address(tmp_path, address):
+    (tmp_path / "swarm").mkdir()
+    write_state(tmp_path / "swarm", NodeState(listen_addr="", advertise_addr="10.0.0.2:2377", data_path_addr=address))
+    host = SimpleNamespace(
+        daemon=SimpleNamespace(get=lambda path, kind: SimpleNamespace(docker_root_dir=str(tmp_path))),
+        run=lambda script, *arguments, what: subprocess.check_output(["sh", "-c", script, "sh", *arguments], text=True),
+    )
+    assert vxlan._data_path_address(host) == address
 
 
 def test_a_longer_release_number_is_another_release():
