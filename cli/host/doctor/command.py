@@ -122,7 +122,8 @@ async def examine(config: Config, host_given: str) -> list[Finding]:
     in_kernel = hostfacts.read_kernel()
     base_chains = await asyncio.to_thread(hostfacts.read_base_chains, in_kernel)
     reached = [f"{port.number}/{port.protocol}" for port in ports if port.needed]
-    if in_swarm and (tunnel := await asyncio.to_thread(hostfacts.wireguard_port)):  # it carries the overlay's ports
+    tunnel = await asyncio.to_thread(hostfacts.wireguard_port) if in_swarm else 0
+    if tunnel:  # it carries the overlay's ports
         reached = [*(each for each in reached if each.endswith("/tcp")), f"{tunnel}/udp"]
     return [
         *findings,
@@ -137,7 +138,7 @@ async def examine(config: Config, host_given: str) -> list[Finding]:
         *host.judge(looking.result(), running=about is not None),
         *([await _self_test(client)] if about is not None else ()),
         *(await _sandbox() if in_swarm and os.geteuid() == 0 else ()),
-        *firewall.judge(base_chains, running=about is not None, wanted=reached),
+        *firewall.judge(base_chains, running=about is not None, wanted=reached, has_tunnel=bool(tunnel)),
         *(swarm.judge(asking.result()) if asking is not None else ()),
         *(await _site(client) if asking is not None and asking.result().nodes else ()),
     ]

@@ -5,11 +5,14 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Collection, Iterator, Sequence
+from fnmatch import fnmatchcase
 from typing import Any
 
 import msgspec
 
+from api.types.wireguard import LINK
 from api.wire.iptables import WEB_PORTS
 from cli.host.doctor.findings import Finding, fault, ok, warning
 from worker.engine.networks.firewall.firewalld import ZONE
@@ -32,6 +35,8 @@ class BaseChain(msgspec.Struct, frozen=True):
     """Ports named in rules of its table, with their protocol if it is known; None: some rules can't be read."""
     zoned: bool = False
     """Its table sends packets to the daemon's firewalld zone."""
+    names_tunnel: bool = False
+    """Its table has a rule for WireGuard's link."""
 
 
 def ingress_endpoints(listing: str) -> list[tuple[ForeignChain, str]]:
@@ -52,6 +57,11 @@ def uses_zone(listing: str) -> bool:
     rules = (each["rule"]["expr"] for each in msgspec.json.decode(listing)["nftables"] if "rule" in each)
     calls = (part.get("jump") or part.get("goto") for rule in rules for part in rule)
     return {"target": f"filter_FWD_{ZONE}"} in calls
+
+
+def names_tunnel(listing: str) -> bool:
+    """From the JSON of `list table`. The link's name may be in a rule or a set, and may end with a wildcard."""
+    return any(fnmatchcase(LINK, name) for name in re.findall(r'"([\w-]+\*?)"', listing))
 
 
 def ports_named(listing: str) -> frozenset[int] | None:
@@ -88,13 +98,17 @@ def _numbers(value: Any) -> Iterator[int]:
         yield from _numbers(value.get("set") or value.get("elem"))
 
 
-def judge(found: Sequence[BaseChain], *, running: bool, wanted: Collection[str]) -> Iterator[Finding]:
-    """`running`: whether the daemon runs. `wanted`: ports for other nodes, as `2377/tcp`."""
+def judge(
+    found: Sequence[BaseChain], *, running: bool, wanted: Collection[str], has_tunnel: bool = False
+) -> Iterator[Finding]:
+    """`running`: whether the daemon runs. `wanted`: ports for other nodes, as `2377/tcp`. `has_tunnel`: whether
+    WireGuard is on."""
     findings: list[Finding] = []
     for base_chain in found:
-        findings += (
-            _forward(base_chain, running=running) if base_chain.hook == "forward" else _input(base_chain, wanted)
-        )
+        if base_chain.hook == "forward":
+            findings += _forward(base_chain, running=running)
+        else:
+            findings += _input(base_chain, wanted, has_tunnel=has_tunnel)
     yield from findings or [ok("firewall", "no other firewall blocks containers or nodes")]
 
 
@@ -125,10 +139,16 @@ def _hint(foreign_chain: ForeignChain) -> str:
     return f"""{rule} '"shoal*"' accept; repeat with oifname, and both with "br-*", to allow the container bridges"""
 
 
-def _input(base_chain: BaseChain, wanted: Collection[str]) -> Iterator[Finding]:
+def _input(base_chain: BaseChain, wanted: Collection[str], *, has_tunnel: bool) -> Iterator[Finding]:
     if not base_chain.chain.refuses_all():
         return
     refuses = f"{base_chain.foreign_chain.address}, chain {base_chain.foreign_chain.chain}, drops incoming packets"
+    if has_tunnel and not base_chain.names_tunnel:
+        yield warning(
+            "firewall",
+            f"{refuses}, and no rule names the link {LINK}: other nodes may not reach this one through WireGuard",
+            f"accept all packets that arrive on {LINK}, where Shoal filters itself",
+        )
     if base_chain.named is None:
         if wanted:
             needed = ", ".join([*wanted, *WEB_PORTS])

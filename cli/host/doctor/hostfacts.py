@@ -196,7 +196,7 @@ def lock_holder(data_root: Path) -> int:
 def wireguard_port() -> int:
     """0 while WireGuard is off."""
     with suppress(ShoalError, OSError, ValueError):
-        if wireguard.wg("show", WIREGUARD_LINK, "peers").strip():
+        if wireguard.has_address():
             return int(wireguard.wg("show", WIREGUARD_LINK, "listen-port"))
     return 0
 
@@ -225,7 +225,8 @@ def read_base_chains(kernel: Kernel) -> list[BaseChain]:
         with suppress(Internal):
             listing = legacy.listed(foreign_chain)
             found.append(BaseChain(foreign_chain, "forward", legacy.read(listing, foreign_chain.chain)))
-            found.append(BaseChain(_INPUT, "input", legacy.read(listing, "INPUT"), read_input(listing).ports))
+            rules, chain = read_input(listing), legacy.read(listing, "INPUT")
+            found.append(BaseChain(_INPUT, "input", chain, rules.ports, names_tunnel=rules.accepts_tunnel))
     return found
 
 
@@ -250,6 +251,7 @@ def _by_nft() -> list[BaseChain]:
                 foreignrules.read(ask(f"list chain {foreign_chain.address} {foreign_chain.chain}")),
                 _ports_named(foreign_chain, ask(f"list table {foreign_chain.address}")) if hook == "input" else None,
                 zoned=foreign_chain.table == "firewalld" and firewall.uses_zone(ask("list table inet firewalld")),
+                names_tunnel=hook == "input" and firewall.names_tunnel(ask(f"list table {foreign_chain.address}")),
             )
             for foreign_chain, hook in firewall.ingress_endpoints(ask("list chains"))
         ]

@@ -112,10 +112,27 @@ def _managers(facts: SwarmFacts, names: dict[str, str]) -> Iterator[Finding]:
             f"this host is busy: {busy:.1f} s to connect to any manager",
             "check the CPU usage with top, and try again when the load is lower",
         )
-    count, silent = len(facts.reached), [each for each in facts.reached if each.took_s is None or each.node_id in mute]
+    pending = _without_vote(facts.nodes)
+    voters = [manager for manager in facts.reached if manager.node_id not in pending]
+    count, silent = len(voters), [each for each in voters if each.took_s is None or each.node_id in mute]
+    # The only manager needs no connection for its quorum.
+    is_alone = bool(facts.nodes) and [manager.node_id for manager in voters] == [facts.swarm.node_id]
     for each in facts.reached:
         name = f"manager {names.get(each.node_id, each.node_id)} at {each.addr}"
-        if each.took_s is None:
+        if each.took_s is None and each.node_id in pending:
+            yield fault(
+                "managers",
+                f"{name} is unreachable, so its promotion is pending: {each.why}",
+                f"open that port, or run docker node demote {names[each.node_id]}",
+            )
+        elif each.took_s is None and each.node_id == facts.swarm.node_id:
+            yield fault(
+                "managers",
+                f"{name} is unreachable from its own host: {each.why}",
+                "check that this host has its advertised address, or that the address is forwarded to it, and that no "
+                "firewall blocks that port",
+            )
+        elif each.took_s is None:
             yield fault(
                 "managers",
                 f"{name} is unreachable: {each.why}",
@@ -133,7 +150,7 @@ def _managers(facts: SwarmFacts, names: dict[str, str]) -> Iterator[Finding]:
                 f"{name} is slow: {each.took_s:.1f} s to connect",
                 "managers need low latency: demote this one, and promote a closer node",
             )
-    lost = count - len(silent) <= count // 2
+    lost = count - len(silent) <= count // 2 and not is_alone
     if facts.refused or (lost and count):
         yield fault(
             "managers",
@@ -156,6 +173,12 @@ def _managers(facts: SwarmFacts, names: dict[str, str]) -> Iterator[Finding]:
                     f"the manager at {member.addr} is {member.behind} Raft entries behind",
                     "check its disk latency and CPU load",
                 )
+
+
+def _without_vote(nodes: Sequence[NodeView]) -> set[str]:
+    """The IDs of the nodes that do not count for the quorum. Empty if no manager's state is known."""
+    voters = {node.id for node in nodes if node.manager_status and node.manager_status.reachability != "unknown"}
+    return {node.id for node in nodes} - voters if voters else set()
 
 
 def _quorum_hint(count: int, silent: int) -> str:

@@ -71,6 +71,21 @@ def test_the_largest_users_of_a_full_disk_are_named() -> None:
     assert "fill (434MB)" in str(found)
 
 
+def test_a_pending_promotion_is_no_lost_quorum() -> None:
+    nodes = [node("m1", reachability="reachable"), node("m2", reachability="unknown")]
+    (found,) = bad(replace(WELL, reached=managers(0.001, None), nodes=nodes))
+    assert "its promotion is pending" in found.what
+    assert "docker node demote m2" in str(found)
+    nodes[1] = node("m2", reachability="unreachable")
+    assert "lost its quorum" in str(bad(replace(WELL, reached=managers(0.001, None), nodes=nodes)))
+
+
+def test_the_only_manager_keeps_its_quorum_without_its_advertised_address() -> None:
+    own = replace(WELL.swarm, node_id="m1")
+    (found,) = bad(replace(WELL, swarm=own, reached=managers(None), nodes=[node("m1", reachability="reachable")]))
+    assert "has its advertised address" in str(found)
+
+
 def test_a_host_without_a_swarm_is_well() -> None:
     assert bad(replace(WELL, swarm=SwarmInfo(), reached=[], nodes=[])) == []
 
