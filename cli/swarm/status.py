@@ -13,6 +13,7 @@ from api.client.client import Client
 from api.client.responses import decode
 from api.errors import ShoalError
 from api.types.httpproxy import CertificateReport, NamedRouteReport, RouteReport
+from api.types.overview import Problem
 from api.types.servicestatus import HomeReport, ServiceReport, WaitReport
 from api.types.site import SiteReport
 from cli import output
@@ -49,6 +50,8 @@ def main(words: Sequence[str]) -> str:
     with connect(given, changes=False) as client:
         name = _chosen_name(client, given)
         stack = {each.id for each in services_of_stack(client, name)} if name is not None else set()
+        if not given.json:
+            _warn_about_deployments(client, name)
         content = client.request("GET", "/swarm/status", service=None if stack else name)
         if not given.json and (stack or name is None):
             _note_protection(client)
@@ -70,6 +73,18 @@ def _chosen_name(client: Client, given: argparse.Namespace) -> str | None:
     if given.all or given.json or not sys.stdout.isatty():
         return None
     return project.deployed_stack_here(client) or None
+
+
+def _warn_about_deployments(client: Client, stack: str | None) -> None:
+    """The table has no row for a service that an interrupted deployment has removed. `stack`: None for all."""
+    try:
+        problems = client.get("/swarm/troubles", list[Problem])
+    except ShoalError:  # a manager of an earlier release
+        return
+    for problem in problems:
+        check, _, name = problem.key.partition("/")
+        if check == "deployment" and stack in (None, name):
+            output.warn(printable(f"{problem.what}: {problem.why}. To repair that, {problem.hint}"))
 
 
 def _note_protection(client: Client) -> None:

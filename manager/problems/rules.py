@@ -37,6 +37,7 @@ from manager.problems.datapaths import path_problems
 from manager.problems.failures import TOLERANCE_NS
 from manager.problems.hostfindings import host_problems
 from manager.problems.ignoredlabels import HINT, label_problems
+from manager.problems.interrupted import deployment_problems
 from manager.problems.leaderless import Contacts, leaderless_problems
 from manager.problems.localvolumes import Move, moves, services_with_data
 from manager.problems.planned import awaits_reboot
@@ -117,6 +118,7 @@ def judge(view: View, services: Sequence[Service], observations: Observations, n
     found += port_problems(view, observations.usages)
     found += label_problems(view)
     found += writer_problems(view)
+    found += deployment_problems(view, now)
     found += alert_problems(view)
     found += site_problems(view, now)
     found = [as_warning(each) if _is_away(view, each, now) else each for each in found]

@@ -62,6 +62,7 @@ CHECKS: Final = HOST_CHECKS | {
     "http-errors": Check("http", FAULT),
     "certificate": Check("http", FAULT),
     "unprocessable": Check("tasks", FAULT),
+    "deployment": Check("updates", FAULT),
     "update": Check("updates", FAULT),
     "update-stalled": Check("updates", FAULT),
     "crash-loop": Check("tasks", FAULT),

@@ -5,17 +5,18 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Iterator, Mapping, Sequence
 from functools import partial
+from typing import Final
 
 import msgspec
 from msgspec.structs import replace
 
 from api.client.client import Client, segment
-from api.errors import InvalidArgument, NotFound, ShoalError
+from api.errors import InvalidArgument, NotFound, OutOfSequence, ShoalError
 from api.types.labels import SCHEDULE
 from api.types.network import Network, NetworkCreate
 from api.types.servicestatus import PlannedChange, PlannedResult, PlanRequest
 from api.types.swarm import ServiceSpec
-from api.types.swarm_views import SpecView
+from api.types.swarm_views import ServiceView, SpecView
 from api.wire import publishing, runoptions, templates
 from api.wire.references import files_of
 from api.wire.specdiff import differences
@@ -24,6 +25,8 @@ from cli.swarm.common.retry import once, retried
 from cli.swarm.deploy.differences import unchanged_jobs
 from cli.swarm.deploy.model import SOURCE, STACK, File, Stack, StackService
 from cli.swarm.deploy.swarm import Deployed, replicas_of
+
+UPDATE_TRIES: Final = 5
 
 
 class Changes:
@@ -45,6 +48,12 @@ class Changes:
         self.files = self._missing_files()
         self._removed, self.removed_last = removed, removed_last
         self.removed_names = [*removed, *removed_last]
+        self.priorities: dict[str, dict[str, str]] = {}
+        """For services of `removed_last`, the labels with which they keep their routes until then."""
+        self.taken_over: dict[str, set[str]] = {}
+        """By service, the data to which it begins to write."""
+        self.ready: set[str] = set()
+        """The services whose tasks ran as planned when the rollout last looked."""
         self.lines: list[str] = []
         """After `check`: the plan."""
         self.changed: set[str] = set()
@@ -135,6 +144,8 @@ class Changes:
             if result.error:
                 refusals.append(f"cannot {change.verb} {what}: {result.error}")
                 continue
+            if change.verb == "update" and result.name in self.priorities:
+                continue  # the line about its removal covers this
             before, after = result.before, result.after
             changed = list(differences(before, after, show_values=show_values)) if before and after else []
             if change.verb == "update" and not changed:
@@ -174,6 +185,9 @@ class Changes:
 
     def _planned(self) -> Iterator[PlannedChange]:
         yield from (PlannedChange(verb="remove", kind="services", ref=self.current[name].id) for name in self._removed)
+        for name in self.priorities:
+            body = msgspec.to_builtins(self._with_priorities(self.current[name].spec))
+            yield PlannedChange(verb="update", kind="services", ref=self.current[name].id, body=body)
         for network in self.networks:
             yield PlannedChange(verb="create", kind="networks", body=msgspec.to_builtins(network))
         for file in self.files:
@@ -187,13 +201,34 @@ class Changes:
             yield PlannedChange(verb="remove", kind="services", ref=self.current[name].id)
 
     def prepare(self) -> None:
-        """Everything but the creation and update of services. Removed services free their ports first."""
-        self.remove(self._removed)
+        """Everything but the creation and update of services. Removals come last, just before their successors."""
         for network in self.networks:
             once(partial(self._create, "network", network), partial(self._network_id, network.name))
         for file in self.files:
             made = once(partial(self._create, file.kind, file.spec), partial(self._file_id, file))
             self._ids[file.kind, file.spec.name] = made
+        for name in self.priorities:
+            self.submitted[name] = self._with_priorities(self.current[name].spec)
+            retried(partial(self._raise_priorities, name))
+        self.remove(self._removed)
+
+    def _with_priorities(self, spec: ServiceSpec) -> ServiceSpec:
+        return replace(spec, labels=spec.labels | self.priorities[spec.name])
+
+    def _raise_priorities(self, name: str) -> None:
+        """Changes nothing else, so whatever another command has changed since the plan stays."""
+        path = f"/services/{self.current[name].id}"
+        for attempt in range(1, UPDATE_TRIES + 1):
+            view = self._client.get(path, ServiceView)
+            spec = view.spec | {"Labels": view.spec["Labels"] | self.priorities[name]}
+            if spec == view.spec:
+                return
+            try:
+                self._client.request("POST", f"{path}/update", spec, version=view.version.index)
+                return
+            except OutOfSequence:
+                if attempt == UPDATE_TRIES:
+                    raise
 
     def _create(self, kind: str, spec: object) -> str:
         made = self._client.post(f"/{kind}s/create", _Created, spec)

@@ -23,18 +23,19 @@ from cli.progress import Progress
 from cli.swarm.common.polling import Poll
 from cli.swarm.common.retry import retried
 from cli.swarm.common.services import tasks_of
-from cli.swarm.deploy import datachanges, datachecks, images, writers
+from cli.swarm.deploy import datachanges, datachecks, images, replacement, writers
 from cli.swarm.deploy.changes import Changes, remove_old_versions
 from cli.swarm.deploy.cluster import survey
-from cli.swarm.deploy.handover import has_started, wait_for_removed_writers
+from cli.swarm.deploy.handover import has_started
 from cli.swarm.deploy.lock import Lock, history_of
-from cli.swarm.deploy.model import IMAGE_ID, Stack, StackService
+from cli.swarm.deploy.model import IMAGE_ID, Stack
 from cli.swarm.deploy.notes import grouped
 from cli.swarm.deploy.placement.placer import Placer
 from cli.swarm.deploy.readback import changes_by_others
 from cli.swarm.deploy.revert import Present, Revert, is_migration, with_present_protection
 from cli.swarm.deploy.rollout import CONTINUES, Rollout
 from cli.swarm.deploy.selection import with_dependencies
+from cli.swarm.deploy.sources import Cluster
 from cli.swarm.deploy.swarm import Deployed, services_of
 
 TIMEOUT_S: Final = 600
@@ -86,10 +87,8 @@ class Deployment:
         """Printed together, before the plan."""
         self._locations: list[Location] = []
         """Those to which the services of the last plan refer."""
-        self._taken_over: set[str] = set()
-        """The data to which the services of the last plan begin to write."""
-        self._successors: dict[str, list[StackService]] = {}
-        """For each service that the last plan removes, those that take over its data."""
+        self._successions: dict[str, replacement.Succession] = {}
+        """By name, the services that the last plan removes to make way for others."""
 
     def plan(
         self,
@@ -104,32 +103,38 @@ class Deployment:
     ) -> Changes:
         """Places the services, and prints the plan. Raises ShoalError if any part of it cannot be carried out.
 
-        `orphans`: the present services that are not in the file, whether they are removed or not. `inactive`: those
-        of profiles that are not enabled. `is_restore`: it undoes a deployment that has just failed.
+        `removed`: the services that may be removed before the rollout. `orphans`: the present services that are not in
+        the file, whether they are removed or not. `inactive`: those of profiles that are not enabled. `is_restore`: it
+        undoes a deployment that has just failed.
         """
         try:
             cluster = survey(self._client, stack, current, self._node_id)
-            early = writers.handing_over(stack, current, cluster, removed_last)
-            removed, removed_last = [*removed, *early], [name for name in removed_last if name not in early]
-            found = writers.second_writers(stack, current, cluster, set(orphans) - set(removed))
+            first, last = self._order_removals(stack, current, cluster, removed, removed_last, is_restore=is_restore)
+            found = writers.second_writers(stack, current, cluster, set(orphans) - {*removed, *first})
             self._refuse_writers(found, writers.order_handovers(stack, current, cluster))
             leaving = sorted({*orphans, *removed, *removed_last})
             gone = datachanges.predecessors(stack, current, cluster, leaving)
             if shared := writers.replicas_on_one_volume(stack, current, cluster, gone):
                 raise refusal(", because several replicas would write to the same data", shared)
-            placer = Placer(stack, current, cluster, removed)
+            placer = Placer(stack, current, cluster, sorted({*removed, *first}))
             self._locations = placer.place()
             self.notes += placer.notes
             if placer.refusals:
                 raise refusal("", placer.refusals)
             self._refuse_writers(writers.other_writers(stack, current, cluster, placer.nodes(), inactive))
             self._check_data(placer, datachecks.check(stack, current, cluster, leaving, is_restore=is_restore))
-            self._taken_over = writers.taken_over(stack, current, cluster)
-            self._successors = writers.successors(stack, current, cluster, removed)
+            changes, refusals = self._checked_changes(stack, current, first, last)
+            if refusals:
+                early = replacement.refused_together(stack, current, [name for name in last if name in removed])
+                if early:
+                    self._successions |= early
+                    last = [name for name in last if name not in early]
+                    changes, refusals = self._checked_changes(stack, current, [*first, *early], last)
+            for service in stack.services:
+                changes.taken_over[service.spec.name] = writers.taken_over(service, current, cluster)
             if not is_restore:
                 self._require_successor_images(current)
-            changes = Changes(self._client, stack, current, removed, removed_last)
-            refusals = changes.check(show_values=self._given.show_values)
+                self._note_outages(stack, current, set(orphans) - set(changes.removed_names))
             self.notes += changes.notes
         finally:
             output.warn(*grouped(self.notes))
@@ -140,10 +145,56 @@ class Deployment:
             raise refusal("", refusals)
         return changes
 
+    def _order_removals(
+        self,
+        stack: Stack,
+        current: Mapping[str, Deployed],
+        cluster: Cluster,
+        removed: Sequence[str],
+        removed_last: Sequence[str],
+        *,
+        is_restore: bool,
+    ) -> tuple[list[str], list[str]]:
+        """The services to remove before the rollout, and after it. Each one runs for as long as it can."""
+        names = [*removed, *removed_last]
+        heirs = writers.successors(stack, current, cluster, names)
+        candidates = [name for name in names if name in removed or name in heirs or is_restore]
+        self._successions = replacement.successions(stack, current, candidates, heirs)
+        first = set(self._successions)
+        for name in removed:
+            spec = current[name].spec
+            is_unused = replacement.is_periodic_or_job(spec) or replacement.has_lost_its_routes(spec, current, names)
+            # With --detach, nobody is left to remove it later.
+            if is_unused or is_restore or self._given.detach:
+                first.add(name)
+            is_replaced = any(replacement.shares_route(spec, service.spec) for service in stack.services)
+            if self._given.detach and is_replaced and not is_unused and name not in self._successions:
+                self.notes.append(f"{name}: is removed at once because of --detach. Expect an outage")
+        return [name for name in names if name in first], [name for name in names if name not in first]
+
+    def _checked_changes(
+        self, stack: Stack, current: Mapping[str, Deployed], first: Sequence[str], last: Sequence[str]
+    ) -> tuple[Changes, list[str]]:
+        """Also returns what the managers would refuse."""
+        changes = Changes(self._client, stack, current, first, last)
+        for name in last:
+            if labels := replacement.outranking_labels(current[name].spec, stack, current):
+                changes.priorities[name] = labels
+        return changes, changes.check(show_values=self._given.show_values)
+
+    def _note_outages(self, stack: Stack, current: Mapping[str, Deployed], staying: Collection[str]) -> None:
+        """`staying`: the services that are not in the file, and are not removed."""
+        for name, (reason, successors) in self._successions.items():
+            listed = ", ".join(service.spec.name for service in successors)
+            self.notes.append(f"{name}: is removed before {listed} can start, because {reason}. Expect an outage")
+        for name in sorted(staying):
+            if outranked := replacement.outranked(current[name].spec, stack):
+                self.notes.append(f"{name}: has a higher priority, and gets the requests of {', '.join(outranked)}")
+
     def _require_successor_images(self, current: Mapping[str, Deployed]) -> None:
         """A service is removed before its successor exists, so its node cannot get the new image beforehand."""
         reasons = []
-        for name, successors in self._successors.items():
+        for name, (_, successors) in self._successions.items():
             present = current[name].spec.task_template.container_spec.image
             for service in successors:
                 container = service.spec.task_template.container_spec
@@ -156,15 +207,15 @@ class Deployment:
         if reasons:
             raise refusal("", reasons, "Check the image's name. If its registry needs a login, run docker login")
 
-    def _undo_handovers(self, before: Sequence[ServiceSpec]) -> list[str]:
-        """After a failure: a service that was removed for successors that have not started returns, because its data is
-        as it has left it. All others stay as they are: a database may have upgraded its files. Returns a report."""
+    def _undo_handovers(self, failed: Changes, before: Sequence[ServiceSpec]) -> list[str]:
+        """After a failure: a service that was removed for successors returns, unless one of them is ready or has
+        started on its data: a database may have upgraded its files. All others stay as they are. Returns a report."""
         current = services_of(self._client, self._name)
         returning, unstarted = set(), set()
-        for removed, successors in self._successors.items():
+        for removed, (_, successors) in self._successions.items():
             names = [service.spec.name for service in successors]
-            started = any(has_started(self._client, name, self._name, self._taken_over) for name in names)
-            if removed not in current and not started:
+            started = any(has_started(self._client, name, self._name, failed.taken_over[name]) for name in names)
+            if removed not in current and not started and failed.ready.isdisjoint(names):
                 returning.add(removed)
                 unstarted.update(names)
         if not returning:
@@ -174,7 +225,7 @@ class Deployment:
         self._lock.confirm()
         specs = [spec for spec in before if spec.name in returning | unstarted]
         self._roll_out(self._plan_return(specs, current, (), current.keys() - unstarted, is_restore=True))
-        return [f"{name} was restored, because its successor has not started" for name in sorted(returning)]
+        return [f"{name} was restored, because its successor is not ready" for name in sorted(returning)]
 
     def _refuse_writers(self, found: writers.Findings, more: Sequence[str] = ()) -> None:
         self.notes += found.warnings
@@ -244,7 +295,7 @@ class Deployment:
             return "dry run: nothing was deployed" if changes.lines else "nothing would change"
         before = history_of(self._client, self._name).present if atomic else None
         before_handover = None
-        if self._successors and not atomic:
+        if self._successions and not atomic:
             with contextlib.suppress(NotSupported):
                 before_handover = history_of(self._client, self._name).present
         self._wait_for_jobs(changes)
@@ -270,12 +321,11 @@ class Deployment:
             body = Locations(stack=self._name, locations=self._locations)
             retried(lambda: self._client.request("POST", "/swarm/volumes/locations", body))
         changes.prepare()
-        wait_for_removed_writers(self._client, self._taken_over, self._given.timeout)
         with Progress(sys.stdout) as display:
             rollout = Rollout(
                 self._client, changes, display, self._lock.confirm, send_logins=self._given.with_registry_auth
             )
-            rollout.run(None if self._given.detach else self._given.timeout)
+            rollout.run(self._given.timeout, detach=self._given.detach)
         if changes.removed_last:
             self._lock.confirm()
             changes.remove(changes.removed_last)
@@ -290,9 +340,11 @@ class Deployment:
         """Restores `before`, or the removed services of `before_handover`, and records the result. Returns the error
         for the user."""
         result, message = Result.FAILED, error.message
+        if before is None and failed.removed_last:
+            message += f"\nnot removed: {', '.join(failed.removed_last)}"
         if before_handover is not None:
             try:
-                message = "\n".join([message, *self._undo_handovers(before_handover)])
+                message = "\n".join([message, *self._undo_handovers(failed, before_handover)])
             except ShoalError as again:
                 message += f"\nfailed to restore the removed services of {self._name}: {again.message}"
         if before is not None:

@@ -1,7 +1,7 @@
 """Waits until removed services have stopped writing to the data that other services take over.
 
 A node of release 0.3.1 holds a task back only for earlier tasks of the same service, and a leader of that release does
-not hold it back either.
+not hold it back either. No node sees a task on another one that writes to the same shared storage.
 """
 
 from __future__ import annotations
@@ -22,15 +22,14 @@ _ACTIVE: Final = ("assigned", "accepted", "preparing", "ready", "starting", "run
 
 def wait_for_removed_writers(client: Client, sources: Collection[str], timeout_s: float) -> None:
     """`sources`: volumes and paths. Raises Conflict after the time limit."""
-
-    def first_writer() -> str:
-        writers = retried(lambda: _removed_writers(client, sources))
-        return f"task {writers[0].id} of a removed service" if writers else ""
-
-    if not sources:
-        return
-    if writer := Poll(timeout_s).await_end(first_writer):
+    if writer := Poll(timeout_s).await_end(lambda: removed_writer(client, sources)):
         raise Conflict(f"{writer} still writes to data that another service takes over. Deploy again once it has ended")
+
+
+def removed_writer(client: Client, sources: Collection[str]) -> str:
+    """Empty if there is none."""
+    writers = retried(lambda: _removed_writers(client, sources)) if sources else []
+    return f"task {writers[0].id} of a removed service" if writers else ""
 
 
 def has_started(client: Client, successor: str, stack: str, sources: Collection[str]) -> bool:

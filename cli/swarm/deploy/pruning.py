@@ -1,7 +1,7 @@
 """When `--prune` removes each service. Pure.
 
-Most go first, to free their ports and routes. But the proxy asks a login service for as long as a task that was
-deployed behind it still serves, and returns 503 without it.
+The proxy asks a login service for as long as a task that was deployed behind it still serves, and returns 503 without
+it. The others may go first, but the plan keeps those until the end that can run beside the new ones (`replacement.py`).
 """
 
 from __future__ import annotations

@@ -30,6 +30,7 @@ from cli.swarm.common.polling import Poll
 from cli.swarm.common.retry import once, retried
 from cli.swarm.common.services import tasks_of
 from cli.swarm.deploy.changes import Changes
+from cli.swarm.deploy.handover import removed_writer, wait_for_removed_writers
 from cli.swarm.deploy.model import IMAGE_ID, StackService
 from cli.swarm.deploy.progress import Phase, Progress, judge, reason, same_template
 from cli.swarm.deploy.readback import changes_by_others, deviations, with_changes_since
@@ -90,18 +91,28 @@ class Rollout:
         self._watches: dict[str, _Watch] = {}
         self._width = max((len(each.spec.name) for each in self._waiting), default=0)
 
-    def run(self, timeout_s: float | None) -> None:
-        """With None it does not wait, and only the label `shoal.after` orders the starts of tasks. Raises as
+    def run(self, timeout_s: float, *, detach: bool) -> None:
+        """With `detach` it does not wait for new tasks, and only the label `shoal.after` orders their starts. Raises as
         `_follow`, or Cancelled after Ctrl-C."""
         try:
-            if timeout_s is not None:
+            if not detach:
                 self._follow(timeout_s)
+            for service in list(self._waiting):
+                unsent = {other.spec.name for other in self._waiting}
+                if unsent.isdisjoint(service.after) and not removed_writer(self._client, self._data_for(service)):
+                    self._submit(service)
+                    self._waiting.remove(service)
             while self._waiting:
+                wait_for_removed_writers(self._client, self._data_for(self._waiting[0]), timeout_s)
                 self._submit(self._waiting[0])
                 del self._waiting[0]
         except KeyboardInterrupt:
             lines = ["interrupted. Updates that have started continue; run the command again to complete the rest"]
             raise Cancelled("\n".join([*lines, *self._skipped()])) from None
+
+    def _data_for(self, service: StackService) -> set[str]:
+        """A removed service may still write to it. A service without such data waits for no removal."""
+        return self._changes.taken_over.get(service.spec.name, set())
 
     def _follow(self, timeout_s: float) -> None:
         """Raises InvalidArgument with a report on each service that failed or was not ready in time."""
@@ -115,6 +126,9 @@ class Rollout:
             if not active and not self._waiting and self._is_deployed():
                 return
             if poll.expired:
+                if not failed:
+                    for service in self._waiting:  # a writer that has not ended is the better explanation
+                        wait_for_removed_writers(self._client, self._data_for(service), 0)
                 late = [name for name, watch in self._watches.items() if not watch.finished]
                 raise self._failure([*failed, *late], f"is not ready after {timeout_s:g} s{CONTINUES}")
             poll.pause(min(max(POLL_S, poll.elapsed_s / 50), POLL_MAX_S))
@@ -142,10 +156,17 @@ class Rollout:
         for service in list(self._waiting):
             if self._in(Phase.FAILED, Phase.ROLLING_BACK):
                 return
-            if set(service.after) <= set(self._in(Phase.READY, Phase.DONE)):
+            if set(service.after) <= set(self._in(Phase.READY, Phase.DONE)) and not self._awaits_writer(service):
                 self._watches[service.spec.name] = watch = self._submit(service)
                 self._waiting.remove(service)
                 retried(partial(self._observe, service.spec.name, watch))
+
+    def _awaits_writer(self, service: StackService) -> bool:
+        writer = removed_writer(self._client, self._data_for(service))
+        if writer:
+            name = service.spec.name
+            self._display.show(f"{name:<{self._width}}  waiting for {writer} to end", name, done=False)
+        return bool(writer)
 
     def _submit(self, service: StackService) -> _Watch:
         spec = self._changes.spec(service)
@@ -299,6 +320,10 @@ class Rollout:
         watch.progress = progress
         monitored = not progress.fresh or now - watch.since >= watch.monitor_s
         watch.finished = progress.phase is Phase.FAILED or (progress.phase is Phase.DONE and monitored)
+        if progress.phase is Phase.DONE:
+            self._changes.ready.add(name)
+        else:
+            self._changes.ready.discard(name)
         line = f"{name:<{self._width}}  {progress.text}{'' if watch.sent else ' (unchanged)'}"
         self._display.show(line, name, done=watch.finished and progress.phase is Phase.DONE)
 

@@ -210,12 +210,6 @@ def order_handovers(stack: Stack, current: Mapping[str, Deployed], cluster: Clus
     return []
 
 
-def handing_over(stack: Stack, current: Mapping[str, Deployed], cluster: Cluster, names: Iterable[str]) -> list[str]:
-    """Those of these present services whose data another one gets. They must be removed before it starts."""
-    new = _all_gained(stack.services, current, cluster)
-    return [name for name in names if _overlapping(in_use(current[name].spec, cluster), new)]
-
-
 def successors(
     stack: Stack, current: Mapping[str, Deployed], cluster: Cluster, removed: Iterable[str]
 ) -> dict[str, list[StackService]]:
@@ -229,16 +223,12 @@ def successors(
     return found
 
 
-def taken_over(stack: Stack, current: Mapping[str, Deployed], cluster: Cluster) -> set[str]:
-    """The volumes and paths to which services begin to write, under each name that a spec has for them."""
-    new = _all_gained(stack.services, current, cluster)
-    earlier = [*(service.spec for service in current.values()), *cluster.removed.values()]
+def taken_over(service: StackService, current: Mapping[str, Deployed], cluster: Cluster) -> set[str]:
+    """The volumes and paths to which the service begins to write, under each name that a spec has for them."""
+    new = gained(service, current, cluster)
+    earlier = [*(other.spec for other in current.values()), *cluster.removed.values()]
     old = [data for spec in earlier for data in _overlapping(in_use(spec, cluster), new)]
     return names_of(new) | {data.mount.source for data in (*new, *old)}
-
-
-def _all_gained(services: Iterable[StackService], current: Mapping[str, Deployed], cluster: Cluster) -> list[Data]:
-    return [data for service in services for data in gained(service, current, cluster)]
 
 
 def _among(candidates: Iterable[Data], others: Iterable[Data]) -> list[Data]:

@@ -71,6 +71,8 @@ class Service:
     order: str = ""
     parallelism: int | None = None
     exclusive: bool = False
+    port: int = 0
+    """It is published."""
 
     @property
     def full_name(self):
@@ -123,6 +125,8 @@ class Service:
             deploy["mode"] = "replicated-job"
         if self.role == "web":
             entry["healthcheck"] = {"test": ["CMD", "pidof", "httpd"], "interval": "1s"}
+        if self.port:
+            entry["ports"] = [{"mode": "ingress", "target": 80, "published": str(self.port), "protocol": "tcp"}]
         if self.node:
             deploy["placement"] = {"constraints": [f"node.hostname=={self.node}"]}
         if self.volume.startswith("/"):

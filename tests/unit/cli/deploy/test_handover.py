@@ -31,7 +31,9 @@ class Manager:
 
 
 def test_a_renamed_service_waits_until_the_old_task_has_ended() -> None:
-    sources = writers.taken_over(stack_of({"new": mounting("v")}), present({"old": mounting("v")}), cluster_with())
+    sources = writers.taken_over(
+        stack_of({"new": mounting("v")}).services[0], present({"old": mounting("v")}), cluster_with()
+    )
     manager = Manager("running", "running", "shutdown", "unread")
     handover.wait_for_removed_writers(manager, sources, 60)
     assert manager.states == ["unread"]

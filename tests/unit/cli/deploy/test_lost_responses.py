@@ -71,7 +71,9 @@ def deploy(client: Client, *specs: ServiceSpec, files=(), after_plan: Callable[[
     assert changes.check(show_values=True) == []
     after_plan()
     changes.prepare()
-    Rollout(client, changes, Progress(io.StringIO()), lambda: None, send_logins=False).run(wait_s)
+    Rollout(client, changes, Progress(io.StringIO()), lambda: None, send_logins=False).run(
+        wait_s or 60, detach=wait_s is None
+    )
     return "\n".join(changes.lines)
 
 

@@ -53,8 +53,8 @@ def test_a_directory_within_that_of_such_a_service_gets_a_warning() -> None:
 @SAME_DATA
 def test_a_removed_service_goes_first_and_is_awaited_if_its_data_is_taken_over(old, new) -> None:
     stack, current = stack_of({"db": mounting(new)}), present({"pg": mounting(old), "cache": mounting("other")})
-    assert writers.handing_over(stack, current, cluster_with(), ["s_cache", "s_pg"]) == ["s_pg"]
-    assert old in writers.taken_over(stack, current, cluster_with())
+    assert list(writers.successors(stack, current, cluster_with(), ["s_cache", "s_pg"])) == ["s_pg"]
+    assert old in writers.taken_over(stack.services[0], current, cluster_with())
 
 
 def test_a_service_gives_a_volume_up_before_another_one_gets_it() -> None:

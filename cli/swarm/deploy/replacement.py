@@ -1,0 +1,130 @@
+"""Whether a service that is to be removed can run until the new ones are healthy. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from typing import NamedTuple
+
+from api.types.labels import SCHEDULE
+from api.types.swarm import Resources, ServiceSpec
+from api.wire import httplabels
+from api.wire.httplabels import HttpLabels
+from cli.swarm.deploy.model import Stack, StackService
+from cli.swarm.deploy.swarm import Deployed
+
+
+class Succession(NamedTuple):
+    """Why a service is removed before these others start."""
+
+    reason: str
+    successors: list[StackService]
+
+
+def successions(
+    stack: Stack, current: Mapping[str, Deployed], names: Sequence[str], heirs: Mapping[str, list[StackService]]
+) -> dict[str, Succession]:
+    """For those of `names` that cannot run beside a service of the stack. `heirs`: see `writers.successors`."""
+    found = {name: Succession("they write to the same data", heirs[name]) for name in names if name in heirs}
+    # The predecessor of these is known, so no other service is taken for it.
+    with_predecessor = {service.spec.name for services in heirs.values() for service in services}
+    created = [service for service in stack.services if service.spec.name not in {*current, *with_predecessor}]
+    created = [service for service in created if not is_periodic_or_job(service.spec)]
+    for name in names:
+        old = current[name].spec
+        if name in found or is_periodic_or_job(old):
+            continue
+        on_same_port = [service for service in stack.services if _ports(old) & _ports(service.spec)]
+        stopping_first = [service for service in created if _stops_first(service.spec)]
+        reserving = [service for service in created if _reserves(service.spec)]
+        if on_same_port:
+            found[name] = Succession("they publish the same port", on_same_port)
+        elif _stops_first(old) and stopping_first:
+            # It may be a rename of a program that must never run twice.
+            found[name] = Succession("their update order is stop-first", stopping_first)
+        elif _reserves(old) and reserving:
+            found[name] = Succession("the nodes may not have room for the reservations of both", reserving)
+    return found
+
+
+def refused_together(stack: Stack, current: Mapping[str, Deployed], names: Sequence[str]) -> dict[str, Succession]:
+    """For services that the managers do not accept beside the stack. Only ports and routes can be the cause."""
+    reachable = []
+    for service in stack.services:
+        before = current.get(service.spec.name)
+        had = _entrances(before.spec) if before is not None else set()
+        if _entrances(service.spec) - had:
+            reachable.append(service)
+    succession = Succession("the managers do not accept both at once", reachable)
+    return {name: succession for name in names if reachable and _entrances(current[name].spec)}
+
+
+def is_periodic_or_job(spec: ServiceSpec) -> bool:
+    """It serves nobody, and beside its successor it would do its work twice."""
+    return spec.mode.is_job or SCHEDULE in spec.labels
+
+
+def has_lost_its_routes(old: ServiceSpec, current: Mapping[str, Deployed], leaving: Collection[str]) -> bool:
+    """Whether services that stay outrank it on all its routes, as after a rename that has failed."""
+    others = [service.spec for name, service in current.items() if name not in leaving]
+    routes = httplabels.routes(old.labels)
+    return bool(routes) and all(any(rank > route.priority for rank in _ranks(route, others)) for route in routes)
+
+
+def outranking_labels(old: ServiceSpec, stack: Stack, current: Mapping[str, Deployed]) -> dict[str, str]:
+    """The priorities with which `old` keeps its requests until it is removed. The managers refuse two services with the
+    same route and priority. The old one is changed, so that the new one has exactly the spec of the file."""
+    planned = [service.spec for service in stack.services]
+    present = [service.spec for name, service in current.items() if name != old.name]
+    routes = httplabels.routes(old.labels)
+    if not any(route.priority in _ranks(route, planned) for route in routes):
+        return {}
+    labels = {}
+    for route in routes:
+        label = f"{httplabels.ROUTE}{route.name}.priority" if route.name else httplabels.PRIORITY
+        priority = route.priority
+        if priority in _ranks(route, planned):
+            taken = set(_ranks(route, [*planned, *present]))
+            while priority in taken:
+                priority += 1
+        labels[label] = str(priority)  # also an unchanged one, which would be inherited from the main route
+    return labels
+
+
+def outranked(old: ServiceSpec, stack: Stack) -> list[str]:
+    """The services of the stack that get no requests on a route while `old` serves it."""
+    routes = httplabels.routes(old.labels)
+    return [
+        service.spec.name
+        for service in stack.services
+        if any(rank < route.priority for route in routes for rank in _ranks(route, [service.spec]))
+    ]
+
+
+def shares_route(one: ServiceSpec, other: ServiceSpec) -> bool:
+    return any(list(_ranks(route, [other])) for route in httplabels.routes(one.labels))
+
+
+def _ranks(route: HttpLabels, specs: Sequence[ServiceSpec]) -> Iterator[int]:
+    """The priorities that these services have for a host and path of the route."""
+    for spec in specs:
+        for other in httplabels.routes(spec.labels):
+            if set(route.hosts) & set(other.hosts) and set(route.paths) & set(other.paths):
+                yield other.priority
+
+
+def _ports(spec: ServiceSpec) -> set[tuple[str, int]]:
+    ports = spec.endpoint_spec.ports if spec.endpoint_spec is not None else []
+    return {(port.protocol, port.published_port) for port in ports if port.published_port}
+
+
+def _entrances(spec: ServiceSpec) -> set[object]:
+    return {*_ports(spec), *((route.hosts, route.paths, route.priority) for route in httplabels.routes(spec.labels))}
+
+
+def _stops_first(spec: ServiceSpec) -> bool:
+    return spec.update_config is None or spec.update_config.order != "start-first"
+
+
+def _reserves(spec: ServiceSpec) -> bool:
+    resources = spec.task_template.resources
+    return resources is not None and resources.reservations not in (None, Resources())

@@ -1,0 +1,192 @@
+"""Services that are renamed with `shoal deploy --prune`. `python -m tests.simulation.system.renames CASE` plays one
+case, in a process of its own, and prints the violations that the checkers have found."""
+
+from __future__ import annotations
+
+import contextlib
+import sys
+
+from tests.simulation.system import search
+from tests.simulation.system.directories import SEED
+from tests.simulation.system.project import STACK, Project, Service
+from tests.simulation.system.steps import STEPS
+
+PRIORITY = "shoal.http.priority"
+CASES = {}
+
+
+def case(function):
+    CASES[function.__name__] = function
+    return function
+
+
+def _web(name, **settings):
+    return Service(name, "web", replicas=2, **settings)
+
+
+def _db(name):
+    return Service(name, "db", volume="data", dataset="rows")
+
+
+async def _deploy(user, *services, options=(), status=0, accident=None):
+    user.world.project = Project(services)
+    command = await user.deploy("--prune", *options, accident=accident)
+    assert command.status == status, command.output
+    return command.output
+
+
+async def _specs(world):
+    services = await world.inspect("/services")
+    return {service["Spec"]["Name"].removeprefix(f"{STACK}_"): service["Spec"] for service in services}
+
+
+def _is_served(world):
+    """Whether every node's proxy has a running task for the site."""
+    running = {container.name for container in world.containers() if container.serving}
+    return all(
+        any(task.serving and task.name in running for service in host.networks.routed() for task in service.tasks)
+        for host in world.hosts.values()
+    )
+
+
+@contextlib.asynccontextmanager
+async def _no_outage(world):
+    gaps = []
+
+    async def watch():
+        while True:
+            if not _is_served(world):
+                gaps.append(world.now_s)
+            await world.sleep(0.1)
+
+    watcher = world.user.spawn(watch())
+    yield
+    await world.sleep(15)
+    watcher.cancel()
+    assert not gaps, f"the site was down from {gaps[0]:.1f} s to {gaps[-1]:.1f} s"
+
+
+@case
+async def site_is_served_during_a_rename_and_its_rollback(user):
+    world = user.world
+    await _deploy(user, _web("web", has_admin=True), _db("db"))
+    async with _no_outage(world):
+        output = await _deploy(user, _web("www", has_admin=True), _db("pg"))
+        assert "shop_db: is removed before shop_pg can start" in output
+        assert "shop_web: is removed before" not in output
+        specs = await _specs(world)
+        assert specs.keys() == {"www", "pg"}
+        assert PRIORITY not in specs["www"]["Labels"]
+        assert (await user.rollback()).status == 0
+    specs = await _specs(world)
+    assert specs.keys() == {"web", "db"}
+    assert PRIORITY not in specs["web"]["Labels"]
+
+
+@contextlib.asynccontextmanager
+async def _after_a_failed_rename(user, *options):
+    world = user.world
+    await _deploy(user, _web("web"))
+    before = world.containers("shop_web")
+    async with _no_outage(world):
+        await _deploy(user, _web("www", build=2, broken=True), options=options, status=1)
+        assert world.containers("shop_web") == before
+        yield
+    (spec,) = (await _specs(world)).values()
+    assert PRIORITY not in spec["Labels"]
+
+
+@case
+async def failed_rename_is_corrected(user):
+    async with _after_a_failed_rename(user):
+        command = await user.world.shoal("deploy", "--dry-run")
+        assert "shop_web: has a higher priority, and gets the requests of shop_www" in command.output
+        await _deploy(user, _web("www", build=3))
+
+
+@case
+async def failed_rename_is_undone_in_the_file(user):
+    async with _after_a_failed_rename(user):
+        await _deploy(user, _web("web"))
+
+
+@case
+async def failed_rename_is_rolled_back(user):
+    async with _after_a_failed_rename(user):
+        assert (await user.rollback()).status == 0
+
+
+@case
+async def failed_rename_is_atomic(user):
+    async with _after_a_failed_rename(user, "--atomic"):
+        assert (await _specs(user.world)).keys() == {"web"}
+
+
+@case
+async def service_with_the_same_port_returns(user):
+    world = user.world
+    await _deploy(user, _web("web", port=8080))
+    output = await _deploy(user, _web("www", port=8080, build=2, broken=True), status=1)
+    assert "they publish the same port. Expect an outage" in output
+    assert "shop_web was restored" in output
+    assert (await _specs(world)).keys() == {"web"}
+    assert _is_served(world)
+
+
+@case
+async def service_on_the_port_of_the_proxy_goes_first(user):
+    await _deploy(user, Service("traefik", "worker", port=80))
+    assert "the managers do not accept both at once" in await _deploy(user, _web("web"))
+    assert (await _specs(user.world)).keys() == {"web"}
+
+
+@case
+async def detached_rename_creates_the_site_before_the_database(user):
+    world = user.world
+    await _deploy(user, _db("db"), _web("web"))
+    world.project, user.deployed = Project((_db("pg"), _web("www"))), None
+    command = await world.shoal("deploy", "--prune", "--detach")
+    assert "shop_web: is removed at once because of --detach" in command.output
+    services = sorted(await world.inspect("/services"), key=lambda service: service["CreatedAt"])
+    assert [service["Spec"]["Name"] for service in services] == ["shop_www", "shop_pg"]
+
+
+@case
+async def client_dies_while_the_old_database_stops(user):
+    world, removals = user.world, []
+    await _deploy(user, _web("web"), _db("db"))
+
+    def kill_after_removal(command, request):
+        if request.startswith("DELETE") and "/services/" in request:
+            removals.append(world.now_s)
+        if removals and world.now_s > removals[0] + 1:
+            command.kill()
+
+    async with _no_outage(world):
+        await _deploy(user, _web("www"), _db("pg"), status=None, accident=kill_after_removal)
+        assert (await _specs(world)).keys() == {"web", "www"}
+        await world.sleep(90)
+        reason = "it has removed shop_db, and has not created shop_pg"
+        assert reason in world.receivers.hook.messages[-1].text
+        for words in (["--all"], [STACK]):
+            assert reason in (await world.shoal("status", *words)).output
+        await _deploy(user, _web("www"), _db("pg"))
+    assert (await _specs(world)).keys() == {"www", "pg"}
+    assert "interrupted" not in (await world.shoal("status", "--all")).output
+
+
+def main(name):
+    async def play(user, rng):
+        user.had_trouble = True
+        await CASES[name](user)
+
+    STEPS["case"] = play, 0
+    search.prepare()
+    violations = search.run(SEED, [("case", 0)]).violations
+    for guarantee, text in violations.items():
+        print(f"{guarantee}: {text}")
+    return 1 if violations else 0
+
+
+if __name__ == "__main__":
+    sys.exit(main(sys.argv[1]))

@@ -1,0 +1,14 @@
+"""A renamed service serves until its successor is healthy, and an outage that a rename causes is reported."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.simulation.system import renames
+from tests.simulation.system.test_guarantees import play
+
+
+@pytest.mark.parametrize("case", renames.CASES)
+def test_a_rename(case):
+    done = play(renames, case)
+    assert done.returncode == 0, done.stdout + done.stderr
