@@ -163,7 +163,7 @@ class Deployment:
         first = set(self._successions)
         for name in removed:
             spec = current[name].spec
-            is_unused = replacement.is_periodic_or_job(spec) or replacement.has_lost_its_routes(spec, current, names)
+            is_unused = replacement.is_periodic_or_job(spec) or replacement.has_lost_its_routes(spec, stack, current)
             # With --detach, nobody is left to remove it later.
             if is_unused or is_restore or self._given.detach:
                 first.add(name)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from typing import NamedTuple
 
 from api.types.labels import SCHEDULE
@@ -63,11 +63,13 @@ def is_periodic_or_job(spec: ServiceSpec) -> bool:
     return spec.mode.is_job or SCHEDULE in spec.labels
 
 
-def has_lost_its_routes(old: ServiceSpec, current: Mapping[str, Deployed], leaving: Collection[str]) -> bool:
-    """Whether services that stay outrank it on all its routes, as after a rename that has failed."""
-    others = [service.spec for name, service in current.items() if name not in leaving]
+def has_lost_its_routes(old: ServiceSpec, stack: Stack, current: Mapping[str, Deployed]) -> bool:
+    """Whether it is in the way, and others outrank it on all its routes, as after a rename that has failed. With a
+    higher priority it would get their requests."""
+    others = [service.spec for service in current.values()]
     routes = httplabels.routes(old.labels)
-    return bool(routes) and all(any(rank > route.priority for rank in _ranks(route, others)) for route in routes)
+    is_outranked = all(any(rank > route.priority for rank in _ranks(route, others)) for route in routes)
+    return is_outranked and bool(outranking_labels(old, stack, current))
 
 
 def outranking_labels(old: ServiceSpec, stack: Stack, current: Mapping[str, Deployed]) -> dict[str, str]:

@@ -14,7 +14,9 @@ from lab import swarm
 from lab.lab import Lab, running
 from lab.paths import NEWER, ROOT, newer
 from tests.e2e.conftest import RUN
+from tests.e2e.network_load import SERVER
 from tests.support.deploy import SHOALD
+from tests.support.https import no_failed_request, wait_served
 from tests.support.swarm_cli import wait_running
 from tests.support.waiting import until
 
@@ -128,3 +130,35 @@ def test_an_app_from_source_runs_on_two_nodes(tmp_path: Path) -> None:
         assert lab.run("w1", "curl", "-sS", "http://127.0.0.1:8080/").stdout == "new\n"
         assert shoald("run", "hello_db", "--", "cat", "/data/table", "/www/index.html") == "row\nnew\n"
         assert "nothing would change" in shoald("deploy", "--dry-run", "hello")
+
+
+def test_no_request_fails_when_a_web_service_is_renamed(tmp_path: Path) -> None:
+    (project := tmp_path / "shop").mkdir()
+
+    def write(name, program):
+        labels = {"shoal.http.host": "shop.test", "shoal.http.port": "80", "shoal.http.tls": "internal"}
+        service = {
+            "image": "busybox",
+            "command": ["/usr/bin/python3", "-I", "-c", program],
+            "volumes": [f"{path}:{path}:ro" for path in ("/lib", "/lib64", "/usr")],
+            "healthcheck": {"test": "wget -q -O /dev/null http://127.0.0.1/", "interval": "500ms", "retries": 60},
+            "deploy": {"replicas": 2, "labels": labels, "update_config": {"monitor": "1s"}},
+        }
+        (project / "compose.yaml").write_text(json.dumps({"services": {name: service}}))
+
+    with running(f"{RUN}-rename", managers=1, workers=1) as lab:
+        swarm.form(lab)
+        shoald = partial(on_the_manager, lab, project)
+        write("web", SERVER)
+        shoald("deploy", "shop")
+        roots = shoald("http", "ca")
+        for node in ("m1", "w1"):
+            wait_served(lab, node, "shop.test", roots)
+        with no_failed_request(lab, ("m1", "w1"), "shop.test", roots):
+            write("www", "raise SystemExit(1)")
+            assert "not removed: shop_web" in shoald("deploy", "--prune", "shop", status=1)
+            write("front", SERVER)
+            shoald("deploy", "--prune", "shop")
+            for node in ("m1", "w1"):
+                until(lambda node=node: not lab.docker(node, "ps", "-q", "--filter=name=shop_w"), what="the old tasks")
+        assert lab.docker("m1", "service", "ls", "--format={{.Name}}").split() == ["shop_front"]

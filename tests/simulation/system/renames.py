@@ -105,6 +105,13 @@ async def failed_rename_is_corrected(user):
 
 
 @case
+async def failed_rename_is_corrected_under_a_third_name(user):
+    async with _after_a_failed_rename(user):
+        plan = await _deploy(user, _web("front", build=3))
+        assert plan.index("remove service shop_www") < plan.index("create service") < plan.index("service shop_web")
+
+
+@case
 async def failed_rename_is_undone_in_the_file(user):
     async with _after_a_failed_rename(user):
         await _deploy(user, _web("web"))

@@ -23,7 +23,7 @@ class Manager:
         self.stacks, self.histories = stacks, histories
 
     def get(self, path, kind, filters=None):
-        if self.stacks is None or path == "/swarm/site":
+        if self.stacks is None or path in ("/swarm/site", "/swarm/troubles"):
             raise Unavailable("the swarm has no leader")
         if path.endswith("/revisions"):
             return SimpleNamespace(revisions=[name for name in self.histories if f"/{name}/" in path])
