@@ -136,9 +136,9 @@ def test_tasks_come_back_to_a_node_that_lost_its_power(brisk: Lab) -> None:
     until_exact(brisk, "light", 10)
     brisk.power_off("w1")
     until(node_is(brisk, "w1", "Down"), what="w1 to be missed")
-    assert {task["NodeID"] for task in api.running("light", 10)} == {
-        row["ID"] for row in swarm.nodes(brisk, "m1") if row["Hostname"] != "w1"
-    }
+    others = {row["ID"] for row in swarm.nodes(brisk, "m1") if row["Hostname"] != "w1"}
+    # The node is down a moment before the orchestrator replaces its tasks.
+    until(lambda: {task["NodeID"] for task in api.running("light", 10)} == others, what="all tasks on the other nodes")
     brisk.start("w1")
     until(lambda: len(containers(brisk, "light", ("w1",))["w1"]) == 2, what="two tasks on w1")
 
