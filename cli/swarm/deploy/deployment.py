@@ -155,7 +155,7 @@ class Deployment:
         *,
         is_restore: bool,
     ) -> tuple[list[str], list[str]]:
-        """The services to remove before the rollout, and after it. Each one runs for as long as it can."""
+        """The services to remove before the rollout, and after it."""
         names = [*removed, *removed_last]
         heirs = writers.successors(stack, current, cluster, names)
         candidates = [name for name in names if name in removed or name in heirs or is_restore]
@@ -164,10 +164,10 @@ class Deployment:
         for name in removed:
             spec = current[name].spec
             is_unused = replacement.is_periodic_or_job(spec) or replacement.has_lost_its_routes(spec, stack, current)
+            is_replaced = bool(replacement.on_routes_of(spec, stack))
             # With --detach, nobody is left to remove it later.
-            if is_unused or is_restore or self._given.detach:
+            if is_unused or not replacement.keeps_serving(spec, stack) or is_restore or self._given.detach:
                 first.add(name)
-            is_replaced = any(replacement.shares_route(spec, service.spec) for service in stack.services)
             if self._given.detach and is_replaced and not is_unused and name not in self._successions:
                 self.notes.append(f"{name}: is removed at once because of --detach. Expect an outage")
         return [name for name in names if name in first], [name for name in names if name not in first]
@@ -218,14 +218,35 @@ class Deployment:
             if removed not in current and not started and failed.ready.isdisjoint(names):
                 returning.add(removed)
                 unstarted.update(names)
+        report = [
+            f"{name} was removed, and is not restored. {output.program} rollback {self._name} brings it back"
+            for name in sorted(self._successions.keys() - current.keys() - returning)
+            if not failed.ready.issuperset(service.spec.name for service in self._successions[name].successors)
+        ]
         if not returning:
-            return []
+            return report
         listed = ", ".join(sorted(returning))
         output.note(f"the deployment failed: restoring {listed}")
         self._lock.confirm()
         specs = [spec for spec in before if spec.name in returning | unstarted]
         self._roll_out(self._plan_return(specs, current, (), current.keys() - unstarted, is_restore=True))
-        return [f"{name} was restored, because its successor is not ready" for name in sorted(returning)]
+        return [*(f"{name} was restored, because its successor is not ready" for name in sorted(returning)), *report]
+
+    def _remove_replaced(self, failed: Changes) -> set[str]:
+        """After another service has failed: an old web service must not keep the requests of a healthy successor, since
+        what it calls may be gone. Returns the names of the removed ones."""
+        replaced = set()
+        for name in failed.priorities:
+            successors = replacement.on_routes_of(failed.current[name].spec, failed.stack)
+            if failed.ready.issuperset(service.spec.name for service in successors):
+                replaced.add(name)
+        try:
+            if replaced:
+                self._lock.confirm()
+                failed.remove(sorted(replaced))
+        except ShoalError:  # the report names them as not removed
+            return set()
+        return replaced
 
     def _refuse_writers(self, found: writers.Findings, more: Sequence[str] = ()) -> None:
         self.notes += found.warnings
@@ -340,8 +361,10 @@ class Deployment:
         """Restores `before`, or the removed services of `before_handover`, and records the result. Returns the error
         for the user."""
         result, message = Result.FAILED, error.message
-        if before is None and failed.removed_last:
-            message += f"\nnot removed: {', '.join(failed.removed_last)}"
+        if before is None:
+            replaced = self._remove_replaced(failed)
+            if staying := [name for name in failed.removed_last if name not in replaced]:
+                message += f"\nnot removed: {', '.join(staying)}"
         if before_handover is not None:
             try:
                 message = "\n".join([message, *self._undo_handovers(failed, before_handover)])

@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 from api.types.labels import SCHEDULE
 from api.types.swarm import Resources, ServiceSpec
-from api.wire import httplabels
+from api.wire import accesscontrol, httplabels
 from api.wire.httplabels import HttpLabels
 from cli.swarm.deploy.model import Stack, StackService
 from cli.swarm.deploy.swarm import Deployed
@@ -35,15 +35,37 @@ def successions(
             continue
         on_same_port = [service for service in stack.services if _ports(old) & _ports(service.spec)]
         stopping_first = [service for service in created if _stops_first(service.spec)]
-        reserving = [service for service in created if _reserves(service.spec)]
+        on_same_route = on_routes_of(old, stack)
         if on_same_port:
             found[name] = Succession("they publish the same port", on_same_port)
         elif _stops_first(old) and stopping_first:
             # It may be a rename of a program that must never run twice.
             found[name] = Succession("their update order is stop-first", stopping_first)
-        elif _reserves(old) and reserving:
-            found[name] = Succession("the nodes may not have room for the reservations of both", reserving)
+        elif on_same_route and (reason := _why_not_serving(old, on_same_route, stack, names)):
+            found[name] = Succession(reason, on_same_route)
     return found
+
+
+def keeps_serving(old: ServiceSpec, stack: Stack) -> bool:
+    """Whether its clients gain from a late removal. Any other service goes first: the rollout may need its room."""
+    return bool(on_routes_of(old, stack)) or (bool(_ports(old)) and not _reserves(old))
+
+
+def on_routes_of(old: ServiceSpec, stack: Stack) -> list[StackService]:
+    return [service for service in stack.services if shares_route(old, service.spec)]
+
+
+def _why_not_serving(old: ServiceSpec, successors: Sequence[StackService], stack: Stack, leaving: Sequence[str]) -> str:
+    """Why a web service cannot keep its requests during the rollout; empty if it can."""
+    if _reserves(old) and any(_reserves(service.spec) for service in stack.services):
+        return "the nodes may not have room for its reservations"
+    # After a failure or a killed client it would stay in front of the new protection.
+    if any(next(accesscontrol.losses(service.spec.labels, old.labels), None) for service in successors):
+        return "it lacks the new access control"
+    logins = {route.policy.forward_auth.service for route in httplabels.routes(old.labels) if route.policy.forward_auth}
+    if logins & {name.lower() for name in leaving}:
+        return "its login service is removed too"
+    return ""
 
 
 def refused_together(stack: Stack, current: Mapping[str, Deployed], names: Sequence[str]) -> dict[str, Succession]:

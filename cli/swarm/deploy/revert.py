@@ -90,7 +90,9 @@ def stopped_by_hand(history: StackHistory, target: RevisionView) -> set[str]:
         if revision.result == Result.FOUND:
             stopped |= without_replicas - before
         before = without_replicas
-    return stopped
+    # A service that was stopped for another one must not run beside it, on the same data.
+    in_use = {data for spec in target.services if not _has_no_replicas(spec) for data in written(spec).values()}
+    return {spec.name for spec in target.services if spec.name in stopped and in_use.isdisjoint(written(spec).values())}
 
 
 def _has_no_replicas(spec: ServiceSpec) -> bool:
@@ -157,6 +159,8 @@ class Revert:
             self.notes += [f"{spec.name}: {note}" for note in accesscontrol.notes(now, spec)]
             if spec.name in present.running and _has_no_replicas(spec) and not _has_no_replicas(now):
                 self.notes.append(f"{spec.name}: is stopped, because that revision has no replicas of it")
+            if spec.name not in present.specs and _has_no_replicas(spec):
+                self.notes.append(f"{spec.name}: returns without replicas, as in that revision")
             if BACKUP in now.labels and BACKUP not in spec.labels:
                 self.notes.append(f"{spec.name}: is no longer backed up, because that revision lacks {BACKUP}")
         whole = self._stack([*wanted, *(earlier[job] for job in sorted(self._jobs))], earlier)
@@ -198,7 +202,11 @@ class Revert:
             data = set(written(spec).values())
             heirs = (other for other in self._present.specs.values() if data & set(written(other).values()))
             heir = next(heirs, None)
-            return spec if heir is None else _in_place_of(spec, heir)
+            if heir is None:
+                return spec
+            if spec.name in self._present.scaled and _has_no_replicas(spec) and heir.mode.name == spec.mode.name:
+                spec = replace(spec, mode=heir.mode)
+            return _in_place_of(spec, heir)
         keeps_count = spec.name in self._present.scaled or _COUNTED_BY_THE_SWARM & spec.labels.keys()
         mode = now.mode if keeps_count and now.mode.name == spec.mode.name else spec.mode
         task = replace(spec.task_template, force_update=now.task_template.force_update)

@@ -61,8 +61,9 @@ def main(words: Sequence[str]) -> str:
             deployment.notes += notes
             if given.revision is None:
                 deployment.notes += updated_by_hand(given.name, history, target)
-            # The end of maintenance must not be undone with the release that followed it.
-            keep_count = scaled_since(history, target) | stopped_by_hand(history, target)
+            keep_count = scaled_since(history, target)
+            if given.revision is None:  # the end of maintenance must not be undone with the release that followed it
+                keep_count |= stopped_by_hand(history, target)
             changes = deployment.plan_return(specs, keep_count)
             return deployment.carry_out(changes, RevisionBody(commit=target.commit, rollback_to=target.number))
 

@@ -73,6 +73,8 @@ class Service:
     exclusive: bool = False
     port: int = 0
     """It is published."""
+    memory: int = 0
+    """Reserved bytes."""
 
     @property
     def full_name(self):
@@ -127,6 +129,8 @@ class Service:
             entry["healthcheck"] = {"test": ["CMD", "pidof", "httpd"], "interval": "1s"}
         if self.port:
             entry["ports"] = [{"mode": "ingress", "target": 80, "published": str(self.port), "protocol": "tcp"}]
+        if self.memory:
+            deploy["resources"] = {"reservations": {"memory": str(self.memory)}}
         if self.node:
             deploy["placement"] = {"constraints": [f"node.hostname=={self.node}"]}
         if self.volume.startswith("/"):

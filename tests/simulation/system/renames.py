@@ -148,6 +148,37 @@ async def service_on_the_port_of_the_proxy_goes_first(user):
 
 
 @case
+async def service_without_the_new_protection_goes_first(user):
+    await _deploy(user, _web("web"))
+    assert "because it lacks the new access control" in await _deploy(user, _web("www", has_admin=True))
+
+
+@case
+async def healthy_successor_gets_the_requests_although_another_service_fails(user):
+    await _deploy(user, _web("web"), Service("mail", "worker"))
+    await _deploy(user, _web("www"), Service("mail", "worker", build=2, broken=True), status=1)
+    await user.world.sleep(10)
+    assert (await _specs(user.world)).keys() == {"www", "mail"}
+    assert _is_served(user.world)
+
+
+@case
+async def removed_service_makes_room_for_one_that_grows(user):
+    gigabyte = 1 << 30
+    old = Service("old", "worker", node="m1", memory=2 * gigabyte)
+    await _deploy(user, _web("web"), old, Service("app", "worker", node="m1"))
+    await _deploy(user, _web("web"), Service("app", "worker", node="m1", memory=2 * gigabyte + gigabyte // 2))
+
+
+@case
+async def service_that_does_not_return_is_named(user):
+    await _deploy(user, _web("web"), Service("mail", "worker"))
+    broken = Service("mailer", "worker", build=2, broken=True)
+    output = await _deploy(user, _web("web"), broken, Service("cache", "worker"), status=1)
+    assert "shop_mail was removed, and is not restored" in output
+
+
+@case
 async def detached_rename_creates_the_site_before_the_database(user):
     world = user.world
     await _deploy(user, _db("db"), _web("web"))

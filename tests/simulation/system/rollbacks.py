@@ -85,6 +85,16 @@ async def maintenance_before_the_deployment(user):
     assert f"{database.full_name}: is no longer backed up" in command.output
 
 
+async def maintenance_before_a_rename(user):
+    world, database = user.world, Service("store", "db", volume="data", dataset="store", replicas=1)
+    await _begin(user, Service("web", "web"), database)
+    await _succeed(user, "scale", f"{database.full_name}=0")
+    world.project = world.project.with_changed(database, name="pg")
+    assert (await user.deploy("--prune")).status == 0
+    await _succeed(user, "rollback", STACK, TIMEOUT)
+    assert _builds(user, database) == [1]
+
+
 async def a_failover_that_undoes_a_restore(user):
     world = user.world
     database = Service("store", "db", volume="data", dataset="store", moves=True, backed_up=True)
@@ -113,6 +123,7 @@ CASES = {
         a_canary_that_was_promoted,
         a_restart_with_the_canary_label,
         maintenance_before_the_deployment,
+        maintenance_before_a_rename,
         a_failover_that_undoes_a_restore,
     )
 }

@@ -201,6 +201,16 @@ def test_no_replicas_are_maintenance_only_if_no_deployment_has_set_them(counts: 
     assert stopped_by_hand(history, history.revisions[-1]) == expected
 
 
+def test_a_service_that_was_stopped_for_another_one_on_its_data_stays_stopped() -> None:
+    def on_data(name: str, count: int) -> ServiceSpec:
+        return spec(name, "1", {}, [DATA], Mode={"Replicated": {"Replicas": count}})
+
+    history = history_with(("succeeded", on_data("a", 1)), ("found", on_data("a", 0)))
+    assert stopped_by_hand(history, history.revisions[-1]) == {"s_a"}
+    history.revisions[-1].services.append(on_data("b", 1))
+    assert stopped_by_hand(history, history.revisions[-1]) == set()
+
+
 def test_a_rollback_past_a_manual_update_says_so() -> None:
     history = history_with(("succeeded", spec("web", "1")), ("succeeded", spec("web", "2")))
     history.present = [spec("web", "2", {"ForceUpdate": 1})]
