@@ -111,10 +111,7 @@ class _Addition:
         self._others = [each for each in self._nodes if each.id != self._node_id and address_of(each)]
         known = address_of(self._node) if self._node is not None else ""
         if known and given.advertise_addr not in (None, "", known):
-            raise Conflict(
-                f"{host.name} is already in the swarm with the address {known}. To change that, run this there first: "
-                f"docker -H unix://{SOCKET} swarm leave --force"
-            )
+            raise Conflict(f"{host.name} is already in the swarm with the address {known}. {self._new_address_hint()}")
         self._address = known or given.advertise_addr or self.facts.source or self._own_address()
         try:
             ip_address(self._address)
@@ -123,6 +120,16 @@ class _Addition:
         is_one = client is None or given.manager or (self._node is not None and self._node.spec["Role"] == "manager")
         self.role = "manager" if is_one else "worker"
         self._promotes = given.manager and self._node is not None and not promotion.is_complete(self._node)
+
+    def _new_address_hint(self) -> str:
+        assert self._node is not None
+        if any(is_manager(node) for node in self._others):
+            return f"To change that, run shoal node remove {name_of(self._node)}, and add it again"
+        return (
+            "It is the only manager, so the swarm's services and secrets are lost if it leaves. To keep them, add two "
+            "more managers, then remove this one and add it again. Only to discard the swarm, run this there: "
+            f"docker -H unix://{SOCKET} swarm leave --force"
+        )
 
     def _own_address(self) -> str:
         """For the first node. SSH prefers IPv6, but WireGuard needs IPv4."""
