@@ -61,6 +61,10 @@ def test_a_host_keeps_its_own_addresses_in_the_subnet(lab):
     assert "w1: the host's address 198.18.5.2 is in WireGuard's subnet" in wireguard(lab, "on", status=1)
 
     lab.run("w1", "ip", "address", "del", "198.18.5.2/24", "dev", "eth0")
+    lab.run("w1", "ip", "address", "add", "198.19.0.2/15", "dev", "eth0")
+    assert "is a part of the host's network 198.18.0.0/15" in wireguard(lab, "on", status=1)
+
+    lab.run("w1", "ip", "address", "del", "198.19.0.2/15", "dev", "eth0")
     wireguard(lab, "on")
     lab.run("w1", "ip", "address", "add", "198.18.5.2/24", "dev", "eth0")
     assert "198.18.5.2" in wait_for_worker(lab, "failed")

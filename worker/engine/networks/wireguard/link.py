@@ -63,6 +63,17 @@ def addresses_in(subnet: IPv4Network) -> list[str]:
     return [address for address in others if IPv4Interface(address).ip in subnet]
 
 
+def networks_around(subnet: IPv4Network) -> list[str]:
+    """The networks of the host's other links that contain the subnet. Unlike a wider route, they have neighbors."""
+    own = index_of(LINK)
+    with RouteSocket() as route:
+        links = {index for index, _ in route.addresses() if index != own}
+        networks = {address.network for index in links for address in route.subnets(index)}
+    return sorted(
+        str(network) for network in networks if isinstance(network, IPv4Network) and subnet.subnet_of(network)
+    )
+
+
 def routes_into(subnet: IPv4Network) -> list[str]:
     """Those over other links. A wider route, such as the default, does not show that anybody uses the subnet."""
     routes = parse_routes(Path("/proc/thread-self/net/route").read_text())

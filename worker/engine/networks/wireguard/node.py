@@ -158,7 +158,10 @@ class WireGuard:
         addresses = await self._pool.run(link.addresses_in, subnet)
         routes = await self._pool.run(link.routes_into, subnet)
         cut_off = await self._find_cut_off(subnet)
-        rules = config.rules(plan, self._peer_port, subnet_in_use=bool(addresses or routes or cut_off))
+        # Only a new subnet is refused for this: a swarm that has worked with one must keep working.
+        is_new = plan.phase is Phase.PREPARED and subnet != self._taken_subnet
+        networks = await self._pool.run(link.networks_around, subnet) if is_new else []
+        rules = config.rules(plan, self._peer_port, subnet_in_use=bool(addresses or routes or cut_off or networks))
         if self._written.get("rules") != (rules, await self._listed_rules()):
             await self._nft.run(rules)
             self._written["rules"] = rules, await self._listed_rules()
@@ -167,6 +170,8 @@ class WireGuard:
         # Later, a route only keeps its traffic. It may have been there for as long as the swarm has worked.
         if routes and plan.phase is Phase.PREPARED:
             raise Conflict(f"the host's route to {routes[0]} leads into WireGuard's subnet {subnet}")
+        if networks:
+            raise Conflict(f"WireGuard's subnet {subnet} is a part of the host's network {networks[0]}")
         if cut_off:
             raise Conflict(
                 f"the host would lose its connection with {cut_off[0]}, which is in WireGuard's subnet {subnet}: "
