@@ -20,8 +20,8 @@ from worker.engine.networks.firewall.foreignrules import FOREIGN_CHAINS, OWN, Ch
 
 OURS = "shoal_"
 """Prefix of the daemon's own tables."""
-LINKS = ('"shoal', '"br-')
-"""Bridges of containers, by their names in rules."""
+LINKS = ("shoal", "br-")
+"""The beginnings of the names of containers' bridges: Shoal's own, and those of users' networks."""
 
 
 class BaseChain(msgspec.Struct, frozen=True):
@@ -128,15 +128,23 @@ def _forward(base_chain: BaseChain, *, running: bool) -> Iterator[Finding]:
                 "search shoald's log for \"another program's firewall\"",
             )
         return
-    if any(link in text for text, _ in chain.rules for link in LINKS):
-        return  # the operator has thought of the port
-    level = warning if any(text.endswith("accept") for text, _ in chain.rules) else fault
-    yield level("firewall", f"{name} drops forwarded packets, including those of containers", _hint(foreign_chain))
-
-
-def _hint(foreign_chain: ForeignChain) -> str:
-    rule = f"nft insert rule {foreign_chain.address} {foreign_chain.chain} iifname"
-    return f"""{rule} '"shoal*"' accept; repeat with oifname, and both with "br-*", to allow the container bridges"""
+    texts = [text for text, _ in chain.rules]
+    # Requests and responses both pass the chain, so each kind of bridge needs a rule for each direction.
+    missing = [
+        (side, link)
+        for link in LINKS
+        for side in ("iifname", "oifname")
+        if not any(f'{side} "{link}' in text for text in texts)
+    ]
+    if not missing:
+        return
+    # A rule that cannot be read may accept the rest, such as one for established connections.
+    may_pass = any(text.endswith("accept") and not any(f'"{link}' in text for link in LINKS) for text in texts)
+    blocks_tasks = any(link == LINKS[0] for _, link in missing)
+    level = fault if blocks_tasks and not may_pass else warning
+    rule = f"nft insert rule {foreign_chain.address} {foreign_chain.chain}"
+    commands = [f"""{rule} {side} '"{link}*"' accept""" for side, link in missing]
+    yield level("firewall", f"{name} drops forwarded packets, including those of containers", "; ".join(commands))
 
 
 def _input(base_chain: BaseChain, wanted: Collection[str], *, has_tunnel: bool) -> Iterator[Finding]:

@@ -44,13 +44,20 @@ def test_gates_of_others_are_found() -> None:
     assert found == [(THEIRS, "forward")]
 
 
+def accepting(*conditions: str) -> Chain:
+    return Chain(True, tuple((f"{condition} accept", handle) for handle, condition in enumerate(conditions)))
+
+
 @pytest.mark.parametrize(
     ("theirs", "level"),
     [
         (Chain(False, ()), Level.OK),
         (Chain(True, ()), Level.FAULT),
         (Chain(False, (("? accept", 1), ("drop", 2))), Level.WARNING),
-        (Chain(True, (('iifname "shoal*" accept', 1),)), Level.OK),
+        (accepting('iifname "shoal*"'), Level.FAULT),
+        (accepting('iifname "shoal*"', "?"), Level.WARNING),
+        (accepting('iifname "shoal*"', 'oifname "shoal*"'), Level.WARNING),
+        (accepting('iifname "shoal*"', 'oifname "shoal*"', 'iifname "br-*"', 'oifname "br-*"'), Level.OK),
     ],
 )
 def test_who_refuses_all_that_is_forwarded_is_named(theirs: Chain, level: Level) -> None:
