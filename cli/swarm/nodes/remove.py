@@ -15,7 +15,7 @@ from api.types.system import SystemInfo
 from cli import output
 from cli.swarm.common.connection import connect
 from cli.swarm.common.retry import retried
-from cli.swarm.nodes import swarm
+from cli.swarm.nodes import quorum, swarm
 from cli.swarm.nodes.host import SOCKET, Host
 from cli.swarm.nodes.state import State, address_of, is_healthy, is_manager, labels_of, name_of, ssh_of
 
@@ -27,6 +27,7 @@ def remove(given: argparse.Namespace) -> str:
         node = state.node(given.node)
         name, is_up = name_of(node), node.status.state == "ready"
         _check(state, node, client.get("/info", SystemInfo).swarm.node_id, force=given.force)
+        quorum.check(state.nodes, [node], removes=True)
         host = _log_in(stack, node) if is_up else None
         if host is not None and host.daemon.get("/info", SystemInfo).swarm.node_id not in (node.id, ""):
             raise Conflict(f"{host.name} is not the node {name}. Correct its address: shoal node add USER@HOST")

@@ -15,7 +15,7 @@ from api.types.system import SystemInfo
 from cli import output
 from cli.swarm.common.connection import connect
 from cli.swarm.common.retry import retried
-from cli.swarm.nodes import facts, packages, swarm
+from cli.swarm.nodes import facts, packages, quorum, swarm
 from cli.swarm.nodes.host import SOCKET, Host
 from cli.swarm.nodes.state import RESTORE, State, is_healthy, is_manager, labels_of, name_of, ssh_of
 
@@ -71,6 +71,7 @@ def _roll(
                     f"node {name_of(node)} is not ready. Repair it, name the other nodes, "
                     f"or remove it: shoal node remove {node.id}"
                 )
+        quorum.check(state.nodes, nodes, removes=False)
         if not swarm.confirm([plan(state, each) for each in nodes], given):
             return "dry run: nothing was changed"
         left, count = [each.id for each in nodes], 0
