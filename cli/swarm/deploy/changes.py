@@ -54,6 +54,8 @@ class Changes:
         """By service, the data to which it begins to write."""
         self.ready: set[str] = set()
         """The services whose tasks ran as planned when the rollout last looked."""
+        self.steady: set[str] = set()
+        """Those of them that had also passed their monitoring period."""
         self.lines: list[str] = []
         """After `check`: the plan."""
         self.changed: set[str] = set()

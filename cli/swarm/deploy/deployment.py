@@ -238,7 +238,7 @@ class Deployment:
         replaced = set()
         for name in failed.priorities:
             successors = replacement.on_routes_of(failed.current[name].spec, failed.stack)
-            if failed.ready.issuperset(service.spec.name for service in successors):
+            if failed.steady.issuperset(service.spec.name for service in successors):
                 replaced.add(name)
         try:
             if replaced:
@@ -361,15 +361,18 @@ class Deployment:
         """Restores `before`, or the removed services of `before_handover`, and records the result. Returns the error
         for the user."""
         result, message = Result.FAILED, error.message
-        if before is None:
-            replaced = self._remove_replaced(failed)
-            if staying := [name for name in failed.removed_last if name not in replaced]:
-                message += f"\nnot removed: {', '.join(staying)}"
+        report = []
         if before_handover is not None:
             try:
-                message = "\n".join([message, *self._undo_handovers(failed, before_handover)])
+                report = self._undo_handovers(failed, before_handover)
             except ShoalError as again:
-                message += f"\nfailed to restore the removed services of {self._name}: {again.message}"
+                report = [f"failed to restore the removed services of {self._name}: {again.message}"]
+        if before is None:
+            # The old web service may call a service that has returned, and the new one its missing successor.
+            replaced = set() if report else self._remove_replaced(failed)
+            if staying := [name for name in failed.removed_last if name not in replaced]:
+                message += f"\nnot removed: {', '.join(staying)}"
+        message = "\n".join([message, *report])
         if before is not None:
             message = message.replace(CONTINUES, "")
             output.note(f"the deployment failed: restoring {self._name}")

@@ -35,6 +35,7 @@ def successions(
             continue
         on_same_port = [service for service in stack.services if _ports(old) & _ports(service.spec)]
         stopping_first = [service for service in created if _stops_first(service.spec)]
+        reserving = [service for service in created if _reserves(service.spec)]
         on_same_route = on_routes_of(old, stack)
         if on_same_port:
             found[name] = Succession("they publish the same port", on_same_port)
@@ -43,12 +44,16 @@ def successions(
             found[name] = Succession("their update order is stop-first", stopping_first)
         elif on_same_route and (reason := _why_not_serving(old, on_same_route, stack, names)):
             found[name] = Succession(reason, on_same_route)
+        elif _reserves(old) and not on_same_route and reserving:
+            found[name] = Succession("the nodes may not have room for the reservations of both", reserving)
     return found
 
 
 def keeps_serving(old: ServiceSpec, stack: Stack) -> bool:
     """Whether its clients gain from a late removal. Any other service goes first: the rollout may need its room."""
-    return bool(on_routes_of(old, stack)) or (bool(_ports(old)) and not _reserves(old))
+    if on_routes_of(old, stack):
+        return True
+    return not _reserves(old) and (bool(_ports(old)) or not _stops_first(old))
 
 
 def on_routes_of(old: ServiceSpec, stack: Stack) -> list[StackService]:

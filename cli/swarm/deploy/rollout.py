@@ -324,6 +324,10 @@ class Rollout:
             self._changes.ready.add(name)
         else:
             self._changes.ready.discard(name)
+        if progress.phase is Phase.DONE and watch.finished:
+            self._changes.steady.add(name)
+        else:
+            self._changes.steady.discard(name)
         line = f"{name:<{self._width}}  {progress.text}{'' if watch.sent else ' (unchanged)'}"
         self._display.show(line, name, done=watch.finished and progress.phase is Phase.DONE)
 

@@ -163,6 +163,21 @@ async def healthy_successor_gets_the_requests_although_another_service_fails(use
 
 
 @case
+async def old_site_stays_with_its_restored_backend(user):
+    await _deploy(user, _web("web"), Service("api", "worker"))
+    await _deploy(user, _web("www"), Service("backend", "worker", build=2, broken=True), status=1)
+    assert {"web", "api"} <= (await _specs(user.world)).keys()
+
+
+@case
+async def internal_service_that_starts_first_stays_if_its_successor_fails(user):
+    await _deploy(user, _web("web"), Service("api", "worker", order="start-first"))
+    before = user.world.containers("shop_api")
+    await _deploy(user, _web("web"), Service("backend", "worker", order="start-first", build=2, broken=True), status=1)
+    assert user.world.containers("shop_api") == before
+
+
+@case
 async def removed_service_makes_room_for_one_that_grows(user):
     gigabyte = 1 << 30
     old = Service("old", "worker", node="m1", memory=2 * gigabyte)
