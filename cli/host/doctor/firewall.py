@@ -128,18 +128,14 @@ def _forward(base_chain: BaseChain, *, running: bool) -> Iterator[Finding]:
                 "search shoald's log for \"another program's firewall\"",
             )
         return
-    texts = [text for text, _ in chain.rules]
+    accepting = {text for text, _ in chain.rules if text.endswith("accept")}
     # Requests and responses both pass the chain, so each kind of bridge needs a rule for each direction.
-    missing = [
-        (side, link)
-        for link in LINKS
-        for side in ("iifname", "oifname")
-        if not any(f'{side} "{link}' in text for text in texts)
-    ]
+    wanted = {f'{side} "{link}*" accept': (side, link) for link in LINKS for side in ("iifname", "oifname")}
+    missing = [wanted[text] for text in wanted if text not in accepting]
     if not missing:
         return
-    # A rule that cannot be read may accept the rest, such as one for established connections.
-    may_pass = any(text.endswith("accept") and not any(f'"{link}' in text for link in LINKS) for text in texts)
+    # Any other rule may accept the rest, such as one for established connections or for a single bridge.
+    may_pass = bool(accepting - wanted.keys())
     blocks_tasks = any(link == LINKS[0] for _, link in missing)
     level = fault if blocks_tasks and not may_pass else warning
     rule = f"nft insert rule {foreign_chain.address} {foreign_chain.chain}"

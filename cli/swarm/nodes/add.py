@@ -126,9 +126,8 @@ class _Addition:
         if any(is_manager(node) for node in self._others):
             return f"To change that, run shoal node remove {name_of(self._node)}, and add it again"
         return (
-            "It is the only manager, so the swarm's services and secrets are lost if it leaves. To keep them, add two "
-            "more managers, then remove this one and add it again. Only to discard the swarm, run this there: "
-            f"docker -H unix://{SOCKET} swarm leave --force"
+            "It is the only manager, so the swarm's services and secrets are lost if it leaves. To keep them, restart "
+            f"its daemon with the setting swarm-default-advertise-addr={self._given.advertise_addr}"
         )
 
     def _own_address(self) -> str:

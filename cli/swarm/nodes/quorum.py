@@ -66,14 +66,16 @@ def _blocked_paths(managers: Sequence[NodeView]) -> list[Path]:
     """A path that cannot be tried counts as open, with a warning."""
     blocked = []
     for source in managers:
-        if SSH not in labels_of(source):  # it was not added with shoal node add
+        untried = f"the connections from {name_of(source)} to the other managers were not tried"
+        if SSH not in labels_of(source):
+            output.warn(f"{untried}: it has no label {SSH}")
             continue
         targets = {_address(target): target.id for target in managers if target.id != source.id}
         try:
             with Host(labels_of(source)[SSH]) as host:
                 failed = host.run('exec python3 -I -c "$@"', PROGRAM, *targets, what="try the other managers")
         except ShoalError as error:
-            output.warn(f"the connections from {name_of(source)} to the other managers were not tried: {error.message}")
+            output.warn(f"{untried}: {error.message}")
             continue
         blocked += [(source.id, targets[address]) for address in failed.split() if address in targets]
     return blocked

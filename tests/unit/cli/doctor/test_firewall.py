@@ -55,6 +55,7 @@ def accepting(*conditions: str) -> Chain:
         (Chain(True, ()), Level.FAULT),
         (Chain(False, (("? accept", 1), ("drop", 2))), Level.WARNING),
         (accepting('iifname "shoal*"'), Level.FAULT),
+        (accepting('iifname "shoal-wg"', 'oifname "shoal*"', 'iifname "br-*"', 'oifname "br-*"'), Level.WARNING),
         (accepting('iifname "shoal*"', "?"), Level.WARNING),
         (accepting('iifname "shoal*"', 'oifname "shoal*"'), Level.WARNING),
         (accepting('iifname "shoal*"', 'oifname "shoal*"', 'iifname "br-*"', 'oifname "br-*"'), Level.OK),

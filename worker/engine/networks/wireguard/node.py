@@ -171,7 +171,10 @@ class WireGuard:
         if routes and plan.phase is Phase.PREPARED:
             raise Conflict(f"the host's route to {routes[0]} leads into WireGuard's subnet {subnet}")
         if networks:
-            raise Conflict(f"WireGuard's subnet {subnet} is a part of the host's network {networks[0]}")
+            raise Conflict(
+                f"WireGuard's subnet {subnet} is a part of the host's network {networks[0]}: choose another with "
+                "shoal wireguard on --subnet"
+            )
         if cut_off:
             raise Conflict(
                 f"the host would lose its connection with {cut_off[0]}, which is in WireGuard's subnet {subnet}: "
