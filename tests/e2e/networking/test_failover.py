@@ -87,6 +87,8 @@ def test_a_dead_host_leaves_dns_vip_and_mesh_before_the_managers_notice(lab: Lab
     address = vip(lab, "app")
     with ExitStack() as stack:
         started = loads(stack, lab, "m1", pid, "app", port=8080)
+        # The lab ends a host's processes before its link, and in between its kernel would refuse connections.
+        assert lab.run("w2", "ip", "link", "set", "eth0", "down").returncode == 0
         lab.power_off("w2")
         until(lambda: len(backends(lab, "m1", container, address)) == 1, timeout_s=20, what="one backend")
         assert resolve(lab, "m1", container, "tasks.app") == backends(lab, "m1", container, address)
