@@ -167,7 +167,7 @@ class AssignmentSet:
             now[task_id] = before
             self._held.add(task_id)
         self._delayed, self.retry_s = delayed, min(waits_s, default=None)
-        if any(_gives_up_data(now[task_id], view) for task_id in self._held):
+        if any(_gives_up_data(self._wanted[task_id], view) for task_id in self._held):
             self._hold_starts(now)
         return now
 
@@ -196,11 +196,22 @@ def _up(view: View) -> Iterator[str]:
 
 
 def _gives_up_data(task: Task, view: View) -> bool:
-    """Whether the task writes to data that its service no longer mounts, so that another service may take it over."""
+    """Whether the task writes to data that no task of its service keeps, so that another service may take it over."""
+    mounts = task.spec.container_spec.mounts
+    written = [mount.source for mount in mounts if is_persistent(mount) and not mount.read_only]
     service = view.get(Service, task.service_id)
-    kept = {mount.source for mount in service.spec.task_template.container_spec.mounts} if service is not None else ()
-    written = (mount for mount in task.spec.container_spec.mounts if is_persistent(mount) and not mount.read_only)
-    return any(mount.source not in kept for mount in written)
+    if service is None or _has_no_replicas(service):
+        return bool(written)
+    kept = {mount.source for mount in service.spec.task_template.container_spec.mounts}
+    if task.desired_state is TaskState.REMOVE:
+        # Its slot is scaled away, and a template may give each slot data of its own.
+        kept = {source for source in kept if "{{" not in source}
+    return not kept.issuperset(written)
+
+
+def _has_no_replicas(service: Service) -> bool:
+    replicated = service.spec.mode.replicated
+    return replicated is not None and replicated.replicas == 0
 
 
 def _still_running(task: Task) -> Task:

@@ -1,4 +1,4 @@
-"""Waits until removed services have stopped writing to the data that other services take over.
+"""Waits until services that were removed or scaled to 0 have stopped writing to the data that others take over.
 
 A node of release 0.3.1 holds a task back only for earlier tasks of the same service, and a leader of that release does
 not hold it back either. No node sees a task on another one that writes to the same shared storage.
@@ -29,7 +29,7 @@ def wait_for_removed_writers(client: Client, sources: Collection[str], timeout_s
 def removed_writer(client: Client, sources: Collection[str]) -> str:
     """Empty if there is none."""
     writers = retried(lambda: _removed_writers(client, sources)) if sources else []
-    return f"task {writers[0].id} of a removed service" if writers else ""
+    return writers[0] if writers else ""
 
 
 def has_started(client: Client, successor: str, stack: str, sources: Collection[str]) -> bool:
@@ -43,15 +43,24 @@ def has_started(client: Client, successor: str, stack: str, sources: Collection[
     return bool(tasks) and not any(task.status.state == "rejected" for task in tasks)
 
 
-def _removed_writers(client: Client, sources: Collection[str]) -> list[TaskView]:
+def _removed_writers(client: Client, sources: Collection[str]) -> list[str]:
     tasks = client.get("/tasks", list[TaskView])
     writers = [task for task in tasks if task.status.state in _ACTIVE and _writes(task, sources)]
     if not writers:
         return []
-    services = {service.id for service in client.get("/services", list[ServiceView])}
+    services = {service.id: service for service in client.get("/services", list[ServiceView])}
     # A node that is down reports no end. Its data may have been restored elsewhere.
     nodes = {node.id for node in client.get("/nodes", list[NodeView]) if node.status.state != "down"}
-    return [task for task in writers if task.service_id not in services and task.node_id in nodes]
+    found = []
+    for task in writers:
+        if task.node_id not in nodes:
+            continue
+        service = services.get(task.service_id)
+        if service is None:
+            found.append(f"task {task.id} of a removed service")
+        elif service.spec["Mode"].get("Replicated", {}).get("Replicas") == 0:
+            found.append(f"task {task.id} of the stopped service {service.spec['Name']}")
+    return found
 
 
 def _writes(task: TaskView, sources: Collection[str]) -> bool:

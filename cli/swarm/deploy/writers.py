@@ -190,13 +190,16 @@ def order_handovers(stack: Stack, current: Mapping[str, Deployed], cluster: Clus
         before = current.get(old.spec.name)
         if before is None:
             continue
-        kept = names_of(written_data(old.spec, replicas_of(old.spec, before), cluster))
+        replicas = replicas_of(old.spec, before)
+        kept = names_of(written_data(old.spec, replicas, cluster)) if replicas else set()
         given_up = [data for data in in_use(before.spec, cluster) if data.names.isdisjoint(kept)]
         if not given_up:
             continue
         for new in stack.services:
             taken = _among(gained(new, current, cluster), given_up)
             if taken:
+                if not replicas:
+                    old.after = []  # a service that only stops needs none of its dependencies
                 new.after = [*new.after, old.spec.name]
                 handovers.append(f"{new.spec.name}: takes over {shown(taken[0].source)} from {old.spec.name}")
     if not handovers:

@@ -55,8 +55,11 @@ def scale(words: Sequence[str]) -> str:
         for service, _ in wanted:
             if "Replicated" not in service.spec["Mode"]:
                 raise InvalidArgument(f"cannot scale {service.spec['Name']}: it is a global service or a job")
+        # For a service that is named twice, the last count applies.
+        wanted = list({service.id: (service, count) for service, count in wanted}.values())
         sent = {}
-        for service, count in wanted:
+        # A service that stops goes first, because one that starts may take over its data.
+        for service, count in sorted(wanted, key=lambda pair: pair[1] > 0):
             change = _with_replicas(count)
             sent[service.spec["Name"]] = _update(client, service.id, change, replaces_tasks=False)
         return _finish(client, sent, given, "scaled")

@@ -8,6 +8,7 @@ from dataclasses import replace
 
 from tests.simulation.system import accidents
 from tests.simulation.system.project import ANONYMOUS, EXTERNAL, STACK, Project, Service
+from tests.simulation.system.user import TIMEOUT
 
 PLAIN_IMAGE = "plain:1"
 STEPS = {}
@@ -164,6 +165,44 @@ async def rename_with_anonymous_volume(user, rng):
             await rollback(user, rng)
 
 
+@step(3, since=6000)
+async def switch_to_second_database(user, rng):
+    """A second service on the same volume is deployed without replicas. Then one command stops the first and starts the
+    second, and the first leaves the file."""
+    world, picked = user.world, _pick(user, rng, "db")
+    if picked is None or picked.volume == ANONYMOUS:
+        return
+    others = tuple(service for service in world.project.services if service is not picked)
+    # The names decide the order in which a deployment submits services that do not depend on each other.
+    old, new = replace(picked, replicas=1), replace(picked, name=f"{rng.choice('az')}db{rng.randrange(1000)}")
+    world.project = replace(world.project, services=(*others, old, replace(new, replicas=0)))
+    user.has_switched_databases = True
+    world.note(f"# edit the file: add {new.name} with 0 replicas, on the volume of {old.name}")
+    if (await user.deploy("--prune")).status != 0:
+        world.project = replace(world.project, services=(*others, old))
+        world.note(f"# edit the file: remove {new.name}")
+        return
+    new = replace(new, replicas=1)
+    counts = [f"{old.full_name}=0", f"{new.full_name}=1"]
+    command = rng.choice(["deploy", "deploy --detach", "shoal scale", "docker service scale"])
+    user.deployed, user.had_trouble = None, True
+    if command == "shoal scale":
+        await world.shoal("scale", *rng.sample(counts, 2), TIMEOUT)
+    elif command == "docker service scale":
+        if (await world.docker("service", "scale", "--detach", counts[0])).status == 0:
+            await world.docker("service", "scale", "--detach", counts[1])
+    else:
+        world.project = replace(world.project, services=(*others, new, replace(old, replicas=0)))
+        world.note(f"# edit the file: 0 replicas of {old.name}, and 1 of {new.name}")
+        await world.shoal(*command.split(), TIMEOUT)
+    await world.sleep(rng.choice([0, 20]))
+    if command == "deploy" and rng.random() < 0.5:
+        await rollback(user, rng)
+    world.project = replace(world.project, services=(*others, new))
+    world.note(f"# edit the file: remove {old.name}")
+    await user.deploy("--prune")
+
+
 @step(2)
 async def change_protection_of_data(user, rng):
     service = _pick(user, rng, "db")
@@ -241,6 +280,9 @@ async def promote(user, rng):
 async def docker_scale(user, rng):
     service = _pick(user, rng, "web", "worker", "db")
     count = rng.choice([1, 2]) if service.role == "db" else rng.randint(1, 8)
+    writers = {found.service for found in user.world.containers() if found.env.get("DATASET") == service.dataset}
+    if writers - {service.full_name} and user.has_switched_databases:
+        return  # as in Docker, that would start a second server
     async with user.without_side_effects("docker service scale", resized=service.full_name), user.spreading():
         user.scaled = True
         user.had_trouble |= service.role == "db"

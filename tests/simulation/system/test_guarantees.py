@@ -28,6 +28,7 @@ FOUND_IN_0_3_1 = {
 }
 """For each checker, a short sequence that violates its guarantee in that release."""
 
+SWITCH = "--seed 17 --steps switch_to_second_database"
 FOUND_BY_SEARCH = {
     "failover to a drained node": "--seed 2076",
     "rename of a service and its volume": "--seed 17 --steps rename_service_and_volume:1 deploy:1",
@@ -40,6 +41,10 @@ FOUND_BY_SEARCH = {
     ),
     "scaling and a restart after a rollback": "--seed 6 --steps new_build:1 rollback:1 shoal_scale:1 shoal_restart:1",
     "a new host fetches a build through WireGuard": "--seed 4253 --steps wireguard:970825704 replace_worker:103498462",
+    "a deployment that stops one service on a volume and starts another": f"{SWITCH}:1",
+    "the same without waiting": f"{SWITCH}:19",
+    "the same with shoal scale": f"{SWITCH}:14",
+    "the same with docker service scale": f"{SWITCH}:3",
     "a site that crashes without a quorum": "--seed 4099",
 }
 

@@ -34,6 +34,8 @@ class User:
         """The names of those that were on a lost disk."""
         self.removed = []
         """Services that were taken out of the file."""
+        self.has_switched_databases = False
+        """So a service without replicas may exist beside another one on the same volume."""
         self.plain_service = None
         """Of a second stack, which `docker stack deploy` manages."""
         self.accident_share = 0.0
@@ -161,6 +163,10 @@ class User:
             return  # a host may have failed just after the command has seen its tasks run
         for service in project.with_role("web", "worker", "db"):
             running = [found for found in self.world.containers(service.full_name) if not found.stopping]
+            if service.replicas == 0:
+                text = f"the command succeeded without replicas of {service.full_name}, but it runs"
+                self.require(not (running and sets_replicas), "success is true", text)
+                continue
             if re.search(rf"\b{service.full_name}: returns to revision", command.output):
                 continue  # that revision's version was only a canary; `rollbacks.py` checks what runs then
             if not running and re.search(rf"\b{service.full_name}\b.*: has no running task", command.output):

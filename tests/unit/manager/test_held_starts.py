@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+import pytest
 from msgspec.structs import replace
 
 from api.types.objects import TaskState
-from api.types.swarm import ContainerSpec, Mount, TaskSpec
+from api.types.swarm import ContainerSpec, Mount, ReplicatedService, ServiceMode, TaskSpec
 from manager.dispatcher.assignmentset import AssignmentSet
 from manager.dispatcher.draining import HOLD_S, Draining
 from tests.support.manager_networks import service, task, told
@@ -17,11 +18,14 @@ def desired(message):
     return {task.id: task.desired_state for task in message.update_tasks}
 
 
-async def assignments(old, new):
+async def assignments(old, new, *, template=WITH_DATA, replicas=1):
     """The service of the store mounts the volume. No node acknowledges anything, so the order to stop is held."""
-    store, state = await told(replace(old, spec=WITH_DATA), replace(new, spec=WITH_DATA))
+    store, state = await told(replace(old, spec=template), replace(new, spec=WITH_DATA))
     stored = service()
-    store._memory.rows["services"].put(replace(stored, spec=replace(stored.spec, task_template=WITH_DATA)))
+    spec = replace(
+        stored.spec, task_template=template, mode=ServiceMode(replicated=ReplicatedService(replicas=replicas))
+    )
+    store._memory.rows["services"].put(replace(stored, spec=spec))
     return store, AssignmentSet("n1", state, Draining(0.0), lambda: 0)
 
 
@@ -38,3 +42,15 @@ async def test_a_service_that_keeps_its_volume_delays_no_other_task():
     old = replace(task("old", "10.1.0.3", desired_state=TaskState.SHUTDOWN), slot=2)
     store, orders = await assignments(old, task("new", "10.1.0.4", state=TaskState.ASSIGNED))
     assert desired(orders.complete(store.view(), 100.0)) == {"old": TaskState.RUNNING, "new": TaskState.RUNNING}
+
+
+@pytest.mark.parametrize(
+    ("source", "replicas", "expected"),
+    [("data", 0, TaskState.READY), ("data{{.Task.Slot}}", 1, TaskState.READY), ("data", 1, TaskState.RUNNING)],
+)
+async def test_scaling_down_delays_other_tasks_only_if_it_gives_data_up(source, replicas, expected):
+    template = TaskSpec(container_spec=ContainerSpec(image="postgres", mounts=[Mount(source=source, target="/data")]))
+    old = replace(task("old", "10.1.0.3", desired_state=TaskState.REMOVE), slot=2)
+    new = replace(task("new", "10.1.0.4", state=TaskState.ASSIGNED), service_id="other")
+    store, orders = await assignments(old, new, template=template, replicas=replicas)
+    assert desired(orders.complete(store.view(), 100.0)) == {"old": TaskState.RUNNING, "new": expected}

@@ -17,12 +17,13 @@ from tests.unit.cli.deploy.test_writers import cluster_with
 class Manager:
     """Has one task of the service `old`, whose state changes with each request."""
 
-    def __init__(self, *states, services=(), node="ready"):
-        self.states, self.services, self.node = list(states), services, node
+    def __init__(self, *states, services=(), node="ready", replicas=1):
+        self.states, self.services, self.node, self.replicas = list(states), services, node, replicas
 
     def get(self, path, kind):
         if path == "/services":
-            return [argparse.Namespace(id=name) for name in self.services]
+            mode = {"Replicated": {"Replicas": self.replicas}}
+            return [argparse.Namespace(id=name, spec={"Name": name, "Mode": mode}) for name in self.services]
         if path == "/nodes":
             return [argparse.Namespace(id="w1", status=argparse.Namespace(state=self.node))]
         status = argparse.Namespace(state=self.states.pop(0) if len(self.states) > 1 else self.states[0])
@@ -39,6 +40,11 @@ def test_a_renamed_service_waits_until_the_old_task_has_ended() -> None:
     assert manager.states == ["unread"]
     with pytest.raises(Conflict, match="t1 of a removed service still writes"):
         handover.wait_for_removed_writers(Manager("running"), sources, -1)
+
+
+def test_a_deployment_waits_for_the_task_of_a_service_that_is_scaled_to_0() -> None:
+    with pytest.raises(Conflict, match="t1 of the stopped service old still writes"):
+        handover.wait_for_removed_writers(Manager("running", services=["old"], replicas=0), {"v"}, -1)
 
 
 @pytest.mark.parametrize(("keys", "source"), [({"services": ["old"]}, "v"), ({"node": "down"}, "v"), ({}, "other")])

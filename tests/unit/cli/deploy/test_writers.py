@@ -66,6 +66,14 @@ def test_a_service_gives_a_volume_up_before_another_one_gets_it() -> None:
     assert len(writers.order_handovers(swapped, current, cluster_with())) == 2
 
 
+def test_a_service_is_scaled_to_0_before_another_one_starts_on_its_volume() -> None:
+    current = present({"a": mounting("x", replicas=0), "b": mounting("x")})
+    stack = stack_of({"a": mounting("x"), "b": mounting("x", replicas=0)})
+    stack.services[1].after = ["s_a"]
+    assert writers.order_handovers(stack, current, cluster_with()) == []
+    assert [(service.spec.name, service.after) for service in stack.services] == [("s_b", []), ("s_a", ["s_b"])]
+
+
 def beside_other_stack(service, *, key="db", node="m1", before=None) -> writers.Findings:
     """The stack `old` runs `db` on m1, with the same mount."""
     (other,) = stack_of({"db": mounting(service["volumes"][0]["source"])}).services
