@@ -55,7 +55,7 @@ def _removed_writers(client: Client, sources: Collection[str]) -> list[str]:
     for task in writers:
         if task.node_id not in nodes:
             continue
-        service = services.get(task.service_id)
+        service = services.get(task.service_id or "")
         if service is None:
             found.append(f"task {task.id} of a removed service")
         elif service.spec["Mode"].get("Replicated", {}).get("Replicas") == 0:
