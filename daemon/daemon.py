@@ -61,16 +61,11 @@ from base.unprivileged import Unprivileged, User
 from daemon import VERSION
 from daemon.access.port import AccessPort
 from daemon.access.tlsfiles import TlsFiles
-from daemon.audit.log import AuditLog
 from daemon.background import Background
 from daemon.config.settings import Config
 from daemon.debug import Debug
 from daemon.engine import Engine
 from daemon.gc import GarbageCollection
-from daemon.history.logs import SwarmLogSearch
-from daemon.history.service import SwarmHistory
-from daemon.history.store import HistoryStore
-from daemon.hostchecks.loop import HostChecks
 from daemon.listeners import (
     forget_sockets,
     listen,
@@ -84,16 +79,21 @@ from daemon.networks import Networks
 from daemon.recovery import Recovery
 from daemon.reloading import LiveSettings
 from daemon.selftest import SelfTest
+from daemon.services.accesslog import AccessLogs
+from daemon.services.audit.log import AuditLog
+from daemon.services.containers.api import SwarmWideApi
+from daemon.services.history.service import SwarmHistory
+from daemon.services.history.store import HistoryStore
+from daemon.services.hostchecks.loop import HostChecks
+from daemon.services.logsearch import SwarmLogSearch
+from daemon.services.volumes.loader import SwarmVolumes
 from daemon.site.loader import Site
 from daemon.swarm.executor import remove_task_containers, task_engine
 from daemon.swarm.images import SwarmImages
 from daemon.swarm.swarm import Swarm
 from daemon.swarm.tunnelapi import TunnelApi
-from daemon.swarmwide.accesslog import AccessLogs
-from daemon.swarmwide.api import SwarmWideApi
 from daemon.system import System
 from daemon.ui.embedded import EmbeddedUi
-from daemon.volumes.loader import SwarmVolumes
 from worker.engine.builder.importing import Importer
 from worker.engine.files import pathcalls
 from worker.engine.plugins.authorization import AuthorizationPlugins

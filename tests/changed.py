@@ -36,11 +36,15 @@ RULES = {
     "manager/parts.py manager/server.py": "e2e/cluster/*",
     "manager/dispatcher/* worker/agent/*": "*/test_manager_faults.py */test_service_faults.py */test_failover.py",
     "api/types/* api/rpc/* tests/wirenames/pinned.txt": "*/test_release_upgrade.py",
-    "worker/peers/* daemon/swarmwide/* daemon/nodeservice.py": "*/test_peer_port.py */test_swarm_wide_api.py",
+    "worker/peers/* daemon/services/containers/* daemon/services/accesslog.py daemon/services/nodeservice.py": (
+        "*/test_peer_port.py */test_swarm_wide_api.py"
+    ),
     "daemon/ui/* api/client/stackcli.py manager/overview/* manager/problems/*": "*/test_web_ui.py */test_observing.py",
-    "daemon/history/* worker/tasklogs/* cli/swarm/logs.py": "*/test_history_with_old_node.py",
-    "manager/alerts/* manager/problems/* manager/spec/checks.py daemon/hostchecks/*": "*/test_alerts.py",
-    "*/reserve/* */gc/pressure.py daemon/hostchecks/*": "*/test_pressure_drill.py hosts/test_small_host.py",
+    "daemon/services/history/* daemon/services/logsearch.py worker/tasklogs/* cli/swarm/logs.py": (
+        "*/test_history_with_old_node.py"
+    ),
+    "manager/alerts/* manager/problems/* manager/spec/checks.py */hostchecks/*": "*/test_alerts.py",
+    "*/reserve/* */gc/pressure.py */hostchecks/*": "*/test_pressure_drill.py hosts/test_small_host.py",
     "daemon/metrics/* cli/host/doctor/*": "*/test_observing.py */test_monitoring.py */test_self_test.py",
     "cli/host/dockerimport/*": "*/test_import_docker.py",
     "script/bootstrap script/package requirements/* pyproject.toml README.md cli/host/install*": (

@@ -1,4 +1,4 @@
-"""Messages with which a manager reaches the containers of other nodes (`daemon.swarmwide`)."""
+"""Messages with which a manager reaches the containers of other nodes (`daemon.services.containers`)."""
 
 from __future__ import annotations
 

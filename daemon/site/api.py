@@ -20,11 +20,11 @@ from api.types.site import (
 )
 from api.types.volumeorders import Repository
 from api.wire import backups
+from daemon.services.volumes.api import VolumeApi
 from daemon.site.backups import check_identity
 from daemon.site.host import Host
 from daemon.site.repository import SiteRepository
 from daemon.site.restore import Restore, snapshot_view
-from daemon.volumes.api import VolumeApi
 from manager import operations as ops
 from manager.manager import Manager
 from manager.site.mutations import refuse_in_rehearsal

@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING, Final
 
 from daemon.config.settings import Config
 from daemon.engine import Engine
+from daemon.services.volumes.loader import SwarmVolumes
 from daemon.swarm.images import SwarmImages
-from daemon.volumes.loader import SwarmVolumes
 
 if TYPE_CHECKING:
     from daemon.site.api import SiteApi

@@ -22,11 +22,11 @@ from api.types.site import (
     SiteSnapshotView,
 )
 from api.types.volumeorders import Repository
+from daemon.services.volumes.api import VolumeApi
 from daemon.site import state
 from daemon.site.host import Host
 from daemon.site.repository import SiteRepository
 from daemon.site.volumes import SiteVolumes
-from daemon.volumes.api import VolumeApi
 from manager import operations as ops
 from manager.manager import Manager
 from manager.site import contents, data, objects, outlook, snapshots, successors

@@ -16,8 +16,8 @@ from api.types.volumeorders import Repository
 from api.types.volumepeers import Snapshot
 from api.types.volumesets import Member, VolumeSet
 from api.types.volumeviews import BackupBody, PathsBody
+from daemon.services.volumes.api import PATHS_MAX, VolumeApi
 from daemon.site.repository import SiteRepository
-from daemon.volumes.api import PATHS_MAX, VolumeApi
 from manager.labels.volumelabels import bind_sources, inherits_repository
 from manager.manager import Manager
 from manager.site import data

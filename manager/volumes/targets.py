@@ -165,7 +165,8 @@ def serving_nodes(view: View, volume_set: VolumeSet) -> tuple[list[str], dict[st
     others = [task for task in view.all(Task) if (task.service_id, task.slot) not in slots]
     wanted = [task for task in tasks if not _is_scaled_away(services[task.service_id], task.slot)]
     ranked, refused = rank_nodes(wanted, view.all(Node), others)
-    # Once the node is lost, a user may have copied the directory. `daemon.volumes.directories` asks the target.
+    # Once the node is lost, a user may have copied the directory.
+    # `daemon.services.volumes.directories` asks the target.
     directory = locations.needed_directory(view, volume_set)
     if directory and is_ready(view.get(Node, volume_set.node_id)):
         refused |= {node_id: directory for node_id in ranked if node_id != volume_set.node_id}

@@ -6,7 +6,7 @@ from collections.abc import Iterator, Sequence
 
 from api.types.system import StalledPath
 from cli.host.doctor.findings import Finding, fault
-from daemon.hostchecks import rules
+from daemon.services.hostchecks import rules
 
 
 def judge(stalled: Sequence[StalledPath]) -> Iterator[Finding]:

@@ -16,13 +16,13 @@ from api.types.secret import DependencySpec
 from api.types.site import SiteRestoreBody, SiteSettingsBody, SiteSource
 from api.types.swarm import GlobalService, Mount, PinnedImage, RestartPolicy, ServiceMode
 from base.supervise import alongside
+from daemon.services.volumes.api import VolumeApi
 from daemon.site import restore as restore_module
 from daemon.site.api import SiteApi
 from daemon.site.backups import while_leading
 from daemon.site.host import Host
 from daemon.site.repository import SiteRepository
 from daemon.site.volumes import SiteVolumes
-from daemon.volumes.api import VolumeApi
 from manager import operations as ops
 from manager.site.report import site_problems
 from manager.volumes.backups import planned, repository_of

@@ -24,8 +24,8 @@ from api.wire.descriptions import description
 from api.wire.hints import hint
 from base.clock import NS
 from cli.swarm import volumetext
-from daemon.volumes import listing
-from daemon.volumes.api import VolumeApi
+from daemon.services.volumes import listing
+from daemon.services.volumes.api import VolumeApi
 from manager import operations as ops
 from manager.configrollout import ConfigRollout
 from manager.controlapi.featurelevel import check_joiner

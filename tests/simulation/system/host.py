@@ -43,7 +43,6 @@ from daemon.swarm.executor import remove_task_containers, task_engine
 from daemon.swarm.images import SwarmImages
 from daemon.swarm.swarm import Swarm
 from daemon.swarm.tunnelapi import TunnelApi
-from daemon.volumes.loader import SwarmVolumes
 from tests.simulation.system.containers import Containers, blank
 from tests.simulation.system.loop import Computer, Process, current_process
 from tests.simulation.system.network import Stream
@@ -58,6 +57,9 @@ from worker.engine.volumes.store import VolumeStore
 API_PORT = 2375
 HAS_SITE_BACKUP = importlib.util.find_spec("api.server.routers.site") is not None
 """The simulation also runs release 0.3.1, which has none."""
+VOLUMES_PACKAGE = "daemon.services.volumes" if HAS_SITE_BACKUP else "daemon.volumes"
+"""The second is its name in release 0.3.1."""
+SwarmVolumes = importlib.import_module(f"{VOLUMES_PACKAGE}.loader").SwarmVolumes
 
 
 class Engine:

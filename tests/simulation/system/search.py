@@ -13,7 +13,7 @@ import traceback
 from pathlib import Path
 
 from tests.simulation.system import scenario
-from tests.simulation.system.host import HAS_SITE_BACKUP
+from tests.simulation.system.host import HAS_SITE_BACKUP, VOLUMES_PACKAGE
 from tests.simulation.system.observer import INTERNAL_ERROR
 
 RUN_S = 300
@@ -21,7 +21,7 @@ RUN_S = 300
 LOADED_LATE = (
     "daemon.swarm.membership",
     "daemon.swarm.imagepins",
-    "daemon.volumes.api",
+    f"{VOLUMES_PACKAGE}.api",
     "manager.manager",
     "worker.volumes.agent",
 )

@@ -8,7 +8,12 @@ import pytest
 from daemon.version import ROOT
 
 SINGLE_HOST = ["daemon.process", "daemon.daemon"]
-WORKER = ["daemon.swarm.membership", "daemon.swarm.imagepins", "daemon.history.recorder", "worker.volumes.agent"]
+WORKER = [
+    "daemon.swarm.membership",
+    "daemon.swarm.imagepins",
+    "daemon.services.history.recorder",
+    "worker.volumes.agent",
+]
 
 
 @pytest.mark.parametrize(

@@ -18,8 +18,8 @@ from api.server.access.identity import Identity, Role, lowered
 from api.server.requestkeys import IDENTITY
 from api.types.access import ROLE_HEADER
 from base.supervise import alongside
-from daemon.swarmwide.api import SwarmWideApi
-from daemon.swarmwide.forward import role_headers, target_for
+from daemon.services.containers.api import SwarmWideApi
+from daemon.services.containers.forward import role_headers, target_for
 
 CHUNKED = b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n"
 

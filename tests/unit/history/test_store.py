@@ -7,10 +7,10 @@ from api.errors import Internal
 from api.types.history import PROBLEM, TASK, HistoryQuery, TimelineEntry, TimelineQuery, Usage
 from api.types.usage import CounterSample, RequestCounts
 from base.clock import NS, SystemClock
-from daemon.history import database, merge
-from daemon.history.database import Database
-from daemon.history.store import DIRECTORY, FILE, HistoryStore
-from daemon.history.usage import NODE, Reading, between, query_of
+from daemon.services.history import database, merge
+from daemon.services.history.database import Database
+from daemon.services.history.store import DIRECTORY, FILE, HistoryStore
+from daemon.services.history.usage import NODE, Reading, between, query_of
 
 HOUR, DAY = 3600, 86400
 NOW = 1000 * DAY

@@ -25,7 +25,7 @@ from api.types.overview import FAULT, WARNING, Problem, flattened
 from api.types.swarm import ReplicatedJob, RestartPolicy, ServiceMode
 from api.types.usage import NodeUsage, ProxyUsage, RequestCounts
 from base.clock import NS
-from daemon.hostchecks import rules, shortages
+from daemon.services.hostchecks import rules, shortages
 from manager.dispatcher import absences
 from manager.orchestrator.slots import Slot, make_task
 from manager.problems.causes import grouped

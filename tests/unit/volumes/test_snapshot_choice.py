@@ -11,7 +11,7 @@ from api.types.objects import Service, SlotStatus
 from api.types.swarm import ServiceSpec
 from api.types.volumepeers import Snapshot
 from api.types.volumeviews import BackupBody
-from daemon.volumes.api import MANUAL, _chosen_snapshot, _of_removed_slots
+from daemon.services.volumes.api import MANUAL, _chosen_snapshot, _of_removed_slots
 
 SLOTS = {1: SlotStatus(created_at=1), 2: SlotStatus(created_at=2, removed_at=3)}
 

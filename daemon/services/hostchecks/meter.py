@@ -10,7 +10,7 @@ from typing import Final
 from api.types.usage import HostFinding
 from base import cpus
 from base.clock import NS
-from daemon.hostchecks import shortages
+from daemon.services.hostchecks import shortages
 from worker.engine.containers.inspect.stats import read_counters
 from worker.engine.containers.lifecycle.supervisor import HostKill
 from worker.engine.containers.model import ContainerRecord

@@ -27,7 +27,7 @@ from api.types.history import (
     Usage,
 )
 from base.clock import NS
-from daemon.history.usage import NODE, RESOLUTIONS
+from daemon.services.history.usage import NODE, RESOLUTIONS
 from worker.engine.events.bus import HISTORY_MESSAGES
 
 KEPT_NS: Final = 30 * 86400 * NS

@@ -5,7 +5,7 @@ from __future__ import annotations
 from api.errors import Conflict, NotSupported
 from api.types.objects import Node
 from api.types.volumepeers import REMOVAL_LEVEL, VolumeInfo
-from daemon.volumes import listing
+from daemon.services.volumes import listing
 from manager.store.view import View
 
 

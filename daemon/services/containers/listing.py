@@ -13,9 +13,9 @@ from api.server.http import Handler, filters, flag, integer, text
 from api.types.objects import Node, Task, TaskState
 from api.types.remotecontainers import API_SERVICE
 from base.clock import NS
-from daemon.nodeservice import WAIT_S, Nodes
-from daemon.swarmwide.forward import role_headers, target_for
-from daemon.swarmwide.nodes import ContainerSearch
+from daemon.services.containers.forward import role_headers, target_for
+from daemon.services.containers.nodes import ContainerSearch
+from daemon.services.nodeservice import WAIT_S, Nodes
 
 NODE_LABEL: Final = "shoal.node"
 SIZES_S: Final = 60.0

@@ -14,10 +14,10 @@ from api.errors import Unavailable
 from api.types.usage import FINDINGS_MAX, HostFinding
 from base import openfiles
 from daemon.engine import Engine
-from daemon.hostchecks import rules
-from daemon.hostchecks.diskusers import DiskUsers
-from daemon.hostchecks.meter import Meter
-from daemon.hostchecks.rules import Space
+from daemon.services.hostchecks import rules
+from daemon.services.hostchecks.diskusers import DiskUsers
+from daemon.services.hostchecks.meter import Meter
+from daemon.services.hostchecks.rules import Space
 from worker.engine.files import pathcalls
 from worker.engine.reserve.usage import number, text
 

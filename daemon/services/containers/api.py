@@ -17,12 +17,12 @@ from api.server.http import Route, flag
 from api.types.exec import ExecResponse
 from api.types.objects import Node
 from api.types.remotecontainers import API_SERVICE, LOOKUP_SERVICE, ContainerLookup
-from daemon.nodeservice import Nodes, NodeService
-from daemon.swarmwide.endpoints import EXEC_CREATE, FORWARDED, LIST, OF_EXECS, OF_TASKS_ONLY
-from daemon.swarmwide.forward import forward
-from daemon.swarmwide.listing import list_all
-from daemon.swarmwide.nodes import ContainerSearch, node_of_task
-from daemon.swarmwide.server import ContainerServer, match
+from daemon.services.containers.endpoints import EXEC_CREATE, FORWARDED, LIST, OF_EXECS, OF_TASKS_ONLY
+from daemon.services.containers.forward import forward
+from daemon.services.containers.listing import list_all
+from daemon.services.containers.nodes import ContainerSearch, node_of_task
+from daemon.services.containers.server import ContainerServer, match
+from daemon.services.nodeservice import Nodes, NodeService
 from worker.engine.containers.engine import Containers
 
 if TYPE_CHECKING:

@@ -10,8 +10,8 @@ from typing import Final
 from api.types.usage import CounterSample, RequestCounts
 from base.clock import NS, Clock
 from daemon.engine import Engine
-from daemon.history.store import HistoryStore
-from daemon.history.usage import SAMPLE_S, Reading, between
+from daemon.services.history.store import HistoryStore
+from daemon.services.history.usage import SAMPLE_S, Reading, between
 from worker.agent import hoststats
 from worker.tasklogs.archive import SERVICE_ID_LABEL
 

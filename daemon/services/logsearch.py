@@ -14,7 +14,7 @@ from api.types.levels import TIMELINE_LEVEL
 from api.types.logsearch import LOG_SEARCH_SERVICE, LogMatches, LogSearch, LogSearchMessage
 from api.types.objects import Node
 from base.supervise import alongside
-from daemon.nodeservice import OLDER_RELEASE, Nodes, NodeService, is_older, within
+from daemon.services.nodeservice import OLDER_RELEASE, Nodes, NodeService, is_older, within
 from worker.tasklogs.search import LogSearcher
 
 if TYPE_CHECKING:

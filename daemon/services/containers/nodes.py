@@ -9,7 +9,7 @@ from typing import TypeVar
 
 from api.types.objects import Node, Task
 from api.types.remotecontainers import LOOKUP_SERVICE, ContainerLookup, ContainerMatch
-from daemon.nodeservice import WAIT_S, Nodes, ask_all
+from daemon.services.nodeservice import WAIT_S, Nodes, ask_all
 
 log = logging.getLogger(__name__)
 T = TypeVar("T")

@@ -28,10 +28,10 @@ from api.types.objects import Node
 from base.clock import timestamp
 from base.ids import hex_id
 from base.supervise import OnFailure, TaskOwner
-from daemon.audit import targets
-from daemon.audit.copies import BATCH, Copies
-from daemon.audit.store import DIRECTORY, AuditStore, newest
-from daemon.nodeservice import Nodes, NodeService, ask_all, within
+from daemon.services.audit import targets
+from daemon.services.audit.copies import BATCH, Copies
+from daemon.services.audit.store import DIRECTORY, AuditStore, newest
+from daemon.services.nodeservice import Nodes, NodeService, ask_all, within
 from worker.engine.containers.engine import Containers
 
 if TYPE_CHECKING:

@@ -11,7 +11,7 @@ from api.errors import ShoalError
 from api.types.audit import AUDIT_COPY_SERVICE, AuditBatch, AuditEntry
 from api.types.levels import AUDIT_LEVEL
 from api.types.objects import Node
-from daemon.nodeservice import WAIT_S, Nodes, within
+from daemon.services.nodeservice import WAIT_S, Nodes, within
 
 BATCH: Final = 100
 """Entries in one message."""

@@ -9,9 +9,9 @@ from api.types.alerts import AlertReceiver, Mailbox
 from api.types.event import EventMessage
 from api.types.history import EVENT, TimelineEntry
 from base.clock import NS
-from daemon.history import entries, features
-from daemon.history.problems import ProblemTracker
-from daemon.history.store import HistoryStore
+from daemon.services.history import entries, features
+from daemon.services.history.problems import ProblemTracker
+from daemon.services.history.store import HistoryStore
 from manager.events import KINDS, missed, objects_of
 
 if TYPE_CHECKING:

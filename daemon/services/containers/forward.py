@@ -19,8 +19,8 @@ from api.types.access import CLIENT_HEADER, ROLE_HEADER, ROLES_LEVEL
 from api.types.objects import Node
 from api.types.remotecontainers import API_SERVICE
 from base.supervise import alongside
-from daemon.nodeservice import Nodes
-from daemon.swarmwide.endpoints import HIJACKING, UPLOAD
+from daemon.services.containers.endpoints import HIJACKING, UPLOAD
+from daemon.services.nodeservice import Nodes
 
 if TYPE_CHECKING:
     from worker.peers.stream import PeerStream

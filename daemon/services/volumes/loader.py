@@ -15,8 +15,8 @@ from daemon.swarm.state import is_member
 from worker.exec.images import ImageApi, TaskImages
 
 if TYPE_CHECKING:
+    from daemon.services.volumes.api import VolumeApi
     from daemon.swarm.node import SwarmMember
-    from daemon.volumes.api import VolumeApi
     from manager.manager import Manager
     from worker.volumes.node import NodeVolumes
 
@@ -73,8 +73,8 @@ class SwarmVolumes:
             self._member = None
 
     async def api(self) -> VolumeApi:
-        await asyncio.to_thread(importlib.import_module, "daemon.volumes.api")
-        from daemon.volumes.api import VolumeApi
+        await asyncio.to_thread(importlib.import_module, "daemon.services.volumes.api")
+        from daemon.services.volumes.api import VolumeApi
 
         return VolumeApi(self._loaded(), self._member, self._manager)
 

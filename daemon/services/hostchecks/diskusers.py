@@ -14,8 +14,8 @@ from msgspec import UNSET
 from api.errors import ShoalError
 from api.types.usage import HostFinding
 from daemon.engine import Engine
-from daemon.hostchecks import shortages
-from daemon.hostchecks.meter import KILL_MEMORY_S
+from daemon.services.hostchecks import shortages
+from daemon.services.hostchecks.meter import KILL_MEMORY_S
 
 LOOK_S: Final = 5.0
 PAUSE_S: Final = 30.0

@@ -15,7 +15,7 @@ from api.types.accesslog import ACCESS_LOG_SERVICE, AccessEntry, AccessMessage, 
 from api.types.levels import HTTP_OPTIONS_LEVEL
 from api.types.objects import Node, Service
 from base.clock import rfc3339nano
-from daemon.nodeservice import Nodes, NodeService, within
+from daemon.services.nodeservice import Nodes, NodeService, within
 from worker.engine.networks.httpproxy.logfiles import LogFiles
 
 if TYPE_CHECKING:

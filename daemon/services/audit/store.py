@@ -13,7 +13,7 @@ from typing import Final
 from api.errors import Internal
 from api.types.audit import UNWRITABLE, AuditEntry, AuditQuery
 from base import taskhealth
-from daemon.audit.files import RotatedLog
+from daemon.services.audit.files import RotatedLog
 
 log = logging.getLogger(__name__)
 

@@ -16,9 +16,9 @@ from api.types.peers import MissingNode
 from base.clock import NS, Clock
 from base.supervise import OnFailure, TaskOwner, Work
 from daemon.engine import Engine
-from daemon.history import merge, usage
-from daemon.history.store import HistoryStore
-from daemon.nodeservice import Nodes, NodeService, ask_all
+from daemon.services.history import merge, usage
+from daemon.services.history.store import HistoryStore
+from daemon.services.nodeservice import Nodes, NodeService, ask_all
 
 if TYPE_CHECKING:
     from daemon.swarm.node import SwarmMember
@@ -38,7 +38,7 @@ class SwarmHistory:
 
     async def run(self, member: SwarmMember) -> None:
         """A `daemon.swarm.node.MemberService`."""
-        from daemon.history import recorder, sampler  # a host without a swarm does not load the manager
+        from daemon.services.history import recorder, sampler  # a host without a swarm does not load the manager
 
         async def handle(stream: PeerStream) -> None:
             await stream.send(await self._store.read(await stream.receive(HistoryQuery)))

@@ -18,7 +18,7 @@ from api.types.objects import MISPLACED, Node, NodeState, Service, Task, TaskSta
 from api.types.overview import FAULT, WARNING
 from api.types.swarm import ServiceSpec
 from base.clock import NS
-from daemon.history import features
+from daemon.services.history import features
 from manager.cron import schedule as cron
 from manager.events import KINDS, attributes_of
 from manager.labels import canary

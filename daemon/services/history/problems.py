@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from api.types.history import PROBLEM, TimelineEntry
 from api.types.overview import FAULT, Problem, flattened
 from base.clock import NS, parse_time
-from daemon.history.entries import TEXT_MAX
+from daemon.services.history.entries import TEXT_MAX
 
 BRIEF_FAULT_NS: Final = 5 * NS
 BRIEF_WARNING_NS: Final = 15 * NS

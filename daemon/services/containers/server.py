@@ -15,7 +15,7 @@ from api.server.routers import container
 from api.server.routers import exec as exec_router
 from api.types.remotecontainers import ContainerLookup, ContainerMatch
 from base.supervise import alongside
-from daemon.swarmwide.endpoints import FORWARDED, LIST
+from daemon.services.containers.endpoints import FORWARDED, LIST
 from worker.engine.containers.engine import Containers
 
 if TYPE_CHECKING:
@@ -40,7 +40,7 @@ def match(containers: Containers, lookup: ContainerLookup) -> ContainerMatch:
 
 
 class ContainerServer:
-    """Its handlers check no caller: `daemon.nodeservice.NodeService` does."""
+    """Its handlers check no caller: `daemon.services.nodeservice.NodeService` does."""
 
     def __init__(self, containers: Containers, authz: AuthzMiddleware | None) -> None:
         """`authz`: this node's own plugins, which authorize the forwarded requests too."""

@@ -31,10 +31,10 @@ from api.types.volumeviews import (
 from api.wire import backups as settings
 from api.wire.volumenames import is_bind_name, old_copy_name
 from base.ids import swarm_id
+from daemon.services.volumes import adoption, listing
+from daemon.services.volumes.directories import require_files
+from daemon.services.volumes.removal import check_removal
 from daemon.swarm.node import SwarmMember
-from daemon.volumes import adoption, listing
-from daemon.volumes.directories import require_files
-from daemon.volumes.removal import check_removal
 from manager import operations as ops
 from manager.controlapi.lookup import find_node, find_service
 from manager.labels.volumelabels import MAX_FREEZE, duration_of, volume_names

@@ -22,7 +22,7 @@ from api.types.history import HistoryPage, HistoryQuery, TimelineEntry, Usage
 from base.clock import Clock
 from base.offload import Pool
 from base.supervise import to_its_end
-from daemon.history.database import Database
+from daemon.services.history.database import Database
 
 log = logging.getLogger(__name__)
 T = TypeVar("T")

@@ -1,1 +1,0 @@
-"""What has happened in the swarm: the logs of removed tasks, the timeline, and rates."""
