@@ -120,7 +120,7 @@ class Health:
             self.failures[object_id].resolved = True
 
     def skips_objects(self) -> bool:
-        return bool(self.failures) and any(each.object_id for each in self.problems())
+        return bool(self.failures) and any(problem.object_id for problem in self.problems())
 
     def problems(self) -> list[Problem]:
         now = time.monotonic()
@@ -134,7 +134,7 @@ class Health:
         return [*found, Problem(self.name, State.STALLED, "", busy_s)] if busy_s > STALL_S else found
 
     def _expire(self, now: float) -> None:
-        self.failures = {key: each for key, each in self.failures.items() if now - each.last_s < STEADY_S}
+        self.failures = {key: failure for key, failure in self.failures.items() if now - failure.last_s < STEADY_S}
 
 
 supervised: Final[dict[Health, None]] = {}

@@ -46,7 +46,13 @@ def main(words: Sequence[str]) -> str:
 def complete(words: Sequence[str]) -> list[str]:
     """`words`: a command and its arguments, up to the one that is being typed."""
     *before, typed = words or [""]
-    return sorted({each for each in _candidates(before, typed) if each.startswith(typed) and _SAFE.fullmatch(each)})
+    return sorted(
+        {
+            candidate
+            for candidate in _candidates(before, typed)
+            if candidate.startswith(typed) and _SAFE.fullmatch(candidate)
+        }
+    )
 
 
 def _candidates(before: Sequence[str], typed: str) -> Iterator[str]:
@@ -74,7 +80,7 @@ def _candidates(before: Sequence[str], typed: str) -> Iterator[str]:
     if action is None and typed.startswith("-"):
         yield from (flag for flag in parser._option_string_actions if flag.startswith("--"))
         return
-    action = action or next(iter([each for each in parser._actions if not each.option_strings][position:]), None)
+    action = action or next(iter([option for option in parser._actions if not option.option_strings][position:]), None)
     if action is not None:
         yield from map(str, action.choices or ())
         if kinds := {SERVICE, STACK, NODE} & set(str(action.metavar).split("|")):

@@ -42,7 +42,10 @@ def _dispatch(words: list[str]) -> int:
         target, rest = _leading_target(words[1:-1])
         output.write(
             sys.stdout,
-            "".join(f"{each}\n" for each in complete([*rest[:1], *target * bool(rest), *rest[1:], *words[1:][-1:]])),
+            "".join(
+                f"{candidate}\n"
+                for candidate in complete([*rest[:1], *target * bool(rest), *rest[1:], *words[1:][-1:]])
+            ),
         )
         return 0
     target, words = _leading_target(words)
@@ -105,7 +108,7 @@ def _help() -> str:
     lines = [f"Usage: {name} COMMAND [OPTIONS]"]
     for title, commands in GROUPS.items():
         lines += ["", output.styled(f"{title}:", output.BOLD, sys.stdout)]
-        lines += [f"  {command:<15}{each.help}" for command, each in commands.items()]
+        lines += [f"  {command:<15}{entry.help}" for command, entry in commands.items()]
     lines += [
         "",
         "Commands for stacks and the swarm follow -H, --context and DOCKER_HOST, as",

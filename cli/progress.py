@@ -54,7 +54,7 @@ class Progress:
     def _draw(self) -> None:
         """A line that wraps, or leaves the screen, could not be redrawn. So only the last drawing is complete."""
         with self._lock:
-            entries = [each for each in self._lines.values() if each[0]]
+            entries = [line for line in self._lines.values() if line[0]]
         if self._ended.is_set():
             lines = [line for line, _ in entries]
         else:
@@ -62,7 +62,7 @@ class Progress:
             columns, rows = size.columns or 80, size.lines or 24
             spinner, tail = SPINNER[int(elapsed / TICK_S) % len(SPINNER)], f" ({elapsed:.0f} s)"
             if len(entries) >= rows:
-                entries = sorted(entries, key=lambda each: each[1])[: rows - 1]
+                entries = sorted(entries, key=lambda entry: entry[1])[: rows - 1]
             lines = [
                 output.styled(f"  {line[: columns - 3]}", output.GREEN, self._stream)
                 if done

@@ -22,23 +22,23 @@ class Background:
         return BackgroundTasks(
             supervised=[
                 SupervisedTask(
-                    name=each.name,
-                    on_failure=each.on_failure.value,
-                    starts=each.starts,
-                    running=each.attempt is not None,
+                    name=task.name,
+                    on_failure=task.on_failure.value,
+                    starts=task.starts,
+                    running=task.attempt is not None,
                 )
-                for each in taskhealth.supervised
+                for task in taskhealth.supervised
             ],
             short=sorted(task.get_name() for task in taskhealth.short),
             problems=[
                 TaskProblem(
-                    name=each.task,
-                    state=each.state.value,
-                    failures=each.failures,
-                    object_id=each.object_id,
-                    message=each.message,
+                    name=problem.task,
+                    state=problem.state.value,
+                    failures=problem.failures,
+                    object_id=problem.object_id,
+                    message=problem.message,
                 )
-                for each in taskhealth.problems()
+                for problem in taskhealth.problems()
             ],
         )
 

@@ -47,9 +47,9 @@ def warnings(config: Config, plugins: Finder | None = None) -> list[str]:
 
 def _failures(config: Config, checks: Iterable[Callable[[Config], None]]) -> list[str]:
     found = []
-    for each in checks:
+    for step in checks:
         try:
-            each(config)
+            step(config)
         except ShoalError as error:
             found.append(error.message)
     return found
@@ -79,7 +79,7 @@ def _pidfile(config: Config) -> None:
 
 def _check_directory(key: str, path: Path) -> None:
     """Of a directory that the daemon creates if it is missing, and writes to."""
-    existing = next(each for each in (path, *path.parents) if os.path.lexists(each))
+    existing = next(directory for directory in (path, *path.parents) if os.path.lexists(directory))
     if not os.path.isdir(existing):
         raise InvalidArgument(f"{key}: {existing} is not a directory")
     if existing.resolve().parts[1:2] in (("proc",), ("sys",)):
@@ -129,10 +129,10 @@ def _tls(config: Config) -> None:
 def _listeners(config: Config) -> None:
     """A port that is in use says nothing: the running daemon may have it."""
     others = (("metrics-addr", config.metrics_addr), ("ui", config.ui))
-    texts = [*(("hosts", each) for each in config.hosts), *((key, f"tcp://{text}") for key, text in others if text)]
+    texts = [*(("hosts", host) for host in config.hosts), *((key, f"tcp://{text}") for key, text in others if text)]
     wanted = [(key, *split_host(text)[1:]) for key, text in texts if text.startswith("tcp://")]
     for at, (key, host, port) in enumerate(wanted):
-        if other := next((each[0] for each in wanted[:at] if port and each[1:] == (host, port)), None):
+        if other := next((earlier[0] for earlier in wanted[:at] if port and earlier[1:] == (host, port)), None):
             raise InvalidArgument(f"{key}: {other} has the same address and port")
         if _is_foreign(config, host):
             raise InvalidArgument(f"{key}: {host} is not an address of this host")

@@ -162,9 +162,9 @@ class Client:
 
     def _url(self, path: str, query: Mapping[str, object]) -> str:
         texts = {
-            name: each if isinstance(each, str) else json.dumps(each)
-            for name, each in query.items()
-            if each is not None
+            name: value if isinstance(value, str) else json.dumps(value)
+            for name, value in query.items()
+            if value is not None
         }
         prefix = "" if path.startswith("/v1.") else self.version
         return prefix + path + (f"?{urlencode(texts, errors='replace')}" if texts else "")

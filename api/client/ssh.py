@@ -54,13 +54,13 @@ class SshTransport:
         """Runs a command line on the host, over the same connection."""
         options = ["ControlMaster=auto", f"ControlPersist={IDLE_S}", "ConnectTimeout=30", "ServerAliveInterval=15"]
         options += ["RemoteCommand=none", "ClearAllForwardings=yes"]  # the user's settings for interactive logins
-        return [*self._ssh, "-T", *(f"-o{each}" for each in options), *self._destination, remote]
+        return [*self._ssh, "-T", *(f"-o{option}" for option in options), *self._destination, remote]
 
     def connect(self) -> socket.socket:
         command = self.command_line(self.command)
         ours, theirs = socket.socketpair()
         with self._lock, theirs, self._errors.open("ab") as errors:
-            self._processes = [each for each in self._processes if each.poll() is None]
+            self._processes = [process for process in self._processes if process.poll() is None]
             if not self._processes:
                 errors.truncate(0)
             with _without_interrupts():
@@ -74,7 +74,7 @@ class SshTransport:
         with contextlib.suppress(subprocess.TimeoutExpired, IndexError):
             self._processes[-1].wait(0.2)
         lines = self._errors.read_text(errors="replace").splitlines() if self._errors.exists() else []
-        distinct = dict.fromkeys(each for each in lines if not each.startswith(_SESSION_LIMIT))
+        distinct = dict.fromkeys(line for line in lines if not line.startswith(_SESSION_LIMIT))
         return " ".join(" ".join(distinct).split())[-2000:]
 
     def environment(self, base: dict[str, str]) -> dict[str, str]:
@@ -86,7 +86,7 @@ class SshTransport:
         return base | {"PATH": os.pathsep.join([str(wrapper.parent), base.get("PATH", os.defpath)])}
 
     def close(self) -> None:
-        if any(each.is_socket() for each in self._directory.iterdir()):
+        if any(entry.is_socket() for entry in self._directory.iterdir()):
             with contextlib.suppress(subprocess.TimeoutExpired):
                 command = [*self._ssh, "-O", "exit", *self._destination]
                 subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, timeout=EXIT_S, check=False)

@@ -43,7 +43,9 @@ def dry_run(
 
 def evaluate(client: Client, changes: Sequence[Change]) -> list[PlannedResult]:
     """What the manager would do with each change."""
-    planned = [PlannedChange(verb=each.verb, kind=each.kind, ref=each.ref, body=each.body) for each in changes]
+    planned = [
+        PlannedChange(verb=change.verb, kind=change.kind, ref=change.ref, body=change.body) for change in changes
+    ]
     version = changes[0].version if changes else ""
     return client.post(f"{version}/swarm/plan", list[PlannedResult], PlanRequest(changes=planned))
 

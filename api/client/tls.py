@@ -67,9 +67,9 @@ class TlsTunnel:
                     plain.sendall(data)
             except OSError as error:
                 on_failure(error)
-            for each in (plain, self._raw):
+            for stream in (plain, self._raw):
                 with contextlib.suppress(OSError):
-                    each.shutdown(socket.SHUT_RDWR)
+                    stream.shutdown(socket.SHUT_RDWR)
             if sender.is_alive():
                 sender.join()
 

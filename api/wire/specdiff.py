@@ -45,7 +45,7 @@ def _differences(before: Spec, after: Spec, *, show_values: bool) -> Iterator[tu
     for name in sorted(old.keys() | new.keys()):
         if old.get(name) == new.get(name) or normal_old.get(name) == normal_new.get(name):
             continue
-        texts = [_text(each.get(name), show_values) for each in (old, new)]
+        texts = [_text(side.get(name), show_values) for side in (old, new)]
         verb = "added" if name not in old else "changed" if name in new else "removed"
         if texts[0] == texts[1] or (not show_values and _HIDDEN.fullmatch(name)):
             yield name, verb, verb
@@ -106,7 +106,7 @@ def _flat(spec: msgspec.Struct, path: str = "") -> dict[str, Any]:
 
 def _entries(spec: Spec) -> dict[str, Any]:
     if isinstance(spec, NodeSpec):
-        labels = {f"Labels.{key}": each for key, each in spec.labels.items()}
+        labels = {f"Labels.{key}": text for key, text in spec.labels.items()}
         return {"Name": spec.name or None, "Role": spec.role, "Availability": spec.availability} | labels
     found: dict[str, Any] = {}
     for path, value in _flat(spec).items():
@@ -114,14 +114,18 @@ def _entries(spec: Spec) -> dict[str, Any]:
         name = "ContainerLabels" if path == f"{_CONTAINER}Labels" else name
         pin = spec.task_template.pinned_image if isinstance(spec, ServiceSpec) else None
         if name == "ContainerLabels" and pin is not None:
-            value = {key: each for key, each in value.items() if each != pin.id}  # shown as PinnedImage
+            value = {key: element for key, element in value.items() if element != pin.id}  # shown as PinnedImage
         elif name == "Env":
             value = _variables(value)
         elif name in ("Secrets", "Configs"):
             value = {
-                each["File"]["Name"]: _reference(each, name) for each in msgspec.to_builtins(value) if each.get("File")
+                element["File"]["Name"]: _reference(element, name)
+                for element in msgspec.to_builtins(value)
+                if element.get("File")
             }
-        found |= {f"{name}.{key}": each for key, each in value.items()} if isinstance(value, dict) else {name: value}
+        found |= (
+            {f"{name}.{key}": element for key, element in value.items()} if isinstance(value, dict) else {name: value}
+        )
     return found
 
 
@@ -153,9 +157,9 @@ def _text(value: Any, show_values: bool) -> str:
 def _masked(value: Any) -> Any:
     """The options of volume drivers have the passwords of network shares, and an external CA's URL may have a token."""
     if isinstance(value, list | tuple):
-        return [_masked(each) for each in value]
+        return [_masked(element) for element in value]
     if isinstance(value, dict):
-        masked = {key: "***" if key == "Options" else _masked(each) for key, each in value.items()}
+        masked = {key: "***" if key == "Options" else _masked(element) for key, element in value.items()}
         return masked | {"URL": origin(value["URL"])} if "URL" in value else masked
     return value
 

@@ -127,7 +127,7 @@ def _add(client: Client, given: argparse.Namespace) -> str:
         type=given.type or _type_of(url),
         url=url,
         sender=printable(given.sender),
-        recipients=[printable(each) for each in given.to],
+        recipients=[printable(recipient) for recipient in given.to],
         ca_certificate=roots,
         replace=given.replace,
     )
@@ -143,9 +143,9 @@ def _remove(client: Client, given: argparse.Namespace) -> str:
 def _test(client: Client, given: argparse.Namespace) -> str:
     with client.timeout(TEST_S):
         results = client.post("/swarm/alerts/test", list[DeliveryResult], receiver=given.name)
-    for each in results:
-        output.say(f"{each.name}: {each.error or 'delivered'}")
-    if failed := [each.name for each in results if each.error]:
+    for result in results:
+        output.say(f"{result.name}: {result.error or 'delivered'}")
+    if failed := [result.name for result in results if result.error]:
         raise Unavailable(f"the test failed for {', '.join(failed)}")
     return ""
 
@@ -189,17 +189,26 @@ def _problems(problems: Sequence[Problem]) -> Iterator[str]:
 
     if not problems:
         yield "No problems."
-    for each in problems:
-        yield f"{each.severity:<9}{sentence(each)}"
-        lines = [f"- {sentence(consequence)}" for consequence in each.consequences]
-        lines += [f"Hint: {each.hint}"] if each.hint else []
-        yield from (f"{'':<9}{printable(x)}" for x in (*lines, f"Since {output.moment(each.since)}; key {each.key}"))
+    for root in problems:
+        yield f"{root.severity:<9}{sentence(root)}"
+        lines = [f"- {sentence(consequence)}" for consequence in root.consequences]
+        lines += [f"Hint: {root.hint}"] if root.hint else []
+        yield from (
+            f"{'':<9}{printable(line)}" for line in (*lines, f"Since {output.moment(root.since)}; key {root.key}")
+        )
 
 
 def _receivers(report: AlertsReport) -> Iterator[str]:
     rows = [
-        (each.name, each.type, str(len(each.open)), str(each.queued), output.moment(each.last_delivery), each.error)
-        for each in report.receivers
+        (
+            receiver.name,
+            receiver.type,
+            str(len(receiver.open)),
+            str(receiver.queued),
+            output.moment(receiver.last_delivery),
+            receiver.error,
+        )
+        for receiver in report.receivers
     ]
     if rows:
         yield output.table([("RECEIVER", "TYPE", "OPEN", "QUEUED", "LAST DELIVERY", "ERROR"), *rows])
@@ -208,7 +217,7 @@ def _receivers(report: AlertsReport) -> Iterator[str]:
 
 
 def _silences(report: AlertsReport) -> Iterator[str]:
-    if rows := [(each.target, output.moment(each.until), each.comment) for each in report.silences]:
+    if rows := [(silence.target, output.moment(silence.until), silence.comment) for silence in report.silences]:
         yield output.table([("SILENCED", "UNTIL", "COMMENT"), *rows])
 
 

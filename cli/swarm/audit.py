@@ -61,9 +61,11 @@ def main(words: Sequence[str]) -> str:
         output.note(f"these are the last {given.tail} entries: use --tail or --until for earlier ones")
     if not report.swarm:
         output.note("this node is not a manager, so it shows only its own log")
-    output.warn(*(f"node {each.node} did not respond: {each.reason}" for each in report.missing))
+    output.warn(*(f"node {missing.node} did not respond: {missing.reason}" for missing in report.missing))
     if report.missing:
-        raise Unavailable(f"the audit log may be incomplete without {', '.join(each.node for each in report.missing)}")
+        raise Unavailable(
+            f"the audit log may be incomplete without {', '.join(missing.node for missing in report.missing)}"
+        )
     return ""
 
 

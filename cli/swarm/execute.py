@@ -62,7 +62,7 @@ def _execute(client: Client, given: argparse.Namespace) -> int:
     size = list(reversed(os.get_terminal_size(terminal.STDOUT))) if tty else None
     body = ExecBody(
         cmd=given.command or SHELL,
-        env=[variable(each) for each in given.env],
+        env=[variable(assignment) for assignment in given.env],
         user=given.user,
         working_dir=given.workdir,
         tty=tty,

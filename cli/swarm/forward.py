@@ -51,7 +51,7 @@ def main(words: Sequence[str]) -> str:
 def ports_of(text: str) -> tuple[int, int]:
     """The local port and the task's. Raises InvalidArgument."""
     parts = text.split(":")
-    if len(parts) > 2 or not all(each.isdecimal() and int(each) < 1 << 16 for each in parts) or not int(parts[-1]):
+    if len(parts) > 2 or not all(part.isdecimal() and int(part) < 1 << 16 for part in parts) or not int(parts[-1]):
         raise InvalidArgument(f"invalid port {text}: use PORT or LOCAL:PORT, such as 5432 or 8080:80")
     return int(parts[0]), int(parts[-1])
 
@@ -107,8 +107,8 @@ def _splice(client: socket.socket, server: socket.socket) -> None:
     other = {client: server, server: client}
     pending = dict.fromkeys(other, b"")  # by receiver
     reading = set(other)
-    for each in other:
-        each.setblocking(False)
+    for end in other:
+        end.setblocking(False)
     while server in reading:
         moved = False
         for source, sink in other.items():
@@ -126,5 +126,5 @@ def _splice(client: socket.socket, server: socket.socket) -> None:
                         pending[sink] = b""  # what the other side has sent still counts
                         reading.remove(source)
         if not moved:
-            sources = [each for each in reading if not pending[other[each]]]
-            select.select(sources, [each for each in other if pending[each]], [])
+            sources = [end for end in reading if not pending[other[end]]]
+            select.select(sources, [end for end in other if pending[end]], [])

@@ -77,7 +77,7 @@ def main(words: Sequence[str]) -> str:
                 raise
             return ""
         if given.access:
-            names = [str(each.spec["Name"]) for each in services]
+            names = [str(service.spec["Name"]) for service in services]
             accesslog.show(
                 client,
                 names,
@@ -123,7 +123,7 @@ def _search(client: Client, given: argparse.Namespace, since: int, **selection: 
             *lines, rest = (rest + data).split(b"\n")
             for message in (decode(line, LogSearchMessage) for line in lines):
                 source = f"{message.task}@{message.node}"
-                found.lines.extend(Line(_time(each.time), source, each.text.encode()) for each in message.lines)
+                found.lines.extend(Line(_time(line.time), source, line.text.encode()) for line in message.lines)
                 found.tasks.update([message.task_id] if message.task_id else [])
                 if message.outdated:
                     found.outdated.add(message.node_id)
@@ -148,7 +148,7 @@ def _print_removed(client: Client, given: argparse.Namespace, since: int) -> boo
     if found is None:
         return False
     if not found.tasks:
-        output.warn(*(f"cannot look for kept logs on {each}" for each in found.missing))
+        output.warn(*(f"cannot look for kept logs on {missing}" for missing in found.missing))
         return False
     _Printer(timestamps=given.timestamps).print(found.lines)
     _report(found.missing)
@@ -170,8 +170,8 @@ def _print(
     printer, found = _Printer(timestamps=given.timestamps), None
     if given.since is not None or given.grep is not None:
         stack = given.name if (services[0].spec.get("Labels") or {}).get(STACK_LABEL) == given.name else ""
-        stack = "" if any(each.spec["Name"] == given.name for each in services) else stack
-        wanted = ",".join(str(each.spec["Name"]) for each in services)
+        stack = "" if any(service.spec["Name"] == given.name for service in services) else stack
+        wanted = ",".join(str(service.spec["Name"]) for service in services)
         found = _search(client, given, since, services=wanted, stack=stack, removed=given.follow)
     held, missing = (found.lines, found.missing) if found else ([], [])
     if found and not given.follow and not found.outdated:
@@ -181,7 +181,7 @@ def _print(
     output.warn(*missing if given.follow else ())
     names, joiner = _Names(client, services), Joiner()
     query = {"follow": given.follow, "tail": given.tail, "since": _seconds(since)}
-    for batch in _batches(client, {"services": ",".join(each.id for each in services), **query}):
+    for batch in _batches(client, {"services": ",".join(service.id for service in services), **query}):
         if batch is None:
             if given.follow:
                 printer.print(held)
@@ -196,7 +196,7 @@ def _print(
 
 
 def _matching(lines: Sequence[Line], pattern: re.Pattern[str] | None) -> list[Line]:
-    return [each for each in lines if pattern is None or pattern.search(each.data.decode(errors="replace"))]
+    return [line for line in lines if pattern is None or pattern.search(line.data.decode(errors="replace"))]
 
 
 def _batches(client: Client, query: dict[str, object]) -> Iterator[LogBatchView | None]:
@@ -254,7 +254,7 @@ class Joiner:
 class _Names:
     def __init__(self, client: Client, services: Sequence[ServiceView]) -> None:
         self._client = client
-        self._services = {each.id: str(each.spec["Name"]) for each in services}
+        self._services = {service.id: str(service.spec["Name"]) for service in services}
         self._tasks: dict[str, int] = {}
         self._nodes: dict[str, str] = {}
         self._load()
@@ -262,9 +262,9 @@ class _Names:
     def _load(self) -> None:
         """During an election, IDs have to do."""
         with contextlib.suppress(ShoalError):
-            self._nodes |= {each.id: each.description.hostname for each in self._client.get("/nodes", list[NodeView])}
+            self._nodes |= {node.id: node.description.hostname for node in self._client.get("/nodes", list[NodeView])}
             tasks = self._client.get("/tasks", list[TaskView], filters={"service": list(self._services)})
-            self._tasks |= {each.id: each.slot or 0 for each in tasks}
+            self._tasks |= {task.id: task.slot or 0 for task in tasks}
 
     def service(self, batch: LogBatchView) -> str:
         return self._services.get(batch.service_id, "all services")
@@ -296,7 +296,7 @@ class _Printer:
             for source, colour in self._colours.items()
         }
         try:
-            for line in sorted(lines, key=lambda each: each.time):
+            for line in sorted(lines, key=lambda line: line.time):
                 data = _CONTROL.sub("", line.data.decode(errors="replace")).encode() if terminal else line.data
                 stamp = f"{rfc3339nano(line.time)} ".encode() if self._timestamps else b""
                 sys.stdout.buffer.write(prefixes[line.source] + stamp + data + b"\n")

@@ -46,20 +46,20 @@ def main(words: Sequence[str]) -> str:
             given.service = project.full_name(client, given.service)
             query[_parameter(client, given.service, "service", "stack")] = given.service
         found = client.get("/swarm/timeline", Timeline, since=since, **query)
-    output.warn(*(f"the entries of manager {each.node} are missing: {each.reason}" for each in found.missing))
+    output.warn(*(f"the entries of manager {missing.node} are missing: {missing.reason}" for missing in found.missing))
     if given.json:
         return output.as_json(found)
     output.warn("there are older entries: raise --tail to see them" if found.more else "")
-    rows = [(_local(each.time), each.kind, output.printable(_text(each))) for each in reversed(found.entries)]
+    rows = [(_local(entry.time), entry.kind, output.printable(_text(entry))) for entry in reversed(found.entries)]
     return output.table([("TIME", "KIND", "WHAT"), *rows]) if rows else "the timeline has no such entries"
 
 
 def _parameter(client: Client, name: str, *choices: str) -> str:
     """The first one for which the timeline knows the name. Raises NotFound."""
-    for each in choices:
-        query: dict[str, Any] = {each: name, "limit": 1}
+    for choice in choices:
+        query: dict[str, Any] = {choice: name, "limit": 1}
         if client.get("/swarm/timeline", Timeline, **query).entries:
-            return each
+            return choice
     raise NotFound(f"the timeline has no entries about a {' or '.join(choices)} named {name}")
 
 

@@ -79,9 +79,9 @@ def _parser() -> Parser:
     move = command("move", _move, "move a service's volumes to another node, with its task", "shop_db w2")
     failover = command("failover", _failover, "start a service from its standby copy", "shop_db --dry-run", "shop_db")
     adopt = command("adopt", _adopt, "make the volumes on a node the data of a service", "shop_db w2")
-    for each in (move, failover, adopt):
-        each.add_argument("service", metavar=SERVICE, help="name or ID")
-        each.add_argument("--dry-run", action="store_true", help="only show what would happen")
+    for verb in (move, failover, adopt):
+        verb.add_argument("service", metavar=SERVICE, help="name or ID")
+        verb.add_argument("--dry-run", action="store_true", help="only show what would happen")
     move.add_argument("node", nargs="?", default="", metavar=NODE, help="the target; by default the best node")
     adopt.add_argument("node", metavar=NODE, help="the node that has the data")
     adopt.add_argument(
@@ -100,20 +100,20 @@ def _parser() -> Parser:
         "shop_db --to db-copy",
         "shop_db --snapshot 4f2a9c1e --replace",
     )
-    for each in (backup, backups, restore):
-        optional = {"nargs": "?", "default": ""} if each is backups else {}
-        each.add_argument("name", metavar=SERVICE, help="a service, or any name for a backup without one", **optional)  # type: ignore[arg-type]
-        each.add_argument("--repository", default="", help="a restic repository, instead of the service's labels")
-        each.add_argument("--secret", default="", help="the swarm secret with the repository's credentials")
-        each.add_argument("--credentials", metavar="FILE", help="a file with the repository's credentials")
-        each.add_argument(
+    for verb in (backup, backups, restore):
+        optional = {"nargs": "?", "default": ""} if verb is backups else {}
+        verb.add_argument("name", metavar=SERVICE, help="a service, or any name for a backup without one", **optional)  # type: ignore[arg-type]
+        verb.add_argument("--repository", default="", help="a restic repository, instead of the service's labels")
+        verb.add_argument("--secret", default="", help="the swarm secret with the repository's credentials")
+        verb.add_argument("--credentials", metavar="FILE", help="a file with the repository's credentials")
+        verb.add_argument(
             "--node", default="", metavar=NODE, help="the node to use; by default the node with the service's volumes"
         )
-        each.set_defaults(
+        verb.set_defaults(
             volume=[], keep="", snapshot="", to="", replace=False, new_repository=False, allow_empty_volumes=False
         )
-    for each in (backup, restore):
-        each.add_argument("--volume", action="append", help="only this volume; can be repeated")
+    for verb in (backup, restore):
+        verb.add_argument("--volume", action="append", help="only this volume; can be repeated")
     backup.add_argument("--keep", default="", help="with --repository: a retention rule such as daily=7,weekly=4")
     backup.add_argument(
         "--new-repository", action="store_true", help="accept that the repository is missing, or is another one"
@@ -124,14 +124,14 @@ def _parser() -> Parser:
     restore.add_argument(
         "--replace", action="store_true", help="use the original names, and set existing volumes aside"
     )
-    for each in (move, failover, adopt, backup, backups, restore):
-        each.add_argument("--slot", type=int, default=0, help="the replica, for a service with several")
+    for verb in (move, failover, adopt, backup, backups, restore):
+        verb.add_argument("--slot", type=int, default=0, help="the replica, for a service with several")
     for recovery in (failover, adopt, restore):
         recovery.add_argument(
             "--allow-empty-volumes", action="store_true", help="also if the node lacks a directory of the service"
         )
-    for each in (move, failover, backup):
-        each.add_argument("-d", "--detach", action="store_true", help="do not wait for completion")
+    for verb in (move, failover, backup):
+        verb.add_argument("-d", "--detach", action="store_true", help="do not wait for completion")
     return parser
 
 
@@ -284,16 +284,16 @@ def _backup(client: Client, given: argparse.Namespace) -> str:
     if given.detach:
         return f"the backup has started; {output.program} volume ls shows the progress"
     backups = _own_runs(client, given, before)
-    if errors := [f"the backup of {slot} failed: {each.error}" for slot, each in backups.items() if each.error]:
+    if errors := [f"the backup of {slot} failed: {backup.error}" for slot, backup in backups.items() if backup.error]:
         raise Unavailable(printable("; ".join(errors)))
     if not backups or any(
         run.snapshot in ("", before.get(slot, BackupView()).snapshot) for slot, run in backups.items()
     ):
         raise Unavailable(f"the backup of {given.name} ended without a snapshot, because the service has changed")
-    output.warn(*(each.warning for each in backups.values()))
+    output.warn(*(backup.warning for backup in backups.values()))
     return "\n".join(
-        f"made snapshot {each.snapshot} of {slot}; it was frozen for {each.freeze_seconds:.2f} s"
-        for slot, each in backups.items()
+        f"made snapshot {backup.snapshot} of {slot}; it was frozen for {backup.freeze_seconds:.2f} s"
+        for slot, backup in backups.items()
     )
 
 

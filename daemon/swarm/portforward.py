@@ -43,7 +43,7 @@ async def _open(container: ContainerInspect, port: int) -> tuple[asyncio.StreamR
     if not container.state.running:
         raise Conflict("the container is not running")
     namespace, reason = Path(f"/proc/{container.state.pid}/ns/net"), ""
-    own = [each.ip_address for each in container.network_settings.networks.values() if each.ip_address]
+    own = [endpoint.ip_address for endpoint in container.network_settings.networks.values() if endpoint.ip_address]
     for address in ("127.0.0.1", "::1", *own):
         family = socket.AF_INET6 if ":" in address else socket.AF_INET
         try:
@@ -77,8 +77,8 @@ async def _copy(connection: RawStream, reader: asyncio.StreamReader, writer: asy
                 await connection.write(data)
 
     async with asyncio.TaskGroup() as group:
-        tasks = [group.create_task(each) for each in (down(), connection.wait_lost(), up())]
+        tasks = [group.create_task(coroutine) for coroutine in (down(), connection.wait_lost(), up())]
         await asyncio.wait(tasks[:2], return_when=asyncio.FIRST_COMPLETED)
-        for each in tasks:
-            each.cancel()
+        for task in tasks:
+            task.cancel()
     await connection.close()

@@ -75,9 +75,9 @@ class AlertsApi:
             heartbeat_error=settings.heartbeat_error,
             receivers=[self._view_of(receiver) for receiver in view.all(AlertReceiver)],
             silences=[
-                SilenceView(target=each.target, until=_time(each.until), comment=each.comment)
-                for each in settings.silences
-                if each.until > now
+                SilenceView(target=silence.target, until=_time(silence.until), comment=silence.comment)
+                for silence in settings.silences
+                if silence.until > now
             ],
         )
 

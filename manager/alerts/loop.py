@@ -72,7 +72,7 @@ class QuorumMailboxes:
 
     async def change(self, name: str, change: Change) -> None:
         async with self._writing:
-            kept = {each.id: self.get(each) for each in self._store.view().all(AlertReceiver)}
+            kept = {receiver.id: self.get(receiver) for receiver in self._store.view().all(AlertReceiver)}
             self._mailboxes = kept | {name: change(kept.get(name, Mailbox()))}
             try:
                 await asyncio.to_thread(write_durably, self._path, msgspec.json.encode(self._mailboxes))
@@ -107,9 +107,11 @@ class Notifier:
                     continue
                 await self._plan()
                 deliveries = {name: task for name, task in deliveries.items() if not task.done()}
-                for each in self._store.view().all(AlertReceiver):
-                    if each.id not in deliveries and self._mailboxes.get(each).queue:
-                        deliveries[each.id] = group.create_task(self._deliver(each.id), name=f"alerts {each.id}")
+                for receiver in self._store.view().all(AlertReceiver):
+                    if receiver.id not in deliveries and self._mailboxes.get(receiver).queue:
+                        deliveries[receiver.id] = group.create_task(
+                            self._deliver(receiver.id), name=f"alerts {receiver.id}"
+                        )
 
     async def _plan(self) -> None:
         leaderless = isinstance(self._mailboxes, QuorumMailboxes)

@@ -63,7 +63,7 @@ def _update(operation: ops.UpdateAlertSettings, batch: Batch) -> None:
 
 def _silence(operation: ops.AddSilence, batch: Batch) -> None:
     settings, new = settings_of(batch.view), validate.silence(batch.view, operation.silence, batch.now)
-    others = [each for each in settings.silences if each.target != new.target and each.until > batch.now]
+    others = [silence for silence in settings.silences if silence.target != new.target and silence.until > batch.now]
     if len(others) >= SILENCES_MAX:
         raise Conflict(f"a swarm can have at most {SILENCES_MAX} silences")
     _put(batch, replace(settings, silences=[*others, new]))
@@ -71,7 +71,7 @@ def _silence(operation: ops.AddSilence, batch: Batch) -> None:
 
 def _unsilence(operation: ops.RemoveSilence, batch: Batch) -> None:
     settings = settings_of(batch.view)
-    others = [each for each in settings.silences if each.target != operation.target]
+    others = [silence for silence in settings.silences if silence.target != operation.target]
     if others == settings.silences:
         raise NotFound("no silence has this target: shoal alerts lists them")
     _put(batch, replace(settings, silences=others))
@@ -79,7 +79,7 @@ def _unsilence(operation: ops.RemoveSilence, batch: Batch) -> None:
 
 def _put(batch: Batch, settings: AlertSettings) -> None:
     """Default settings leave no record, which would keep managers of an older release from joining."""
-    settings = replace(settings, silences=[each for each in settings.silences if each.until > batch.now])
+    settings = replace(settings, silences=[silence for silence in settings.silences if silence.until > batch.now])
     if settings != AlertSettings(meta=settings.meta):
         batch.put(settings)
     elif settings.meta.version:

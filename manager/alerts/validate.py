@@ -65,7 +65,7 @@ def _url(text: str, schemes: Collection[str]) -> SplitResult:
             return url
     except ValueError:
         pass
-    starts = " or ".join(f"{each}://" for each in schemes)
+    starts = " or ".join(f"{scheme}://" for scheme in schemes)
     raise InvalidArgument(f"invalid URL: expected {starts} and a host, with special characters percent-encoded")
 
 
@@ -80,7 +80,7 @@ def _check_mail(url: SplitResult, body: ReceiverBody) -> None:
         raise InvalidArgument("an SMTP login must be ASCII")
     if not body.sender or not 0 < len(body.recipients) <= RECIPIENTS_MAX:
         raise InvalidArgument(f"mail needs a sender (--from) and 1 to {RECIPIENTS_MAX} recipients (--to)")
-    if not all(len(each) <= TEXT_MAX and _ADDRESS.fullmatch(each) for each in (body.sender, *body.recipients)):
+    if not all(len(address) <= TEXT_MAX and _ADDRESS.fullmatch(address) for address in (body.sender, *body.recipients)):
         raise InvalidArgument("invalid email address: expected one like ops@example.com, without a display name")
 
 

@@ -49,7 +49,7 @@ class Reuse:
         if self._progress is None:
             return []
         nodes = [node for node in self._view.all(Node) if node.status.state is not NodeState.UNKNOWN]
-        return sorted(((*self._progress(node.id), node) for node in nodes), key=lambda each: each[0])
+        return sorted(((*self._progress(node.id), node) for node in nodes), key=lambda entry: entry[0])
 
     def is_safe(self, network_id: str, address: str) -> bool:
         """Whether no node may still send to an earlier holder of this unused address."""
@@ -58,12 +58,14 @@ class Reuse:
     def reclaim(self, network_id: str, addresses: Sequence[str]) -> str | Reserved:
         """Of unused addresses that are not safe, the one that was freed first, unless it is better to wait."""
         behind = {address: self._behind(network_id, address) for address in addresses}
-        away = {address: [node for node, waited_for in each if not waited_for] for address, each in behind.items()}
+        away = {
+            address: [node for node, waited_for in lagging if not waited_for] for address, lagging in behind.items()
+        }
         ready = [address for address in addresses if len(away[address]) == len(behind[address])]
         if not ready or not all(away.values()):
-            awaited = (node for each in behind.values() for node, waited_for in each if waited_for)
+            awaited = (node for lagging in behind.values() for node, waited_for in lagging if waited_for)
             return Reserved(f"waiting for node {next(awaited).shown_name} to acknowledge the removal of addresses")
-        address = min(ready, key=lambda each: self._uses[network_id, each].freed_index)
+        address = min(ready, key=lambda candidate: self._uses[network_id, candidate].freed_index)
         for _, _, node in self._nodes:
             if node.status.state is NodeState.READY and node.description and node.description.level < FILTER_LEVEL:
                 return Reserved(
@@ -103,5 +105,5 @@ class Reuse:
         if node.id not in self._networks:
             holders = (*self._view.tasks_on_node(node.id), *self._view.attachments_on_node(node.id))
             own = {attachment.network_id for attachment in node.attachments}
-            self._networks[node.id] = own | {network_id for each in holders for network_id, _ in addresses_of(each)}
+            self._networks[node.id] = own | {network_id for holder in holders for network_id, _ in addresses_of(holder)}
         return self._networks[node.id]

@@ -104,6 +104,6 @@ def _is_ours(name: str) -> bool:
 
 def _unknown(kind: str, name: str) -> str:
     name = name[:_NAME_CHARACTERS]
-    known = [each.removeprefix(NAMESPACE) for each in sorted({*NAMES, FOLLOW})]
+    known = [label.removeprefix(NAMESPACE) for label in sorted({*NAMES, FOLLOW})]
     near = get_close_matches(name[len(NAMESPACE) :].lower(), known, n=1)
     return f"unknown {kind} {name!r} has no effect" + (f": did you mean {NAMESPACE}{near[0]}?" if near else "")

@@ -54,16 +54,16 @@ def grouped(view: View, problems: Sequence[Problem], now: int = 0) -> list[Probl
         if root != name:
             groups[root].append(problem)
     found = [_group(view, by_key[name], consequences, now) for name, consequences in groups.items()]
-    return sorted(found, key=lambda each: each.severity != FAULT)
+    return sorted(found, key=lambda problem: problem.severity != FAULT)
 
 
 def _by_key(problems: Sequence[Problem]) -> Mapping[str, Problem]:
     """Several findings with one key are one problem."""
     found: dict[str, Problem] = {}
-    for each in problems:
-        first = found.setdefault(each.key, each)
-        if each.why not in first.why:
-            found[each.key] = replace(first, why="; ".join(filter(None, (first.why, each.why))))
+    for problem in problems:
+        first = found.setdefault(problem.key, problem)
+        if problem.why not in first.why:
+            found[problem.key] = replace(first, why="; ".join(filter(None, (first.why, problem.why))))
     return found
 
 
@@ -128,11 +128,11 @@ def _needed_nodes(view: View, service: Service, problem: Problem) -> Iterator[st
     elif check == "volume-left":
         yield problem.key.rpartition("/")[2]
     elif check in ("volume-home", "volume-move", "standby", "backup", "no-backup"):
-        for each in view.all(VolumeSet):
-            if any(member.service == service.spec.name for member in each.members):
-                yield each.node_id
-                if check == "standby" and each.standby is not None:
-                    yield each.standby.target
+        for volume_set in view.all(VolumeSet):
+            if any(member.service == service.spec.name for member in volume_set.members):
+                yield volume_set.node_id
+                if check == "standby" and volume_set.standby is not None:
+                    yield volume_set.standby.target
 
 
 def _awaited_nodes(view: View, tasks: Sequence[Task]) -> Iterator[str]:
@@ -144,7 +144,7 @@ def _awaited_nodes(view: View, tasks: Sequence[Task]) -> Iterator[str]:
             yield from (node_id for node_id in (task.node_id, task.home) if node_id in down)
             if task.status.state is TaskState.PENDING and not task.home:
                 slot = view.tasks_of_slot(task.service_id, task.slot, task.node_id)
-                last = max((each for each in slot if each.node_id), key=lambda each: each.meta.created_at, default=None)
+                last = max((task for task in slot if task.node_id), key=lambda task: task.meta.created_at, default=None)
                 if last is not None and last.node_id in down and meets(down[last.node_id], task.spec):
                     yield last.node_id
                 suited = [node.id for node in view.all(Node) if meets(node, task.spec)]

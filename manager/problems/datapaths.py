@@ -109,7 +109,7 @@ def _broken(nodes: Mapping[str, Node], usages: Mapping[str, NodeUsage]) -> Itera
         for other in filter(None, map(by_address.get, usages[node_id].unreachable)):
             ends.setdefault(node_id, set()).add(other)
             ends.setdefault(other, set()).add(node_id)
-    for node_id in sorted(ends, key=lambda each: (len(ends[each]), nodes[each].shown_name), reverse=True):
+    for node_id in sorted(ends, key=lambda end: (len(ends[end]), nodes[end].shown_name), reverse=True):
         if others := ends[node_id] - {node_id}:
             yield nodes[node_id], sorted(nodes[other].shown_name for other in others)
         for other in others:

@@ -98,6 +98,6 @@ def serves(view: View, service_id: str) -> bool:
     """Otherwise the proxy itself responds with 503, which is intended or a problem of its own."""
     service = view.get(Service, service_id)
     routes = httplabels.routes(service.spec.labels) if service is not None else ()
-    if not routes or any(each.policy.maintenance for each in routes):
+    if not routes or any(route.policy.maintenance for route in routes):
         return False
     return any(task.wanted and task.status.state is TaskState.RUNNING for task in view.tasks_of_service(service_id))

@@ -21,13 +21,15 @@ def host_problems(view: View, usages: Mapping[str, NodeUsage]) -> Iterator[Probl
         if not usage.findings or (node := view.get(Node, node_id)) is None:
             continue
         name = node.shown_name
-        for each in usage.findings[:FINDINGS_MAX]:
-            check = each.check if each.check in HOST_CHECKS else "host"
-            what, why, hint, part = (text[:TEXT_MAX] for text in (each.what, each.why, each.hint, each.part))
-            if not each.service_id:
+        for finding in usage.findings[:FINDINGS_MAX]:
+            check = finding.check if finding.check in HOST_CHECKS else "host"
+            what, why, hint, part = (
+                text[:TEXT_MAX] for text in (finding.what, finding.why, finding.hint, finding.part)
+            )
+            if not finding.service_id:
                 yield node_problem(check, node, f"Node {name}: {what}", why, f"on {name}: {hint}", part=part)
                 continue
-            service = view.get(Service, each.service_id)
+            service = view.get(Service, finding.service_id)
             if service is None or all(task.service_id != service.id for task in view.tasks_on_node(node_id)):
                 continue
             if check != "registry-login" or part == login_digest(service.registry_auth):

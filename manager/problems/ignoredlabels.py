@@ -27,12 +27,12 @@ def label_problems(view: View) -> Iterator[Problem]:
 
 def _warnings(view: View) -> Iterator[tuple[str, str, list[str]]]:
     for kind in TYPES:
-        for each in view.dependencies(kind):
-            found = object_warnings(kind, each.spec.labels)
-            if follow.names_nothing(view, kind, each):
-                value = each.spec.labels[FOLLOW][:80]
+        for dependency in view.dependencies(kind):
+            found = object_warnings(kind, dependency.spec.labels)
+            if follow.names_nothing(view, kind, dependency):
+                value = dependency.spec.labels[FOLLOW][:80]
                 found.append(f"label {FOLLOW}: {value!r} is neither true nor the name of an older {kind}")
-            yield kind, each.spec.name, found
+            yield kind, dependency.spec.name, found
     for network in view.all(SwarmNetwork):
         yield "network", network.spec.name, object_warnings("network", network.spec.labels)
     for node in view.all(Node):

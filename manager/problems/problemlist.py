@@ -147,9 +147,9 @@ class ProblemList:
     def _suspect(self, batch: Changes) -> None:
         if batch.rescan:
             self._suspects = {service.id for service in self._store.view().all(Service)}
-        for each in batch.changes:
-            changed = each.new or each.old
-            self._suspects.add(changed.service_id if isinstance(changed, Task) else each.id)
+        for change in batch.changes:
+            changed = change.new or change.old
+            self._suspects.add(changed.service_id if isinstance(changed, Task) else change.id)
 
     async def _ask_leader(self) -> None:
         if not self._leader():

@@ -121,8 +121,8 @@ def judge(view: View, services: Sequence[Service], observations: Observations, n
     found += deployment_problems(view, now)
     found += alert_problems(view)
     found += site_problems(view, now)
-    found = [as_warning(each) if _is_away(view, each, now) else each for each in found]
-    return found + [problem for each in services for problem in of_service(view, each, now)]
+    found = [as_warning(problem) if _is_away(view, problem, now) else problem for problem in found]
+    return found + [problem for service in services for problem in of_service(view, service, now)]
 
 
 def _is_away(view: View, problem: Problem, now: int) -> bool:
@@ -160,9 +160,9 @@ def _background(view: View, observations: Observations) -> Iterator[Problem]:
         if not usage.background or (node := view.get(Node, node_id)) is None:
             continue
         hint = f"see the log of {_name(node)}: journalctl -u shoald"
-        for each in usage.background[:BACKGROUND_PROBLEMS_MAX]:
-            why = each.message[:MESSAGE_CHARACTERS_MAX]
-            if node_id == observations.leader and (service := view.get(Service, each.object_id)) is not None:
+        for problem in usage.background[:BACKGROUND_PROBLEMS_MAX]:
+            why = problem.message[:MESSAGE_CHARACTERS_MAX]
+            if node_id == observations.leader and (service := view.get(Service, problem.object_id)) is not None:
                 yield unprocessable(service, why, hint)
             else:
                 yield node_problem("daemon", node, f"The daemon of {_name(node)} has a problem", why, hint)
@@ -299,7 +299,7 @@ def _life(certificate_pem: bytes) -> tuple[int, int]:
     """Begin and end, ns."""
     certificate = x509.load_pem_x509_certificate(certificate_pem)
     times = (certificate.not_valid_before_utc, certificate.not_valid_after_utc)
-    begins, ends = (int(each.timestamp()) * NS for each in times)
+    begins, ends = (int(moment.timestamp()) * NS for moment in times)
     return begins, ends
 
 
@@ -413,9 +413,9 @@ def _missing(view: View, service: Service, tasks: Sequence[Task], now: int) -> I
             late.append(entry)
     if late:
         what = f"{service.spec.name} is missing {'1 task' if len(late) == 1 else f'{len(late)} tasks'}"
-        reasons, hints = dict.fromkeys(each.reason for each in late), dict.fromkeys(each.hint for each in late)
+        reasons, hints = dict.fromkeys(wait.reason for wait in late), dict.fromkeys(wait.hint for wait in late)
         problem = service_problem("missing-tasks", service, what, " / ".join(reasons), "; ".join(filter(None, hints)))
-        yield as_warning(problem) if all(_awaits_activation(view, by_id[each.task_id]) for each in late) else problem
+        yield as_warning(problem) if all(_awaits_activation(view, by_id[wait.task_id]) for wait in late) else problem
 
 
 def _awaits_activation(view: View, task: Task) -> bool:

@@ -82,22 +82,22 @@ class StackApi:
                 holder=lock.holder, since=rfc3339nano(lock.since), expires_at=rfc3339nano(lock.expires_at)
             )
         before: list[ServiceSpec] = []
-        for each in history.of_stack(view, stack):
-            left = each.result is Result.RUNNING and (lock is None or lock.revision != each.number)
+        for revision in history.of_stack(view, stack):
+            left = revision.result is Result.RUNNING and (lock is None or lock.revision != revision.number)
             found.revisions.append(
                 RevisionView(
-                    number=each.number,
-                    time=rfc3339nano(each.time),
-                    user=each.user,
-                    commit=each.commit,
-                    rollback_to=each.rollback_to,
-                    result=Result.INTERRUPTED if left else each.result,
-                    changed=history.changed(before, each.services),
-                    unpromoted=history.unpromoted_of(view, each),
-                    services=each.services if specs else [],
+                    number=revision.number,
+                    time=rfc3339nano(revision.time),
+                    user=revision.user,
+                    commit=revision.commit,
+                    rollback_to=revision.rollback_to,
+                    result=Result.INTERRUPTED if left else revision.result,
+                    changed=history.changed(before, revision.services),
+                    unpromoted=history.unpromoted_of(view, revision),
+                    services=revision.services if specs else [],
                 )
             )
-            before = each.services if each.result.is_good else before
+            before = revision.services if revision.result.is_good else before
         return found
 
 

@@ -28,16 +28,19 @@ REMOVED_STACK_NS: Final = 7 * 24 * 3600 * NS
 
 def of_stack(view: View, stack: str) -> list[StackRevision]:
     """The oldest first."""
-    return sorted((each for each in view.all(StackRevision) if each.stack == stack), key=lambda each: each.number)
+    return sorted(
+        (revision for revision in view.all(StackRevision) if revision.stack == stack),
+        key=lambda revision: revision.number,
+    )
 
 
 def services_of(view: View, stack: str) -> list[Service]:
-    return [each for each in view.all(Service) if each.spec.labels.get(STACK_LABEL) == stack]
+    return [service for service in view.all(Service) if service.spec.labels.get(STACK_LABEL) == stack]
 
 
 def present(view: View, stack: str) -> list[ServiceSpec]:
     """The stack's services, as a revision stores them."""
-    specs = (each.spec for each in services_of(view, stack))
+    specs = (service.spec for service in services_of(view, stack))
     return [_with_network_names(view, spec) for spec in specs if ONE_OFF_LABEL not in spec.labels]
 
 
@@ -65,8 +68,10 @@ def _is_promoted(view: View, recorded: ServiceSpec) -> bool:
 
 def _with_network_names(view: View, spec: ServiceSpec) -> ServiceSpec:
     attachments = [
-        each if (network := view.get(SwarmNetwork, each.target)) is None else replace(each, target=network.spec.name)
-        for each in spec.task_template.networks
+        attachment
+        if (network := view.get(SwarmNetwork, attachment.target)) is None
+        else replace(attachment, target=network.spec.name)
+        for attachment in spec.task_template.networks
     ]
     container = replace(spec.task_template.container_spec, secret_env={})  # follows from the labels
     return replace(spec, task_template=replace(spec.task_template, networks=attachments, container_spec=container))
@@ -82,7 +87,7 @@ def with_services(revision: StackRevision, services: Sequence[ServiceSpec]) -> S
         raise InvalidArgument(
             f"the specs of {revision.stack} are too large for its history ({size} bytes, at most {REVISION_BYTES_MAX})"
         )
-    return replace(revision, services=sorted(services, key=lambda each: each.name), size=size)
+    return replace(revision, services=sorted(services, key=lambda spec: spec.name), size=size)
 
 
 def is_unrecorded(services: Sequence[ServiceSpec], revisions: Sequence[StackRevision]) -> bool:
@@ -100,7 +105,7 @@ def _unscaled(spec: ServiceSpec) -> ServiceSpec:
 
 
 def changed(before: Sequence[ServiceSpec], after: Sequence[ServiceSpec]) -> list[str]:
-    old, now = ({spec.name: spec for spec in each} for each in (before, after))
+    old, now = ({spec.name: spec for spec in specs} for specs in (before, after))
     return sorted(name for name in old.keys() | now.keys() if old.get(name) != now.get(name))
 
 
@@ -112,28 +117,28 @@ def kept_specs(view: View) -> Iterator[ServiceSpec]:
     """Those that a rollback can deploy. `docker stack rm` removes the networks and secrets that it would need."""
     if revisions := view.all(StackRevision):
         stacks = existing_stacks(view)
-        yield from (spec for each in revisions if each.stack in stacks for spec in each.services)
+        yield from (spec for revision in revisions if revision.stack in stacks for spec in revision.services)
 
 
 def expired(revisions: Sequence[StackRevision], existing: set[str], now: int) -> list[StackRevision]:
     """Of the revisions of all stacks, those to remove. `existing`: the stacks that have services or a deployment."""
     stacks: dict[str, list[StackRevision]] = {}
-    for each in sorted(revisions, key=lambda each: -each.number):
-        stacks.setdefault(each.stack, []).append(each)
+    for revision in sorted(revisions, key=lambda revision: -revision.number):
+        stacks.setdefault(revision.stack, []).append(revision)
     removed, optional, total = [], [], 0
     for stack, own in stacks.items():
         if stack not in existing and own[0].time < now - REMOVED_STACK_NS:
             removed += own
             continue
-        last_good = next((each for each in own if each.result.is_good), own[0])
+        last_good = next((revision for revision in own if revision.result.is_good), own[0])
         needed = {own[0].number, last_good.number} if stack in existing else set()
-        others = [each for each in own if each.number not in needed]
+        others = [revision for revision in own if revision.number not in needed]
         room = KEPT + (own[0].result is Result.RUNNING) - len(needed)  # a running one may turn out to change nothing
         removed += others[room:]
         optional += others[:room]
-        total += sum(each.size for each in own) - sum(each.size for each in others[room:])
-    for each in sorted(optional, key=lambda each: (each.stack in existing, each.time, each.number)):
+        total += sum(revision.size for revision in own) - sum(revision.size for revision in others[room:])
+    for revision in sorted(optional, key=lambda revision: (revision.stack in existing, revision.time, revision.number)):
         if total > TOTAL_BYTES_MAX:
-            removed.append(each)
-            total -= each.size
+            removed.append(revision)
+            total -= revision.size
     return removed

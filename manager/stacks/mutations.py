@@ -111,14 +111,14 @@ def _finish(operation: ops.FinishRevision, batch: Batch) -> int:
 def _store(batch: Batch, revisions: list[StackRevision]) -> None:
     """Writes revisions of one stack, and removes those of any stack that are no longer kept."""
     stored = batch.view.by_id(StackRevision)
-    after = {**stored, **{each.id: each for each in revisions}}
+    after = {**stored, **{revision.id: revision for revision in revisions}}
     existing = history.existing_stacks(batch.view) | {lock.id for lock in batch.view.all(StackLock)}
-    written = {each.id for each in revisions}
-    for each in history.expired(list(after.values()), existing, batch.now)[:REMOVALS_MAX]:
-        if each.id not in written:
-            batch.delete(each)
-    for each in revisions:
-        batch.put(each)
+    written = {revision.id for revision in revisions}
+    for revision in history.expired(list(after.values()), existing, batch.now)[:REMOVALS_MAX]:
+        if revision.id not in written:
+            batch.delete(revision)
+    for revision in revisions:
+        batch.put(revision)
 
 
 def _clear(operation: ops.ClearHistory, batch: Batch) -> None:

@@ -41,7 +41,11 @@ def addresses_of(holder: object) -> set[tuple[str, str]]:
     if isinstance(holder, Attachment):
         return {(holder.network_id, holder.address.partition("/")[0])}
     if isinstance(holder, Task) and not holder.status.state.terminal:
-        return {(each.network_id, each.addresses[0].partition("/")[0]) for each in holder.networks if each.addresses}
+        return {
+            (attachment.network_id, attachment.addresses[0].partition("/")[0])
+            for attachment in holder.networks
+            if attachment.addresses
+        }
     return set()
 
 

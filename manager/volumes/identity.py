@@ -63,7 +63,7 @@ def checked(view: View, volume_set: VolumeSet, inventories: Inventories, now: in
         return volume_set
     volume_set = _caught_up(volume_set, inventory)
     services = [service for service, _ in services_of(view, volume_set)]
-    falls_back = bool(services) and not any(is_pinned(each.spec.labels) for each in services)
+    falls_back = bool(services) and not any(is_pinned(service.spec.labels) for service in services)
     identities, missing, mounts = {}, {}, None
     for name in volume_set.volumes:
         found, expected = inventory.volumes.get(name), volume_set.identities.get(name)
@@ -81,7 +81,7 @@ def checked(view: View, volume_set: VolumeSet, inventories: Inventories, now: in
     mounts = (
         volume_set.other_mounts if mounts is None else {path[:300]: mounts[path][:20] for path in sorted(mounts)[:20]}
     )
-    if any(identities.get(name) != each for name, each in volume_set.identities.items()):
+    if any(identities.get(name) != recorded for name, recorded in volume_set.identities.items()):
         volume_set = replace(volume_set, old_copies=transfers.kept_for_good(volume_set))
     return replace(volume_set, identities=identities, missing=missing, other_mounts=mounts)
 
@@ -89,14 +89,16 @@ def checked(view: View, volume_set: VolumeSet, inventories: Inventories, now: in
 def _caught_up(volume_set: VolumeSet, inventory: Inventory) -> VolumeSet:
     """After `shoal restore`, the node may have a later copy than the managers know."""
     later = {
-        name: each for name, each in inventory.volumes.items() if _epoch(each.claim, volume_set) > volume_set.epoch
+        name: volume
+        for name, volume in inventory.volumes.items()
+        if _epoch(volume.claim, volume_set) > volume_set.epoch
     }
     if not later:
         return volume_set
     return replace(
         volume_set,
-        since=max(_epoch(each.claim, volume_set) for each in later.values()),
-        identities=volume_set.identities | {name: each.identity for name, each in later.items()},
+        since=max(_epoch(volume.claim, volume_set) for volume in later.values()),
+        identities=volume_set.identities | {name: volume.identity for name, volume in later.items()},
         volumes=sorted({*volume_set.volumes, *later}),
     )
 
@@ -116,8 +118,8 @@ class Copies:
         self._set_aside: dict[str, list[OtherCopy]] = {}
         expected = {
             (old.node_id, old_copy_name(name, old.generation))
-            for each in view.all(VolumeSet)
-            for old in each.old_copies
+            for other in view.all(VolumeSet)
+            for old in other.old_copies
             for name in old.volumes
         }
         for node_id, inventory in sorted(inventories.items()):
@@ -130,15 +132,15 @@ class Copies:
 
     def _elsewhere(self, volume_set: VolumeSet) -> Iterator[tuple[str, str, Claim]]:
         for member in volume_set.members:
-            yield from (each for each in self._claimed.get(member, ()) if each[0] != volume_set.node_id)
+            yield from (claimed for claimed in self._claimed.get(member, ()) if claimed[0] != volume_set.node_id)
 
     def with_others(self, volume_set: VolumeSet) -> VolumeSet:
         """The set with the copies that nothing else accounts for."""
         pending = {old.node_id for old in volume_set.old_copies if not old.set_aside}
         found = {(node_id, name) for node_id, name, _ in self._elsewhere(volume_set) if node_id not in pending}
-        found |= {(each.node_id, each.name) for name in volume_set.volumes for each in self._set_aside.get(name, ())}
-        silent = (each for each in volume_set.other_copies if each.node_id not in self._inventories)
-        found |= {(each.node_id, each.name) for each in silent if self._view.get(Node, each.node_id)}
+        found |= {(copy.node_id, copy.name) for name in volume_set.volumes for copy in self._set_aside.get(name, ())}
+        silent = (copy for copy in volume_set.other_copies if copy.node_id not in self._inventories)
+        found |= {(copy.node_id, copy.name) for copy in silent if self._view.get(Node, copy.node_id)}
         copies = [OtherCopy(node_id=node_id, name=name[:255]) for node_id, name in sorted(found)[:OTHER_COPIES_MAX]]
         return replace(volume_set, other_copies=copies)
 
@@ -150,7 +152,9 @@ class Copies:
             if is_ready(self._view.get(Node, node_id))
             and (_epoch(claim, volume_set) > volume_set.epoch or self._has_rejoined(volume_set, node_id, name))
         ]
-        failed = any(each.error and now < each.ended_at + transfers.RETRY_NS for each in volume_set.outcomes[-1:])
+        failed = any(
+            outcome.error and now < outcome.ended_at + transfers.RETRY_NS for outcome in volume_set.outcomes[-1:]
+        )
         if not offers or failed:
             return volume_set
         epoch, node_id = max(offers)
@@ -174,10 +178,10 @@ class Copies:
     def recovered(self) -> list[VolumeSet]:
         """Sets that only a node remembers: after `shoal restore`, or after it has left and joined again."""
         view = self._view
-        known = {member for each in view.all(VolumeSet) for member in each.members}
+        known = {member for other in view.all(VolumeSet) for member in other.members}
         sets: dict[str, VolumeSet] = {}
         for member, claimed in self._claimed.items():
-            node_id, _, claim = max(claimed, key=lambda each: each[2].epoch)
+            node_id, _, claim = max(claimed, key=lambda entry: entry[2].epoch)
             names = sorted(name for at, name, other in claimed if (at, other.set_id) == (node_id, claim.set_id))
             valid = _ID.fullmatch(claim.set_id) and 0 <= claim.epoch < _TIME_MAX and len(claim.members) <= 1000
             if (
@@ -190,7 +194,7 @@ class Copies:
             volumes = self._inventories[node_id].volumes
             sets[claim.set_id] = VolumeSet(
                 id=claim.set_id,
-                members=[each for each in claim.members if each not in known],
+                members=[member for member in claim.members if member not in known],
                 volumes=names,
                 node_id=node_id,
                 since=claim.epoch,
@@ -219,7 +223,7 @@ def _may_use(view: View, member: Member, names: Sequence[str]) -> bool:
 def released(view: View, inventory: Inventory) -> list[str]:
     """The volumes whose services no longer have the labels, or no longer mount them."""
     by_set: dict[str, list[str]] = {}
-    claims = {name: each.claim for name, each in inventory.volumes.items() if each.claim is not None}
+    claims = {name: volume.claim for name, volume in inventory.volumes.items() if volume.claim is not None}
     for name, claim in claims.items():
         by_set.setdefault(claim.set_id, []).append(name)
     return [

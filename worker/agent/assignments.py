@@ -41,7 +41,7 @@ def combined(messages: Sequence[AssignmentsMessage]) -> list[AssignmentsMessage]
     """Fewer messages that lead to the same state. Those that remove objects without naming them stay separate."""
     result: list[AssignmentsMessage] = []
     for message in messages:
-        if result and not any(each.complete or each.remove_networks for each in (result[-1], message)):
+        if result and not any(part.complete or part.remove_networks for part in (result[-1], message)):
             result[-1] = _combine(result[-1], message)
         else:
             result.append(message)
@@ -71,7 +71,9 @@ def _combine(first: AssignmentsMessage, second: AssignmentsMessage) -> Assignmen
 def _updated(earlier: Sequence[T], update: Sequence[T], remove: Sequence[str], key: Callable[[T], str]) -> list[T]:
     """The latest version of each object, in the order of their first mention."""
     gone = set(remove)
-    latest = {key(each): each for each in earlier if key(each) not in gone} | {key(each): each for each in update}
+    latest = {key(assignment): assignment for assignment in earlier if key(assignment) not in gone} | {
+        key(assignment): assignment for assignment in update
+    }
     return list(latest.values())
 
 

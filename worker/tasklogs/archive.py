@@ -129,9 +129,9 @@ class LogArchive:
         disk = shutil.disk_usage(self.root)
         lacking = shortfall(disk.free, disk.used + disk.free)
         deleted = surplus([*self._logs.values(), *plain], self._limits, self._clock.now_ns(), lacking)
-        for each in deleted:
-            self._logs.pop(each.task.container_id, None)
-            shutil.rmtree(self.root / each.task.container_id, ignore_errors=True)
+        for expired in deleted:
+            self._logs.pop(expired.task.container_id, None)
+            shutil.rmtree(self.root / expired.task.container_id, ignore_errors=True)
         if deleted and lacking:
             log.warning("deleted logs of removed tasks, because the disk is nearly full count=%d", len(deleted))
 

@@ -44,8 +44,8 @@ def keep(root: Path, task: LoggedTask, log: Path, most_bytes: int) -> KeptLog | 
         return known
     incomplete = directory.with_suffix(".new")
     root.mkdir(mode=0o700, exist_ok=True)
-    for each in (incomplete, directory):
-        shutil.rmtree(each, ignore_errors=True)
+    for path in (incomplete, directory):
+        shutil.rmtree(path, ignore_errors=True)
     incomplete.mkdir()
     try:
         (incomplete / ABOUT).write_bytes(msgspec.json.encode(task))

@@ -39,12 +39,12 @@ def shortfall(free_bytes: int, disk_bytes: int) -> int:
 def surplus(logs: Iterable[KeptLog], limits: Limits, now_ns: int, shortfall_bytes: int = 0) -> list[KeptLog]:
     """Logs beyond the age limit; then those of the service that takes the most, so that one service cannot displace
     the others. A service loses its oldest log first, and the first failure of each hour last."""
-    logs = sorted(logs, key=lambda each: each.task.ended_ns or each.kept_ns)
-    deleted = [each for each in logs if now_ns - each.kept_ns >= limits.max_age_ns]
-    rest = [each for each in logs if now_ns - each.kept_ns < limits.max_age_ns]
-    allowed = min(limits.max_bytes, sum(each.size for each in logs) - shortfall_bytes)
+    logs = sorted(logs, key=lambda kept: kept.task.ended_ns or kept.kept_ns)
+    deleted = [kept for kept in logs if now_ns - kept.kept_ns >= limits.max_age_ns]
+    rest = [kept for kept in logs if now_ns - kept.kept_ns < limits.max_age_ns]
+    allowed = min(limits.max_bytes, sum(kept.size for kept in logs) - shortfall_bytes)
     rest = _trim(rest, [1] * len(rest), LOGS_MAX, deleted)
-    _trim(rest, [each.size for each in rest], allowed, deleted)
+    _trim(rest, [kept.size for kept in rest], allowed, deleted)
     return deleted
 
 
@@ -54,8 +54,8 @@ def _trim(logs: list[KeptLog], costs: list[int], allowed: int, deleted: list[Kep
     if total <= allowed:
         return logs
     queues: dict[str, list[int]] = {}
-    for at, each in enumerate(logs):
-        queues.setdefault(each.task.service, []).append(at)
+    for at, kept in enumerate(logs):
+        queues.setdefault(kept.task.service, []).append(at)
     for queue in queues.values():
         failures = (at for at in reversed(queue) if logs[at].task.failed)
         firsts = set({logs[at].task.ended_ns // HOUR_NS: at for at in failures}.values())
@@ -70,4 +70,4 @@ def _trim(logs: list[KeptLog], costs: list[int], allowed: int, deleted: list[Kep
         total -= costs[at]
         if queues[service]:
             heapq.heappush(largest, (negative + costs[at], queues[service][-1], service))
-    return [each for at, each in enumerate(logs) if at not in gone]
+    return [kept for at, kept in enumerate(logs) if at not in gone]

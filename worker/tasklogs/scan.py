@@ -139,8 +139,8 @@ def _kept_entries(directory: Path) -> Iterator[LogLine]:
                 rest = rest if len(rest) <= MAX_LINE else b""
                 yield from parse_all(whole)
     finally:
-        for each in (*sources, *plain):
-            each.close()
+        for opened in (*sources, *plain):
+            opened.close()
 
 
 def main() -> None:

@@ -99,7 +99,10 @@ class Recording:
         if not isinstance(spec, ServiceSpec):
             return spec
         task = spec.task_template
-        named = [replace(each, target=self._backend.find("network", each.target).name) for each in task.networks]
+        named = [
+            replace(attachment, target=self._backend.find("network", attachment.target).name)
+            for attachment in task.networks
+        ]
         return replace(spec, task_template=replace(task, networks=named))
 
 

@@ -62,8 +62,8 @@ def identify(transport: asyncio.BaseTransport, role: Role) -> Identity:
     certificate = transport.get_extra_info("peercert")
     if not certificate:
         return Identity("", "tcp", role, address)
-    units = {each.strip().lower() for each in _subject(certificate, "organizationalUnitName")}
-    if roles := {each.removeprefix(ROLE_PREFIX) for each in units if each.startswith(ROLE_PREFIX)}:
+    units = {unit.strip().lower() for unit in _subject(certificate, "organizationalUnitName")}
+    if roles := {unit.removeprefix(ROLE_PREFIX) for unit in units if unit.startswith(ROLE_PREFIX)}:
         role = Role.READER if roles == {Role.READER} else Role.NONE
     names = _subject(certificate, "commonName") or [f"serial {certificate.get('serialNumber', '')}"]
     if refusal := transport.get_extra_info(REFUSAL, str)():

@@ -50,7 +50,7 @@ class Account:
 
     def charge(self, seconds: float) -> None:
         now = time.monotonic()
-        sharing = 1 + sum(each.ready_s > now for each in self._accounts.values() if each is not self)
+        sharing = 1 + sum(account.ready_s > now for account in self._accounts.values() if account is not self)
         self.ready_s = max(self.ready_s, now - BURST_S) + seconds * sharing / LOOP_SHARE
 
     async def wait(self) -> None:
@@ -102,12 +102,12 @@ class ReaderLimits:
     def admit(self, who: Identity, transport: asyncio.BaseTransport) -> bool:
         """Count a new connection, unless it is one too many."""
         now = time.monotonic()
-        for key, each in list(self._accounts.items()):
-            each.transports = {other for other in each.transports if not other.is_closing()}
-            if not each.transports and each.ready_s < now - BURST_S:
+        for key, known in list(self._accounts.items()):
+            known.transports = {other for other in known.transports if not other.is_closing()}
+            if not known.transports and known.ready_s < now - BURST_S:
                 del self._accounts[key]
         account = self.account(who)
-        total = sum(len(each.transports) for each in self._accounts.values())
+        total = sum(len(known.transports) for known in self._accounts.values())
         if len(account.transports) >= CONNECTIONS_EACH or total >= CONNECTIONS_MAX:
             if now >= self._next_warning_s:
                 log.warning("refusing connections of a reader that has too many user=%r via=%s", who.user, who.via)

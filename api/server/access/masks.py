@@ -70,14 +70,14 @@ def action(value: str) -> str:
 def error(value: Any) -> Any:
     """For any text that may quote a program, the kernel or a spec: only Shoal's own description."""
     if isinstance(value, list):
-        return [error(each) for each in value]
+        return [error(element) for element in value]
     return descriptions.description(value)
 
 
 def own_text(value: Any) -> Any:
     """For URLs, and for texts that never quote an error: all but the logins in URLs."""
     if isinstance(value, list):
-        return [own_text(each) for each in value]
+        return [own_text(element) for element in value]
     return logins.without_logins(value)
 
 
@@ -128,7 +128,7 @@ def labels(value: dict[str, str]) -> dict[str, str]:
 
 def attributes(value: dict[str, str]) -> dict[str, str]:
     """Of an event: labels, and after a reload the URLs of mirrors."""
-    return {name: own_text(each) if name == "registry-mirrors" else each for name, each in labels(value).items()}
+    return {name: own_text(label) if name == "registry-mirrors" else label for name, label in labels(value).items()}
 
 
 def filters(wanted: dict[str, list[str]]) -> dict[str, list[str]]:

@@ -42,22 +42,22 @@ def _mask(kind: inspect.Type) -> Mask:
         return _struct_mask(kind)
     if isinstance(kind, _UNTYPED):
         return masks.hidden
-    inner = [mask for each in _parts(kind) if (mask := _mask(each)) is not masks.public]
+    inner = [mask for part in _parts(kind) if (mask := _mask(part)) is not masks.public]
     if not inner:
         return masks.public
     if len(inner) > 1:
         return masks.hidden  # the JSON does not say which of the types it has
     (mask,) = inner
     if isinstance(kind, _SEQUENCES):
-        return lambda value: [mask(each) for each in value] if isinstance(value, list) else None
+        return lambda value: [mask(element) for element in value] if isinstance(value, list) else None
     if isinstance(kind, inspect.DictType):
-        return lambda value: {key: mask(each) for key, each in value.items()} if isinstance(value, dict) else None
+        return lambda value: {key: mask(element) for key, element in value.items()} if isinstance(value, dict) else None
     return mask
 
 
 def _struct_mask(kind: inspect.StructType) -> Mask:
     fields = FIELDS.get(name_of(kind.cls), Fields(""))
-    known = {each.encode_name: _mask(each.type) for each in kind.fields if each.encode_name in fields.shown}
+    known = {field.encode_name: _mask(field.type) for field in kind.fields if field.encode_name in fields.shown}
     of_object = {}
     for name, rule in fields.special.items():
         if isinstance(rule, OfObject):
@@ -68,7 +68,9 @@ def _struct_mask(kind: inspect.StructType) -> Mask:
     def mask(value: Any) -> Any:
         if not isinstance(value, dict):
             return None
-        shown = {key: None if each is None else known[key](each) for key, each in value.items() if key in known}
+        shown = {
+            key: None if element is None else known[key](element) for key, element in value.items() if key in known
+        }
         for key, object_mask in of_object.items():
             if key in value:
                 shown[key] = object_mask(value)
@@ -116,5 +118,5 @@ def _unclassified(kind: inspect.Type, where: str) -> Iterator[str]:
         for rule in fields.special.values():
             if not isfunction(rule) and not isinstance(rule, OfObject):
                 yield from unclassified(rule)
-    for each in _parts(kind):
-        yield from _unclassified(each, where)
+    for part in _parts(kind):
+        yield from _unclassified(part, where)

@@ -45,7 +45,7 @@ def document(body: bytes | None) -> dict[str, Any]:
 def requested_name(query: Mapping[str, str], body: Mapping[str, Any]) -> str:
     """Of an object that the path does not name."""
     names = [query.get(name) for name in _NAMING] + [body.get("Name"), body.get("Service")]
-    return next((masks.own_text(each.partition("?")[0]) for each in names if each and isinstance(each, str)), "")
+    return next((masks.own_text(name.partition("?")[0]) for name in names if name and isinstance(name, str)), "")
 
 
 def of_request(query: Mapping[str, str], body: Mapping[str, Any], name: str) -> Iterator[str]:
@@ -75,7 +75,7 @@ def _of_body(body: Mapping[str, Any], depth: int) -> Iterator[str]:
             if lower in _NESTED and depth:
                 yield from _of_body(value, depth - 1)
         elif lower in _COMMANDS or lower in _KEYS or lower in _SETTINGS:
-            words = [str(each) for each in value] if isinstance(value, list) else [str(value)]
+            words = [str(element) for element in value] if isinstance(value, list) else [str(value)]
             yield f"{key}={masks.command(' '.join(words)) if lower in _COMMANDS else ','.join(words)}"
 
 
@@ -92,7 +92,7 @@ def importance(line: str) -> int:
 def bounded(lines: Iterable[str]) -> list[str]:
     found = list(lines)
     more = [f"and {len(found) - LINES_MAX} more"] if len(found) > LINES_MAX else []
-    return [*(shortened(masks.own_text(each)) for each in found[:LINES_MAX]), *more]
+    return [*(shortened(masks.own_text(line)) for line in found[:LINES_MAX]), *more]
 
 
 def shortened(text: str) -> str:

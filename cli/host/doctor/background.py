@@ -15,9 +15,9 @@ _HINTS = {
 
 
 def judge(tasks: BackgroundTasks) -> Iterator[Finding]:
-    for each in tasks.problems:
-        level = warning if each.failures == 1 and not each.object_id else fault
-        yield level("background", each.message, _HINTS.get(each.state, ""))
+    for problem in tasks.problems:
+        level = warning if problem.failures == 1 and not problem.object_id else fault
+        yield level("background", problem.message, _HINTS.get(problem.state, ""))
     if not tasks.problems:
         yield ok("background", f"all {len(tasks.supervised)} tasks of the daemon are running")
 

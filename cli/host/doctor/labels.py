@@ -13,8 +13,8 @@ _OF_TASKS = "com.docker.swarm.task.id"
 
 def judge(containers: Sequence[Mapping[str, Any]], volumes: Sequence[Mapping[str, Any]]) -> Iterator[Finding]:
     """Both as the API lists them. The managers judge the containers of tasks, by their services."""
-    objects = [("container", each["Names"][0].lstrip("/"), each["Labels"] or {}) for each in containers]
-    objects += [("volume", each["Name"], each["Labels"] or {}) for each in volumes]
+    objects = [("container", container["Names"][0].lstrip("/"), container["Labels"] or {}) for container in containers]
+    objects += [("volume", volume["Name"], volume["Labels"] or {}) for volume in volumes]
     for kind, name, labels in objects:
         if _OF_TASKS not in labels and (found := object_warnings(kind, labels)):
             hint = f"set it on the service; a {kind} keeps its labels until it is created again"

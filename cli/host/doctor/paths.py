@@ -10,4 +10,4 @@ from daemon.services.hostchecks import rules
 
 
 def judge(stalled: Sequence[StalledPath]) -> Iterator[Finding]:
-    return (fault("mounts", each.what, each.hint) for each in rules.stalled(stalled))
+    return (fault("mounts", finding.what, finding.hint) for finding in rules.stalled(stalled))

@@ -19,7 +19,7 @@ def services_of_stack(client: Client, name: str) -> list[ServiceView]:
     """Empty if there is no such stack, or if a service has exactly that name. A stack wins over a prefix of an ID."""
     services = client.get("/services", list[ServiceView], filters={"label": [f"{STACK_LABEL}={not_empty(name)}"]})
     namesakes = client.get("/services", list[ServiceView], filters={"name": [name]}) if services else []
-    return [] if any(each.spec["Name"] == name for each in namesakes) else services
+    return [] if any(namesake.spec["Name"] == name for namesake in namesakes) else services
 
 
 def tasks_of(client: Client, service_id: str) -> list[TaskView]:
@@ -38,7 +38,7 @@ def service_named(client: Client, name: str) -> ServiceView:
     try:
         return client.get(service_path(name), ServiceView)
     except NotFound as error:
-        specs = [each.spec for each in client.get("/services", list[ServiceView])]
+        specs = [service.spec for service in client.get("/services", list[ServiceView])]
         stacks = {spec["Name"]: (spec.get("Labels") or {}).get(STACK_LABEL, "") for spec in specs}
         if members := sorted(service for service, stack in stacks.items() if stack == name):
             raise NotFound(f"{name} is a stack. Choose one of its services: {', '.join(members)}") from None

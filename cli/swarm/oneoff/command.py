@@ -92,7 +92,7 @@ def _run(client: Client, given: argparse.Namespace) -> int:
         image="" if named is not None and named.id == build else build,  # the name may mean a newer build by now
         args=given.command,
         entrypoint=given.entrypoint,
-        env=[variable(each) for each in given.env],
+        env=[variable(assignment) for assignment in given.env],
         user=given.user,
         workdir=given.workdir,
         tty=terminal.has_terminal() and not given.no_tty,

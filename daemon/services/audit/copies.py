@@ -62,8 +62,8 @@ class Copies:
             while queue and node is not None and has_audit_log(node):
                 sent = queue[:BATCH]
                 await within(2 * WAIT_S, _deliver(nodes, node, sent))
-                ids = {each.id for each in sent}
-                queue[:] = [each for each in queue if each.id not in ids]
+                ids = {entry.id for entry in sent}
+                queue[:] = [entry for entry in queue if entry.id not in ids]
             del self._queues[node_id], self._retry_s[node_id]
 
 

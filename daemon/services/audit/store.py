@@ -33,12 +33,12 @@ def newest(entries: Iterable[AuditEntry], count: int) -> list[AuditEntry]:
     for entry in entries:
         kept[entry.id] = entry
         if len(kept) > 2 * count + 1000:
-            kept = {each.id: each for each in _last(kept.values(), count)}
+            kept = {entry.id: entry for entry in _last(kept.values(), count)}
     return _last(kept.values(), count)
 
 
 def _last(entries: Iterable[AuditEntry], count: int) -> list[AuditEntry]:
-    return sorted(entries, key=lambda each: (each.time, each.id))[-count:]
+    return sorted(entries, key=lambda entry: (entry.time, entry.id))[-count:]
 
 
 class AuditStore:
@@ -98,7 +98,7 @@ class AuditStore:
     async def read(self, query: AuditQuery) -> list[AuditEntry]:
         """One more than `query.tail`, if there are more. Raises Internal."""
         queued = list(chain(*self._queues.values()))
-        entries = chain(queued, *(each.entries() for each in self._logs.values()))
+        entries = chain(queued, *(rotated.entries() for rotated in self._logs.values()))
         try:
             return await asyncio.to_thread(newest, filter(query.selects, entries), query.tail + 1)
         except OSError as error:

@@ -113,7 +113,7 @@ class Database:
         with self._db:
             for entry in entries:
                 self._put(entry)
-            rows = ((msgspec.json.encode(each),) for each in events)
+            rows = ((msgspec.json.encode(event),) for event in events)
             self._db.executemany("INSERT INTO events (data) VALUES (?)", rows)
             self._db.executemany(
                 _ADD_USAGE,
@@ -138,7 +138,7 @@ class Database:
 
     def end_problems(self) -> None:
         """Those that an earlier run of the manager has left open."""
-        self.write(replace(each, ongoing=False) for each in self._entries("SELECT data FROM entries WHERE ongoing"))
+        self.write(replace(entry, ongoing=False) for entry in self._entries("SELECT data FROM entries WHERE ongoing"))
 
     def trim(self, now_ns: int) -> None:
         """Deletes what is beyond the limits. Counts of tasks include those that were thinned out."""

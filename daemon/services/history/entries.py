@@ -134,7 +134,7 @@ def _of_object(change: Change, now_ns: int) -> Iterator[TimelineEntry]:
 
 
 def _of_service(old: Service, new: Service) -> Iterator[_Event]:
-    before, after = (each.update_status.state if each.update_status else "" for each in (old, new))
+    before, after = (side.update_status.state if side.update_status else "" for side in (old, new))
     message = new.update_status.message if new.update_status else ""
     changes = ", ".join(_differences(old.spec, new.spec))
     if after == updatestatus.ROLLING_BACK and old.spec != new.spec and old.update_status != new.update_status:
@@ -207,7 +207,7 @@ def _changed_fields(old: Struct, new: Struct) -> Iterator[str]:
         if field.name in _NESTED:
             yield from _changed_fields(before, after)
         elif field.name == "env":
-            yield from (f"variable {each.partition('=')[0]}" for each in set(before) ^ set(after))
+            yield from (f"variable {variable.partition('=')[0]}" for variable in set(before) ^ set(after))
         elif field.name == "labels":
             yield from (f"label {name}" for name, _ in before.items() ^ after.items())
         else:

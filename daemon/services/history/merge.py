@@ -34,12 +34,12 @@ def timeline(pages: Sequence[HistoryPage], limit: int, present: Container[str], 
     for page in pages:
         for record in page.services:
             records.setdefault(record.id, []).append(record)
-    newest_first = sorted(records.values(), key=lambda same: -max(each.last_ns for each in same))
+    newest_first = sorted(records.values(), key=lambda same: -max(record.last_ns for record in same))
     services = [_service(same, removed=same[0].id not in present) for same in newest_first]
     return Timeline(
         entries=[_view(entry) for entry in entries[:limit]],
         more=len(entries) > limit or any(len(page.entries) > limit for page in pages),
-        services=[each for each in services if each.removed or each.failures or each.exits],
+        services=[service for service in services if service.removed or service.failures or service.exits],
         missing=missing,
     )
 
@@ -48,33 +48,35 @@ def merged(entries: Iterable[TimelineEntry]) -> list[TimelineEntry]:
     """Each entry once, the newest first. A manager that catches up records a removal late, so the earliest counts."""
     others: dict[str, TimelineEntry] = {}
     problems: dict[str, list[TimelineEntry]] = {}
-    for entry in sorted(entries, key=lambda each: (each.time_ns, -len(each.reason))):
+    for entry in sorted(entries, key=lambda entry: (entry.time_ns, -len(entry.reason))):
         if entry.kind != PROBLEM:
             others.setdefault(entry.key, entry)
             continue
         same = problems.setdefault(entry.action, [])
         if same and entry.time_ns - same[-1].last_seen_ns < SAME_PROBLEM_NS:
             both = (same[-1], entry)
-            latest = max(both, key=lambda each: (each.ongoing, each.last_seen_ns))
-            severity = FAULT if any(each.severity == FAULT for each in both) else latest.severity
+            latest = max(both, key=lambda entry: (entry.ongoing, entry.last_seen_ns))
+            severity = FAULT if any(entry.severity == FAULT for entry in both) else latest.severity
             same[-1] = replace(latest, time_ns=same[-1].time_ns, severity=severity)
         else:
             same.append(entry)
     found = [*others.values(), *(entry for same in problems.values() for entry in same)]
-    return sorted(found, key=lambda each: (each.time_ns, each.key), reverse=True)
+    return sorted(found, key=lambda entry: (entry.time_ns, entry.key), reverse=True)
 
 
 def _service(same: Sequence[ServiceRecord], *, removed: bool) -> ServiceHistory:
     """A manager that was down has missed some tasks, so the highest count is the best."""
-    first = min((each.first_failure for each in same if each.first_failure), key=lambda e: e.time_ns, default=None)
-    last_failure_ns = max(each.last_failure_ns for each in same)
+    first = min(
+        (record.first_failure for record in same if record.first_failure), key=lambda e: e.time_ns, default=None
+    )
+    last_failure_ns = max(record.last_failure_ns for record in same)
     return ServiceHistory(
         id=same[0].id,
         name=same[0].name,
         removed=removed,
-        last_entry=rfc3339nano(max(each.last_ns for each in same)),
-        failures=max(each.failures for each in same),
-        exits=max(each.exits for each in same),
+        last_entry=rfc3339nano(max(record.last_ns for record in same)),
+        failures=max(record.failures for record in same),
+        exits=max(record.exits for record in same),
         first_failure=_view(first) if first else None,
         last_failure=rfc3339nano(last_failure_ns) if last_failure_ns else "",
     )

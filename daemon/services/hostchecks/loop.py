@@ -112,9 +112,11 @@ class HostChecks:
             (record.config.labels or {}).get(SERVICE_ID_LABEL, ""): (record.host_config.log_config.type, error)
             for record, error in self._engine.containers.unsent_logs()
         }
-        yield from (rules.log_receiver(service_id, *each) for service_id, each in receivers.items() if service_id)
+        yield from (
+            rules.log_receiver(service_id, *receiver) for service_id, receiver in receivers.items() if service_id
+        )
         running = {
-            (each.config.labels or {}).get(SERVICE_ID_LABEL) for each in self._engine.containers.running_records()
+            (record.config.labels or {}).get(SERVICE_ID_LABEL) for record in self._engine.containers.running_records()
         }
         for service_id, (digest, error) in self._refused_logins().items():
             if service_id in running:

@@ -53,11 +53,11 @@ def open_files(count: int, limit: int) -> Iterator[HostFinding]:
 
 
 def stalled(paths: Sequence[StalledPath]) -> Iterator[HostFinding]:
-    for each in paths:
+    for stall in paths:
         yield HostFinding(
             check="mount",
-            part=each.path,
-            what=f"the file system at {each.path} has not responded for {each.seconds} s: "
+            part=stall.path,
+            what=f"the file system at {stall.path} has not responded for {stall.seconds} s: "
             "containers that use it cannot start",
             hint="bring its server back, or unmount it with umount -f (findmnt lists the mounts)",
         )
@@ -135,4 +135,11 @@ def _unescaped(path: str) -> str:
 
 
 def mount_point_of(path: str, mounts: Mapping[str, str]) -> str:
-    return next((str(each) for each in (PurePosixPath(path), *PurePosixPath(path).parents) if str(each) in mounts), "")
+    return next(
+        (
+            str(directory)
+            for directory in (PurePosixPath(path), *PurePosixPath(path).parents)
+            if str(directory) in mounts
+        ),
+        "",
+    )

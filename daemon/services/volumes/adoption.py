@@ -15,7 +15,7 @@ def replacements(
     """By the name of a service's volume, the copy that takes its place. Each other one must be on the node already."""
     if not wanted:
         raise InvalidArgument("the service has no named local volume")
-    originals = {each.name: each.labels.get(OLD_COPY_LABEL) or each.name.rpartition(".")[0] for each in present}
+    originals = {volume.name: volume.labels.get(OLD_COPY_LABEL) or volume.name.rpartition(".")[0] for volume in present}
     found: dict[str, str] = {}
     for text in copies:
         name, _, copy = text.rpartition("=")

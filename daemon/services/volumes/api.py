@@ -92,7 +92,7 @@ class VolumeApi:
             here = (await self._node.answer(Query(sizes=sizes))).volumes
             node, node_id = socket.gethostname(), self._node_id
             rows = [SwarmVolume(name=v.name, node_id=node_id, node=node, driver=v.driver, size=v.size) for v in here]
-            return SwarmVolumes(volumes=sorted(rows, key=lambda each: each.name))
+            return SwarmVolumes(volumes=sorted(rows, key=lambda volume: volume.name))
         found = find_service(view, service) if service else None
         # Without sizes, the store alone knows enough about the volumes of one service.
         node_ids = [] if found is not None and not sizes else [node.id for node in view.all(Node)]
@@ -100,21 +100,25 @@ class VolumeApi:
         rows = listing.listed(view, inventories)
         if found is not None:
             name = found.spec.name
-            rows = [row for row in rows if any(name in (each, each.rpartition(".")[0]) for each in row.slots)]
+            rows = [row for row in rows if any(name in (slot, slot.rpartition(".")[0]) for slot in row.slots)]
         return SwarmVolumes(volumes=rows, warnings=warnings)
 
     async def directories(self, body: PathsBody) -> SwarmVolumes:
         """A row for each node on which a path has data."""
-        if not 0 < len(body.paths) <= PATHS_MAX or not all(each[:1] == "/" and "\0" not in each for each in body.paths):
+        if not 0 < len(body.paths) <= PATHS_MAX or not all(path[:1] == "/" and "\0" not in path for path in body.paths):
             raise InvalidArgument(f"Paths: must be 1 to {PATHS_MAX} absolute paths")
         view = await self._manager().current_view()
         found, warnings = await self._inventories(view, [node.id for node in view.all(Node)], Query(paths=body.paths))
         rows = [
             SwarmVolume(
-                name=each.name, node_id=node_id, node=node_name(view, node_id), driver=each.driver, path=each.path
+                name=directory.name,
+                node_id=node_id,
+                node=node_name(view, node_id),
+                driver=directory.driver,
+                path=directory.path,
             )
             for node_id, paths in sorted(found.items())
-            for each in paths
+            for directory in paths
         ]
         return SwarmVolumes(volumes=rows, warnings=warnings)
 
@@ -271,16 +275,16 @@ class VolumeApi:
             new_repository=body.new_repository,
         )
         result = await self._ask(view, self._chosen_node(view, body), Query(backup=order))
-        return [_shown(view, replace(each, owner=MANUAL), result.notice) for each in result.snapshots]
+        return [_shown(view, replace(snapshot, owner=MANUAL), result.notice) for snapshot in result.snapshots]
 
     async def snapshots(self, body: BackupBody) -> list[SnapshotView]:
         view = await self._view()
-        return [_shown(view, each) for each in await self._snapshots(view, self._chosen_node(view, body), body)]
+        return [_shown(view, snapshot) for snapshot in await self._snapshots(view, self._chosen_node(view, body), body)]
 
     async def _snapshots(self, view: View | None, node_id: str, body: BackupBody) -> list[Snapshot]:
         found = (await self._ask(view, node_id, Query(repository=_repository(view, body)))).snapshots
         names = _backup_names(view, body.name)
-        return [each for each in found if not body.name or _slot_of(each, body, names) is not None]
+        return [snapshot for snapshot in found if not body.name or _slot_of(snapshot, body, names) is not None]
 
     def _chosen_node(self, view: View | None, body: BackupBody) -> str:
         """By default the node with the service's volumes, since a directory repository may exist only there."""
@@ -403,20 +407,24 @@ def _chosen_snapshot(
     snapshots: Sequence[Snapshot], body: BackupBody, swarm: str, node: str, of_removed_slots: Collection[Snapshot]
 ) -> Snapshot:
     """By default the newest of this swarm, or of this host for manual backups. Otherwise the newest of all."""
-    matching = [each for each in snapshots if each.id.startswith(body.snapshot[:8])]
+    matching = [snapshot for snapshot in snapshots if snapshot.id.startswith(body.snapshot[:8])]
     if not matching:
         wanted = f"snapshot {body.snapshot}" if body.snapshot else "snapshot"
         raise NotFound(f"the repository has no {wanted} of {body.name}; shoal volume backups lists them")
     if body.snapshot and len(matching) > 1:
         raise InvalidArgument(f"several snapshots begin with {body.snapshot}")
-    own = [each for each in matching if (each.node in ("", node) if each.owner == MANUAL else each.owner == swarm)]
+    own = [
+        snapshot
+        for snapshot in matching
+        if (snapshot.node in ("", node) if snapshot.owner == MANUAL else snapshot.owner == swarm)
+    ]
     matching = own or matching
     # A replica that was scaled away gives way only to this swarm's snapshots of the other replicas.
     remaining = [snapshot for snapshot in matching if snapshot not in of_removed_slots]
     if any(snapshot.owner == swarm for snapshot in remaining):
         matching = remaining
-    if len({each.name.rpartition(".")[2] for each in matching}) > 1:
-        names = sorted({each.name for each in matching})
+    if len({snapshot.name.rpartition(".")[2] for snapshot in matching}) > 1:
+        names = sorted({snapshot.name for snapshot in matching})
         raise InvalidArgument(f"the repository has snapshots of {', '.join(names)}: choose one with --slot")
     return matching[-1]
 
@@ -431,9 +439,9 @@ def _restored_names(snapshot: Snapshot, body: BackupBody) -> dict[str, str]:
 
 
 def _require_unmanaged(view: View, node_id: str, names: dict[str, str]) -> None:
-    for each in view.all(VolumeSet):
-        members: list[Member] = each.members if each.node_id == node_id else []
-        if members and (shared := set(each.volumes) & set(names)):
+    for volume_set in view.all(VolumeSet):
+        members: list[Member] = volume_set.members if volume_set.node_id == node_id else []
+        if members and (shared := set(volume_set.volumes) & set(names)):
             raise InvalidArgument(
                 f"volume {min(shared)} belongs to service {members[0].service}, but the backup does not. "
                 "Restore without --replace, and copy the data"

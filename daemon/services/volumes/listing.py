@@ -29,19 +29,19 @@ def time_text(ns: int) -> str:
 def listed(view: View, inventories: Mapping[str, Sequence[VolumeInfo]]) -> list[SwarmVolume]:
     """`inventories`: of the nodes that answered. For the others, the volumes that the store knows are listed."""
     rows = {
-        (node_id, each.name): SwarmVolume(
-            name=each.name,
+        (node_id, volume.name): SwarmVolume(
+            name=volume.name,
             node_id=node_id,
             node=node_name(view, node_id),
-            driver=each.driver,
-            size=each.size,
-            empty=each.empty,
-            writers=each.writers,
-            path=each.path,
-            stack=each.labels.get(STACK_LABEL, ""),
+            driver=volume.driver,
+            size=volume.size,
+            empty=volume.empty,
+            writers=volume.writers,
+            path=volume.path,
+            stack=volume.labels.get(STACK_LABEL, ""),
         )
         for node_id, volumes in inventories.items()
-        for each in volumes
+        for volume in volumes
     }
 
     def row(node_id: str, name: str) -> SwarmVolume:
@@ -65,32 +65,32 @@ def listed(view: View, inventories: Mapping[str, Sequence[VolumeInfo]]) -> list[
         for node_id, number, label in places:
             slot = service.slots.get(number)
             names = [*volume_names(service, number), *bind_sources(service, number)]
-            for each in (row(node_id, name) for name in names):
-                if is_bind_name(each.name):
-                    each.driver, rows[node_id, each.name] = "bind", each
-                each.slots = [*each.slots, label]
+            for entry in (row(node_id, name) for name in names):
+                if is_bind_name(entry.name):
+                    entry.driver, rows[node_id, entry.name] = "bind", entry
+                entry.slots = [*entry.slots, label]
                 if slot is not None and slot.backup is not None and slot.home == node_id:
-                    backup = _backup(slot.backup, _ahead(view, slot.backup), each.name)
-                    each.backups = each.backups | {label: backup}
+                    backup = _backup(slot.backup, _ahead(view, slot.backup), entry.name)
+                    entry.backups = entry.backups | {label: backup}
                     # A slot that was scaled away keeps its last status, which says nothing about later backups.
                     rank = (not slot.removed_at, slot.backup.started_at)
-                    if rank >= ranks.setdefault((node_id, each.name), rank):
-                        each.backup, ranks[node_id, each.name] = backup, rank
+                    if rank >= ranks.setdefault((node_id, entry.name), rank):
+                        entry.backup, ranks[node_id, entry.name] = backup, rank
     for volume_set in view.all(VolumeSet):
-        for each in (row(volume_set.node_id, name) for name in volume_set.volumes if volume_set.members):
-            each.current, each.owners = True, _names(volume_set)
-            each.standby = _standby(view, volume_set.standby, each.name) if volume_set.standby is not None else None
-            each.transfer = transfer_view(view, volume_set) if volume_set.transfer is not None else None
-            each.status = f"cannot move: {volume_set.blocked}" if volume_set.blocked else _failure(volume_set)
-            if wrong := volume_set.missing.get(each.name):
-                each.status = f"the volume {wrong}"
+        for entry in (row(volume_set.node_id, name) for name in volume_set.volumes if volume_set.members):
+            entry.current, entry.owners = True, _names(volume_set)
+            entry.standby = _standby(view, volume_set.standby, entry.name) if volume_set.standby is not None else None
+            entry.transfer = transfer_view(view, volume_set) if volume_set.transfer is not None else None
+            entry.status = f"cannot move: {volume_set.blocked}" if volume_set.blocked else _failure(volume_set)
+            if wrong := volume_set.missing.get(entry.name):
+                entry.status = f"the volume {wrong}"
         for other in volume_set.other_copies:
             row(other.node_id, other.name).status = f"other data of {', '.join(_names(volume_set))}, not in use"
         for old in volume_set.old_copies:
             if old.kind in (OldCopyKind.MOVED, OldCopyKind.REPLACED):
                 for name in old.volumes:
                     row(old.node_id, old_copy_name(name, old.generation) if old.set_aside else name).status = _old(old)
-    return sorted(rows.values(), key=lambda each: (not each.slots, each.name, each.node))
+    return sorted(rows.values(), key=lambda entry: (not entry.slots, entry.name, entry.node))
 
 
 def _places(view: View, service: Service) -> Iterator[tuple[str, int, str]]:
@@ -105,7 +105,7 @@ def _places(view: View, service: Service) -> Iterator[tuple[str, int, str]]:
 
 
 def _failure(volume_set: VolumeSet) -> str:
-    failed = [each for each in volume_set.outcomes[-1:] if each.error and volume_set.transfer is None]
+    failed = [outcome for outcome in volume_set.outcomes[-1:] if outcome.error and volume_set.transfer is None]
     return f"the last {failed[0].kind.value} did not finish: {failed[0].error}" if failed else ""
 
 
@@ -213,17 +213,17 @@ def _predates_restore(volume_set: VolumeSet) -> bool:
 
 
 def find_transfer(view: View, transfer_id: str) -> TransferView | None:
-    for each in view.all(VolumeSet):
-        if each.transfer is not None and each.transfer.id == transfer_id:
-            return transfer_view(view, each)
-        for outcome in each.outcomes:
+    for volume_set in view.all(VolumeSet):
+        if volume_set.transfer is not None and volume_set.transfer.id == transfer_id:
+            return transfer_view(view, volume_set)
+        for outcome in volume_set.outcomes:
             if outcome.id == transfer_id:
                 return TransferView(
                     id=outcome.id,
                     kind=outcome.kind.value,
                     state="failed" if outcome.error else "done",
                     target=node_name(view, outcome.target),
-                    volumes=each.volumes,
+                    volumes=volume_set.volumes,
                     message=outcome.error,
                 )
     return None

@@ -49,7 +49,7 @@ class LogFiles:
         selector, since_us = logformat.selector(query.service_ids), query.since_ns // 1000
         cursor = query.cursor or self._start(selector, since_us, query.tail)
         entries: list[AccessEntry] = []
-        for number in (each for each in self._numbers() if each >= cursor.file):
+        for number in (number for number in self._numbers() if number >= cursor.file):
             for offset, chunk in self._chunks(number, cursor.offset if number == cursor.file else 0):
                 lines = (found[0] for found in selector.finditer(chunk) if int(found[1]) >= since_us)
                 entries += filter(None, map(logformat.entry, lines))
@@ -64,7 +64,7 @@ class LogFiles:
         for number in reversed(self._numbers()):
             starts, end = deque[int](maxlen=tail), 0
             for offset, chunk in self._chunks(number, 0):
-                starts.extend(offset + each.start() for each in selector.finditer(chunk) if int(each[1]) >= since_us)
+                starts.extend(offset + match.start() for match in selector.finditer(chunk) if int(match[1]) >= since_us)
                 end = offset + len(chunk)
             if len(starts) == tail:
                 return AccessCursor(file=number, offset=starts[0] if starts else end)

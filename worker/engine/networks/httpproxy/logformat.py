@@ -74,13 +74,15 @@ def with_task_names(lines: bytes, names: Mapping[bytes, bytes]) -> bytes:
 
 def selector(service_ids: Sequence[str]) -> re.Pattern[bytes]:
     """Matches the complete lines of these services, or all. Group 1 is the time in microseconds."""
-    services = b"(?:%s)[.\t]" % b"|".join(re.escape(each.encode()) for each in service_ids) if service_ids else b""
+    services = (
+        b"(?:%s)[.\t]" % b"|".join(re.escape(service_id.encode()) for service_id in service_ids) if service_ids else b""
+    )
     return re.compile(rb"^(\d{1,18})\t%s.*\n" % services, re.MULTILINE)
 
 
 def entry(line: bytes) -> AccessEntry | None:
     """None for a damaged line."""
-    fields = ["" if each == "-" else each for each in line.rstrip(b"\n").decode(errors="replace").split("\t")]
+    fields = ["" if field == "-" else field for field in line.rstrip(b"\n").decode(errors="replace").split("\t")]
     try:
         time_us, pool, client, status, sent, duration, state, server, reason, method, host, agent, path = fields
         task = "" if server.startswith("<") else server

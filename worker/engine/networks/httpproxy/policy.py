@@ -135,7 +135,7 @@ def _refuse(reason: str, status: int, message: str, rest: str = "") -> Iterator[
 
 def _allow(subnets: Sequence[str]) -> Iterator[str]:
     if subnets:
-        yield from (f"acl allowed var(txn.client) -m ip {httppolicy.subnet(each)}" for each in subnets)
+        yield from (f"acl allowed var(txn.client) -m ip {httppolicy.subnet(subnet)}" for subnet in subnets)
         yield from _refuse("allow", 403, "your address is not allowed", "unless allowed")
 
 
@@ -144,14 +144,16 @@ def _confine(protected: Sequence[tuple[str, str]]) -> Iterator[str]:
     pass, so one that exceeds a limit of PCRE refuses it."""
     for host, prefix in protected:
         segments = (_spellings(segment) for segment in prefix.strip("/").split("/"))
-        below = "".join(_BETWEEN_SEGMENTS + each for each in segments) + _END_OF_SEGMENT
+        below = "".join(_BETWEEN_SEGMENTS + pattern for pattern in segments) + _END_OF_SEGMENT
         on_host = f"-m end {host[1:]}" if host.startswith("*") else f"-m str {host}"
         clear = f"path -i -m reg '^(?!{below})(?!.*?({PARENT_SEGMENT}))'"
         yield from _refuse("path", 400, "the path is ambiguous", f"if {{ var(txn.host) {on_host} }} !{{ {clear} }}")
 
 
 def _spellings(segment: str) -> str:
-    return "".join(f"([{each}]|%(25)*({ord(each.lower()):x}|{ord(each.upper()):x}))" for each in segment)
+    return "".join(
+        f"([{character}]|%(25)*({ord(character.lower()):x}|{ord(character.upper()):x}))" for character in segment
+    )
 
 
 def _limit_rate(policy: HttpPolicy) -> Iterator[str]:
@@ -224,10 +226,10 @@ def _exempt(policy: HttpPolicy) -> str:
 def _forward_auth(policy: HttpPolicy) -> Iterator[str]:
     """HAProxy continues with the next rule if a Lua action fails."""
     if policy.removed_headers:  # CGI programs cannot tell an underscore from a hyphen
-        names = (_valid(HEADER_PATTERN, each).lower().replace("-", "[-_.]") for each in policy.removed_headers)
+        names = (_valid(HEADER_PATTERN, header).lower().replace("-", "[-_.]") for header in policy.removed_headers)
         yield f"http-request del-header '^({'|'.join(names)})$' -m reg"
     if (target := policy.forward_auth) is not None:
-        copied = ",".join(_valid(HEADER_PATTERN, each).lower() for each in policy.identity_headers)
+        copied = ",".join(_valid(HEADER_PATTERN, header).lower() for header in policy.identity_headers)
         yield f"http-request set-var(req.auth_path) {_data(target.path)}"
         yield _reason("forward-auth")
         when = f" unless {_IS_PREFLIGHT}" if policy.preflight else ""

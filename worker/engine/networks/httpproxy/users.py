@@ -32,5 +32,5 @@ class UserFiles:
         self.lines = wanted
 
     def _wanted(self, users: Sequence[HttpUsers]) -> dict[str, str]:
-        found = ((each.id, each.lines or self.lines.get(each.id, "")) for each in users if TOKEN.fullmatch(each.id))
+        found = ((user.id, user.lines or self.lines.get(user.id, "")) for user in users if TOKEN.fullmatch(user.id))
         return {secret_id: lines for secret_id, lines in found if lines}

@@ -30,9 +30,9 @@ def abort(connections: Sequence[Connection]) -> None:
     if not connections:
         return
     with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW | socket.SOCK_CLOEXEC, _NETLINK_SOCK_DIAG) as link:
-        for each in connections:
+        for tcp in connections:
             header = (_MESSAGE.size, _SOCK_DESTROY, _REQUEST_AND_ACK, 1, 0)
-            request = (socket.AF_INET if len(each.local) == 4 else socket.AF_INET6, socket.IPPROTO_TCP, _ALL_STATES)
-            ends = (each.local_port, each.remote_port, each.local, each.remote, 0, _NO_COOKIE, _NO_COOKIE)
+            request = (socket.AF_INET if len(tcp.local) == 4 else socket.AF_INET6, socket.IPPROTO_TCP, _ALL_STATES)
+            ends = (tcp.local_port, tcp.remote_port, tcp.local, tcp.remote, 0, _NO_COOKIE, _NO_COOKIE)
             link.send(_MESSAGE.pack(*header, *request, *ends))
             link.recv(4096)
