@@ -40,13 +40,10 @@ def _dispatch(words: list[str]) -> int:
         from cli.completion import complete
 
         target, rest = _leading_target(words[1:-1])
-        output.write(
-            sys.stdout,
-            "".join(
-                f"{candidate}\n"
-                for candidate in complete([*rest[:1], *target * bool(rest), *rest[1:], *words[1:][-1:]])
-            ),
-        )
+        if rest:
+            rest = [rest[0], *target, *rest[1:]]  # a command takes the target's options after its name
+        typed = words[1:][-1:]
+        output.write(sys.stdout, "".join(f"{candidate}\n" for candidate in complete([*rest, *typed])))
         return 0
     target, words = _leading_target(words)
     if words[:1] == ["help"] and words[1:]:

@@ -71,7 +71,9 @@ def _is_at(address: str, wanted: str) -> bool | None:
 
 def spread_keys(placement: Placement | None) -> list[str]:
     """The keys to spread tasks over, the most important first."""
-    return [key for each in (placement.preferences if placement is not None else []) if (key := spread_key(each))]
+    if placement is None:
+        return []
+    return [key for preference in placement.preferences if (key := spread_key(preference))]
 
 
 def spread_key(preference: PlacementPreference) -> str:

@@ -259,7 +259,11 @@ def _homes(report: ServiceReport) -> Iterator[str]:
 
 
 def _home(home: HomeReport) -> str:
-    notes = [note for note in (home.node_state, "scaled away" * home.scaled_away) if note not in ("", "ready")]
+    notes = []
+    if home.node_state not in ("", "ready"):
+        notes.append(home.node_state)
+    if home.scaled_away:
+        notes.append("scaled away")
     return f"slot {home.slot}: {home.node}" + (f" ({', '.join(notes)})" if notes else "")
 
 

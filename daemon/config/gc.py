@@ -55,7 +55,8 @@ def unknown_keys(builder: Any) -> list[str]:
     policy = lowered(gc).get("policy")
     objects = [(gc, ["enabled", "policy", *(f"default{name}" for name in _LIMITS)])]
     of_rules = ["all", "filter", *(name[0].lower() + name[1:] for name in _LIMITS)]
-    objects += [(rule, of_rules) for rule in (policy if isinstance(policy, list) else ()) if isinstance(rule, dict)]
+    if isinstance(policy, list):
+        objects += [(rule, of_rules) for rule in policy if isinstance(rule, dict)]
     return [
         f"builder: gc: unknown key {key!r}; use {', '.join(known)}"
         for given, known in objects

@@ -426,9 +426,11 @@ def _sixth(pair: Sequence[str]) -> str:
 
 
 def _ports(service: Service) -> list[OverlayPort]:
+    if service.endpoint is None:
+        return []
     return [
         OverlayPort(protocol=port.protocol, published=port.published_port, target=port.target_port)
-        for port in (service.endpoint.ports if service.endpoint is not None else [])
+        for port in service.endpoint.ports
         if port.published_port and not port.on_host
     ]
 

@@ -34,9 +34,11 @@ def steady_slots(context: Context, tasks: Sequence[Task], before: SteadySlots) -
     service = context.service
     if not _has_independent_slots(service):
         return SteadySlots()
+    # The mode is left out, because scaling does not change whether a task is steady.
     basis = replace(service.spec, mode=ServiceMode()), service.endpoint
     known = before.running if before.basis == basis else {}
     running = {task.slot: task for task in tasks if known.get(task.slot) is task or _is_steady(context, task)}
+    # A second task that is wanted, or has not ended, needs a decision for its slot.
     for task in [task for task in tasks if running.get(task.slot) is not task]:
         if task.desired_state <= TaskState.RUNNING or not task.status.state.terminal:
             running.pop(task.slot, None)
@@ -54,7 +56,8 @@ def _has_independent_slots(service: Service) -> bool:
 
 
 def _is_steady(context: Context, task: Task) -> bool:
-    if not task.status.state is task.desired_state is TaskState.RUNNING or task.eviction is not None:
+    runs = task.status.state is TaskState.RUNNING and task.desired_state is TaskState.RUNNING
+    if not runs or task.eviction is not None:
         return False
     service = context.service
     present = specs_equal(task.spec, service.spec.task_template) and not is_dirty(task, service)

@@ -78,6 +78,16 @@ def _run(view: View, service: Service) -> tuple[str, int]:
     return "completed" if completed else "none", completed
 
 
+def _published_ports(service: Service) -> list[PortSummary]:
+    if service.endpoint is None:
+        return []
+    return [
+        PortSummary(port.published_port, port.target_port, port.protocol, port.publish_mode)
+        for port in service.endpoint.ports
+        if port.published_port
+    ]
+
+
 def _canary_tasks(view: View, service: Service) -> list[str] | None:
     if canary.promoted_spec(service) is None:
         return None
@@ -135,11 +145,7 @@ def service_summary(view: View, service: Service) -> ServiceSummary:
         update_of=now.of if now is not None else 0,
         nano_cpus=wanted.nano_cpus,
         memory_bytes=wanted.memory_bytes,
-        ports=[
-            PortSummary(port.published_port, port.target_port, port.protocol, port.publish_mode)
-            for port in (service.endpoint.ports if service.endpoint is not None else ())
-            if port.published_port
-        ],
+        ports=_published_ports(service),
         urls=[url for route in httplabels.routes(spec.labels) for url in urls(config_of(view), route)],
         canary_tasks=_canary_tasks(view, service),
         scheduled=cron.is_labelled(spec.labels),

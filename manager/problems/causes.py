@@ -87,6 +87,7 @@ def _is_excused(view: View, problem: Problem, now: int) -> bool:
 def _cause(view: View, problem: Problem, by_key: Mapping[str, Problem]) -> str:
     """Empty if none is known. A fault comes first, so that a planned absence does not excuse what a fault causes."""
     leaderless = by_key.get(key("no-leader"))
+    # Without a leader nothing is repaired or updated, so the loss of the leader is the cause to act on.
     if leaderless is not None and leaderless.severity == FAULT and check_of(problem) in _SEEN_WITHOUT_LEADER:
         return leaderless.key
     causes = [name for name in _causes(view, problem) if name in by_key]
@@ -136,6 +137,7 @@ def _needed_nodes(view: View, service: Service, problem: Problem) -> Iterator[st
 
 
 def _awaited_nodes(view: View, tasks: Sequence[Task]) -> Iterator[str]:
+    """The nodes that are down, and that a wanted task is assigned to, has its data on, or could run on."""
     down = {node.id: node for node in view.all(Node) if node.status.state is not NodeState.READY}
     if down:
         for task in tasks:
@@ -144,8 +146,12 @@ def _awaited_nodes(view: View, tasks: Sequence[Task]) -> Iterator[str]:
             yield from (node_id for node_id in (task.node_id, task.home) if node_id in down)
             if task.status.state is TaskState.PENDING and not task.home:
                 slot = view.tasks_of_slot(task.service_id, task.slot, task.node_id)
-                last = max((task for task in slot if task.node_id), key=lambda task: task.meta.created_at, default=None)
+                placed = (earlier for earlier in slot if earlier.node_id)
+                last = max(placed, key=lambda earlier: earlier.meta.created_at, default=None)
+                # The slot ran on that node, and could run there again if it came back.
                 if last is not None and last.node_id in down and meets(down[last.node_id], task.spec):
                     yield last.node_id
                 suited = [node.id for node in view.all(Node) if meets(node, task.spec)]
-                yield from suited if down.keys() >= set(suited) else ()
+                # One suitable node that is up would mean that the task waits for another reason.
+                if down.keys() >= set(suited):
+                    yield from suited

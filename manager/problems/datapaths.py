@@ -31,6 +31,7 @@ def path_problems(view: View, usages: Mapping[str, NodeUsage], now: int = 0) -> 
         if config is not None and (error := wireguard.report_of(node).error):
             what = f"WireGuard does not work on node {node.shown_name}"
             yield node_problem("overlay", node, what, error, "see shoal wireguard", part="wireguard")
+    # A node whose absence is planned is not expected to respond.
     for node, others in _broken({key: node for key, node in ready.items() if node.away_until <= now}, usages):
         hint = f"check that firewalls allow UDP port {port} between these nodes, in both directions"
         if config is None:
@@ -60,11 +61,13 @@ def _nat_hint(nodes: Collection[Node]) -> str:
 
 def _mtu_problems(view: View, ready: Mapping[str, Node], usages: Mapping[str, NodeUsage]) -> Iterator[Problem]:
     mtus = {node.id: node.description.data_path_mtu for node in ready.values() if node.description is not None}
+    # An MTU of 0 means that the node has reported none.
     reporter = min(filter(mtus.get, mtus), key=mtus.__getitem__, default="")
     if not reporter:
         return
     mtu, cause = mtus[reporter], _cause(ready, [usages[key] for key in usages if mtus.get(key) == mtus[reporter]])
     node = cause or ready[reporter]
+    # A network whose MTU the user has set does not follow the path MTU.
     adapting = any(OPTION_MTU not in network.spec.driver_configuration.options for network in view.all(SwarmNetwork))
     hint = f"raise the MTU between the nodes, or create the networks with --opt {OPTION_MTU}={mtu}"
     if adapting and mtu < PATH_MTU_MIN:
@@ -109,6 +112,7 @@ def _broken(nodes: Mapping[str, Node], usages: Mapping[str, NodeUsage]) -> Itera
         for other in filter(None, map(by_address.get, usages[node_id].unreachable)):
             ends.setdefault(node_id, set()).add(other)
             ends.setdefault(other, set()).add(node_id)
+    # The node with the most broken paths is the likely cause, so it gets them, and the other ends do not.
     for node_id in sorted(ends, key=lambda end: (len(ends[end]), nodes[end].shown_name), reverse=True):
         if others := ends[node_id] - {node_id}:
             yield nodes[node_id], sorted(nodes[other].shown_name for other in others)

@@ -62,6 +62,7 @@ def proven_spec(view: View, service: Service) -> ServiceSpec:
     if status is None or previous is None or status.state not in (updatestatus.UPDATING, updatestatus.PAUSED):
         return service.spec
     running = [task for task in view.tasks_of_service(service.id) if task.status.state is TaskState.RUNNING]
+    # A running task of the previous template shows that it works. Without one, it is no safer than the new one.
     if any(specs_equal(task.spec, previous.task_template) for task in running):
         return previous
     return service.spec

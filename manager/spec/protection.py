@@ -36,6 +36,7 @@ def recorded(before: Service, after: Service, tasks: Sequence[Task]) -> Service:
     promoted = before.canary.promoted_spec if before.canary is not None else None
     groups: dict[tuple[tuple[str, str], ...], list[str]] = {}
     for task in filter(_may_serve, tasks):
+        # The labels of a spec apply to the tasks of its template. Others keep the last labels of their own template.
         if specs_equal(task.spec, after.spec.task_template):
             labels = _relevant(after.spec.labels)
         elif _is_current(task, before):
@@ -44,6 +45,7 @@ def recorded(before: Service, after: Service, tasks: Sequence[Task]) -> Service:
             labels = _relevant(promoted.labels)
         else:
             labels = known.get(task.id, _relevant(task.labels))
+        # Only what differs from the labels of the task needs to be stored.
         if labels != _relevant(task.labels):
             groups.setdefault(tuple(sorted(labels.items())), []).append(task.id)
     return replace(after, relabelings=[Relabeling(task_ids=ids, labels=dict(key)) for key, ids in groups.items()])
@@ -55,6 +57,7 @@ def addresses(service: Service, tasks: Sequence[Task]) -> dict[int, str]:
     for labels in earlier_labels(service, tasks):
         for number, value in publishing.wanted(labels).items():
             opened = number not in found or publishing.is_everywhere(found[number])
+            # The more private address wins: any address over all interfaces, and loopback over any other.
             if opened or (publishing.is_loopback(value) and not publishing.is_loopback(found[number])):
                 found[number] = value
     # An update can also publish a private port of the tasks under another number.

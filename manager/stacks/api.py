@@ -83,6 +83,7 @@ class StackApi:
             )
         before: list[ServiceSpec] = []
         for revision in history.of_stack(view, stack):
+            # A deployment that no longer holds the lock will never report its result.
             left = revision.result is Result.RUNNING and (lock is None or lock.revision != revision.number)
             found.revisions.append(
                 RevisionView(
@@ -97,6 +98,7 @@ class StackApi:
                     services=revision.services if specs else [],
                 )
             )
+            # Changes are shown against the last good revision.
             before = revision.services if revision.result.is_good else before
         return found
 

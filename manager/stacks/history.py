@@ -127,16 +127,21 @@ def expired(revisions: Sequence[StackRevision], existing: set[str], now: int) ->
         stacks.setdefault(revision.stack, []).append(revision)
     removed, optional, total = [], [], 0
     for stack, own in stacks.items():
+        # The history of a removed stack stays for a time, in case the stack is deployed again.
         if stack not in existing and own[0].time < now - REMOVED_STACK_NS:
             removed += own
             continue
+        # The newest revision describes the stack, and a rollback after failures needs the last good one.
         last_good = next((revision for revision in own if revision.result.is_good), own[0])
         needed = {own[0].number, last_good.number} if stack in existing else set()
         others = [revision for revision in own if revision.number not in needed]
-        room = KEPT + (own[0].result is Result.RUNNING) - len(needed)  # a running one may turn out to change nothing
+        room = KEPT - len(needed)
+        if own[0].result is Result.RUNNING:
+            room += 1  # it may turn out to change nothing
         removed += others[room:]
         optional += others[:room]
         total += sum(revision.size for revision in own) - sum(revision.size for revision in others[room:])
+    # Beyond the total size, removed stacks lose their revisions first, and then the oldest go.
     for revision in sorted(optional, key=lambda revision: (revision.stack in existing, revision.time, revision.number)):
         if total > TOTAL_BYTES_MAX:
             removed.append(revision)

@@ -59,6 +59,7 @@ def current(volume_set: VolumeSet, inventories: Inventories) -> Inventory | None
 def checked(view: View, volume_set: VolumeSet, inventories: Inventories, now: int) -> VolumeSet:
     """The set with the identities of its volumes, and with what is wrong with them."""
     inventory, transfer = current(volume_set, inventories), volume_set.transfer
+    # After the copying phase, a transfer itself replaces volumes, which would look like a loss.
     if inventory is None or (transfer is not None and transfer.phase is not Phase.COPYING):
         return volume_set
     volume_set = _caught_up(volume_set, inventory)
@@ -69,18 +70,23 @@ def checked(view: View, volume_set: VolumeSet, inventories: Inventories, now: in
         found, expected = inventory.volumes.get(name), volume_set.identities.get(name)
         identity = found.identity if found is not None else None
         wrong = mismatch(expected, identity, inventory.removed.get(name, ())) if expected is not None else ""
+        # Services that are not pinned prefer running to waiting for their data, so they get a notice only.
         if wrong and falls_back and identity is not None:
             notice = f"volume {name} {wrong} on node {node_name(view, volume_set.node_id)}, and the task uses it anyway"
             volume_set, wrong = replace(volume_set, notice=notice, notice_at=now), ""
+        # The expected identity stays on record, so that the right volume is recognized when it comes back.
         if wrong and expected is not None:
             identities[name], missing[name] = expected, wrong
         elif identity is not None:
             identities[name] = identity
         if found is not None and found.other_mounts is not None:
             mounts = {**(mounts or {}), **found.other_mounts}
-    mounts = (
-        volume_set.other_mounts if mounts is None else {path[:300]: mounts[path][:20] for path in sorted(mounts)[:20]}
-    )
+    if mounts is None:
+        mounts = volume_set.other_mounts
+    else:
+        # A node's report goes into the Raft log, so its size is limited.
+        mounts = {path[:300]: mounts[path][:20] for path in sorted(mounts)[:20]}
+    # The current copy has other data now, so an old copy may be the last one of the earlier data.
     if any(identities.get(name) != recorded for name, recorded in volume_set.identities.items()):
         volume_set = replace(volume_set, old_copies=transfers.kept_for_good(volume_set))
     return replace(volume_set, identities=identities, missing=missing, other_mounts=mounts)
@@ -136,9 +142,11 @@ class Copies:
 
     def with_others(self, volume_set: VolumeSet) -> VolumeSet:
         """The set with the copies that nothing else accounts for."""
+        # An old copy that its node has not yet set aside still has its claim, and is accounted for.
         pending = {old.node_id for old in volume_set.old_copies if not old.set_aside}
         found = {(node_id, name) for node_id, name, _ in self._elsewhere(volume_set) if node_id not in pending}
         found |= {(copy.node_id, copy.name) for name in volume_set.volumes for copy in self._set_aside.get(name, ())}
+        # A node without an inventory may only be down, so its copies stay listed until it is removed.
         silent = (copy for copy in volume_set.other_copies if copy.node_id not in self._inventories)
         found |= {(copy.node_id, copy.name) for copy in silent if self._view.get(Node, copy.node_id)}
         copies = [OtherCopy(node_id=node_id, name=name[:255]) for node_id, name in sorted(found)[:OTHER_COPIES_MAX]]
@@ -152,6 +160,7 @@ class Copies:
             if is_ready(self._view.get(Node, node_id))
             and (_epoch(claim, volume_set) > volume_set.epoch or self._has_rejoined(volume_set, node_id, name))
         ]
+        # After a failed transfer, wait before the next attempt.
         failed = any(
             outcome.error and now < outcome.ended_at + transfers.RETRY_NS for outcome in volume_set.outcomes[-1:]
         )
@@ -159,9 +168,11 @@ class Copies:
             return volume_set
         epoch, node_id = max(offers)
         if volume_set.transfer is None:
+            # The new epoch must exceed that of the claim, even if the clock is behind.
             after = transfers.begun(volume_set, TransferKind.RESTORE, node_id, max(now, epoch + NS), new_id())
             assert after.transfer is not None
             return replace(after, transfer=replace(after.transfer, adopts=True))
+        # This transfer copies outdated data. Once it has failed, a later round adopts the newer copy.
         if volume_set.transfer.phase is Phase.COPYING:
             return transfers.failed(volume_set, f"node {node_name(self._view, node_id)} has a newer copy", now)
         return volume_set
@@ -171,9 +182,9 @@ class Copies:
         volume, before = self._inventories[node_id].volumes[name], self._view.get(Node, volume_set.node_id)
         if volume.identity != volume_set.identities.get(name) or _epoch(volume.claim, volume_set) != volume_set.epoch:
             return False
-        return before is None or (
-            not is_ready(before) and len({node_name(self._view, n) for n in (before.id, node_id)}) == 1
-        )
+        if before is None:
+            return True
+        return not is_ready(before) and node_name(self._view, before.id) == node_name(self._view, node_id)
 
     def recovered(self) -> list[VolumeSet]:
         """Sets that only a node remembers: after `shoal restore`, or after it has left and joined again."""
@@ -183,6 +194,7 @@ class Copies:
         for member, claimed in self._claimed.items():
             node_id, _, claim = max(claimed, key=lambda entry: entry[2].epoch)
             names = sorted(name for at, name, other in claimed if (at, other.set_id) == (node_id, claim.set_id))
+            # Claims come from nodes, so they are checked before they enter the store.
             valid = _ID.fullmatch(claim.set_id) and 0 <= claim.epoch < _TIME_MAX and len(claim.members) <= 1000
             if (
                 member in known
@@ -213,11 +225,12 @@ def _wants(view: View, member: Member, node_id: str, names: Sequence[str]) -> bo
 
 def _may_use(view: View, member: Member, names: Sequence[str]) -> bool:
     service = view.service_named(member.service)
+    # A removed service may be deployed again, and must then find its data.
     if service is None:
         return True
-    return bool(volume_policy(service.spec.labels)) and not set(slot_volumes(view, service, member.slot)).isdisjoint(
-        names
-    )
+    if not volume_policy(service.spec.labels):
+        return False
+    return not set(slot_volumes(view, service, member.slot)).isdisjoint(names)
 
 
 def released(view: View, inventory: Inventory) -> list[str]:

@@ -169,9 +169,9 @@ def _restore(view: View, request: TransferRequest, new_id: Callable[[], str]) ->
         taken = set(each.volumes) & set(request.restored.values()) if each.node_id == target else ()
         if each.members and taken:
             raise Conflict(f"volume {min(taken)} has the data of service {each.members[0].service}")
-    missing = sorted(set(volume_set.identities or volume_set.volumes) - {*request.restored, *volume_set.missing}) * (
-        not request.adopts
-    )
+    missing = []
+    if not request.adopts:
+        missing = sorted(set(volume_set.identities or volume_set.volumes) - {*request.restored, *volume_set.missing})
     if missing and target != volume_set.node_id and targets.is_ready(view.get(Node, volume_set.node_id)):
         raise Conflict(
             f"the backup lacks volume {missing[0]}, which would stay behind. Restore onto node "

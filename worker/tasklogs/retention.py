@@ -43,6 +43,7 @@ def surplus(logs: Iterable[KeptLog], limits: Limits, now_ns: int, shortfall_byte
     deleted = [kept for kept in logs if now_ns - kept.kept_ns >= limits.max_age_ns]
     rest = [kept for kept in logs if now_ns - kept.kept_ns < limits.max_age_ns]
     allowed = min(limits.max_bytes, sum(kept.size for kept in logs) - shortfall_bytes)
+    # First by number, then by size.
     rest = _trim(rest, [1] * len(rest), LOGS_MAX, deleted)
     _trim(rest, [kept.size for kept in rest], allowed, deleted)
     return deleted
@@ -56,10 +57,12 @@ def _trim(logs: list[KeptLog], costs: list[int], allowed: int, deleted: list[Kep
     queues: dict[str, list[int]] = {}
     for at, kept in enumerate(logs):
         queues.setdefault(kept.task.service, []).append(at)
+    # Logs are deleted from the end of a queue, so the first failure of each hour goes to its front.
     for queue in queues.values():
         failures = (at for at in reversed(queue) if logs[at].task.failed)
         firsts = set({logs[at].task.ended_ns // HOUR_NS: at for at in failures}.values())
         queue[:] = [*sorted(firsts), *(at for at in reversed(queue) if at not in firsts)]
+    # Costs are negated, because the heap returns the smallest entry.
     largest = [(-sum(costs[at] for at in queue), queue[-1], service) for service, queue in queues.items()]
     heapq.heapify(largest)
     gone = set()

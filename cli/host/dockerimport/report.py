@@ -60,7 +60,7 @@ class Reporter:
 def summary(done: Sequence[tuple[Kind, str]], left: Sequence[Skipped]) -> str:
     """The objects taken over, and the others: a line for each reason. Pure."""
     counts = [(sum(each == kind for each, _ in done), kind) for kind in KINDS]
-    came = ", ".join(f"{count} {kind}{'s' * (count != 1)}" for count, kind in counts if count)
+    came = ", ".join(f"1 {kind}" if count == 1 else f"{count} {kind}s" for count, kind in counts if count)
     lines = [f"imported: {came or 'nothing'}"]
     for damaged, verb in ((False, "skipped"), (True, "failed")):
         reasons: dict[str, list[str]] = {}

@@ -127,9 +127,11 @@ def _progress(progress: Progress) -> CopyProgress | None:
 
 def _ahead(view: View, status: BackupStatus) -> str:
     """The slot whose run has the turn at the repository before this one."""
+    if not status.copied_at:
+        return ""
     runs = (
         (slot.backup.copied_at, f"{service.spec.name}.{number}")
-        for service in (view.all(Service) if status.copied_at else ())
+        for service in view.all(Service)
         for number, slot in service.slots.items()
         if slot.backup and slot.backup.repository == status.repository and 0 < slot.backup.copied_at < status.copied_at
     )

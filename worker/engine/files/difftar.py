@@ -84,7 +84,10 @@ class _Changes:
         if item.type == tarfile.CHRTYPE and info.st_rdev == 0:
             return tarfile.TarInfo(f"{above}{slash}{_MARK}{base}")
         item.pax_headers = self._xattrs(at)
-        layer.size += item.size or len(os.fsencode(item.linkname)) * (item.type == tarfile.SYMTYPE)
+        if item.size:
+            layer.size += item.size
+        elif item.type == tarfile.SYMTYPE:
+            layer.size += len(os.fsencode(item.linkname))
         return item
 
     def _xattrs(self, of: int | str) -> dict[str, str]:

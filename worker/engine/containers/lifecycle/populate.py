@@ -48,9 +48,11 @@ class VolumePopulator:
     async def fill_earlier(self, record: ContainerRecord) -> None:
         """Before a start: fill the volumes of the container that an earlier one has as well, and has not filled yet."""
         names = {mount.name for mount in record.mounts if mount.type == "volume"}
+        if not names:
+            return
         earlier = [
             each
-            for each in (self._deps.store.all() if names else ())
+            for each in self._deps.store.all()
             if each.record.created_ns < record.created_ns
             and any(mount.copy_up and mount.name in names for mount in each.record.mounts)
         ]
