@@ -91,6 +91,11 @@ class NodeView(ObjectView, kw_only=True):
     status: NodeStatusView
     manager_status: ManagerStatusView | UnsetType = UNSET
 
+    @property
+    def shown_name(self) -> str:
+        """As `Node.shown_name`: the host name, or the ID of a node that has reported none."""
+        return self.description.hostname or self.id
+
 
 class JoinTokensView(Api, kw_only=True):
     worker: str = ""

@@ -120,7 +120,9 @@ def _cannot_authenticate(view: View, routes: Sequence[HttpLabels]) -> str:
 
 def _refused(view: View, service: Service, routes: Sequence[HttpLabels], usages: Mapping[str, NodeUsage]) -> str:
     ids = (key for key, usage in usages.items() if usage.http_proxy and service.id in usage.http_proxy.unreachable)
-    names = sorted(_name(node) for key in ids if (node := view.get(Node, key)) and node.status.state is NodeState.READY)
+    names = sorted(
+        node.shown_name for key in ids if (node := view.get(Node, key)) and node.status.state is NodeState.READY
+    )
     return f"no task accepts connections to port {_ports(routes)} from {', '.join(names)}" if names else ""
 
 
@@ -132,10 +134,6 @@ def _listen_hint(routes: Sequence[HttpLabels]) -> str:
 
 def _ports(routes: Sequence[HttpLabels]) -> str:
     return " or ".join(dict.fromkeys(str(labels.backend.port) for labels in routes))
-
-
-def _name(node: Node) -> str:
-    return (node.description.hostname if node.description is not None else "") or node.id
 
 
 def urls(config: HttpConfig, labels: HttpLabels) -> list[str]:
@@ -176,7 +174,7 @@ def _proxy_nodes(view: View) -> list[Node]:
 
 
 def _proxy(view: View, node: Node, usage: NodeUsage | None) -> ProxyReport:
-    name = _name(node)
+    name = node.shown_name
     if node.description is not None and not is_supported(node):
         return ProxyReport(node=name, state="failed", error="its release has no HTTP proxy. Upgrade shoald there")
     if node.description is not None and node.description.level < HTTP_OPTIONS_LEVEL and (names := _with_options(view)):

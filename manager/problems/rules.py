@@ -147,9 +147,9 @@ def _split(view: View, split: Split) -> Iterator[Problem]:
             yield node_problem(
                 "split",
                 node,
-                f"Manager {_name(node)} has forced a new cluster, and runs a second swarm",
+                f"Manager {node.shown_name} has forced a new cluster, and runs a second swarm",
                 "this swarm has a quorum and ignores it",
-                f"docker swarm leave --force on {_name(node)}; here: docker node demote {node.id}, "
+                f"docker swarm leave --force on {node.shown_name}; here: docker node demote {node.id}, "
                 f"docker node rm --force {node.id}; then join it again",
             )
 
@@ -159,13 +159,13 @@ def _background(view: View, observations: Observations) -> Iterator[Problem]:
     for node_id, usage in observations.usages.items():
         if not usage.background or (node := view.get(Node, node_id)) is None:
             continue
-        hint = f"see the log of {_name(node)}: journalctl -u shoald"
+        hint = f"see the log of {node.shown_name}: journalctl -u shoald"
         for problem in usage.background[:BACKGROUND_PROBLEMS_MAX]:
             why = problem.message[:MESSAGE_CHARACTERS_MAX]
             if node_id == observations.leader and (service := view.get(Service, problem.object_id)) is not None:
                 yield unprocessable(service, why, hint)
             else:
-                yield node_problem("daemon", node, f"The daemon of {_name(node)} has a problem", why, hint)
+                yield node_problem("daemon", node, f"The daemon of {node.shown_name} has a problem", why, hint)
 
 
 def unprocessable(service: Service, why: str, hint: str = "") -> Problem:
@@ -190,7 +190,7 @@ def _nodes(view: View, observations: Observations, now: int) -> Iterator[Problem
             yield node_problem(
                 "flapping",
                 node,
-                f"Node {_name(node)} is flapping: down {len(losses)} times in {span(now - losses[0])}",
+                f"Node {node.shown_name} is flapping: down {len(losses)} times in {span(now - losses[0])}",
                 "",
                 _hint_for_flapping(view, node),
             )
@@ -199,7 +199,7 @@ def _nodes(view: View, observations: Observations, now: int) -> Iterator[Problem
             yield node_problem(
                 "disk",
                 node,
-                f"The disk of {_name(node)} is {usage.disk_bytes / usage.disk_size:.0%} full",
+                f"The disk of {node.shown_name} is {usage.disk_bytes / usage.disk_size:.0%} full",
                 "",
                 "remove the largest user with docker service rm, or with docker volume rm on that node. "
                 "There, docker system prune -a removes unused images and containers",
@@ -210,7 +210,7 @@ def _nodes(view: View, observations: Observations, now: int) -> Iterator[Problem
 
 def _absent(view: View, node: Node, observations: Observations, now: int) -> Problem:
     """A fault, unless the node announced its stop or was drained."""
-    name, manager = _name(node), node.manager_status is not None
+    name, manager = node.shown_name, node.manager_status is not None
     if ready := node.status.state is NodeState.READY:
         asker = "the leader" if observations.leader else _name_of(view, observations.contacts.own)
         what, why = f"Manager {name} is unreachable", [f"it does not respond to {asker}"]
@@ -246,8 +246,8 @@ def _hint_for_lost(view: View, node: Node) -> str:
             advice = "If it does not come back, use the standby copy, which lacks the latest writes"
             return f"{hint}. {advice}: {'; '.join(commands)}"
         return f"{hint}, which are empty on other nodes"
-    demote = f"docker node demote {_name(node)}, then " if node.manager_status is not None else ""
-    return f"start its shoald; if the node won't come back: {demote}docker node rm --force {_name(node)}"
+    demote = f"docker node demote {node.shown_name}, then " if node.manager_status is not None else ""
+    return f"start its shoald; if the node won't come back: {demote}docker node rm --force {node.shown_name}"
 
 
 def _hint_for_flapping(view: View, node: Node) -> str:
@@ -256,7 +256,7 @@ def _hint_for_flapping(view: View, node: Node) -> str:
             f"check its network and load. It has the local volumes of {', '.join(services)}: "
             f"the service label {VOLUMES}=stay keeps their tasks with the data"
         )
-    return f"check its network and load; docker node update --availability drain {_name(node)} moves its tasks"
+    return f"check its network and load; docker node update --availability drain {node.shown_name} moves its tasks"
 
 
 def _identity(node: Node, now: int) -> Iterator[Problem]:
@@ -265,7 +265,8 @@ def _identity(node: Node, now: int) -> Iterator[Problem]:
         yield node_problem(
             "clone",
             node,
-            f"Node {_name(node)} is cloned: the hosts at {node.status.addr} and {node.clone_addr} have its identity",
+            f"Node {node.shown_name} is cloned: the hosts at {node.status.addr} and {node.clone_addr} "
+            "have its identity",
             f"the second host, at {node.clone_addr}, is refused and gets no tasks",
             "on the copy, where docker info shows the error: docker swarm leave --force, then join it as a new node",
         )
@@ -274,7 +275,7 @@ def _identity(node: Node, now: int) -> Iterator[Problem]:
         yield node_problem(
             "raft-log",
             node,
-            f"The Raft log of {_name(node)} was rolled back, lost or damaged",
+            f"The Raft log of {node.shown_name} was rolled back, lost or damaged",
             f"the manager set it aside and joined again {span(now - rejoined_at)} ago",
             "nothing, if its disk was restored from a snapshot; otherwise check that disk",
         )
@@ -288,7 +289,7 @@ def _certificate(node: Node, now: int) -> Iterator[Problem]:
         yield node_problem(
             "node-certificate",
             node,
-            f"The certificate of {_name(node)} {when}, and was not renewed",
+            f"The certificate of {node.shown_name} {when}, and was not renewed",
             "",
             "see the cause in that node's log: journalctl -u shoald",
         )
@@ -301,10 +302,6 @@ def _life(certificate_pem: bytes) -> tuple[int, int]:
     times = (certificate.not_valid_before_utc, certificate.not_valid_after_utc)
     begins, ends = (int(moment.timestamp()) * NS for moment in times)
     return begins, ends
-
-
-def _name(node: Node) -> str:
-    return node.description.hostname if node.description is not None else node.id
 
 
 # --- services ---------------------------------------------------------------------------------------------------------
@@ -492,7 +489,7 @@ def _held_evictions(tasks: Sequence[Task], now: int) -> dict[tuple[str, Eviction
 
 def _name_of(view: View, node_id: str) -> str:
     node = view.get(Node, node_id)
-    return _name(node) if node is not None else node_id
+    return node.shown_name if node is not None else node_id
 
 
 def with_reason(view: View, task: Task, now: int) -> Task:

@@ -128,8 +128,7 @@ def swarm_problem(check: str, what: str, why: str = "", hint: str = "", *, part:
 
 def node_problem(check: str, node: Node, what: str, why: str = "", hint: str = "", *, part: str = "") -> Problem:
     """`part` tells several problems of one check and object apart. It must not change while the problem lasts."""
-    name = (node.description.hostname if node.description is not None else "") or node.id
-    return _problem(check, "node", node.id, name, what, why, hint, part)
+    return _problem(check, "node", node.id, node.shown_name, what, why, hint, part)
 
 
 def service_problem(

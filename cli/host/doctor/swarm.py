@@ -75,7 +75,7 @@ def judge(facts: SwarmFacts) -> Iterator[Finding]:
                 f"this node is not active in its swarm ({state}): {swarm.error or 'no manager has accepted it yet'}",
                 "check below that its managers are reachable. A removed node must leave and join again",
             )
-    names = {node.id: node.description.hostname or node.id for node in facts.nodes}
+    names = {node.id: node.shown_name for node in facts.nodes}
     yield from _managers(facts, names)
     yield from _clocks(facts.check, names)
     if facts.check is not None and facts.check.network_lag:

@@ -117,7 +117,7 @@ def _present(found: Sequence[TaskView]) -> list[TaskView]:
 def task_rows(services: Sequence[ServiceView], found: Sequence[TaskView], nodes: Sequence[NodeView]) -> list[TaskRow]:
     """By service and replica, the newest task first."""
     names = {service.id: str(service.spec["Name"]) for service in services}
-    hosts = {node.id: _name(node) for node in nodes}
+    hosts = {node.id: node.shown_name for node in nodes}
     known = [task for task in found if task.service_id in names]
     known.sort(key=lambda task: (names[task.service_id or ""], task.slot or 0, -parse_time(task.created_at)))
     return [
@@ -140,14 +140,14 @@ def _shortened(error: str) -> str:
 
 def nodes(given: argparse.Namespace) -> str:
     with connect(given, changes=False) as client:
-        found = sorted(client.get("/nodes", list[NodeView]), key=_name)
+        found = sorted(client.get("/nodes", list[NodeView]), key=lambda node: node.shown_name)
         if given.json:
             return output.as_json(found)
         wanted = client.get("/tasks", list[TaskView], filters={"desired-state": ["running"]})
     counts = Counter(task.node_id for task in wanted if task.status.state == "running")
     cells = [
         (
-            _name(node),
+            node.shown_name,
             _role(node),
             node.status.state,
             str(node.spec["Availability"]),
@@ -158,10 +158,6 @@ def nodes(given: argparse.Namespace) -> str:
         for node in found
     ]
     return output.table([("NODE", "ROLE", "STATE", "AVAILABILITY", "ADDRESS", "VERSION", "TASKS"), *cells])
-
-
-def _name(node: NodeView) -> str:
-    return node.description.hostname or node.id
 
 
 def _role(node: NodeView) -> str:
