@@ -9,7 +9,6 @@ import json
 import os
 import platform
 import socket
-import subprocess
 from collections.abc import Callable
 from pathlib import Path
 
@@ -37,6 +36,7 @@ from api.wire.architectures import architecture_of
 from api.wire.hosts import split_host
 from base import cpus, smallfiles, taskhealth
 from base.clock import Clock, rfc3339nano
+from base.programs import ProgramError, run_program
 from daemon import VERSION, validation
 from daemon.config.settings import Config
 from daemon.engine import Engine
@@ -314,10 +314,10 @@ def _release() -> dict[str, str]:
 def _program_version(program: str) -> str:
     """The version in an OCI runtime's first line; "" for a program that can't be run."""
     try:
-        done = subprocess.run([program, "--version"], capture_output=True, text=True, timeout=5, check=False)
-    except (OSError, subprocess.SubprocessError):
+        text = run_program([program, "--version"], timeout_s=5)
+    except ProgramError:
         return ""
-    return done.stdout.partition("\n")[0].rpartition(" ")[2]
+    return text.partition("\n")[0].rpartition(" ")[2]
 
 
 def _warnings(config: Config, host: Host) -> list[str]:

@@ -8,13 +8,13 @@ from __future__ import annotations
 import grp
 import logging
 import pwd
-import subprocess
 from collections.abc import Sequence
 from pathlib import Path
 
 from msgspec.structs import replace
 
 from api.errors import InvalidArgument
+from base.programs import ProgramError, run_program
 from daemon.config.settings import Config
 from worker.engine.idmap import IdMap, joined
 
@@ -109,9 +109,6 @@ def _make_own_user() -> None:
 
 def _run(command: Sequence[str]) -> None:
     try:
-        done = subprocess.run(command, capture_output=True, text=True, timeout=30, check=False)
-    except (OSError, subprocess.SubprocessError) as error:
+        run_program(command, timeout_s=30)
+    except ProgramError as error:
         raise InvalidArgument(f"userns-remap: failed to create the user {OWN_USER}: {error}") from None
-    if done.returncode != 0:
-        words = done.stderr.strip() or f"{command[0]} exited with {done.returncode}"
-        raise InvalidArgument(f"userns-remap: failed to create the user {OWN_USER}: {words}")

@@ -5,7 +5,6 @@ from __future__ import annotations
 import gzip
 import os
 import shutil
-import subprocess
 import time
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
@@ -20,6 +19,7 @@ from api.types.wireguard import LINK as WIREGUARD_LINK
 from api.wire.iptables import read_input
 from base import openfiles
 from base.clock import NS
+from base.programs import ProgramError, run_program
 from ca.identity import CERTIFICATE
 from cli.host.doctor import firewall, kernel
 from cli.host.doctor.firewall import BaseChain
@@ -111,10 +111,9 @@ def _cgroups() -> Cgroups:
 
 def _runtime(name: str) -> Runtime:
     path = shutil.which(name) or ""
-    done = None
-    with suppress(OSError, subprocess.SubprocessError):
-        done = subprocess.run([path, "--version"], capture_output=True, text=True, timeout=PROGRAM_S, check=False)
-    version = done.stdout.partition("\n")[0].rpartition(" ")[2] if done is not None and not done.returncode else ""
+    version = ""
+    with suppress(ProgramError):
+        version = run_program([path, "--version"], timeout_s=PROGRAM_S).partition("\n")[0].rpartition(" ")[2]
     return Runtime(name, path, version)
 
 
@@ -234,9 +233,8 @@ def _ports_named(foreign_chain: foreignrules.ForeignChain, table: str) -> frozen
     """Only iptables itself can read all rules that it has written. None if they cannot be read."""
     program = shutil.which("iptables-nft") if foreign_chain == _INPUT else None
     if program is not None:
-        with suppress(OSError, subprocess.SubprocessError):
-            done = subprocess.run([program, "-w", "-S"], capture_output=True, text=True, timeout=10, check=True)
-            return read_input(done.stdout).ports
+        with suppress(ProgramError):
+            return read_input(run_program([program, "-w", "-S"], timeout_s=10)).ports
     return firewall.ports_named(table)
 
 

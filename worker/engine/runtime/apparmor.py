@@ -8,10 +8,10 @@ from __future__ import annotations
 
 import os
 import shutil
-import subprocess
 from pathlib import Path
 
 from api.errors import Internal, InvalidArgument
+from base.programs import ProgramError, run_program
 
 DEFAULT = "docker-default"
 """Docker's name: users and tools know it. A dockerd on the same host uses the profile that it finds."""
@@ -46,17 +46,9 @@ def load(file: Path = _DEFAULT_FILE) -> None:
         raise Internal(f"AppArmor: {_PARSER} is missing")
     features = [f"--policy-features={_ABI}"] if _ABI.exists() else []
     try:
-        done = subprocess.run(
-            [program, *features, "--replace", "--skip-cache", str(file)],
-            capture_output=True,
-            text=True,
-            timeout=LOAD_S,
-            check=False,
-        )
-    except (OSError, subprocess.TimeoutExpired) as error:
+        run_program([program, *features, "--replace", "--skip-cache", str(file)], timeout_s=LOAD_S)
+    except ProgramError as error:
         raise Internal(f"AppArmor: the profile {file.stem} can't be loaded: {error}") from error
-    if done.returncode:
-        raise Internal(f"AppArmor: the profile {file.stem} can't be loaded: {done.stderr.strip()}")
 
 
 def loaded_profiles(profiles: Path = PROFILES) -> set[str] | None:

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import contextlib
-import subprocess
 from pathlib import Path
+
+from base.programs import ProgramError, run_program
 
 LOAD_S = 20.0
 
@@ -13,5 +14,5 @@ def need_bridge_filter() -> None:
     """Load `br_netfilter`: packets between ports of a bridge then pass the host's rules. Blocking. After a failure, its
     settings in /proc/sys/net/bridge are still missing."""
     if not Path("/proc/sys/net/bridge").exists():
-        with contextlib.suppress(OSError, subprocess.TimeoutExpired):
-            subprocess.run(["modprobe", "br_netfilter"], capture_output=True, timeout=LOAD_S, check=False)
+        with contextlib.suppress(ProgramError):
+            run_program(["modprobe", "br_netfilter"], timeout_s=LOAD_S)

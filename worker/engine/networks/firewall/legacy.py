@@ -10,11 +10,11 @@ import re
 import shutil
 import socket
 import struct
-import subprocess
 from pathlib import Path
 
 from api.errors import Internal
 from base.libc import check, libc
+from base.programs import ProgramError, run_program
 from worker.engine.networks.firewall.foreignrules import Chain, ForeignChain, Step
 
 _NAMES = {"ip": Path("/proc/thread-self/net/ip_tables_names"), "ip6": Path("/proc/thread-self/net/ip6_tables_names")}
@@ -87,14 +87,9 @@ def _run(command: list[str], text: str = "") -> str:
     if program is None:
         raise Internal(f"this host has rules of the older iptables, and no program {command[0]}")
     try:
-        done = subprocess.run(
-            [program, *command[1:]], input=text, capture_output=True, text=True, timeout=_TIMEOUT_S, check=False
-        )
-    except subprocess.TimeoutExpired:
-        raise Internal(f"{command[0]} did not end in {_TIMEOUT_S:.0f} s") from None
-    if done.returncode != 0:
-        raise Internal(f"{command[0]}: {done.stderr.strip()}")
-    return done.stdout
+        return run_program([program, *command[1:]], timeout_s=_TIMEOUT_S, stdin=text)
+    except ProgramError as error:
+        raise Internal(f"{command[0]}: {error}") from None
 
 
 def state(foreign_chain: ForeignChain) -> bytes:
