@@ -192,10 +192,10 @@ def _problems(problems: Sequence[Problem]) -> Iterator[str]:
     for root in problems:
         yield f"{root.severity:<9}{sentence(root)}"
         lines = [f"- {sentence(consequence)}" for consequence in root.consequences]
-        lines += [f"Hint: {root.hint}"] if root.hint else []
-        yield from (
-            f"{'':<9}{printable(line)}" for line in (*lines, f"Since {output.moment(root.since)}; key {root.key}")
-        )
+        if root.hint:
+            lines.append(f"Hint: {root.hint}")
+        lines.append(f"Since {output.moment(root.since)}; key {root.key}")
+        yield from (f"{'':<9}{printable(line)}" for line in lines)
 
 
 def _receivers(report: AlertsReport) -> Iterator[str]:

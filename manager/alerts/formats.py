@@ -65,9 +65,12 @@ def text(message: Message, *, brief: bool = False) -> str:
     for problem in message.problems:
         lines.append(f"Resolved: {_summary(message, problem)}" if message.status == RESOLVED else _sentence(problem))
         lines += [f"  - {entry.what if brief else _sentence(entry)}" for entry in problem.consequences]
-        lines += [f"  Hint: {problem.hint}"] if problem.hint else []
+        if problem.hint:
+            lines.append(f"  Hint: {problem.hint}")
         lines.append(f"  Began: {_moment(problem.since)}")
-        lines += [f"  Ended: {_moment(message.ended[problem.key])}", ""] if problem.key in message.ended else [""]
+        if problem.key in message.ended:
+            lines.append(f"  Ended: {_moment(message.ended[problem.key])}")
+        lines.append("")
     if message.still_open:
         lines += [*(f"Still open: {what}" for what in message.still_open), ""]
     return "\n".join(map(_line, [*lines, f"Reported by {message.manager} at {_moment(message.time)}"]))

@@ -60,6 +60,7 @@ def destination(body: ReceiverBody) -> Destination:
 def _url(text: str, schemes: Collection[str]) -> SplitResult:
     try:
         url = urlsplit(text)
+        # Raises a ValueError now for a host name that could not be looked up at the first delivery.
         (url.hostname or "").encode("idna")
         if url.hostname and url.port != 0 and re.fullmatch(r"[a-z+]+://[!-~]{1,2000}", text) and url.scheme in schemes:
             return url

@@ -92,7 +92,8 @@ class ProblemList:
                         counters.read(self._store.view(), self._usages(), self._monotonic_ns())
                     await self.look()
                     if (times := dict(self.start_times.times)) != saved:
-                        await asyncio.to_thread(_save, self._path, saved := times)
+                        saved = times
+                        await asyncio.to_thread(_save, self._path, saved)
             finally:
                 self._watch = None
 
@@ -124,6 +125,7 @@ class ProblemList:
                 self._suspects.discard(service_id)
             else:
                 found += of_service(view, service, now)
+            # Judging many services must not block the event loop.
             if number % SERVICES_AT_ONCE == 0:
                 await asyncio.sleep(0)
         return self._listed(view, judge(view, [], self._observations(), now) + found)
@@ -169,6 +171,7 @@ class ProblemList:
 
     def _keep(self, usages: ops.Usages) -> None:
         now, view = self._store.clock.monotonic(), self._store.view()
+        # Without a leader no new reports arrive, so the last ones do not expire.
         self._reports = {
             node_id: (at, without_leader_problems(usage))
             for node_id, (at, usage) in self._reports.items()

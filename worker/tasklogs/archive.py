@@ -123,6 +123,7 @@ class LogArchive:
             elif (directory / files.COMPRESSED).exists():
                 self._logs[directory.name] = kept
             else:
+                # It counts toward the limits, but is not remembered, so the next round tries to compress it again.
                 plain.append(kept)
         if self._stop.is_set() or not (self._logs or plain):
             return

@@ -58,6 +58,7 @@ class Protection(NamedTuple):
 
 def protection(client: Client, service: Deployed, command: Sequence[str], entrypoint: str | None) -> Protection:
     spec = service.spec
+    # Only a service that keeps running and writes data can get a second writer.
     if not written(spec) or spec.mode.is_job or SCHEDULE in spec.labels:
         return Protection()
     active = [task for task in tasks_of(client, service.id) if task.status.state in ("starting", "running")]
@@ -76,10 +77,12 @@ def protection_beside(
     to start a second database server loses that right."""
     paths = sorted(written(spec))
     given = [entrypoint, *command] if entrypoint else list(command)
+    # The command is the one that the service runs already.
     repeats = (entrypoint is None and not command) or (bool(own) and _program(given) == _program(own))
     runs_server = starts_server([*spec.task_template.container_spec.command, *own]) or starts_server(own)
     runs_server = runs_server or repository_of(spec.task_template) in _IMAGES
     is_database = runs_server or _has_labels_of_database(spec)
+    # The entrypoint of a database image starts the server if its first argument is an option.
     only_options = entrypoint is None and bool(command) and command[0].startswith("-")
     if starts_server(given) or (repeats and is_database) or (only_options and runs_server):
         return Protection(
@@ -87,6 +90,7 @@ def protection_beside(
             f"{', '.join(paths)} is read-only, because {spec.name} is using it, and a second writer can corrupt a "
             "database. To write there anyway, pass --write",
         )
+    # A second server is possible but not certain, so the command may still write.
     if repeats or is_database:
         return Protection(
             warning=f"the command can write to {', '.join(paths)} while {spec.name} is using it. A second server would "

@@ -80,6 +80,7 @@ class HostReserve:
             _limit(wanted.memory_bytes, memory.limit, applied.memory_bytes),
             _limit(wanted.pids, pids.limit, applied.pids),
         )
+        # systemd owns a slice, and would overwrite limits that are written to its files.
         if self.cgroup.endswith(".slice"):
             properties = {"MemoryMax": new.memory_bytes or scopes.INFINITY, "TasksMax": new.pids or scopes.INFINITY}
             await scopes.set_properties(self.cgroup.strip("/"), properties)

@@ -69,6 +69,7 @@ class Ring:
         watched = tuple(order[:WATCHED])
         if watched != self.watched:
             self.watched = watched
+            # The others rely on the last notice, so a new one is due at once.
             self._sent_s = dict.fromkeys(self._sent_s, _NEVER)
         self._delegated = set()
         watchers: Counter[str] = Counter()
