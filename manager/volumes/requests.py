@@ -49,13 +49,25 @@ def set_of(view: View, service_ref: str, slot: int) -> VolumeSet:
 
 def chosen_slot(service: Service, slots: Collection[int], slot: int) -> int:
     """`slot` 0 means the only slot that is not scaled away."""
-    present = [each for each in slots if each not in service.slots or not service.slots[each].removed_at] or [*slots]
+    present = [number for number in slots if not is_scaled_away(service, number)] or [*slots]
     if not slot and len(present) == 1:
         return present[0]
     if slot not in slots:
         numbers = ", ".join(map(str, sorted(slots)))
         raise InvalidArgument(f"service {service.spec.name} has volumes in slots {numbers}: choose one with --slot")
     return slot
+
+
+def is_scaled_away(service: Service, slot: int) -> bool:
+    """A service that was renamed or created again has no record of its predecessor's slots. Such a slot is scaled away
+    if the service has all its replicas without it."""
+    if slot in service.slots:
+        return bool(service.slots[slot].removed_at)
+    replicated = service.spec.mode.replicated
+    if replicated is None or not replicated.replicas:
+        return False
+    existing = [status for status in service.slots.values() if not status.removed_at]
+    return len(existing) >= replicated.replicas
 
 
 def _require_label(service: Service) -> None:

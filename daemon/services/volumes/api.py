@@ -44,7 +44,7 @@ from manager.store.view import View
 from manager.volumes import backups
 from manager.volumes.locations import directories_left_behind
 from manager.volumes.membership import node_name
-from manager.volumes.requests import chosen_slot
+from manager.volumes.requests import chosen_slot, is_scaled_away
 from manager.volumes.targets import is_ready, serving_nodes
 from worker.engine.volumes.options import check_name
 from worker.volumes.node import SIZES_S, NodeVolumes
@@ -398,9 +398,13 @@ def _of_removed_slots(view: View | None, body: BackupBody, snapshots: Sequence[S
     service = view.service_named(body.name) if view is not None else None
     if service is None:
         return []
-    removed = {number for number, slot in service.slots.items() if slot.removed_at}
     names = _backup_names(view, body.name)
-    return [snapshot for snapshot in snapshots if _slot_of(snapshot, body, names) in removed]
+    found = []
+    for snapshot in snapshots:
+        slot = _slot_of(snapshot, body, names)
+        if slot and is_scaled_away(service, slot):
+            found.append(snapshot)
+    return found
 
 
 def _chosen_snapshot(
