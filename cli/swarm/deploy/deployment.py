@@ -135,6 +135,7 @@ class Deployment:
             if not is_restore:
                 self._require_successor_images(current)
                 self._note_outages(stack, current, set(orphans) - set(changes.removed_names))
+                self.notes += replacement.skipped_canaries(stack, current, sorted(changes.removed_names))
             self.notes += changes.notes
         finally:
             output.warn(*grouped(self.notes))

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from typing import NamedTuple
 
-from api.types.labels import SCHEDULE
+from api.types.labels import CANARY, SCHEDULE
 from api.types.swarm import Resources, ServiceSpec
 from api.wire import accesscontrol, httplabels
 from api.wire.httplabels import HttpLabels
@@ -83,6 +83,19 @@ def refused_together(stack: Stack, current: Mapping[str, Deployed], names: Seque
             reachable.append(service)
     succession = Succession("the managers do not accept both at once", reachable)
     return {name: succession for name in names if reachable and _entrances(current[name].spec)}
+
+
+def skipped_canaries(stack: Stack, current: Mapping[str, Deployed], removed: Sequence[str]) -> list[str]:
+    """Warnings about renamed services with a canary. A new service has no earlier version for its other tasks."""
+    earlier = [name for name in removed if CANARY in current[name].spec.labels]
+    if not earlier or stack.is_rollback:
+        return []
+    return [
+        f"{service.spec.name}: is a new service, so all its tasks get this version without a canary. To try the "
+        f"version first, deploy and promote it as {' or '.join(earlier)}"
+        for service in stack.services
+        if CANARY in service.spec.labels and service.spec.name not in current
+    ]
 
 
 def is_periodic_or_job(spec: ServiceSpec) -> bool:
