@@ -5,10 +5,9 @@ from __future__ import annotations
 
 import sys
 
-from tests.simulation.system import search
+from tests.simulation.system.cases import play_case
 from tests.simulation.system.containers import ROWS
 from tests.simulation.system.project import Project, Service
-from tests.simulation.system.steps import STEPS
 
 CASES = {"all rows": "empty", "after a refused failover": "outdated", "after a restore": "outdated"}
 """For each case, the state of the volume that the database starts on."""
@@ -34,12 +33,5 @@ async def _play(user, case):
     await world.sleep(30)
 
 
-def main(case):
-    STEPS["delete_rows"] = (lambda user, _: _play(user, case)), 0
-    search.prepare()
-    for guarantee, text in search.run(1, [("delete_rows", 0)]).violations.items():
-        print(f"{guarantee}: {text}")
-
-
 if __name__ == "__main__":
-    main(sys.argv[1])
+    sys.exit(play_case(lambda user: _play(user, sys.argv[1])))

@@ -9,10 +9,10 @@ from __future__ import annotations
 import shutil
 import sys
 
-from tests.simulation.system import dockercli, search
+from tests.simulation.system import dockercli
+from tests.simulation.system.cases import play_case
 from tests.simulation.system.client import Command
 from tests.simulation.system.project import EXTERNAL, Project, Service
-from tests.simulation.system.steps import STEPS
 
 ROWS_PATH, UPLOADS = "/srv/rows", "/srv/uploads"
 NAME = "shop_store"
@@ -212,16 +212,11 @@ async def _deploy_site_again(user):
 
 
 def main(name):
-    async def play(user, rng):
+    async def play(user):
         user.had_trouble = True
         await CASES[name](user)
 
-    STEPS["case"] = play, 0
-    search.prepare()
-    violations = search.run(SEED, [("case", 0)]).violations
-    for guarantee, text in violations.items():
-        print(f"{guarantee}: {text}")
-    return 1 if violations else 0
+    return play_case(play, SEED)
 
 
 if __name__ == "__main__":

@@ -5,11 +5,11 @@ from __future__ import annotations
 
 import contextlib
 import sys
+from dataclasses import replace
 
-from tests.simulation.system import search
+from tests.simulation.system.cases import play_case
 from tests.simulation.system.directories import SEED
 from tests.simulation.system.project import STACK, Project, Service
-from tests.simulation.system.steps import STEPS
 
 PRIORITY = "shoal.http.priority"
 CASES = {}
@@ -228,17 +228,42 @@ async def client_dies_while_the_old_database_stops(user):
     assert "interrupted" not in (await world.shoal("status", "--all")).output
 
 
+@case
+async def a_rename_during_a_canary_gets_a_warning(user):
+    await _deploy(user, _web("web", canary=True))
+    assert "without a canary" not in await _deploy(user, _web("web", canary=True, build=2))
+    plan = await _deploy(user, _web("www", canary=True, build=2))
+    assert "shop_www: is a new service, so all its tasks get this version without a canary" in plan
+
+
+@case
+async def recovery_chooses_the_replica_that_exists(user):
+    world, database = user.world, replace(_db("db"), moves=True, backed_up=True)
+    await _deploy(user, _web("web"), database)
+    for count in (2, 1):
+        assert (await world.shoal("scale", f"{database.full_name}={count}")).status == 0
+        await world.sleep(10)
+        await user.back_up(database)
+    database = replace(database, name="pg")
+    await _deploy(user, _web("web"), database)
+    await world.shoal("rm", STACK, "--yes")
+    await world.sleep(20)
+    await _deploy(user, _web("web"), database)
+    await world.sleep(70)
+    home = world.containers(database.full_name)[0].host
+    user.power_off(home)
+    await world.sleep(30)
+    for words in (["failover", "--dry-run"], ["restore", "--replace"]):
+        command = await user.return_to_older_data(database, *words)
+        assert command.status == 0, command.output
+
+
 def main(name):
-    async def play(user, rng):
+    async def play(user):
         user.had_trouble = True
         await CASES[name](user)
 
-    STEPS["case"] = play, 0
-    search.prepare()
-    violations = search.run(SEED, [("case", 0)]).violations
-    for guarantee, text in violations.items():
-        print(f"{guarantee}: {text}")
-    return 1 if violations else 0
+    return play_case(play, SEED)
 
 
 if __name__ == "__main__":

@@ -6,9 +6,8 @@ from __future__ import annotations
 import re
 import sys
 
-from tests.simulation.system import search
+from tests.simulation.system.cases import play_case
 from tests.simulation.system.project import STACK, Project, Service
-from tests.simulation.system.steps import STEPS
 from tests.simulation.system.user import TIMEOUT
 
 WEB = Service("web", "web", replicas=3, canary=True)
@@ -130,15 +129,11 @@ CASES = {
 
 
 def main(case):
-    async def play(user, rng):
+    async def play(user):
         await CASES[case](user)
         user.deployed, user.had_trouble = None, True
 
-    STEPS["case"] = play, 0
-    search.prepare()
-    result = search.run(1, [("case", 0)])
-    print(*result.violations.values(), sep="\n")
-    return 1 if result.violations else 0
+    return play_case(play)
 
 
 if __name__ == "__main__":

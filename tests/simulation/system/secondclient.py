@@ -5,9 +5,8 @@ from __future__ import annotations
 
 import sys
 
-from tests.simulation.system import search
+from tests.simulation.system.cases import play_case
 from tests.simulation.system.project import STACK, Project, Service
-from tests.simulation.system.steps import STEPS
 from tests.simulation.system.user import TIMEOUT
 
 LABEL, VALUE = "shoal.http.allow", "10.1.0.0/16"
@@ -61,13 +60,5 @@ async def _restore_without_second_client(world):
     assert after == before, command.output
 
 
-def main(case):
-    STEPS["second_client"] = (lambda user, _: _play(user, case)), 0
-    search.prepare()
-    result = search.run(1, [("second_client", 0)], until=None, verbose=False)
-    print(*result.violations.values(), sep="\n")
-    return 1 if result.violations else 0
-
-
 if __name__ == "__main__":
-    sys.exit(main(sys.argv[1]))
+    sys.exit(play_case(lambda user: _play(user, sys.argv[1])))

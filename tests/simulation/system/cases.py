@@ -1,0 +1,16 @@
+"""Plays a fixed case in place of random steps."""
+
+from __future__ import annotations
+
+from tests.simulation.system import search
+from tests.simulation.system.steps import STEPS
+
+
+def play_case(play, seed=1):
+    """`play` gets the user. Prints the violations that the checkers have found, and returns the exit status."""
+    STEPS["case"] = (lambda user, _: play(user)), 0
+    search.prepare()
+    violations = search.run(seed, [("case", 0)]).violations
+    for guarantee, text in violations.items():
+        print(f"{guarantee}: {text}")
+    return 1 if violations else 0
