@@ -69,7 +69,7 @@ class _File:
         return os.open(f"/proc/self/fd/{self._descriptor}", os.O_RDWR | os.O_CLOEXEC)
 
     def values(self, name: str) -> list[str]:
-        items = (each.partition(b"=") for each in os.pread(self._descriptor, 1 << 20, 0).split(b"\0"))
+        items = (entry.partition(b"=") for entry in os.pread(self._descriptor, 1 << 20, 0).split(b"\0"))
         return [value.decode(errors="replace") for key, _, value in items if key == name.encode()]
 
 

@@ -83,7 +83,7 @@ class InventoryReporter:
         found: dict[str, dict[str, str]] = {}
         for user in await self._local.users(names):
             if TASK_ID_LABEL in user.labels:
-                others = {each.destination: kind for each in user.mounts if each.rw and (kind := self._kind(each))}
+                others = {mount.destination: kind for mount in user.mounts if mount.rw and (kind := self._kind(mount))}
                 for mount in user.mounts:
                     found.setdefault(mount.name, {}).update(others)
         return found

@@ -60,7 +60,11 @@ class KnownRepositories:
         async with self._writing:
             known = self._read()
             accepted = {repository_id, known.get(location, repository_id)}
-            updated = known | {_key(location, each): each for each in accepted} | {location: repository_id}
+            updated = (
+                known
+                | {_key(location, accepted_id): accepted_id for accepted_id in accepted}
+                | {location: repository_id}
+            )
             if updated != known:
                 self._path.parent.mkdir(mode=0o700, exist_ok=True)
                 content = msgspec.json.encode(updated)

@@ -60,7 +60,7 @@ class Restores:
 
 async def download(restic: Restic, snapshot_id: str, names: Sequence[str] | None, directory: Path) -> None:
     """Restore volumes, by default all, and compare them with the checksums from the time of the backup."""
-    snapshot = next((each for each in await restic.snapshots() if each.id == snapshot_id), None)
+    snapshot = next((snapshot for snapshot in await restic.snapshots() if snapshot.id == snapshot_id), None)
     if snapshot is None:
         raise NotFound(f"the repository has no snapshot {snapshot_id}")
     names = snapshot.volumes if names is None else names

@@ -95,7 +95,7 @@ async def try_once() -> None:
 def _programs(program: Path) -> list[str]:
     words = ["--ro-bind", str(Path(__file__).parent), f"{CODE}/worker/volumes"]
     prefixes = {program.parent.parent, Path(sys.base_prefix).resolve()}
-    for path in (*map(Path, _SYSTEM), *(each for each in prefixes if not each.is_relative_to("/usr"))):
+    for path in (*map(Path, _SYSTEM), *(prefix for prefix in prefixes if not prefix.is_relative_to("/usr"))):
         if path.is_symlink() and path.is_dir():
             words += ["--symlink", str(path.readlink()), str(path)]
         elif path.exists() and path != Path("/"):

@@ -45,9 +45,9 @@ def keep(client: Client, service: StackService, current: Deployed | None, last: 
     spec = service.spec
     if spec.mode.is_job:
         return
-    declared = {_path(each.target): each for each in _mounts(spec)}
+    declared = {_path(mount.target): mount for mount in _mounts(spec)}
     before = current.spec if current is not None else last
-    named = {_path(each.target): each.source for each in _mounts(before) if is_anonymous(each)} if before else {}
+    named = {_path(mount.target): mount.source for mount in _mounts(before) if is_anonymous(mount)} if before else {}
     in_use = _in_use(client, current) if current is not None else {}
     paths = {*named, *(in_use or ())}
     if current is None or _may_differ(current.spec, spec):
@@ -55,8 +55,10 @@ def keep(client: Client, service: StackService, current: Deployed | None, last: 
             paths = set(map(_path, images.volumes_of(client, spec)))
         except ShoalError as error:
             yield f"{spec.name}: cannot read the VOLUME paths of its image, so updates may empty them: {error.message}"
-    anonymous = {path for path, each in declared.items() if each.type == "volume" and not each.source}
-    copied = {_path(each.file.name) for each in spec.task_template.container_spec.secrets if each.file is not None}
+    anonymous = {path for path, mount in declared.items() if mount.type == "volume" and not mount.source}
+    copied = {
+        _path(secret.file.name) for secret in spec.task_template.container_spec.secrets if secret.file is not None
+    }
     paths = {path for path in paths - declared.keys() - copied if holds_data(path) and path not in ("/tmp", "/var/tmp")}
     single = not spec.mode.on_each_node and replicas_of(spec, current) <= 1
     if before is None and (paths or anonymous):
@@ -111,8 +113,10 @@ def _in_use(client: Client, current: Deployed) -> dict[str, str] | None:
             return {}
         except ShoalError:
             return None
-        named = {_path(each["Target"]) for each in task.spec["ContainerSpec"].get("Mounts", ()) if each.get("Source")}
-        found = {_path(each.destination): each.name or "" for each in mounts if each.type == "volume"}
+        named = {
+            _path(entry["Target"]) for entry in task.spec["ContainerSpec"].get("Mounts", ()) if entry.get("Source")
+        }
+        found = {_path(mount.destination): mount.name or "" for mount in mounts if mount.type == "volume"}
         return {path: name for path, name in found.items() if path not in named}
     return {}
 
@@ -127,8 +131,8 @@ def _mounts(spec: ServiceSpec) -> list[Mount]:
 
 def _may_differ(before: ServiceSpec, spec: ServiceSpec) -> bool:
     """Whether the image's paths have to be read again. An unchanged service needs no registry."""
-    targets = {each.target for each in _mounts(spec)}
-    unmounted = any(each.target not in targets and not is_anonymous(each) for each in _mounts(before))
+    targets = {mount.target for mount in _mounts(spec)}
+    unmounted = any(mount.target not in targets and not is_anonymous(mount) for mount in _mounts(before))
     return unmounted or _image(before) != _image(spec)
 
 

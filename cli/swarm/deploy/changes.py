@@ -64,8 +64,8 @@ class Changes:
         """The specs that the rollout has sent, as the managers store them. A request may have been lost."""
 
     def _missing_networks(self) -> list[NetworkCreate]:
-        found = {each.name: each for each in self._client.get("/networks", list[Network])}
-        for name in [*self.stack.external_networks, *(each.name for each in self.stack.networks)]:
+        found = {network.name: network for network in self._client.get("/networks", list[Network])}
+        for name in [*self.stack.external_networks, *(network.name for network in self.stack.networks)]:
             if name in found and found[name].scope != "swarm":
                 if name in self.stack.external_networks:
                     raise InvalidArgument(
@@ -83,8 +83,8 @@ class Changes:
             if network.name in found and _differs(network, found[network.name]):
                 self.notes.append(f"network {network.name}: keeps its settings, which cannot change; rename it")
         # As under Compose, `docker run --network` works. Compose's output does not tell false from the default.
-        missing = (each for each in self.stack.networks if each.name not in found)
-        return [replace(each, attachable=each.attachable or each.driver == "overlay") for each in missing]
+        missing = (network for network in self.stack.networks if network.name not in found)
+        return [replace(network, attachable=network.attachable or network.driver == "overlay") for network in missing]
 
     def _missing_files(self) -> list[File]:
         missing = []
@@ -99,7 +99,7 @@ class Changes:
 
     def _file_id(self, file: File) -> str | None:
         listed = self._client.get(f"/{file.kind}s", list[SpecView], filters={"name": [file.spec.name]})
-        return next((each.id for each in listed if each.spec["Name"] == file.spec.name), None)
+        return next((stored.id for stored in listed if stored.spec["Name"] == file.spec.name), None)
 
     def _missing(self, kind: str, name: str, options: str = "") -> InvalidArgument:
         if self.stack.is_rollback:
@@ -111,7 +111,7 @@ class Changes:
         )
 
     def changed_specs(self) -> list[ServiceSpec]:
-        return [self.spec(each) for each in self.stack.services if each.spec.name in self.changed]
+        return [self.spec(service) for service in self.stack.services if service.spec.name in self.changed]
 
     def spec(self, service: StackService) -> ServiceSpec:
         """With the IDs of secrets and configs, and with what the file leaves to the swarm."""
@@ -119,8 +119,12 @@ class Changes:
         task, container = wanted.task_template, wanted.task_template.container_spec
         container = replace(
             container,
-            secrets=[replace(each, secret_id=self._ids["secret", each.secret_name]) for each in container.secrets],
-            configs=[replace(each, config_id=self._ids["config", each.config_name]) for each in container.configs],
+            secrets=[
+                replace(secret, secret_id=self._ids["secret", secret.secret_name]) for secret in container.secrets
+            ],
+            configs=[
+                replace(config, config_id=self._ids["config", config.config_name]) for config in container.configs
+            ],
         )
         spec = replace(wanted, task_template=replace(task, container_spec=container))
         if (current := self.current.get(wanted.name)) is None:
@@ -178,11 +182,15 @@ class Changes:
 
     def _restart_dependents(self, results: Sequence[PlannedResult]) -> bool:
         """For `restart: true` in `depends_on`. Returns whether the plan has changed."""
-        replaced = {each.name for each in results if each.before and each.after and _replaces(each.before, each.after)}
-        others = (each for each in self.stack.services if each.spec.name not in replaced and not each.force)
-        dependents = [each for each in others if replaced & set(each.restarts_with) and not each.spec.mode.is_job]
-        for each in dependents:
-            each.force = True
+        replaced = {
+            result.name
+            for result in results
+            if result.before and result.after and _replaces(result.before, result.after)
+        }
+        others = (service for service in self.stack.services if service.spec.name not in replaced and not service.force)
+        dependents = [other for other in others if replaced & set(other.restarts_with) and not other.spec.mode.is_job]
+        for dependent in dependents:
+            dependent.force = True
         return bool(dependents)
 
     def _planned(self) -> Iterator[PlannedChange]:
@@ -237,7 +245,9 @@ class Changes:
         return made.id or made.network_id
 
     def _network_id(self, name: str) -> str | None:
-        return next((each.id for each in self._client.get("/networks", list[Network]) if each.name == name), None)
+        return next(
+            (network.id for network in self._client.get("/networks", list[Network]) if network.name == name), None
+        )
 
     def remove(self, names: Sequence[str]) -> None:
         for name in names:
@@ -254,10 +264,10 @@ def remove_old_versions(client: Client, stack: str, kept: Sequence[ServiceSpec])
     """Of secrets and configs. A version stays while a service, its previous spec or one of `kept` needs it."""
     needed = {file for spec in kept for file in files_of(spec)}
     old = [
-        (kind, each.id, each.spec["Name"])
+        (kind, stored.id, stored.spec["Name"])
         for kind in ("secret", "config")
-        for each in client.get(f"/{kind}s", list[SpecView], filters={"label": [f"{STACK}={stack}", SOURCE]})
-        if (kind, each.spec["Name"]) not in needed
+        for stored in client.get(f"/{kind}s", list[SpecView], filters={"label": [f"{STACK}={stack}", SOURCE]})
+        if (kind, stored.spec["Name"]) not in needed
     ]
     services = client.request("GET", "/services") if old else b""
     for kind, identifier, name in old:
@@ -290,7 +300,7 @@ def _labels_change_containers(before: ServiceSpec, after: ServiceSpec) -> bool:
 
 def _differs(wanted: NetworkCreate, found: Network) -> bool:
     subnets = {pool.subnet for pool in (wanted.ipam and wanted.ipam.config) or []}
-    subnets = {each for each in subnets if found.enable_ipv6 or ":" not in each}  # the daemon leaves these out
+    subnets = {subnet for subnet in subnets if found.enable_ipv6 or ":" not in subnet}  # the daemon leaves these out
     return (
         (wanted.driver, wanted.internal) != (found.driver, found.internal)
         or (wanted.attachable and not found.attachable)

@@ -50,7 +50,7 @@ def survey(client: Client, stack: Stack, current: Mapping[str, Deployed], this_n
     anonymous = [mount for spec in last_deployed.values() for mount in mounts_of(spec) if is_anonymous(mount)]
     if anonymous or any(volume_names(spec, 1) for spec in specs):
         volumes = client.get("/swarm/volumes", SwarmVolumes)
-    paths = {path for each in stack.services for path in (*each.directories, *each.read_directories)}
+    paths = {path for service in stack.services for path in (*service.directories, *service.read_directories)}
     for service in stack.services:
         paths.update(project_paths(service))
     directories = _directories(client, sorted(paths))

@@ -100,10 +100,10 @@ def _deploy(client: Client, given: argparse.Namespace) -> str:
         deployment = Deployment(client, name, lock, info.swarm.node_id, given)
         workstation = _workstation(client, project, info, name, given)
         stack = _read(name, config, workstation, deployment.notes, given)
-        chosen = {each.spec.name for each in stack.services}
-        to_build = {key: each for key, each in config["services"].items() if service_name(name, key) in chosen}
+        chosen = {service.spec.name for service in stack.services}
+        to_build = {key: entry for key, entry in config["services"].items() if service_name(name, key) in chosen}
         options = [flag for flag, is_given in (("--pull", given.pull), ("--no-cache", given.no_cache)) if is_given]
-        options += [f"--build-arg={each}" for each in given.build_arg]
+        options += [f"--build-arg={argument}" for argument in given.build_arg]
         with built(client, project, name, {} if given.no_build else to_build, options, dry_run=given.dry_run) as builds:
             current = services_of(client, name)
             if not current and given.name in config["services"] and given.name != project.directory.name:
@@ -127,7 +127,7 @@ def _deploy(client: Client, given: argparse.Namespace) -> str:
             absent = current.keys() - {service_name(name, key) for key in config["services"]}
             orphans = _orphans(project, name, absent)
             deployment.notes += [
-                f"{each}: is not in the file; --prune removes it" for each in orphans if not given.prune
+                f"{orphan}: is not in the file; --prune removes it" for orphan in orphans if not given.prune
             ]
             removals = pruning.order(stack, current, orphans if given.prune else [], detach=given.detach)
             deployment.notes += removals.notes
@@ -187,7 +187,11 @@ def _last_specs(client: Client, stack: str) -> dict[str, ServiceSpec]:
         revisions = history_of(client, stack).revisions
     except NotSupported:
         return {}
-    return {spec.name: spec for each in sorted(revisions, key=lambda each: each.number) for spec in each.services}
+    return {
+        spec.name: spec
+        for revision in sorted(revisions, key=lambda revision: revision.number)
+        for spec in revision.services
+    }
 
 
 def _orphans(project: Project, stack: str, others: set[str]) -> list[str]:
@@ -201,7 +205,7 @@ def _workstation(
     assert info.swarm.cluster is not None
     is_here = client.target.is_local and info.name == socket.gethostname()  # a socket can be forwarded
     is_manager = is_here and not given.no_project_mounts
-    specs = (each.spec for each in services_of(client, stack).values())
+    specs = (service.spec for service in services_of(client, stack).values())
     mounts = (mount for spec in specs for mount in spec.task_template.container_spec.mounts)
     return Workstation(
         read=project.read,
@@ -210,7 +214,7 @@ def _workstation(
         copy_of=partial(copy_of, directories=managers_are_upgraded(client, stack)),  # else nodes would get a file
         is_manager=is_manager,
         copies_writable=given.copy_project_mounts,
-        bound=frozenset(each.source for each in mounts if each.type == "bind" and is_manager),
+        bound=frozenset(mount.source for mount in mounts if mount.type == "bind" and is_manager),
         salt=info.swarm.cluster.id.encode(),
         versioning=versioning_of(client),
     )
@@ -234,7 +238,7 @@ def _read(name: str, config: Json, workstation: Workstation, notes: list[str], g
         advice = "Change the file, or deploy without them: --ignore-unsupported"
         advice = _with_path_advice(findings.unsupported, advice)
         raise refusal(", because a swarm cannot apply these keys", findings.unsupported, advice)
-    notes += [*findings.notes, *(f"{each} (ignored)" for each in findings.unsupported)]
+    notes += [*findings.notes, *(f"{finding} (ignored)" for finding in findings.unsupported)]
     stack.is_awaited = not given.detach
     return selection.only(stack, chosen)
 

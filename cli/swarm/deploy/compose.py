@@ -128,7 +128,9 @@ class Project:
         # A flag replaces the variable.
         profiles = [] if self._has_profiles else [self.variable("COMPOSE_PROFILES") or ""]
         profiles += [services[name]["profiles"][0] for name in disabled]
-        self._command += [f"--profile={each.strip()}" for each in ",".join(profiles).split(",") if each.strip()]
+        self._command += [
+            f"--profile={profile.strip()}" for profile in ",".join(profiles).split(",") if profile.strip()
+        ]
         return self._config()
 
     def all_services(self) -> dict[str, Any]:
@@ -171,7 +173,9 @@ class Project:
         if merged.returncode:
             raise InvalidArgument(f"cannot read the Compose file: {merged.stderr.strip()}")
         with tempfile.NamedTemporaryFile("w", suffix=".yaml") as override:
-            override.write("services:\n" + "".join(f"  {json.dumps(name)}: {each}\n" for name, each in changes.items()))
+            override.write(
+                "services:\n" + "".join(f"  {json.dumps(name)}: {change}\n" for name, change in changes.items())
+            )
             override.flush()
             command = [word for word in self._command if not word.startswith("--file=")]
             command += [f"--project-directory={self.directory}", "--file=-", f"--file={override.name}"]
@@ -242,5 +246,5 @@ class Project:
         services = {} if done.returncode else json.loads(done.stdout.replace("$$", "$")).get("services", {})
         mounts = [mount for service in services.values() for mount in service.get("volumes") or []]
         sources = [mount["source"] for mount in mounts if mount.get("type") == "bind"]
-        relative = [os.path.expanduser(each) for each in sources if not each.startswith("/")]
-        return {Path(os.path.realpath(self.directory / each)) for each in relative}
+        relative = [os.path.expanduser(source) for source in sources if not source.startswith("/")]
+        return {Path(os.path.realpath(self.directory / path)) for path in relative}

@@ -144,7 +144,7 @@ def _gpus(service: Section) -> list[str]:
         if driver == "cdi":
             names += ids
         elif driver == "nvidia" or (not driver and "gpu" in capabilities):
-            names += [f"nvidia.com/gpu={each}" for each in ids or range(count) or ["all"]]
+            names += [f"nvidia.com/gpu={device}" for device in ids or range(count) or ["all"]]
         else:
             request.refuse("driver", "only GPUs of the drivers nvidia and cdi can be requested")
     return names

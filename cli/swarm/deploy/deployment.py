@@ -74,7 +74,7 @@ def manager_info(client: Client, given: argparse.Namespace) -> SystemInfo:
 
 
 def refusal(reason: str, entries: Iterable[str], advice: str = "") -> InvalidArgument:
-    lines = [f"nothing was deployed{reason}:", *(f"  {each}" for each in grouped(entries)), advice]
+    lines = [f"nothing was deployed{reason}:", *(f"  {entry}" for entry in grouped(entries)), advice]
     return InvalidArgument("\n".join(map(output.printable, filter(None, lines))))
 
 
@@ -260,7 +260,7 @@ class Deployment:
         if risks and not self._given.allow_empty_volumes:
             advice = ". ".join([*placer.remedies, "To go on without that data, pass --allow-empty-volumes"])
             raise refusal(", because these services might start without their data", risks, advice)
-        self.notes += [f"{each} (ignored)" for each in risks]
+        self.notes += [f"{risk} (ignored)" for risk in risks]
 
     def plan_return(self, specs: Sequence[ServiceSpec], scaled: Collection[str] = ()) -> Changes:
         """To earlier specs of the whole stack. `scaled`: see `revert.Present`."""
@@ -280,9 +280,9 @@ class Deployment:
         states = {name: [task.status.state for task in found] for name, found in tasks.items()}
         present = Present(
             specs={spec.name: spec for spec in history_of(self._client, self._name).present},
-            running={name for name, each in states.items() if "running" in each},
+            running={name for name, task_states in states.items() if "running" in task_states},
             down={name for name, found in tasks.items() if _is_down(found)},
-            completed={name for name, each in states.items() if each[-1:] == ["complete"]},
+            completed={name for name, task_states in states.items() if task_states[-1:] == ["complete"]},
             scaled=scaled,
         )
         specs = [spec for spec in specs if spec.name not in kept]
@@ -438,7 +438,9 @@ class Deployment:
             self._lock.confirm()
             kept: list[ServiceSpec] = []
             with contextlib.suppress(NotSupported):
-                kept = [spec for each in history_of(self._client, self._name).revisions for spec in each.services]
+                kept = [
+                    spec for revision in history_of(self._client, self._name).revisions for spec in revision.services
+                ]
             remove_old_versions(self._client, self._name, kept)
 
 

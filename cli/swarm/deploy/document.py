@@ -22,7 +22,7 @@ class Findings:
     def forget(self, path: str) -> None:
         """Of a part of the file that is not deployed."""
         for found in (self.notes, self.unsupported, self.data_loss):
-            found[:] = [each for each in found if not each.startswith((f"{path}.", f"{path}:"))]
+            found[:] = [entry for entry in found if not entry.startswith((f"{path}.", f"{path}:"))]
 
 
 class Section:
@@ -55,7 +55,7 @@ class Section:
 
     def texts(self, key: str) -> list[str]:
         value = self.get(key, [])
-        return [str(each) for each in value] if isinstance(value, list) else [str(value)]
+        return [str(item) for item in value] if isinstance(value, list) else [str(value)]
 
     def pairs(self, key: str) -> dict[str, str]:
         """Without the entries that have no value."""
@@ -98,10 +98,10 @@ class Section:
         return self._child(key, self.get(key))
 
     def sections(self, key: str) -> list[Section]:
-        return [self._child(f"{key}[{at}]", each) for at, each in enumerate(self.get(key, []))]
+        return [self._child(f"{key}[{at}]", item) for at, item in enumerate(self.get(key, []))]
 
     def named(self, key: str) -> dict[str, Section]:
-        return {name: self._child(f"{key}.{name}", each) for name, each in self.get(key, {}).items()}
+        return {name: self._child(f"{key}.{name}", item) for name, item in self.get(key, {}).items()}
 
     def section_of(self, key: str, name: str) -> Section:
         """One entry of `named`. The others are not checked for unread keys."""

@@ -30,22 +30,22 @@ class Files:
 
     def of_service(self, service: Section) -> tuple[list[SecretReference], list[ConfigReference]]:
         secrets = [
-            SecretReference(secret_name=self._name("secret", each), file=_target(each, "/run/secrets/"))
-            for each in service.sections("secrets")
-            if not each.text("target").startswith(AS_VARIABLE)
+            SecretReference(secret_name=self._name("secret", secret), file=_target(secret, "/run/secrets/"))
+            for secret in service.sections("secrets")
+            if not secret.text("target").startswith(AS_VARIABLE)
         ]
         configs = [
-            ConfigReference(config_name=self._name("config", each), file=_target(each, "/"))
-            for each in service.sections("configs")
+            ConfigReference(config_name=self._name("config", config), file=_target(config, "/"))
+            for config in service.sections("configs")
         ]
         return secrets, configs
 
     def variables(self, service: Section) -> dict[str, str]:
         """The labels for a service's secrets with `target: env:NAME`."""
         labels: dict[str, str] = {}
-        for each in service.sections("secrets"):
-            if (target := each.text("target")).startswith(AS_VARIABLE):
-                labels[secretenv.PREFIX + target.removeprefix(AS_VARIABLE)] = self._name("secret", each)
+        for reference in service.sections("secrets"):
+            if (target := reference.text("target")).startswith(AS_VARIABLE):
+                labels[secretenv.PREFIX + target.removeprefix(AS_VARIABLE)] = self._name("secret", reference)
         return labels
 
     def of_path(self, kind: Kind, path: str, copy: Copy) -> str:

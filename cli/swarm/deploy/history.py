@@ -53,16 +53,18 @@ def main(words: Sequence[str]) -> str:
         if given.clear:
             return _clear(client, given.name)
     if not given.numbers:
-        revisions = [replace(each, services=[]) for each in history.revisions]
+        revisions = [replace(revision, services=[]) for revision in history.revisions]
         return output.as_json(revisions) if given.json else _table(given.name, history)
     *first, last = (target_of(given.name, history.revisions, number) for number in given.numbers)
-    earlier = first or [each for each in history.revisions if each.number < last.number and each.result.is_good]
+    earlier = first or [
+        revision for revision in history.revisions if revision.number < last.number and revision.result.is_good
+    ]
     changes = list(_changes(earlier[-1].services if earlier else [], last.services, show_values=given.show_values))
     if given.json:
         return output.as_json(changes)
     lines = [f"from revision {earlier[-1].number} to {last.number}" if earlier else f"revision {last.number}"]
-    for each in changes:
-        lines += [f"{each.verb} service {each.service}", *(f"    {line}" for line in each.differences)]
+    for change in changes:
+        lines += [f"{change.verb} service {change.service}", *(f"    {line}" for line in change.differences)]
     return "\n".join(map(output.printable, lines if changes else [*lines, "no differences"]))
 
 
@@ -71,7 +73,7 @@ def _clear(client: Client, stack: str) -> str:
     client.request("DELETE", f"{stack_path(stack)}/revisions")
     remove_old_versions(client, stack, [])
     services = client.get("/services", list[dict[str, Any]], filters={"label": [f"{STACK_LABEL}={stack}"]})
-    if kept := sorted(each["Spec"]["Name"] for each in services if each.get("PreviousSpec")):
+    if kept := sorted(service["Spec"]["Name"] for service in services if service.get("PreviousSpec")):
         raise Conflict(
             f"removed the revisions of {stack}, but not the previous spec and secrets of {', '.join(kept)}. "
             "Finish the update or promote the canary, and clear the history again"
@@ -85,7 +87,7 @@ def _table(stack: str, history: StackHistory) -> str:
     if not history.revisions:
         return f"{stack} has no history yet: {output.program} deploy records it"
     titles = ("REVISION", "TIME", "USER", "COMMIT", "RESULT", "CHANGED")
-    return output.table([titles, *(_row(stack, each) for each in history.revisions)])
+    return output.table([titles, *(_row(stack, revision) for revision in history.revisions)])
 
 
 def _row(stack: str, revision: RevisionView) -> tuple[str, ...]:
@@ -95,7 +97,7 @@ def _row(stack: str, revision: RevisionView) -> tuple[str, ...]:
 
 
 def _changes(before: Sequence[ServiceSpec], after: Sequence[ServiceSpec], *, show_values: bool) -> Iterator[Change]:
-    old, new = ({spec.name: spec for spec in each} for each in (before, after))
+    old, new = ({spec.name: spec for spec in specs} for specs in (before, after))
     for name in sorted(old.keys() | new.keys()):
         if name not in old or name not in new:
             yield Change(service=name, verb="create" if name in new else "remove")

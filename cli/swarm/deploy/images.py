@@ -121,7 +121,7 @@ def _digest_of(image: ImageBrief, name: str) -> str:
     """The digest by which the image was pulled from, or pushed to, the repository of `name`."""
     repository = name.rpartition(":")[0] if ":" in name.rpartition("/")[2] else name
     repository = repository.removeprefix("docker.io/").removeprefix("library/")
-    pairs = (each.partition("@") for each in image.repo_digests)
+    pairs = (reference.partition("@") for reference in image.repo_digests)
     return next((digest for found, _, digest in pairs if found == repository), "")
 
 

@@ -131,7 +131,9 @@ def tagged(image: str) -> str:
 
 def holds_data(path: str) -> bool:
     """False for sockets, devices, the kernel's files and the time zone."""
-    return not path.endswith(".sock") and not any(PurePosixPath(path).is_relative_to(each) for each in _WITHOUT_DATA)
+    return not path.endswith(".sock") and not any(
+        PurePosixPath(path).is_relative_to(directory) for directory in _WITHOUT_DATA
+    )
 
 
 def pinned_image(spec: ServiceSpec) -> str:

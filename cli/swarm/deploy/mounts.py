@@ -31,7 +31,7 @@ class Mounts:
     def __init__(self, stack: str, document: Section, service: Section, files: Files, workstation: Workstation) -> None:
         self._stack, self._document, self._files, self._workstation = stack, document, files, workstation
         mounted = [*service.get("volumes", []), *service.get("secrets", []), *service.get("configs", [])]
-        self._targets = [each.get("target") or "" for each in mounted] + service.texts("tmpfs")
+        self._targets = [mount.get("target") or "" for mount in mounted] + service.texts("tmpfs")
         self.mounts: list[Mount] = []
         self.secrets: list[SecretReference] = []
         self.configs: list[ConfigReference] = []
@@ -122,7 +122,7 @@ class Mounts:
 
     def _may_copy(self, mount: Mount) -> bool:
         """A copy would not show what another service writes there, and has no room for further mount points."""
-        if any(each.startswith(f"{mount.target.rstrip('/')}/") for each in self._targets if each != mount.target):
+        if any(other.startswith(f"{mount.target.rstrip('/')}/") for other in self._targets if other != mount.target):
             return False
         if (
             not self._is_copy(mount)
@@ -133,8 +133,10 @@ class Mounts:
         if self._workstation.copies_writable:
             return True
         source = PurePosixPath(mount.source)
-        written = (PurePosixPath(each) for each in _written(self._document) if self._workstation.is_project_path(each))
-        return not any(source.is_relative_to(each) or each.is_relative_to(source) for each in written)
+        written = (
+            PurePosixPath(source) for source in _written(self._document) if self._workstation.is_project_path(source)
+        )
+        return not any(source.is_relative_to(directory) or directory.is_relative_to(source) for directory in written)
 
     def _copy(self, entry: Section, mount: Mount, copy: Copy) -> None:
         """A directory, or a file that not all users may read, becomes a secret, whose data the API never shows."""

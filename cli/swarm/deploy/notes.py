@@ -14,7 +14,7 @@ def grouped(notes: Iterable[str]) -> list[str]:
     for note in filter(None, notes):
         subject, _, text = note.partition(": ")
         subjects.setdefault(text or note, {})[subject if text else ""] = None
-    return [_line(list(names), text) for text, names in sorted(subjects.items(), key=lambda each: -len(each[1]))]
+    return [_line(list(names), text) for text, names in sorted(subjects.items(), key=lambda pair: -len(pair[1]))]
 
 
 def _line(names: list[str], text: str) -> str:

@@ -57,11 +57,13 @@ def judge(
     """
     if report.schedule is not None:
         return Progress(Phase.DONE, f"scheduled, next run at {report.schedule.next_run or 'no time'}")
+    # Tasks of an earlier version say nothing about this deployment.
     current = [task for task in tasks if _has_template(task, template)]
     slots = {task.slot or task.node_id: task for task in current if task.desired_state != "remove"}
     running = [task for task in current if _state(task) == "running" and task.desired_state == "running"]
     restarts = template.get("RestartPolicy", {}).get("Condition", "any")
     is_job = report.mode.endswith("job")
+    # Exit status 0 is a success only for a program that may end. Any other would be restarted forever.
     ends = is_job or restarts != "any"
     completed = [task for task in slots.values() if ends and _state(task) == "complete"]
     failures = [task for task in current if task.id not in old and _state(task) in _ENDED]
@@ -79,16 +81,19 @@ def judge(
         wanted = max(len(slots), 1)
     elif report.mode == "global":
         wanted = max(wanted, len(up), len({task.node_id for task in failures}))
-    if report.canary is not None and report.canary.waiting:
+    if report.canary is not None and report.canary.waiting:  # the other tasks keep their version until a promotion
         wanted = min(wanted, report.canary.count)
     if sent and state == "paused" and (last is not None or len(up) < wanted):
         return Progress(Phase.FAILED, "failed, update paused", last)
     if len(up) >= wanted and not (is_job and report.running_tasks):
         return _ready(report, wanted, running, old, completed=bool(completed) and not running)
     counts = Counter(task.slot or task.node_id for task in failures)
-    given_up = [each for each in report.waiting if any(each.task_id == task.id for task in failures)]
+    given_up = [
+        waiting_task for waiting_task in report.waiting if any(waiting_task.task_id == task.id for task in failures)
+    ]
     if last is not None and (restarts == "none" or given_up or max(counts.values()) >= FAILURES_MAX):
         return Progress(Phase.FAILED, "failed", last)
+    # A node rejects the same task again, as for a missing image. During an update, the managers decide what follows.
     if last is not None and _state(last) == "rejected" and state != "updating":
         return Progress(Phase.FAILED, "failed", last)
     text = f"{len(up)}/{wanted} {'completed' if is_job else 'running'}"

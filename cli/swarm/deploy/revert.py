@@ -33,7 +33,7 @@ _COUNTED_BY_THE_SWARM: Final = {SCALE, SCHEDULE}
 def target_of(stack: str, revisions: Sequence[RevisionView], number: int | None) -> RevisionView:
     """By default the good revision before the present one. After a rollback that is the one before its target, so a
     second rollback does not return to the bad release. Raises NotFound."""
-    numbered = {each.number: each for each in revisions}
+    numbered = {revision.number: revision for revision in revisions}
     if not revisions:
         raise NotFound(f"the stack {stack} has no history: shoal deploy records it")
     if number is not None:
@@ -43,7 +43,7 @@ def target_of(stack: str, revisions: Sequence[RevisionView], number: int | None)
     present = revisions[-1].number
     while (found := numbered.get(present)) and found.result.is_good and 0 < found.rollback_to < present:
         present = found.rollback_to
-    earlier = [each for each in revisions if each.number < present and each.result.is_good]
+    earlier = [revision for revision in revisions if revision.number < present and revision.result.is_good]
     if not earlier:
         raise NotFound(f"{stack} has no earlier revision that succeeded: choose one of shoal history {stack}")
     return earlier[-1]
@@ -102,8 +102,8 @@ def _has_no_replicas(spec: ServiceSpec) -> bool:
 def scaled_since(history: StackHistory, target: RevisionView) -> set[str]:
     """The services whose replica count a user has set: since the last deployment, or since `target` if no deployment
     has changed it afterwards."""
-    recent = [*history.revisions[-1:], *[each for each in history.revisions if each.result.is_good][-1:]]
-    known = [(spec.name, spec.mode) for each in recent for spec in each.services]
+    recent = [*history.revisions[-1:], *[revision for revision in history.revisions if revision.result.is_good][-1:]]
+    known = [(spec.name, spec.mode) for revision in recent for spec in revision.services]
     scaled: set[str] = set()
     modes = {spec.name: spec.mode for spec in target.services}
     for revision in history.revisions:
@@ -194,7 +194,7 @@ class Revert:
 
     def _may_conflict(self, added: ServiceSpec) -> bool:
         """Whether a service that returns may need its ports or host names. The plan adds those whose data it needs."""
-        return any(_entrances(added) & _entrances(each.spec) for each in self.stack.services)
+        return any(_entrances(added) & _entrances(service.spec) for service in self.stack.services)
 
     def _adapted(self, spec: ServiceSpec) -> ServiceSpec:
         spec, now = self._without_waiting_for_jobs(spec), self._present.specs.get(spec.name)
@@ -234,13 +234,13 @@ class Revert:
         except CycleError as error:
             raise InvalidArgument(f"cannot roll back: {AFTER} has a cycle: {' -> '.join(error.args[1])}") from None
         tasks = [spec.task_template for spec in specs]
-        secrets = {each.secret_name for task in tasks for each in task.container_spec.secrets}
-        configs = {each.config_name for task in tasks for each in task.container_spec.configs}
+        secrets = {secret.secret_name for task in tasks for secret in task.container_spec.secrets}
+        configs = {config.config_name for task in tasks for config in task.container_spec.configs}
         return Stack(
             name=self._name,
             is_rollback=True,
             services=[_service(named[name], after[name]) for name in order],
-            external_networks=sorted({each.target for task in tasks for each in task.networks} - NODE_NETWORKS),
+            external_networks=sorted({network.target for task in tasks for network in task.networks} - NODE_NETWORKS),
             files=[
                 *(File("secret", DependencySpec(name=name), external=True) for name in sorted(secrets)),
                 *(File("config", DependencySpec(name=name), external=True) for name in sorted(configs)),
@@ -273,7 +273,7 @@ def _service(spec: ServiceSpec, after: list[str]) -> StackService:
     task, container = spec.task_template, spec.task_template.container_spec
     if task.pinned_image is not None:
         container = replace(container, labels=container.labels | {IMAGE_ID: task.pinned_image.id})
-    binds = (each.source for each in container.mounts if each.type == "bind" and not each.read_only)
+    binds = (mount.source for mount in container.mounts if mount.type == "bind" and not mount.read_only)
     return StackService(
         spec=replace(spec, task_template=replace(task, container_spec=container, pinned_image=None)),
         after=after,
@@ -288,10 +288,10 @@ def _with_present_data(spec: ServiceSpec, now: ServiceSpec) -> ServiceSpec:
         uses_data = LOCATION_LABEL in now.labels and any(map(is_persistent, mounts_of(spec)))
         return _in_place_of(spec, now) if uses_data else spec
     task, container = spec.task_template, spec.task_template.container_spec
-    named = {each.target for each in container.mounts if each.source or each.type != "volume"}
-    kept = {each.target: each for each in now.task_template.container_spec.mounts if is_anonymous(each)}
-    kept = {target: each for target, each in kept.items() if target not in named}
-    mounts = [*(each for each in container.mounts if each.target not in kept), *kept.values()]
+    named = {mount.target for mount in container.mounts if mount.source or mount.type != "volume"}
+    kept = {mount.target: mount for mount in now.task_template.container_spec.mounts if is_anonymous(mount)}
+    kept = {target: mount for target, mount in kept.items() if target not in named}
+    mounts = [*(mount for mount in container.mounts if mount.target not in kept), *kept.values()]
     if not any(map(is_persistent, mounts)):
         return spec
     task = replace(task, container_spec=replace(container, mounts=mounts))

@@ -89,7 +89,7 @@ class Rollout:
         self._confirm = confirm
         self._waiting = list(changes.stack.services)
         self._watches: dict[str, _Watch] = {}
-        self._width = max((len(each.spec.name) for each in self._waiting), default=0)
+        self._width = max((len(service.spec.name) for service in self._waiting), default=0)
 
     def run(self, timeout_s: float, *, detach: bool) -> None:
         """With `detach` it does not wait for new tasks, and only the label `shoal.after` orders their starts. Raises as
@@ -366,7 +366,7 @@ class Rollout:
         return accesscontrol.notes(watch.planned, stored)
 
     def _skipped(self) -> list[str]:
-        names = [each.spec.name for each in self._waiting if each.spec.name in self._changes.changed]
+        names = [service.spec.name for service in self._waiting if service.spec.name in self._changes.changed]
         return [f"not deployed: {', '.join(names)}"] if names else []
 
     def _explain(self, task: TaskView) -> Iterator[str]:
@@ -374,7 +374,7 @@ class Rollout:
         node = ""
         if task.node_id:
             with contextlib.suppress(ShoalError):
-                node = f" on {self._client.get(f'/nodes/{task.node_id}', NodeView).description.hostname}"
+                node = f" on {self._client.get(f'/nodes/{task.node_id}', NodeView).shown_name}"
         yield f"task {task.id}{node}: {reason(task)}"
         if not task.status.container_status:
             return

@@ -25,14 +25,16 @@ def only(stack: Stack, names: Collection[str]) -> Stack:
     for service in stack.services:  # a dependency that is left out passes on its own
         nearest = (found for name in service.after for found in ([name] if name in names else after[name]))
         after[service.spec.name] = list(dict.fromkeys(nearest))
-    services = [replace(each, after=after[each.spec.name]) for each in stack.services if each.spec.name in names]
-    tasks = [each.spec.task_template for each in services]
-    networks = {each.target for task in tasks for each in task.networks}
+    services = [
+        replace(service, after=after[service.spec.name]) for service in stack.services if service.spec.name in names
+    ]
+    tasks = [service.spec.task_template for service in services]
+    networks = {attachment.target for task in tasks for attachment in task.networks}
     files = {file for service in services for file in files_of(service.spec)}
     return replace(
         stack,
         services=services,
-        networks=[each for each in stack.networks if each.name in networks],
+        networks=[network for network in stack.networks if network.name in networks],
         external_networks=[name for name in stack.external_networks if name in networks],
-        files=[each for each in stack.files if (each.kind, each.spec.name) in files],
+        files=[file for file in stack.files if (file.kind, file.spec.name) in files],
     )

@@ -130,7 +130,7 @@ def translate(stack: str, name: str, document: Section, files: Files, workstatio
 def _checks_own_name(container: ContainerSpec, name: str, networks: list[NetworkAttachmentConfig]) -> bool:
     """Otherwise the health check of a new task would reach the old one, and pass."""
     words = re.findall(r"[\w.-]+", " ".join(container.healthcheck.test)) if container.healthcheck else []
-    return not {name, *(alias for each in networks for alias in each.aliases)}.isdisjoint(words)
+    return not {name, *(alias for network in networks for alias in network.aliases)}.isdisjoint(words)
 
 
 def _may_be_one_shot(service: Section, spec: ServiceSpec) -> bool:
@@ -150,13 +150,13 @@ def _report(service: Section) -> None:
             service.refuse(key, f"services have no such setting: {hint}")
     if sources := service.texts("volumes_from"):
         reason = "services have no such setting: mount the same named volume in both services"
-        service.refuse("volumes_from", reason, has_data=not all(each.endswith(":ro") for each in sources))
+        service.refuse("volumes_from", reason, has_data=not all(source.endswith(":ro") for source in sources))
 
 
 def _dependencies(service: Section, services: Mapping[str, Section]) -> dict[str, bool]:
     """For each dependency, whether it has to complete. An optional one may be in a profile that is not enabled."""
     declared = sorted(service.get("depends_on", {}).items())
-    return {name: each.get("condition") == COMPLETED for name, each in declared if name in services}
+    return {name: dependency.get("condition") == COMPLETED for name, dependency in declared if name in services}
 
 
 def _mode(service: Section, *, awaited: bool) -> ServiceMode:
@@ -194,7 +194,7 @@ def _resources(service: Section) -> ResourceRequirements:
     resources = service.section("deploy").section("resources")
     limits, reservations = resources.section("limits"), resources.section("reservations")
     quota = max(service.number("cpu_quota"), 0) / (service.number("cpu_period") or 100_000)
-    generic = [each.section("discrete_resource_spec") for each in reservations.sections("generic_resources")]
+    generic = [section.section("discrete_resource_spec") for section in reservations.sections("generic_resources")]
     return ResourceRequirements(
         memory_swappiness=service.optional_integer("mem_swappiness"),
         limits=Resources(
@@ -207,9 +207,9 @@ def _resources(service: Section) -> ResourceRequirements:
             memory_bytes=max(reservations.size("memory"), service.size("mem_reservation")),
             generic_resources=[
                 GenericResource(
-                    discrete_resource_spec=DiscreteResource(kind=each.text("kind"), value=each.integer("value"))
+                    discrete_resource_spec=DiscreteResource(kind=resource.text("kind"), value=resource.integer("value"))
                 )
-                for each in generic
+                for resource in generic
             ],
         ),
     )
@@ -218,7 +218,9 @@ def _resources(service: Section) -> ResourceRequirements:
 def _placement(service: Section) -> Placement:
     placement = service.section("deploy").section("placement")
     system, architecture, *_ = [*service.text("platform").split("/"), ""]
-    spreads = [SpreadOver(spread_descriptor=each.text("spread")) for each in placement.sections("preferences")]
+    spreads = [
+        SpreadOver(spread_descriptor=preference.text("spread")) for preference in placement.sections("preferences")
+    ]
     return Placement(
         constraints=placement.texts("constraints"),
         preferences=[PlacementPreference(spread=spread) for spread in spreads],
@@ -317,7 +319,7 @@ def with_data(service: StackService) -> ServiceSpec:
     spec = replace(service.spec, labels={VOLUMES: "stay"} | service.spec.labels)
     if service.has_order or spec.update_config is None or spec.rollback_config is None:
         return spec
-    update, rollback = (replace(each, order="stop-first") for each in (spec.update_config, spec.rollback_config))
+    update, rollback = (replace(config, order="stop-first") for config in (spec.update_config, spec.rollback_config))
     return replace(spec, update_config=update, rollback_config=rollback)
 
 

@@ -25,16 +25,18 @@ def translate(name: str, config: Mapping[str, Any], workstation: Workstation) ->
     document.get("version")
     document.get("volumes")
     files = Files(name, document, workstation)
-    services = [service.translate(name, each, document, files, workstation) for each in document.named("services")]
+    services = [
+        service.translate(name, section, document, files, workstation) for section in document.named("services")
+    ]
     if not services:
         raise InvalidArgument("cannot deploy: the file has no services, or none in the enabled profiles")
     _mark_shared_volumes(services)
-    built = {tagged(each.spec.labels[IMAGE]) for each in services if each.build}
-    for each in services:
-        each.build = tagged(each.spec.labels[IMAGE]) in built
+    built = {tagged(translated.spec.labels[IMAGE]) for translated in services if translated.build}
+    for member in services:
+        member.build = tagged(member.spec.labels[IMAGE]) in built
     stack = Stack(name=name, services=_ordered(services))
     stack.files = list({(file.kind, file.spec.name): file for file in files.used.values()}.values())
-    used = {attachment.target for each in services for attachment in each.spec.task_template.networks}
+    used = {attachment.target for member in services for attachment in member.spec.task_template.networks}
     for key, declared in document.get("networks", {}).items():
         if (network := (declared or {}).get("name", key)) in used - NODE_NETWORKS:
             section = document.section_of("networks", key)
@@ -47,23 +49,25 @@ def translate(name: str, config: Mapping[str, Any], workstation: Workstation) ->
 
 
 def _ordered(services: list[StackService]) -> list[StackService]:
-    named = {each.spec.name: each for each in services}
+    named = {member.spec.name: member for member in services}
     if len(named) < len(services):
         raise InvalidArgument("cannot deploy: the names of two services differ only in . and -, so rename one")
     try:
-        return [named[name] for name in TopologicalSorter({n: each.after for n, each in named.items()}).static_order()]
+        return [
+            named[name] for name in TopologicalSorter({n: member.after for n, member in named.items()}).static_order()
+        ]
     except CycleError as error:
         raise InvalidArgument(f"cannot deploy: depends_on has a cycle: {' -> '.join(error.args[1])}") from None
 
 
 def _mark_shared_volumes(services: list[StackService]) -> None:
     volumes = [
-        sorted({mount.source for mount in each.spec.task_template.container_spec.mounts if is_local_volume(mount)})
-        for each in services
+        sorted({mount.source for mount in member.spec.task_template.container_spec.mounts if is_local_volume(mount)})
+        for member in services
     ]
     users = Counter(name for names in volumes for name in names)
-    for each, names in zip(services, volumes, strict=True):
-        each.shared_volume = next((name for name in names if users[name] > 1 and "{{" not in name), "")
+    for member, names in zip(services, volumes, strict=True):
+        member.shared_volume = next((name for name in names if users[name] > 1 and "{{" not in name), "")
 
 
 def _network(stack: str, name: str, network: Section) -> NetworkCreate:
@@ -71,7 +75,7 @@ def _network(stack: str, name: str, network: Section) -> NetworkCreate:
     if driver == "bridge":
         network.note("driver", "bridge is replaced by overlay, which spans all nodes")
         driver = "overlay"
-        for option in [each for each in options if each.startswith("com.docker.network.bridge.")]:
+        for option in [option for option in options if option.startswith("com.docker.network.bridge.")]:
             network.note(f"driver_opts.{option}", "has no effect on an overlay network")
             del options[option]
     ipam = network.section("ipam")

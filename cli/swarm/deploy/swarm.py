@@ -42,10 +42,14 @@ def _decoded(spec: object) -> ServiceSpec:
 def services_of(client: Client, stack: str) -> dict[str, Deployed]:
     """By name, without the one-off tasks of `shoal run`."""
     found = map(deployed, client.get("/services", list[ServiceView], filters={"label": [f"{STACK}={stack}"]}))
-    return {each.spec.name: each for each in found if ONE_OFF not in each.spec.labels}
+    return {service.spec.name: service for service in found if ONE_OFF not in service.spec.labels}
 
 
 def replicas_of(spec: ServiceSpec, current: Deployed | None) -> int:
     """Without a count in the file, a service keeps its own."""
-    modes = (each.mode.replicated for each in (spec, *([current.spec] if current else ())))
-    return next((mode.replicas for mode in modes if mode is not None and mode.replicas is not None), 1)
+    candidates = [spec] if current is None else [spec, current.spec]
+    for candidate in candidates:
+        replicated = candidate.mode.replicated
+        if replicated is not None and replicated.replicas is not None:
+            return replicated.replicas
+    return 1

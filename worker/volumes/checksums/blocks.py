@@ -25,7 +25,9 @@ def send(entry: Entry | None, theirs: bytes, output: BufferedIOBase) -> None:
     descriptor = open_regular(b"/" + entry.path) if entry is not None else None
     if entry is not None and descriptor is not None:
         try:
-            for mine, other in joined(BLOCK.iter_unpack(entry.blocks), BLOCK.iter_unpack(theirs), lambda each: each[0]):
+            for mine, other in joined(
+                BLOCK.iter_unpack(entry.blocks), BLOCK.iter_unpack(theirs), lambda block: block[0]
+            ):
                 if mine != other:
                     number = (mine or other or (0,))[0]
                     data = os.pread(descriptor, BLOCK_BYTES, number * BLOCK_BYTES) if mine else b""

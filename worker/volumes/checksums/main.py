@@ -82,7 +82,7 @@ def check(given: Mapping[str, int]) -> None:
     own = _stored(scan.entries(), given["new_index"])
     for wanted, found in index.by_path(_entries(given.get("source_index")), own):
         if "source_index" in given and len(different) < 10 and not _agree(wanted, found):
-            different += [each.path for each in (wanted, found) if each is not None][:1]
+            different += [entry.path for entry in (wanted, found) if entry is not None][:1]
         if found is not None and stat.S_ISREG(found.mode):
             content.update(found.path + b"\0" + found.digest)
             files, size = files + 1, size + found.size
@@ -105,7 +105,7 @@ def _agree(wanted: Entry | None, found: Entry | None) -> bool:
 
 
 def _report(given: Mapping[str, int], values: Mapping[str, list[bytes]]) -> None:
-    items = (name.encode() + b"=" + value + b"\0" for name, each in values.items() for value in each)
+    items = (name.encode() + b"=" + value + b"\0" for name, listed in values.items() for value in listed)
     os.write(given["report"], b"".join(items))
 
 

@@ -51,9 +51,9 @@ def directory_name(state: State, service: StackService) -> str:
 def place_reader(state: State, service: StackService, path: str) -> None:
     """A node without the path would mount an empty directory."""
     allowed = state.homes(service) or state.eligible([service])
-    writers = [each for each in state.stack.services if path in each.directories and stays(each.spec)]
-    nodes = state.directory(path, [service]).union(*(state.homes(each) for each in writers))
-    nodes = nodes or {node for each in writers for node in state.eligible([each])}
+    writers = [other for other in state.stack.services if path in other.directories and stays(other.spec)]
+    nodes = state.directory(path, [service]).union(*(state.homes(writer) for writer in writers))
+    nodes = nodes or {node for writer in writers for node in state.eligible([writer])}
     if state.cluster.unsearched:
         nodes = set(state.pinned(service)) or allowed
     if not nodes or allowed <= nodes:

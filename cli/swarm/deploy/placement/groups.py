@@ -30,31 +30,33 @@ def find_groups(state: State) -> list[list[StackService]]:
     for service in state.stack.services:
         names = state.volumes([service])
         if not service.spec.mode.on_each_node and (names or service.needs_project or service.directories):
-            joined = [each for group in groups if names & state.volumes(group) for each in group]
+            joined = [member for group in groups if names & state.volumes(group) for member in group]
             groups = [*(group for group in groups if not names & state.volumes(group)), [*joined, service]]
     return groups
 
 
 def place_group(state: State, group: list[StackService]) -> None:
     copies = {name: _copies(state, name, group) for name in sorted(state.volumes(group))}
-    pinned = {node for each in group for node in state.pinned(each)}
-    together = (len(group) > 1 and not all(map(moves, group))) or any(each.needs_project for each in group)
-    if all(_is_settled(state, each, copies) and (not together or constraints_of(each.spec)) for each in group):
-        for each in group:
-            check_lost_directories(state, each, new_directories(state, each))
-            if together and not state.pinned(each):
-                state.note(each, f"each node has its own copy of {data_need(each)}; check that its placement fits")
+    pinned = {node for member in group for node in state.pinned(member)}
+    together = (len(group) > 1 and not all(map(moves, group))) or any(member.needs_project for member in group)
+    if all(_is_settled(state, member, copies) and (not together or constraints_of(member.spec)) for member in group):
+        for member in group:
+            check_lost_directories(state, member, new_directories(state, member))
+            if together and not state.pinned(member):
+                state.note(member, f"each node has its own copy of {data_need(member)}; check that its placement fits")
             # A location follows a volume that moves, which the constraint of an earlier release does not.
-            follows = moves(each) and stored_location(state.cluster, state.current[each.spec.name].spec)
-            if together or ((follows or stays(each.spec)) and not state.has_directory_location(each)):
-                for node in state.pinned(each):
-                    state.tie(each, node)
+            follows = moves(member) and stored_location(state.cluster, state.current[member.spec.name].spec)
+            if together or ((follows or stays(member.spec)) and not state.has_directory_location(member)):
+                for node in state.pinned(member):
+                    state.tie(member, node)
         return
     reasons = {f"volume {name}": {row.node_id for row in rows} for name, rows in copies.items() if rows}
-    searched = [path for each in group for path in new_directories(state, each)]
+    searched = [path for member in group for path in new_directories(state, member)]
     reasons |= {f"the directory {path}": nodes for path in searched if (nodes := state.directory(path, group))}
-    reasons |= {f"the present data of {each.spec.name}": state.homes(each) for each in group if state.homes(each)}
-    if any(each.needs_project for each in group):
+    reasons |= {
+        f"the present data of {member.spec.name}": state.homes(member) for member in group if state.homes(member)
+    }
+    if any(member.needs_project for member in group):
         reasons["the project's directory"] = project_nodes(state, group)
     if _waits_for_lost_data(state, group, copies):
         return
@@ -76,14 +78,14 @@ def place_group(state: State, group: list[StackService]) -> None:
     node = _choose(state, group, reasons) if reasons else _first_node(state, group, pinned)
     if not node:
         return
-    for each in group:
+    for member in group:
         if reasons:
-            check_silent_directories(state, each, node)
-        if state.eligible([each]) != {node} or (together and not constraints_of(each.spec)):
-            state.tie(each, node)
-            state.note(each, f"runs only on node {state.names([node])}, for {next(iter(reasons), data_need(each))}")
-        if each.needs_project and node != state.cluster.this_node:
-            check_other_project(state, each, node)
+            check_silent_directories(state, member, node)
+        if state.eligible([member]) != {node} or (together and not constraints_of(member.spec)):
+            state.tie(member, node)
+            state.note(member, f"runs only on node {state.names([node])}, for {next(iter(reasons), data_need(member))}")
+        if member.needs_project and node != state.cluster.this_node:
+            check_other_project(state, member, node)
 
 
 def _waits_for_lost_data(state: State, group: list[StackService], copies: Mapping[str, Sequence[SwarmVolume]]) -> bool:
@@ -170,7 +172,7 @@ def _copies(state: State, name: str, group: list[StackService]) -> list[SwarmVol
     """Of a volume. A copy that is in use counts before the others."""
     rows = [row for row in state.cluster.volumes if row.name == name and not row.status.startswith(_NOT_CURRENT)]
     rows = [row for row in rows if row.node_id in state.cluster.nodes]
-    own = [row for row in rows if any(_uses(each, row) for each in group)]
+    own = [row for row in rows if any(_uses(member, row) for member in group)]
     chosen = own or [row for row in rows if row.slots] or [row for row in rows if row.current] or rows
     # A replica that was scaled away has left a copy too. The file's constraints may still choose that one.
     inherited = [row for row in chosen if any(_inherited_slots(state, row, service) for service in group)]

@@ -76,7 +76,7 @@ class State:
         return nodes & self.users_of({path}).union(*map(self.homes, group)) or nodes
 
     def users_of(self, paths: set[str]) -> set[str]:
-        users = (name for name, each in self.current.items() if bound_paths(each.spec) & paths)
+        users = (name for name, service in self.current.items() if bound_paths(service.spec) & paths)
         return {node for name in users for node in self.cluster.homes.get(name, ())}
 
     def homes(self, service: StackService) -> set[str]:
@@ -92,7 +92,7 @@ class State:
 
     def allowed(self, group: Iterable[StackService]) -> set[str]:
         """By the constraints in the file."""
-        wanted = constraints.parse(text for each in group for text in constraints_of(each.spec))
+        wanted = constraints.parse(text for service in group for text in constraints_of(service.spec))
         return {node.id for node in self.cluster.nodes.values() if constraints.satisfied(wanted, node)}
 
     def eligible(self, group: Sequence[StackService]) -> set[str]:
@@ -107,10 +107,10 @@ class State:
         return replicas_of(service.spec, self.current.get(service.spec.name))
 
     def volumes(self, group: Iterable[StackService]) -> set[str]:
-        return {name for each in group for name in volume_names(each.spec, self.replicas(each))}
+        return {name for service in group for name in volume_names(service.spec, self.replicas(service))}
 
     def names(self, nodes: Collection[str]) -> str:
-        descriptions = {each: self.cluster.nodes[each].description for each in nodes}
+        descriptions = {node_id: self.cluster.nodes[node_id].description for node_id in nodes}
         return " and ".join(sorted((found and found.hostname) or node for node, found in descriptions.items()))
 
     def note(self, service: StackService, text: str) -> None:
@@ -118,5 +118,5 @@ class State:
 
     def risk(self, group: Sequence[StackService], text: str, *remedies: str) -> None:
         self.at_risk.update(service.spec.name for service in group)
-        self.risks.append(f"{', '.join(each.spec.name for each in group)}: {text}")
+        self.risks.append(f"{', '.join(service.spec.name for service in group)}: {text}")
         self.remedies += [remedy for remedy in remedies if remedy not in self.remedies]
