@@ -42,11 +42,16 @@ class WireGuardLoop:
                 await asyncio.sleep(PAUSE_S)
 
     async def _update(self, operation: ops.UpdateWireGuard) -> None:
-        def change(batch: Batch) -> None:
+        def change(batch: Batch) -> bool:
+            # Just after turning off, nodes still have their addresses, which a new setting must not take over.
+            if plans.config_of(batch.view) is None and advance(batch):
+                return False
             if (config := changed(batch.view, operation.change)) not in (None, plans.config_of(batch.view)):
                 batch.put(config)
+            return True
 
-        await self._store.update(Component.CONTROL_API, change)
+        while not await self._store.update(Component.CONTROL_API, change):
+            pass
 
 
 def advance(batch: Batch) -> bool:

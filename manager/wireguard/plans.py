@@ -39,10 +39,21 @@ def report_of(node: Node) -> WireGuardReport:
 
 def with_member(node: Node, config: WireGuardConfig | None, nodes: Iterable[Node]) -> Node:
     """In the swarm's phase, with the address that it has or a new one. Raises Conflict if none is free."""
-    if config is None:
+    if config is None or _has_earlier_plan(node, config):
         return replace(node, wireguard=None)
     address = node.wireguard.address if node.wireguard is not None else _free_address(config, node, nodes)
     return replace(node, wireguard=WireGuardMember(address=address, phase=config.phase))
+
+
+def _has_earlier_plan(node: Node, config: WireGuardConfig) -> bool:
+    """Whether the node still reports on the last time that WireGuard was on.
+
+    An error does not name its plan, and the swarm is off before the nodes have applied that. So a node gets its first
+    plan only after it has withdrawn its report. Later phases do not wait, because a node without a plan accepts plain
+    VXLAN. Nor does turning off, which a node that cannot remove its link must not block.
+    """
+    is_starting = config.enabled and config.phase is Phase.PREPARED
+    return is_starting and node.wireguard is None and report_of(node) != WireGuardReport()
 
 
 def _free_address(config: WireGuardConfig, node: Node, nodes: Iterable[Node]) -> str:
@@ -168,9 +179,11 @@ def _state(view: View, config: WireGuardConfig, node: Node) -> str:
     report = report_of(node)
     if not _is_ready(node):
         return "down"
+    if node.wireguard is None:  # its report, if any, is about an earlier plan
+        return "pending"
     if report.error:
         return "failed"
-    if node.wireguard is None or node.wireguard.phase is not config.phase:
+    if node.wireguard.phase is not config.phase:
         return "pending"
     checking = config.enabled and config.phase is Phase.PREPARED
     return "ready" if report.applied == (plan_of(view, node).version if checking else config.phase.name) else "pending"
@@ -206,7 +219,8 @@ def _is_unreached(view: View, node: Node) -> bool:
 
 def _node_status(view: View, config: WireGuardConfig, node: Node) -> WireGuardNode:
     """A node is shown as ready only once its tunnels have carried traffic."""
-    state, error = _state(view, config, node), report_of(node).error
+    state = _state(view, config, node)
+    error = report_of(node).error if node.wireguard is not None else ""
     if state == "ready" and (silent := _silent_peers(view, node)):
         state, error = "failed", f"no response from {', '.join(silent[:NAMED_MAX])}: {firewall_hint(config.port)}"
     elif state == "ready" and report_of(node).checking:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import base64
 import contextlib
+from ipaddress import IPv4Address, IPv4Network
 
 import pytest
 from msgspec.structs import replace
@@ -12,13 +13,14 @@ from api.errors import Conflict, InvalidArgument, NotSupported
 from api.types.objects import ManagerStatus, Node, NodeDescription, NodeState
 from api.types.swarm import Driver
 from api.types.wireguard import Phase, WireGuardChange, WireGuardPeer, WireGuardPlan, WireGuardReport
+from manager import operations as ops
 from manager.controlapi.featurelevel import check_joiner
 from manager.dispatcher import absences
 from manager.spec.peers import address_of
 from manager.spec.underlay import underlay
 from manager.store.transitions import Component
 from manager.wireguard import plans
-from manager.wireguard.loop import advance, changed
+from manager.wireguard.loop import WireGuardLoop, advance, changed
 from tests.support.manager_networks import fill, network, node
 from tests.support.manager_store import new_store
 from worker.engine.networks.wireguard.config import lasting_part, settings
@@ -66,6 +68,19 @@ class Swarm:
             await fill(self.store, replace(found, description=described))
         return await self.settle()
 
+    async def report_removal(self, *names):
+        for name in names:
+            found = self.node(name)
+            await fill(self.store, replace(found, description=replace(found.description, wireguard=None)))
+        return await self.settle()
+
+    async def request(self, change):
+        """As the API does, without waiting for the leader's loop."""
+        await WireGuardLoop(self.store).handlers()[ops.UpdateWireGuard](ops.UpdateWireGuard(change=change))
+
+    def shown(self, name):
+        return next((node.state, node.error) for node in plans.status_of(self.store.view()).nodes if node.node == name)
+
     def routes(self, name):
         """By other node: the peer that gets its packets."""
         names = {each.wireguard.address: each.id for each in self.store.view().all(Node)}
@@ -92,6 +107,58 @@ async def test_each_phase_waits_for_all_nodes_that_are_up():
     assert await swarm.report("m1", "w1") is Phase.PREPARED
     assert await swarm.report("m1", "w1") is Phase.OFF
     assert (swarm.node("w2").wireguard, swarm.plan("w2")) == (None, WireGuardPlan())
+
+
+async def failed_attempt():
+    """w1 has refused the plan, and the undoing lacks only the leader's last step."""
+    swarm = Swarm()
+    await swarm.switch(ON, host("m1", "10.0.0.1"), host("w1", "10.0.0.2"))
+    await swarm.report("w1", public_key="", applied="", error="first attempt")
+    assert swarm.shown("w1") == ("failed", "first attempt")
+    await swarm.report("m1")
+    await swarm.request(OFF)
+    found = swarm.node("m1")
+    report = replace(found.description.wireguard, applied=swarm.plan("m1").version)
+    await fill(swarm.store, replace(found, description=replace(found.description, wireguard=report)))
+    return swarm
+
+
+@pytest.mark.parametrize("leader_steps", [1, 2])
+async def test_an_attempt_does_not_fail_with_the_error_of_the_one_before(leader_steps):
+    swarm = await failed_attempt()
+    for _ in range(leader_steps):
+        await swarm.store.update(Component.MANAGER, advance)
+    assert plans.status_of(swarm.store.view()).state == "off"
+
+    await swarm.request(replace(ON, subnet="10.200.0.0/24"))
+    assert swarm.shown("w1") == ("pending", "")
+    assert await swarm.settle() is await swarm.report_removal("m1") is Phase.PREPARED
+    assert await swarm.report("m1") is Phase.PREPARED
+    assert (swarm.shown("w1"), swarm.plan("w1")) == (("pending", ""), WireGuardPlan())
+
+    await swarm.report_removal("w1")
+    assert IPv4Address(swarm.node("w1").wireguard.address) in IPv4Network("10.200.0.0/24")
+    await swarm.report("w1", error="second attempt")
+    assert swarm.shown("w1") == ("failed", "second attempt")
+    await swarm.report("w1")
+    assert await swarm.report("m1") is Phase.USED
+
+
+async def test_a_node_that_cannot_remove_its_earlier_link_does_not_keep_it_on():
+    swarm = await failed_attempt()
+    assert await swarm.settle() is Phase.OFF
+    await swarm.switch(ON)
+    await swarm.switch(OFF)
+    assert await swarm.report("m1") is Phase.OFF
+
+
+async def test_a_host_that_joins_with_an_earlier_link_is_not_told_to_accept_plain_vxlan():
+    swarm = await turned_on({"m1": "10.0.0.1"})
+    joiner = host("w1", "10.0.0.2")
+    report = WireGuardReport(public_key=key("old"), applied="ENFORCED")
+    await fill(swarm.store, replace(joiner, description=replace(joiner.description, wireguard=report)))
+    await swarm.settle()
+    assert swarm.plan("w1").phase is Phase.ENFORCED
 
 
 async def test_a_manager_that_is_up_relays_for_nodes_behind_nat():
