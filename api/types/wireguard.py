@@ -28,6 +28,12 @@ def checked_subnet(text: str) -> IPv4Network:
     return subnet
 
 
+def is_part_of(subnet: IPv4Network, destination: IPv4Network) -> bool:
+    """Whether the subnet would take addresses from the network that a host's route leads to. No private range is wider
+    than /8. Wider routes, such as 0.0.0.0/1 and 128.0.0.0/1 of VPN clients, are default routes in effect."""
+    return destination.prefixlen >= PREFIX_LENGTHS.start and subnet.subnet_of(destination)
+
+
 def check_port(port: int) -> None:
     """Raises InvalidArgument."""
     if not 0 < port < 1 << 16:

@@ -124,6 +124,7 @@ _NODES: Final = (
     "it is down|it runs an older release|it did not respond within {n} s",
     "no response from {names}|firewalls must allow UDP port {...}|the kernel has no WireGuard|wg {name} failed",
     "the host's address {...}|the host's route to {...}|UDP port {n} is in use|choose another with shoal {...}",
+    "WireGuard's subnet {...}|the host would lose its connection with {...}",
     "the program wg is missing|install wireguard-tools",
     "the manager stopped|the manager waits for its disk",
     "Running Swarm with {n} managers, which tolerate no more failures than {n}.",

@@ -38,6 +38,7 @@ grep -qs '^ *[0-9]*: [0-9A-F]*:0949 [0-9A-F:]* 0A ' /proc/net/tcp /proc/net/tcp6
 [ -n "$2" ] && ip -o route get "$2" | sed -n 's/.* src \([^ ]*\).*/source=\1/p'
 ip -4 -o route get 192.0.2.1 | sed -n 's/.* src \([^ ]*\).*/ipv4=\1/p'
 echo "addresses=$(ip -o address show | awk '{ sub("/.*", "", $4); printf "%s ", $4 }')"
+echo "routes=$(ip -4 -o route show | awk '$1 ~ "/" && !/ dev shoal-wg / { printf "%s ", $1 }')"
 echo "iptables=$(iptables -w -S | tr '\n' '\t')"
 ufw status | grep -q '^Status: active' && echo firewall=ufw
 firewall-cmd --state >/dev/null && echo firewall=firewalld
@@ -70,6 +71,8 @@ class Facts(msgspec.Struct, frozen=True, kw_only=True):
     """Its address on the default route."""
     addresses: str = ""
     """Of all its links, with spaces between them."""
+    routes: str = ""
+    """The IPv4 networks that it is in or has a route to, with spaces between them."""
     firewall: str = ""
     iptables: str = ""
     """The filter table, with tabs between the rules."""

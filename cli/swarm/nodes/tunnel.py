@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import time
 from ipaddress import IPv4Address, IPv4Network
 from typing import Final
@@ -18,9 +19,11 @@ from api.types.wireguard import (
     check_port,
     checked_subnet,
     firewall_hint,
+    is_part_of,
 )
 from cli.swarm import wireguard
 from cli.swarm.nodes import swarm
+from cli.swarm.nodes.facts import Facts
 
 RECHECK_S: Final = 20.0
 """Until the nodes have repeated a failed check, and reported the result."""
@@ -35,24 +38,28 @@ def check_choice(change: WireGuardChange, present: WireGuardStatus, *, is_new: b
         raise InvalidArgument("--wireguard-port and --wireguard-subnet apply only to a new swarm with WireGuard")
 
 
-def check_subnet(subnet: str, host: str, ssh_client: str, addresses: str) -> None:
-    """Raises Conflict if a host that is not yet a node needs addresses of the tunnel's subnet.
+def check_subnet(subnet: str, host: str, ssh_client: str, facts: Facts) -> None:
+    """Raises Conflict if a host that is not yet a node needs addresses of the tunnel's subnet."""
+    if use := _use_of(IPv4Network(subnet), ssh_client, facts):
+        raise Conflict(
+            f"cannot add {host}, and nothing was changed: {use} WireGuard's subnet {subnet}. Choose another with "
+            "--wireguard-subnet, or for an existing swarm with shoal wireguard off and on --subnet"
+        )
 
-    Args:
-        addresses: the host's own, with spaces between them.
-    """
-    users = {address: f"its address {address}" for address in addresses.split()}
+
+def _use_of(subnet: IPv4Network, ssh_client: str, facts: Facts) -> str:
+    """The beginning of a sentence that ends with the subnet. Empty if the host does not need it."""
+    users = {address: f"its address {address}" for address in facts.addresses.split()}
     users[ssh_client] = f"your SSH connection comes from {ssh_client}, which"
     for address, description in users.items():
-        try:
-            is_inside = IPv4Address(address) in IPv4Network(subnet)
-        except ValueError:  # IPv6, or unknown
-            continue
-        if is_inside:
-            raise Conflict(
-                f"cannot add {host}, and nothing was changed: {description} is in WireGuard's subnet {subnet}. Choose "
-                "another with --wireguard-subnet, or for an existing swarm with shoal wireguard off and on --subnet"
-            )
+        with contextlib.suppress(ValueError):  # IPv6, or unknown
+            if IPv4Address(address) in subnet:
+                return f"{description} is in"
+    for destination in facts.routes.split():
+        with contextlib.suppress(ValueError):  # the node repeats this check before it takes the subnet
+            if is_part_of(subnet, IPv4Network(destination)):
+                return f"its network {destination} contains"
+    return ""
 
 
 def find_lasting_fault(manager: Client, node_id: str, timeout_s: int) -> str:

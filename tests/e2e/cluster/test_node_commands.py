@@ -197,6 +197,8 @@ def test_neither_a_subnet_nor_a_closed_port_cuts_anybody_off(lab, laptop):
     with (laptop.directory / "ssh_config").open("a") as settings:
         settings.write("\nBindAddress 192.168.77.5\n")
     assert "comes from 192.168.77.5" in add(m1, "--wireguard-subnet=192.168.0.0/16", status=1)
+    run(lab, "m1", f"ip route add 10.200.0.0/16 via {lab.host('registry').address}")
+    assert "its network 10.200.0.0/16 contains" in add(m1, "--wireguard-subnet=10.200.128.0/17", status=1)
     add(m1, "--no-wireguard")
     refusal = laptop.shoal("wireguard", "on", "--subnet=192.168.0.0/16", status=1, timeout_s=60)
     assert "stays off:\n  m1: the host would lose its connection with 192.168.77.5" in refusal

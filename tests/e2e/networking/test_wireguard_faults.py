@@ -73,6 +73,28 @@ def test_a_host_keeps_its_own_addresses_in_the_subnet(lab):
     assert "WireGuard does not work here" in lab.run("w1", "sh", "-c", f"PATH={HOST_BIN}:$PATH {SHOAL} doctor").stdout
 
 
+def test_a_host_that_joins_later_keeps_a_network_behind_its_route(lab):
+    swarm.form(lab, members=["m1"])
+    wireguard(lab, "on")
+    route = ("198.18.0.0/15", "via", lab.host("registry").address)
+    assert lab.run("registry", "ip", "address", "add", "198.18.5.1/32", "dev", "lo").returncode == 0
+    assert lab.run("w1", "ip", "route", "add", *route).returncode == 0
+
+    def assert_only_vxlan_is_dropped():
+        assert lab.run("w1", "curl", "-sS", "-m", "3", "http://198.18.5.1:1/").returncode == 7
+        assert "via" in lab.run("w1", "ip", "route", "get", "198.18.5.1").stdout
+        assert "udp dport { 4789, 4799 } drop" in nft(lab, "list table inet shoal_wireguard")
+
+    join(lab)
+    assert "is a part of the host's network 198.18.0.0/15" in wait_for_worker(lab, "failed")
+    assert_only_vxlan_is_dropped()
+    lab.stop("w1")
+    lab.start("w1")
+    assert_only_vxlan_is_dropped()
+    assert lab.run("w1", "ip", "route", "del", *route).returncode == 0
+    wait_for_worker(lab, "ready")
+
+
 def test_a_node_that_joins_later_is_ready_only_with_a_working_tunnel_and_a_key_of_its_own(lab):
     swarm.form(lab, members=["m1"])
     wireguard(lab, "on")

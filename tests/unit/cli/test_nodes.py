@@ -185,11 +185,19 @@ def test_a_rule_for_the_link_opens_ports_in_the_tunnel(rules, refused):
 
 
 def test_the_subnet_of_wireguard_must_spare_the_host_and_its_administrator():
-    tunnel.check_subnet("192.168.0.0/16", "m1", "fd00::1", "10.0.0.2 fd00::2 ")
+    tunnel.check_subnet("192.168.0.0/16", "m1", "fd00::1", facts.Facts(addresses="10.0.0.2 fd00::2 "))
     with pytest.raises(Conflict, match=r"SSH connection comes from 192\.168\.77\.5"):
-        tunnel.check_subnet("192.168.0.0/16", "m1", "192.168.77.5", "10.0.0.2")
+        tunnel.check_subnet("192.168.0.0/16", "m1", "192.168.77.5", facts.Facts(addresses="10.0.0.2"))
     with pytest.raises(Conflict, match=r"its address 10\.0\.0\.2 is in"):
-        tunnel.check_subnet("10.0.0.0/16", "m1", "-", "10.0.0.2")
+        tunnel.check_subnet("10.0.0.0/16", "m1", "-", facts.Facts(addresses="10.0.0.2"))
+
+
+def test_the_subnet_of_wireguard_must_spare_the_networks_of_the_host():
+    found = facts.parse(f"{GOOD}addresses=10.0.0.2 \nroutes=0.0.0.0/1 128.0.0.0/1 10.0.0.0/16 ")
+    for subnet in ("198.18.0.0/16", "10.1.0.0/16"):
+        tunnel.check_subnet(subnet, "m1", "-", found)
+    with pytest.raises(Conflict, match=r"its network 10\.0\.0\.0/16 contains WireGuard's subnet 10\.0\.128\.0/17"):
+        tunnel.check_subnet("10.0.128.0/17", "m1", "-", found)
 
 
 @pytest.mark.parametrize(("repaired_s", "fault"), [(12, ""), (1000, "no response from w2")])

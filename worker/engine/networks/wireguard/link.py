@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Final
 
 from api.errors import Internal, NotSupported
-from api.types.wireguard import LINK
+from api.types.wireguard import LINK, is_part_of
 from api.wire.ipam import parse_routes
 from base.atomicfile import write_durably
 from worker.engine.networks.kernel.links import index_of
@@ -28,6 +28,9 @@ MTU_MAX: Final = 1420
 WG_S: Final = 20.0
 STDIN: Final = "/proc/self/fd/0"
 """A minimal /dev has no /dev/stdin."""
+ROUTES: Final = Path("/proc/thread-self/net/route")
+_NO_LINK: Final = "*"
+"""In `ROUTES`, for a route of the type blackhole, unreachable or prohibit."""
 _IP_MTU: Final = 14
 _ESTABLISHED: Final = "01"
 
@@ -64,19 +67,22 @@ def addresses_in(subnet: IPv4Network) -> list[str]:
 
 
 def networks_around(subnet: IPv4Network) -> list[str]:
-    """The networks of the host's other links that contain the subnet. Unlike a wider route, they have neighbors."""
+    """The networks of the host's other links that contain the subnet: those of its addresses, and those that routes
+    lead to. Some providers give a host a /32 address, and a route to its private network."""
     own = index_of(LINK)
     with RouteSocket() as route:
         links = {index for index, _ in route.addresses() if index != own}
-        networks = {address.network for index in links for address in route.subnets(index)}
-    return sorted(
-        str(network) for network in networks if isinstance(network, IPv4Network) and subnet.subnet_of(network)
-    )
+        attached = {address.network for index in links for address in route.subnets(index)}
+    networks = {network for network in attached if isinstance(network, IPv4Network) and subnet.subnet_of(network)}
+    for name, destination in parse_routes(ROUTES.read_text()):
+        if name not in (LINK, _NO_LINK) and is_part_of(subnet, destination):
+            networks.add(destination)
+    return sorted(map(str, networks))
 
 
 def routes_into(subnet: IPv4Network) -> list[str]:
-    """Those over other links. A wider route, such as the default, does not show that anybody uses the subnet."""
-    routes = parse_routes(Path("/proc/thread-self/net/route").read_text())
+    """Those over other links, to the subnet or a part of it."""
+    routes = parse_routes(ROUTES.read_text())
     return [str(destination) for name, destination in routes if name != LINK and destination.subnet_of(subnet)]
 
 

@@ -51,6 +51,10 @@ class WireGuard:
         self._since_s = 0.0
         self._taken_subnet: IPv4Network | None = None
         """The subnet that this host already routes into the link."""
+        self._tolerated: dict[IPv4Network, list[str]] = {}
+        """By subnet: the host's networks around it when WireGuard was last turned off."""
+        self._awaits_managers = False
+        """The stored plan has never passed the checks, and the host's routes may be incomplete during a boot."""
         self._cut_off: dict[IPv4Network, list[str]] = {}
         """By subnet: the addresses that would lose their connections to this host."""
         self._written: dict[str, tuple[str, str]] = {}
@@ -69,7 +73,10 @@ class WireGuard:
         except msgspec.DecodeError as error:
             raise Internal(f"{self._plan_file} is damaged ({error}). Remove it: the managers send it again") from None
         else:
-            if self._plan.phase > Phase.PREPARED:  # a client that connects during a boot must not stop the overlays
+            # The key is made only after the checks of the subnet, so it shows that this plan was not refused.
+            if not self._key_file.exists():
+                self._awaits_managers = True
+            elif self._plan.phase > Phase.PREPARED:  # a client that connects during a boot must not stop the overlays
                 self._taken_subnet = IPv4Interface(self._plan.address).network
             await self._check(new=True)
         self._owner.supervise(self._keep, name="reconciler", on_failure=OnFailure.RESTART)
@@ -81,18 +88,21 @@ class WireGuard:
 
     async def apply(self, plan: WireGuardPlan) -> None:
         """Before the overlays get the same message. A failure is reported, and retried."""
-        if plan == self._plan:
+        if plan == self._plan and not self._awaits_managers:
             return
-        if plan.version != self._plan.version:
-            self._in_force, self._since_s = False, asyncio.get_running_loop().time()
-        if plan.address and self._plan.address not in ("", plan.address):
-            # This host has joined again as a new node. Peers would give the old key to its former entry.
-            async with self._lock:
+        async with self._lock:  # a check in between would make a key for the old plan
+            if plan.version != self._plan.version:
+                self._in_force, self._since_s = False, asyncio.get_running_loop().time()
+            if plan.address and self._plan.address not in ("", plan.address):
+                # This host has joined again as a new node. Peers would give the old key to its former entry.
                 self._key_file.unlink(missing_ok=True)
                 self._keys, self._peers = ("", ""), PeerChecks()
-        if plan.phase is not Phase.OFF:
-            await to_its_end(self._pool.run(write_durably, self._plan_file, msgspec.json.encode(plan)))
-        self._plan = plan
+            if plan.phase > Phase.PREPARED and not self._plan.address and self._key_file.exists():
+                # The plan was damaged and has been removed, but its key shows that the subnet has worked.
+                self._taken_subnet = IPv4Interface(plan.address).network
+            if plan.phase is not Phase.OFF:
+                await to_its_end(self._pool.run(write_durably, self._plan_file, msgspec.json.encode(plan)))
+            self._plan, self._awaits_managers = plan, False
         await to_its_end(self._check(new=True))
 
     @property
@@ -158,10 +168,9 @@ class WireGuard:
         addresses = await self._pool.run(link.addresses_in, subnet)
         routes = await self._pool.run(link.routes_into, subnet)
         cut_off = await self._find_cut_off(subnet)
-        # Only a new subnet is refused for this: a swarm that has worked with one must keep working.
-        is_new = plan.phase is Phase.PREPARED and subnet != self._taken_subnet
-        networks = await self._pool.run(link.networks_around, subnet) if is_new else []
-        rules = config.rules(plan, self._peer_port, subnet_in_use=bool(addresses or routes or cut_off or networks))
+        networks = await self._find_networks_around(subnet)
+        is_in_use = bool(addresses or routes or cut_off or networks)
+        rules = config.rules(plan, self._peer_port, subnet_in_use=is_in_use or self._awaits_managers)
         if self._written.get("rules") != (rules, await self._listed_rules()):
             await self._nft.run(rules)
             self._written["rules"] = rules, await self._listed_rules()
@@ -180,6 +189,8 @@ class WireGuard:
                 f"the host would lose its connection with {cut_off[0]}, which is in WireGuard's subnet {subnet}: "
                 "choose another with shoal wireguard on --subnet"
             )
+        if self._awaits_managers:
+            return False
         if not self._keys[0]:
             self._keys = await self._pool.run(link.keys, self._key_file)
         mtu = self.mtu
@@ -196,6 +207,14 @@ class WireGuard:
                 raise
             raise Conflict(f"UDP port {plan.port} is in use: choose another with shoal wireguard on --port") from None
         return behind_nat
+
+    async def _find_networks_around(self, subnet: IPv4Network) -> list[str]:
+        """Only for a subnet that is new to this host. One that has worked must keep working, also when
+        `shoal wireguard off` finds the overlays broken and turns it on again."""
+        if subnet == self._taken_subnet:
+            return []
+        networks = await self._pool.run(link.networks_around, subnet)
+        return [network for network in networks if network not in self._tolerated.get(subnet, [])]
 
     async def _find_cut_off(self, subnet: IPv4Network) -> list[str]:
         """A result is kept, or the next attempt would lock out an administrator who has just logged out."""
@@ -220,6 +239,8 @@ class WireGuard:
             return ""
 
     async def _remove(self) -> None:
+        if self._taken_subnet is not None:
+            self._tolerated = {self._taken_subnet: await self._pool.run(link.networks_around, self._taken_subnet)}
         await self._pool.run(link.remove)
         await self._host_rules.set_relayed_links([])
         await self._nft.run(config.REMOVE_RULES)
