@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Collection, Sequence
 from typing import Final
 
@@ -14,6 +13,7 @@ from api.types.wireguard import PORT, SUBNET, WireGuardChange, WireGuardStatus
 from cli import output
 from cli.parser import Parser
 from cli.swarm.common.connection import connect
+from cli.swarm.common.polling import Poll
 from cli.swarm.common.retry import retried
 
 PATH: Final = "/swarm/wireguard"
@@ -94,10 +94,10 @@ def _check_while_off(client: Client) -> None:
 
 def _lasting_faults(client: Client, known: Collection[str]) -> list[str]:
     """Waits for the nodes' probes. Describes the paths that stay broken, without those whose keys are `known`."""
-    began, first_seen = time.monotonic(), dict[str, float]()
-    while first_seen or time.monotonic() - began < PROBES_S:
-        time.sleep(POLL_S)
-        broken, now = _broken_paths(client), time.monotonic()
+    poll, first_seen = Poll(PROBES_S, POLL_S), dict[str, float]()
+    while first_seen or not poll.expired:
+        poll.pause()
+        broken, now = _broken_paths(client), poll.elapsed_s
         first_seen = {key: first_seen.get(key, now) for key in broken if key not in known}
         if any(now - since > CONFIRM_S for since in first_seen.values()):
             return [output.printable(f"{broken[key].what}. Hint: {broken[key].hint}") for key in sorted(first_seen)]
@@ -127,12 +127,12 @@ def switch(client: Client, change: WireGuardChange) -> None:
     nodes = retried(lambda: client.get("/nodes", list[NodeView]))
     were_up = {node.id for node in nodes if node.status.state == "ready"}
     retried(lambda: client.request("POST", PATH, change))
-    deadline, phases_seen = time.monotonic() + TIMEOUT_S, {""}
+    poll, phases_seen = Poll(TIMEOUT_S, POLL_S), {""}
     while True:
         status = status_of(client)
         if status.phase not in phases_seen:
             phases_seen.add(status.phase)
-            deadline = time.monotonic() + TIMEOUT_S
+            poll = Poll(TIMEOUT_S, POLL_S)
         failed = [f"{each.node}: {each.error}" for each in status.nodes if each.state == "failed" and change.enabled]
         if change.enabled and was_off:  # the change may be what has cut it off
             lost = [node.node for node in status.nodes if node.state == "down" and node.node_id in were_up]
@@ -142,9 +142,9 @@ def switch(client: Client, change: WireGuardChange) -> None:
                 if each.state == "down":
                     output.warn(f"{each.node} is down, and follows when it returns")
             return
-        if failed or time.monotonic() > deadline:
+        if failed or poll.expired:
             break
-        time.sleep(POLL_S)
+        poll.pause()
     lines = failed or [f"{each.node} has not applied it" for each in status.nodes if each.state == "pending"]
     if was_off:
         switch(client, WireGuardChange(enabled=False))

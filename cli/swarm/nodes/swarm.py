@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import argparse
 import sys
-import time
 from collections.abc import Callable, Iterable, Mapping
 from typing import Final
 
@@ -15,6 +14,7 @@ from api.types.servicestatus import ServiceReport
 from api.types.swarm_views import NodeView, ServiceView, SwarmView, TaskView
 from api.wire import pools
 from cli import output
+from cli.swarm.common.polling import Poll
 from cli.swarm.common.retry import retried
 from cli.swarm.nodes import firewall
 from cli.swarm.nodes.host import Host
@@ -57,7 +57,7 @@ def update(client: Client, node_id: str, labels: Mapping[str, str] | None = None
 
 def wait(missing: Callable[[], Iterable[str]], timeout_s: float) -> None:
     """Until nothing is missing. A host that does not respond counts as missing. Raises Conflict at the time limit."""
-    started, told = time.monotonic(), ""
+    poll = Poll(timeout_s, POLL_S)
     while True:
         try:
             text = "; ".join(missing())
@@ -65,12 +65,11 @@ def wait(missing: Callable[[], Iterable[str]], timeout_s: float) -> None:
             text = error.message
         if not text:
             return
-        if time.monotonic() - started > timeout_s:
+        if poll.expired:
             raise Conflict(f"gave up after {timeout_s:.0f} s of waiting for: {text}")
-        if time.monotonic() - started > NOTICE_S and text != told:
-            told = text
-            output.note(f"waiting for: {text}")
-        time.sleep(POLL_S)
+        if poll.elapsed_s > NOTICE_S:
+            poll.note(f"waiting for: {text}")
+        poll.pause()
 
 
 def confirm(plan: Iterable[str], given: argparse.Namespace) -> bool:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import time
 from ipaddress import IPv4Address, IPv4Network
 from typing import Final
 
@@ -22,6 +21,7 @@ from api.types.wireguard import (
     is_part_of,
 )
 from cli.swarm import wireguard
+from cli.swarm.common.polling import Poll
 from cli.swarm.nodes import swarm
 from cli.swarm.nodes.facts import Facts
 
@@ -64,12 +64,12 @@ def _use_of(subnet: IPv4Network, ssh_client: str, facts: Facts) -> str:
 
 def find_lasting_fault(manager: Client, node_id: str, timeout_s: int) -> str:
     """For a node that had joined before: its fault may be the result of a check from before a repair."""
-    deadline = time.monotonic() + min(RECHECK_S, timeout_s)
+    poll = Poll(min(RECHECK_S, timeout_s), swarm.POLL_S)
     while True:
         fault = find_fault(manager, node_id, timeout_s)
-        if not fault or time.monotonic() > deadline:
+        if not fault or poll.expired:
             return fault
-        time.sleep(swarm.POLL_S)
+        poll.pause()
 
 
 def find_fault(manager: Client, node_id: str, timeout_s: int) -> str:

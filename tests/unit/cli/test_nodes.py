@@ -12,6 +12,7 @@ from api.errors import Conflict, InvalidArgument
 from api.types.servicestatus import HomeReport, ServiceReport, VolumesReport
 from api.types.swarm_views import NodeView, TaskView
 from api.types.wireguard import WireGuardNode, WireGuardStatus
+from cli.swarm.common import polling
 from cli.swarm.nodes import facts, firewall, packages, tunnel, vxlan
 from cli.swarm.nodes.host import destination
 from cli.swarm.nodes.rolling import is_build_of
@@ -211,7 +212,7 @@ def test_a_repeated_command_waits_for_the_next_check_of_the_tunnel(monkeypatch, 
         w1 = WireGuardNode(node_id="w1", node="w1", address="", endpoint="", behind_nat=False, state=state, error=error)
         return WireGuardStatus(nodes=[w1])
 
-    monkeypatch.setattr(tunnel, "time", SimpleNamespace(monotonic=lambda: sum(slept), sleep=slept.append))
+    monkeypatch.setattr(polling, "time", SimpleNamespace(monotonic=lambda: sum(slept), sleep=slept.append))
     assert tunnel.find_lasting_fault(SimpleNamespace(get=get), "w1", 900) == fault
 
 

@@ -8,6 +8,7 @@ from api.errors import Conflict
 from api.types.overview import Problem
 from api.types.wireguard import WireGuardChange, WireGuardNode, WireGuardStatus
 from cli.swarm import wireguard
+from cli.swarm.common import polling
 
 
 class SlowSwarm:
@@ -33,7 +34,7 @@ class SlowSwarm:
 
 
 def turn_on(swarm, monkeypatch):
-    monkeypatch.setattr(wireguard, "time", SimpleNamespace(monotonic=lambda: swarm.now_s, sleep=swarm.sleep))
+    monkeypatch.setattr(polling, "time", SimpleNamespace(monotonic=lambda: swarm.now_s, sleep=swarm.sleep))
     wireguard.switch(swarm, WireGuardChange(enabled=True))
 
 
@@ -57,7 +58,7 @@ class TwoNodes:
     def __init__(self, monkeypatch, state, *, is_blocked=True, interrupt_s=float("inf")):
         self.state, self.is_blocked, self.interrupt_s = state, is_blocked, interrupt_s
         self.now_s, self.changes = 0.0, []
-        monkeypatch.setattr(wireguard, "time", SimpleNamespace(monotonic=lambda: self.now_s, sleep=self.sleep))
+        monkeypatch.setattr(polling, "time", SimpleNamespace(monotonic=lambda: self.now_s, sleep=self.sleep))
 
     def sleep(self, seconds):
         self.now_s += seconds
