@@ -212,6 +212,11 @@ def test_neither_a_subnet_nor_a_closed_port_cuts_anybody_off(lab, laptop):
     create = ("service", "create", "-q", "--init", "--name=web", "-p8080:80", "--update-monitor=1ms")
     laptop.run("docker", *create, "busybox", "sleep", "1d")
     assert "was not tried" not in add(w1)
+    # The way to another address must not dissolve the swarm.
+    hint = add(m1, "--advertise-addr=10.99.0.77", status=1)
+    assert "restart its daemon with the setting swarm-default-advertise-addr=10.99.0.77" in hint
+    assert "swarm leave" not in hint
+    assert "run shoal node remove w1, and add it again" in add(w1, "--advertise-addr=10.99.0.77", status=1)
     assert "WireGuard is on" in laptop.shoal("wireguard", "on")
 
     # The signal goes to the process group, so also to ssh, as that of Ctrl-C does.
