@@ -6,18 +6,20 @@ import asyncio
 import threading
 from pathlib import Path
 from typing import Any, cast
+from unittest.mock import AsyncMock
 
 import pytest
 from msgspec.structs import replace
 
 from api.errors import NotSupported
-from api.types.dataplane import Overlay, OverlayChange, OverlayPool
+from api.types.dataplane import Overlay, OverlayChange, OverlayPool, OverlayService, OverlayTask
 from base.clock import SystemClock
 from tests.support.waiting import DEADLINE_S
 from worker.engine.database.records import Delete, Put, Records
 from worker.engine.networks.model import EndpointRecord, SandboxRecord
 from worker.engine.networks.overlay import vxlan
 from worker.engine.networks.overlay.esp import Esp
+from worker.engine.networks.overlay.isolation import BridgeFilters
 from worker.engine.networks.overlay.learning import Standby
 from worker.engine.networks.overlay.overlays import Overlays
 from worker.engine.networks.store import NetworkStore
@@ -101,6 +103,38 @@ async def test_a_change_of_the_managers_waits_for_no_namespace(
                 assert "other" in overlays.state.networks
             finally:
                 go_on.set()
+    finally:
+        await overlays.close()
+
+
+async def test_a_change_reaches_the_kernel_although_its_session_ends(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The next session repeats the change, but the state has it by then, so that has no effect."""
+    saving, go_on, forwarding = asyncio.Event(), asyncio.Event(), dict[str, str]()
+
+    class SlowRecords(_Records):
+        async def write(self, *changes: Put | Delete, happened: bool = False, fleeting: bool = False) -> None:
+            saving.set()
+            await go_on.wait()
+
+    monkeypatch.setattr(vxlan, "change", lambda path, missing, surplus: forwarding.update(missing))
+    monkeypatch.setattr(BridgeFilters, "write", AsyncMock())
+    overlays = Overlays(SlowRecords(), tmp_path, NetworkStore(), list, Esp(tmp_path, SystemClock()), standby(tmp_path))
+    overlays.state.networks["net"] = _network("net")
+    overlays._peers["net"] = {"10.1.0.2": "192.0.2.2"}
+    task = OverlayTask(id="t1", name="web.1", address="10.1.0.2", node="198.18.0.2")
+    service = OverlayService(network_id="net", id="web", name="web", tasks=[task])
+    change = OverlayChange(index=2, complete=True, update=[_network("net")], update_services=[service])
+    try:
+        async with asyncio.TaskGroup() as group:
+            session = group.create_task(overlays.apply(change))
+            await saving.wait()
+            session.cancel()
+            go_on.set()
+        assert session.cancelled()
+        assert await overlays.apply(change)
+        assert forwarding == {"10.1.0.2": "198.18.0.2"}
     finally:
         await overlays.close()
 

@@ -32,7 +32,7 @@ from api.types.dataplane import Overlay, OverlayChange, OverlayService
 from api.types.network import OPTION_MTU
 from base.locks import KeyedLocks
 from base.offload import Pool
-from base.supervise import TaskOwner
+from base.supervise import TaskOwner, to_its_end
 from worker.engine.database.records import Delete, Put, Records
 from worker.engine.networks import model
 from worker.engine.networks.endpoints import not_attachable
@@ -158,6 +158,13 @@ class Overlays:
 
     async def apply(self, change: OverlayChange) -> bool:
         """Apply a change. Returns whether the kernel has taken all of it. The next check repeats the failed parts."""
+        # A session can end at any moment. The next one repeats the change, to no effect once the state has it.
+        complete = await to_its_end(self._apply(change))
+        if change.complete and self._removals:  # also after the node has left the swarm: then nothing may be left
+            await asyncio.wait(self._removals.values())
+        return complete
+
+    async def _apply(self, change: OverlayChange) -> bool:
         async with self._lock:
             effect = self.state.apply(change)
             vips = self._vips.plan(effect)
@@ -180,8 +187,6 @@ class Overlays:
         for network in effect.removed.values():
             removal = self._tried(self._drop_if_unused(network.id), f"removal of network {network.id}")
             self._removals[network.vni] = self._owner.spawn(removal, name=f"remove {network.id}")
-        if change.complete and self._removals:  # also after the node has left the swarm: then nothing may be left
-            await asyncio.wait(self._removals.values())
         return complete
 
     async def set_reachability(self, nodes: Mapping[str, Reachability]) -> bool:
