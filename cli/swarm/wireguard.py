@@ -110,7 +110,7 @@ def _broken_paths(client: Client) -> dict[str, ProblemEntry]:
 
 
 def _refuse_with_nat(status: WireGuardStatus) -> None:
-    if behind := [output.printable(each.node) for each in status.nodes if each.behind_nat]:
+    if behind := [output.printable(node.node) for node in status.nodes if node.behind_nat]:
         raise Conflict(
             f"without WireGuard, workers behind NAT lose their overlay networks: {', '.join(behind)}. "
             "Remove them first, or pass --force"
@@ -133,19 +133,19 @@ def switch(client: Client, change: WireGuardChange) -> None:
         if status.phase not in phases_seen:
             phases_seen.add(status.phase)
             poll = Poll(TIMEOUT_S, POLL_S)
-        failed = [f"{each.node}: {each.error}" for each in status.nodes if each.state == "failed" and change.enabled]
+        failed = [f"{node.node}: {node.error}" for node in status.nodes if node.state == "failed" and change.enabled]
         if change.enabled and was_off:  # the change may be what has cut it off
             lost = [node.node for node in status.nodes if node.state == "down" and node.node_id in were_up]
             failed += [f"{name}: it went down during the change" for name in lost]
         if not failed and status.state == ("on" if change.enabled else "off"):
-            for each in status.nodes:
-                if each.state == "down":
-                    output.warn(f"{each.node} is down, and follows when it returns")
+            for member in status.nodes:
+                if member.state == "down":
+                    output.warn(f"{member.node} is down, and follows when it returns")
             return
         if failed or poll.expired:
             break
         poll.pause()
-    lines = failed or [f"{each.node} has not applied it" for each in status.nodes if each.state == "pending"]
+    lines = failed or [f"{node.node} has not applied it" for node in status.nodes if node.state == "pending"]
     if was_off:
         switch(client, WireGuardChange(enabled=False))
     summary = "WireGuard stays off" if was_off else f"WireGuard is {status.state}, but not on all nodes"
@@ -158,12 +158,12 @@ def _text(status: WireGuardStatus) -> str:
     relay = f"; {status.relay} relays for nodes behind NAT" if status.relay else ""
     rows = [
         (
-            each.node,
-            each.address,
-            f"{each.endpoint} (NAT)" if each.behind_nat else each.endpoint,
-            each.error or each.state,
+            node.node,
+            node.address,
+            f"{node.endpoint} (NAT)" if node.behind_nat else node.endpoint,
+            node.error or node.state,
         )
-        for each in status.nodes
+        for node in status.nodes
     ]
     table = output.table([("NODE", "ADDRESS", "ENDPOINT", "STATE"), *rows])
     return f"WireGuard is {status.state}: UDP port {status.port}{relay}\n{table}"

@@ -58,7 +58,7 @@ def _has_earlier_plan(node: Node, config: WireGuardConfig) -> bool:
 
 def _free_address(config: WireGuardConfig, node: Node, nodes: Iterable[Node]) -> str:
     """The search starts at a hash of the ID, so that a removed node's address is rarely reused."""
-    subnet, used = IPv4Network(config.subnet), {each.wireguard.address for each in nodes if each.wireguard}
+    subnet, used = IPv4Network(config.subnet), {other.wireguard.address for other in nodes if other.wireguard}
     count, start = subnet.num_addresses - 2, int.from_bytes(hashlib.sha256(node.id.encode()).digest()[:4])
     for step in range(count):
         if (address := str(subnet[1 + (start + step) % count])) not in used:
@@ -102,7 +102,7 @@ def check_promotion(node: Node) -> None:
 
 
 def _members(view: View) -> list[Node]:
-    return [each for each in view.all(Node) if each.wireguard is not None and report_of(each).public_key]
+    return [other for other in view.all(Node) if other.wireguard is not None and report_of(other).public_key]
 
 
 def _relay(members: Sequence[Node]) -> Node | None:
@@ -128,7 +128,7 @@ def _needs_relay(one: Node, other: Node) -> bool:
     """A node behind NAT reaches the managers and public addresses. The result is the same for both nodes."""
     if one.manager_status is not None or other.manager_status is not None:
         return False
-    direct = [each for each in (one, other) if not _is_behind_nat(each)]
+    direct = [node for node in (one, other) if not _is_behind_nat(node)]
     return not direct or (len(direct) == 1 and not _is_public(outer_address(direct[0])))
 
 
@@ -144,19 +144,19 @@ def plan_of(view: View, node: Node) -> WireGuardPlan:
     if config is None or node.wireguard is None:
         return WireGuardPlan()
     members = _members(view)
-    others, relay = [each for each in members if each.id != node.id], _relay(members)
-    relayed = [_address(each) for each in others if _needs_relay(node, each)]
+    others, relay = [member for member in members if member.id != node.id], _relay(members)
+    relayed = [_address(other) for other in others if _needs_relay(node, other)]
     peers = {
-        report_of(each).public_key: WireGuardPeer(
-            public_key=report_of(each).public_key,
-            endpoint="" if _is_behind_nat(each) else outer_address(each),
-            addresses=[_address(each), *(relayed if each is relay else ())],
+        report_of(other).public_key: WireGuardPeer(
+            public_key=report_of(other).public_key,
+            endpoint="" if _is_behind_nat(other) else outer_address(other),
+            addresses=[_address(other), *(relayed if other is relay else ())],
         )
-        for each in reversed(others)  # a node that claims another's key does not displace it
-        if _address(each) not in relayed
+        for other in reversed(others)  # a node that claims another's key does not displace it
+        if _address(other) not in relayed
     }
     checking = config.enabled and config.phase is Phase.PREPARED
-    check = {_address(each): each.shown_name for each in others if checking and _is_ready(each)}
+    check = {_address(other): other.shown_name for other in others if checking and _is_ready(other)}
     detail = hashlib.sha256(repr((peers, check)).encode()).hexdigest()[:12] if checking else ""
     return WireGuardPlan(
         phase=node.wireguard.phase,
@@ -195,8 +195,8 @@ def next_phase(view: View, config: WireGuardConfig) -> Phase:
     if config.enabled and config.phase is Phase.ENFORCED:
         return config.phase
     done = ("ready", "down") if config.enabled else ("ready", "down", "failed")
-    states = [_state(view, config, each) for each in view.all(Node)]
-    if all(each in done for each in states) and set(states) != {"down"}:
+    states = [_state(view, config, node) for node in view.all(Node)]
+    if all(state in done for state in states) and set(states) != {"down"}:
         return Phase(config.phase + (1 if config.enabled else -1))
     return config.phase
 
@@ -243,7 +243,7 @@ def status_of(view: View) -> WireGuardStatus:
         return WireGuardStatus()
     nodes = [_node_status(view, config, node) for node in sorted(view.all(Node), key=lambda node: node.shown_name)]
     is_on = config.phase is Phase.ENFORCED and all(_state(view, config, node) != "pending" for node in view.all(Node))
-    relay = _relay(_members(view)) if any(each.behind_nat for each in nodes) else None
+    relay = _relay(_members(view)) if any(node.behind_nat for node in nodes) else None
     return WireGuardStatus(
         state="turning off" if not config.enabled else "on" if is_on else "turning on",
         phase=config.phase.name.lower() if config.phase else "",

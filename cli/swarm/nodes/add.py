@@ -97,7 +97,7 @@ class _Addition:
     def __init__(self, host: Host, client: Client | None, given: argparse.Namespace) -> None:
         self._host, self._client, self._given = host, client, given
         self._nodes = client.get("/nodes", list[NodeView]) if client is not None else []
-        manager = next((address_of(each) for each in self._nodes if is_manager(each)), "")
+        manager = next((address_of(member) for member in self._nodes if is_manager(member)), "")
         self.facts = facts.parse(host.run(facts.SCRIPT, SOCKET, manager, what="check the host"))
         self._wireguard = (client and _wireguard_of(client)) or WireGuardStatus()
         self._encrypts = not given.no_wireguard if client is None else self._wireguard.state in ("on", "turning on")
@@ -107,8 +107,8 @@ class _Addition:
         self._skew_s = abs(self.facts.time - time.time())
         self._node_id = self._membership() if self.facts.has_socket else ""
         self._joined_paused = False
-        self._node = next((each for each in self._nodes if each.id == self._node_id), None)
-        self._others = [each for each in self._nodes if each.id != self._node_id and address_of(each)]
+        self._node = next((member for member in self._nodes if member.id == self._node_id), None)
+        self._others = [member for member in self._nodes if member.id != self._node_id and address_of(member)]
         known = address_of(self._node) if self._node is not None else ""
         if known and given.advertise_addr not in (None, "", known):
             raise Conflict(f"{host.name} is already in the swarm with the address {known}. {self._new_address_hint()}")
@@ -143,7 +143,7 @@ class _Addition:
             return ""
         if self._client is None and info.control_available and (info.nodes == 1 or not self._given.new_swarm):
             return info.node_id
-        if any(each.id == info.node_id for each in self._nodes):
+        if any(member.id == info.node_id for member in self._nodes):
             return info.node_id
         state = "" if info.local_node_state == "active" else f" ({info.local_node_state}: {info.error})"
         raise Conflict(
@@ -285,8 +285,8 @@ class _Addition:
             self._host.daemon.request("POST", "/swarm/init", body)
         elif not self._node_id:
             tokens = self._manager.get("/swarm", SwarmView).join_tokens
-            statuses = (each.manager_status for each in self._nodes if is_healthy(each))
-            body["RemoteAddrs"] = [each.addr for each in statuses if isinstance(each, ManagerStatusView)]
+            statuses = (member.manager_status for member in self._nodes if is_healthy(member))
+            body["RemoteAddrs"] = [status.addr for status in statuses if isinstance(status, ManagerStatusView)]
             body["JoinToken"] = tokens.manager if self.role == "manager" else tokens.worker
             if self._encrypts:  # a task would be cut off on a node whose tunnel does not work
                 body["Availability"] = "pause"
@@ -322,9 +322,9 @@ class _Addition:
         if node.spec["Availability"] == "pause" and RESTORE not in labels_of(node):
             command = f"docker node update --availability active {name_of(node)}"
             output.warn(f"{name_of(node)} is paused, so it gets no tasks. To end that, run {command}")
-        for each in self._others:
-            if each.id != self._node_id and address_of(each) == self._address and not is_healthy(each):
-                output.warn(f"an earlier node had this address. Remove it: shoal node remove {each.id}")
+        for other in self._others:
+            if other.id != self._node_id and address_of(other) == self._address and not is_healthy(other):
+                output.warn(f"an earlier node had this address. Remove it: shoal node remove {other.id}")
         if self.role == "manager" and sum(map(is_manager, self._manager.get("/nodes", list[NodeView]))) == 2:
             output.warn("a swarm with two managers needs both. Add a third one")
 

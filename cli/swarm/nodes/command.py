@@ -61,10 +61,10 @@ def _parser() -> Parser:
     upgrading = command("upgrade", rolling.upgrade, "upgrade Shoal, one node at a time", "w1 w2", "--package shoal.deb")
     rebooting = command("reboot", rolling.reboot, "reboot hosts, one at a time", "w1 w2", "--if-required")
     rebooting.add_argument("--if-required", action="store_true", help="only hosts that have /run/reboot-required")
-    for each in (adding, upgrading):
-        each.add_argument("--package", metavar="FILE", help="a Debian package (default: this client's version)")
-    for each in (upgrading, rebooting):
-        each.add_argument("nodes", nargs="*", metavar=NODE, help="names or IDs (default: all nodes)")
+    for subcommand in (adding, upgrading):
+        subcommand.add_argument("--package", metavar="FILE", help="a Debian package (default: this client's version)")
+    for subcommand in (upgrading, rebooting):
+        subcommand.add_argument("nodes", nargs="*", metavar=NODE, help="names or IDs (default: all nodes)")
     removing = command("remove", remove, "drain a node, and take it out of the swarm", "w2")
     removing.add_argument("node", metavar=NODE, help="name or ID")
     removing.add_argument("--force", action="store_true", help="even if services lose their data or their only node")

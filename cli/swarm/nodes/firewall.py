@@ -30,19 +30,19 @@ def script(kind: str, peers: Iterable[str], data_port: int, *, remove: bool = Fa
             daemon filters what arrives on its link.
     """
     public = [*(f"{port}/tcp" for port in WEB_PORTS), f"{wireguard_port:d}/udp"] if wireguard_port else []
-    addresses = [str(ip_address(each)) for each in peers]
+    addresses = [str(ip_address(peer)) for peer in peers]
     if kind == "ufw":
-        rules = [each for address in addresses for each in _ufw_rules(address, data_port)]
+        rules = [rule for address in addresses for rule in _ufw_rules(address, data_port)]
         if public:
             rules += [*(f"allow {port}" for port in public), f"allow in on {LINK}"]
-        return "".join(f"ufw delete {each}\n" if remove else f"ufw {each} comment shoal\n" for each in rules)
-    rules = [each for address in addresses for each in _rich_rules(address, data_port)]
+        return "".join(f"ufw delete {rule}\n" if remove else f"ufw {rule} comment shoal\n" for rule in rules)
+    rules = [rule for address in addresses for rule in _rich_rules(address, data_port)]
     groups = (
-        [f"--{'remove' if remove else 'add'}-rich-rule={each}" for each in rules],
-        [f"--add-port={each}" for each in public],
+        [f"--{'remove' if remove else 'add'}-rich-rule={rule}" for rule in rules],
+        [f"--add-port={port}" for port in public],
     )
-    commands = (f"{scope} {shlex.join(each)}" for each in groups if each for scope in ("--permanent", ""))
-    return _ZONE + "".join(f'firewall-cmd -q --zone="$zone" {each}\n' for each in commands)
+    commands = (f"{scope} {shlex.join(group)}" for group in groups if group for scope in ("--permanent", ""))
+    return _ZONE + "".join(f'firewall-cmd -q --zone="$zone" {command}\n' for command in commands)
 
 
 def _ufw_rules(address: str, data_port: int) -> Iterator[str]:

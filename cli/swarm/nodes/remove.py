@@ -31,7 +31,7 @@ def remove(given: argparse.Namespace) -> str:
         host = _log_in(stack, node) if is_up else None
         if host is not None and host.daemon.get("/info", SystemInfo).swarm.node_id not in (node.id, ""):
             raise Conflict(f"{host.name} is not the node {name}. Correct its address: shoal node add USER@HOST")
-        others = [each for each in state.nodes if each.id != node.id]
+        others = [other for other in state.nodes if other.id != node.id]
         guarded = [] if address_of(node) in ("", *map(address_of, others)) else swarm.with_firewalls(others)
         if not swarm.confirm(_plan(state, node, guarded), given):
             return "dry run: nothing was changed"
@@ -132,7 +132,7 @@ def _drain(client: Client, before: State, node: NodeView, given: argparse.Namesp
 def _check(state: State, node: NodeView, this_node: str, *, force: bool) -> None:
     name = name_of(node)
     if node.id == this_node:
-        others = [each for each in state.nodes if is_manager(each) and is_healthy(each) and each.id != node.id]
+        others = [other for other in state.nodes if is_manager(other) and is_healthy(other) and other.id != node.id]
         if not others:
             raise Conflict(f"{name} is the only working manager. To end the swarm, run docker swarm leave --force")
         address = labels_of(others[0]).get(SSH, name_of(others[0]))
@@ -162,8 +162,10 @@ def _plan(state: State, node: NodeView, guarded: list[NodeView]) -> Iterator[str
     if left := _data_left(state, node):
         yield f"leave the data of {', '.join(left)} behind"
     if is_manager(node):
-        two_left = sum(map(is_manager, state.nodes)) == 3
-        yield f"demote {name}" + "; a swarm with two managers needs both, so add a third one" * two_left
+        if sum(map(is_manager, state.nodes)) == 3:
+            yield f"demote {name}; a swarm with two managers needs both, so add a third one"
+        else:
+            yield f"demote {name}"
         if node.status.state == "ready":
             yield f"delete the Raft log of {name}, which has the swarm's secrets"
     if guarded:
@@ -172,9 +174,9 @@ def _plan(state: State, node: NodeView, guarded: list[NodeView]) -> Iterator[str
 
 
 def _not_drained(now: State, before: State, node: NodeView, *, force: bool) -> Iterator[str]:
-    if count := sum(each.node_id == node.id for each in now.tasks):
+    if count := sum(task.node_id == node.id for task in now.tasks):
         yield f"{count} tasks to leave"
-    yield from (f"the volumes of {each} to move" for each in now.data_on(node, "move"))
+    yield from (f"the volumes of {service} to move" for service in now.data_on(node, "move"))
     if not force:
         yield from now.regressions(before)
 

@@ -72,9 +72,9 @@ def _roll(
                     f"or remove it: shoal node remove {node.id}"
                 )
         quorum.check(state.nodes, nodes, removes=False)
-        if not swarm.confirm([plan(state, each) for each in nodes], given):
+        if not swarm.confirm([plan(state, member) for member in nodes], given):
             return "dry run: nothing was changed"
-        left, count = [each.id for each in nodes], 0
+        left, count = [member.id for member in nodes], 0
         while left:
             state = retried(lambda: swarm.read(client))  # the leader may have changed
             node = state.in_order(left)[0]
@@ -174,7 +174,11 @@ class _Turn:
         def missing() -> Iterator[str]:
             yield from swarm.read(self._client).regressions(self._before)
             listed = self._host.daemon.get("/containers/json", list[dict[str, Any]], local=True)
-            ready = {each["Labels"].get(TASK_ID_LABEL) for each in listed if "health: starting" not in each["Status"]}
+            ready = {
+                container["Labels"].get(TASK_ID_LABEL)
+                for container in listed
+                if "health: starting" not in container["Status"]
+            }
             if absent := self._tasks() - ready:
                 yield f"{len(absent)} tasks of {self._name}"
 
@@ -182,7 +186,7 @@ class _Turn:
         swarm.wait(missing, self._given.timeout)
 
     def _tasks(self) -> set[str]:
-        return {each.id for each in swarm.read(self._client).tasks if each.node_id == self._node.id}
+        return {task.id for task in swarm.read(self._client).tasks if task.node_id == self._node.id}
 
     def _info(self) -> SystemInfo:
         return self._host.daemon.get("/info", SystemInfo)

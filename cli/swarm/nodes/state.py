@@ -20,7 +20,7 @@ RESTORE: Final = RESTORE_AVAILABILITY_LABEL
 
 
 def name_of(node: NodeView) -> str:
-    return node.description.hostname or node.id
+    return node.shown_name
 
 
 def labels_of(node: NodeView) -> dict[str, str]:
@@ -67,9 +67,9 @@ class State(msgspec.Struct, frozen=True, kw_only=True):
 
     def node(self, name: str) -> NodeView:
         """By ID, host name, or a prefix of an ID. Raises NotFound or InvalidArgument."""
-        found = [each for each in self.nodes if name in (each.id, name_of(each))]
+        found = [node for node in self.nodes if name in (node.id, name_of(node))]
         if not found and len(name) >= SHORT_ID:  # a mistyped host name must not select a node
-            found = [each for each in self.nodes if each.id.startswith(name)]
+            found = [node for node in self.nodes if node.id.startswith(name)]
         if not found:
             raise NotFound(f"node {name} not found{suggestion(name, map(name_of, self.nodes))}")
         if found[1:]:
@@ -78,13 +78,13 @@ class State(msgspec.Struct, frozen=True, kw_only=True):
 
     def in_order(self, names: Sequence[str]) -> list[NodeView]:
         """These nodes, or all: the workers first, and the leader last."""
-        chosen = {each.id: each for each in (map(self.node, names) if names else self.nodes)}
-        return sorted(chosen.values(), key=lambda each: (is_leader(each), is_manager(each), name_of(each)))
+        chosen = {node.id: node for node in (map(self.node, names) if names else self.nodes)}
+        return sorted(chosen.values(), key=lambda node: (is_leader(node), is_manager(node), name_of(node)))
 
     def check_quorum(self, node: NodeView) -> None:
         """Raises Conflict if the swarm would lose its quorum while the node is away, unless it always would."""
-        managers = [each for each in self.nodes if is_manager(each)]
-        failed = [name_of(each) for each in managers if not is_healthy(each) and each.id != node.id]
+        managers = [other for other in self.nodes if is_manager(other)]
+        failed = [name_of(manager) for manager in managers if not is_healthy(manager) and manager.id != node.id]
         if is_manager(node) and failed and len(managers) - len(failed) - 1 <= len(managers) // 2:
             raise Conflict(f"the swarm would lose its quorum without {name_of(node)}: first repair {', '.join(failed)}")
 
@@ -94,55 +94,59 @@ class State(msgspec.Struct, frozen=True, kw_only=True):
     def data_on(self, node: NodeView, *policies: str) -> list[str]:
         """The services with one of these values of `shoal.volumes`, or any, that have volumes on the node."""
         return [
-            each.name
-            for each in self.services
-            if each.volumes and (not policies or each.volumes.policy in policies)
-            if any(home.node_id == node.id for home in each.volumes.homes)
+            service.name
+            for service in self.services
+            if service.volumes and (not policies or service.volumes.policy in policies)
+            if any(home.node_id == node.id for home in service.volumes.homes)
         ]
 
     def only_on(self, node: NodeView) -> list[ServiceReport]:
         """The services that stop serving with the node."""
-        return [each for each in self._long_running() if {task.node_id for task in self._of(each)} == {node.id}]
+        return [
+            service for service in self._long_running() if {task.node_id for task in self._of(service)} == {node.id}
+        ]
 
     def drain_warnings(self, node: NodeView) -> Iterator[str]:
         """For the services without volumes that have all their tasks on the node."""
-        for each in self.only_on(node):
-            if each.mode != "replicated" or each.volumes is not None:
+        for service in self.only_on(node):
+            if service.mode != "replicated" or service.volumes is not None:
                 continue
-            if any((task.spec.get("Placement") or {}).get("Constraints") for task in self._of(each)):
-                yield f"{each.name} will be down unless another node meets its constraints"
-            elif each.id not in self.start_first:
-                yield f"{each.name} will be down while it moves, because its update order is not start-first"
+            if any((task.spec.get("Placement") or {}).get("Constraints") for task in self._of(service)):
+                yield f"{service.name} will be down unless another node meets its constraints"
+            elif service.id not in self.start_first:
+                yield f"{service.name} will be down while it moves, because its update order is not start-first"
 
     def untied_data_on(self, node: NodeView) -> list[str]:
         """The services with a writable volume on the node whose tasks may start elsewhere without it."""
         tied = self.data_on(node, "stay", "move")
         return [
-            each.name
-            for each in self._long_running()
-            if each.name not in tied and each.mode == "replicated"
-            if any(task.node_id == node.id and any(map(_has_data, _mounts(task))) for task in self._of(each))
+            service.name
+            for service in self._long_running()
+            if service.name not in tied and service.mode == "replicated"
+            if any(task.node_id == node.id and any(map(_has_data, _mounts(task))) for task in self._of(service))
         ]
 
     def needs_drain(self, node: NodeView) -> bool:
         """Before a reboot: whether a drain keeps a service serving, and neither moves a volume nor leaves one."""
-        others = [each for each in self.nodes if each.id != node.id and each.spec["Availability"] == "active"]
-        movable = [each for each in self.only_on(node) if each.mode == "replicated" and each.volumes is None]
+        others = [other for other in self.nodes if other.id != node.id and other.spec["Availability"] == "active"]
+        movable = [
+            service for service in self.only_on(node) if service.mode == "replicated" and service.volumes is None
+        ]
         leaves_data = self.data_on(node, "move") or self.untied_data_on(node)
         return bool(movable) and any(map(is_healthy, others)) and not leaves_data
 
     def regressions(self, before: State) -> Iterator[str]:
         """What was healthy before, and is not now."""
-        healthy = {each.id for each in before.nodes if is_healthy(each)}
-        yield from (f"node {name_of(each)}" for each in self.nodes if each.id in healthy and not is_healthy(each))
-        running = {each.id: each.running_tasks for each in before.services}
-        for each in self._long_running():
-            if each.running_tasks < min(each.desired_tasks, running.get(each.id, 0)):
-                reason = f": {each.waiting[0].reason}" if each.waiting else ""
-                yield f"service {each.name} ({each.running_tasks}/{each.desired_tasks}{reason})"
+        healthy = {other.id for other in before.nodes if is_healthy(other)}
+        yield from (f"node {name_of(other)}" for other in self.nodes if other.id in healthy and not is_healthy(other))
+        running = {service.id: service.running_tasks for service in before.services}
+        for service in self._long_running():
+            if service.running_tasks < min(service.desired_tasks, running.get(service.id, 0)):
+                reason = f": {service.waiting[0].reason}" if service.waiting else ""
+                yield f"service {service.name} ({service.running_tasks}/{service.desired_tasks}{reason})"
 
     def _long_running(self) -> list[ServiceReport]:
-        return [each for each in self.services if each.schedule is None and "job" not in each.mode]
+        return [service for service in self.services if service.schedule is None and "job" not in service.mode]
 
     def _of(self, service: ServiceReport) -> list[TaskView]:
         return [task for task in self.tasks if task.service_id == service.id]

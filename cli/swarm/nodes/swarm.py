@@ -29,8 +29,10 @@ def read(client: Client) -> State:
     return State(
         nodes=client.get("/nodes", list[NodeView]),
         services=client.get("/swarm/status", list[ServiceReport]),
-        tasks=[each for each in tasks if each.status.state == "running"],
-        start_first=frozenset(each.id for each in client.get("/services", list[ServiceView]) if _starts_first(each)),
+        tasks=[task for task in tasks if task.status.state == "running"],
+        start_first=frozenset(
+            service.id for service in client.get("/services", list[ServiceView]) if _starts_first(service)
+        ),
     )
 
 
@@ -74,7 +76,7 @@ def wait(missing: Callable[[], Iterable[str]], timeout_s: float) -> None:
 
 def confirm(plan: Iterable[str], given: argparse.Namespace) -> bool:
     """Prints the plan. False for a dry run. Raises Cancelled or InvalidArgument without consent."""
-    for line in ("Plan:", *(f"  {each}" for each in plan)):
+    for line in ("Plan:", *(f"  {step}" for step in plan)):
         output.say(line)
     if given.dry_run or given.yes:
         return not given.dry_run
@@ -91,7 +93,9 @@ def data_port(client: Client | None) -> int:
 
 
 def with_firewalls(nodes: Iterable[NodeView]) -> list[NodeView]:
-    return [each for each in nodes if labels_of(each).get(FIREWALL) in firewall.KINDS and SSH in labels_of(each)]
+    return [
+        member for member in nodes if labels_of(member).get(FIREWALL) in firewall.KINDS and SSH in labels_of(member)
+    ]
 
 
 def change_firewalls(nodes: Iterable[NodeView], peer: str, port: int, *, remove: bool = False) -> None:

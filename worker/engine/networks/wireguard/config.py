@@ -30,7 +30,7 @@ def settings(plan: WireGuardPlan, private_key: str, *, behind_nat: bool) -> str:
     lines = ["[Interface]", f"PrivateKey = {private_key}", f"ListenPort = {plan.port:d}"]
     for peer in plan.peers:
         if _KEY.fullmatch(peer.public_key) and (not peer.endpoint or _is_ipv4(peer.endpoint)):
-            allowed = ", ".join(f"{IPv4Address(each)}/32" for each in peer.addresses)
+            allowed = ", ".join(f"{IPv4Address(address)}/32" for address in peer.addresses)
             lines += ["[Peer]", f"PublicKey = {peer.public_key}", f"AllowedIPs = {allowed}"]
             if peer.endpoint:
                 lines.append(f"Endpoint = {peer.endpoint}:{plan.port:d}")
@@ -78,7 +78,7 @@ def _vxlan(plan: WireGuardPlan) -> str:
 def _input(plan: WireGuardPlan, peer_port: int) -> Iterator[str]:
     """Other nodes reach only Shoal's ports, so a firewall can accept everything on the link."""
     yield f'iifname "{LINK}" {_CLAMP}'
-    tcp = ", ".join(str(each) for each in sorted({CHECK_PORT, peer_port} - {0}))
+    tcp = ", ".join(str(port) for port in sorted({CHECK_PORT, peer_port} - {0}))
     for allowed in (_vxlan(plan), f"tcp dport {{ {tcp} }}", "meta l4proto { esp, icmp }", "ct state established"):
         yield f'iifname "{LINK}" {allowed} accept'
     yield f'iifname "{LINK}" drop'

@@ -131,11 +131,11 @@ def ensure(address: IPv4Interface, mtu: int, owner: str) -> None:
                     raise NotSupported("the kernel has no WireGuard") from None
                 raise
             index = socket.if_nametoindex(LINK)
-        present = [each for each in route.subnets(index) if isinstance(each, IPv4Interface)]
+        present = [own for own in route.subnets(index) if isinstance(own, IPv4Interface)]
         if present != [address]:
             route.name_owner(index, owner)
-            for each in present:
-                route.remove_address(index, each)
+            for existing in present:
+                route.remove_address(index, existing)
             route.add_address(index, str(address.ip), address.network.prefixlen)
             sysctl(f"ipv4/conf/{LINK}/send_redirects", "0")
             sysctl(f"ipv4/conf/{LINK}/accept_redirects", "0")
@@ -150,23 +150,23 @@ def remove() -> None:
         if route.kind(index) == KIND:
             route.remove_link(index)
             return
-        for each in route.subnets(index):
-            if isinstance(each, IPv4Interface):
-                route.remove_address(index, each)
+        for own in route.subnets(index):
+            if isinstance(own, IPv4Interface):
+                route.remove_address(index, own)
     with contextlib.suppress(NotSupported):
         wg("setconf", LINK, "/dev/null")
 
 
 def is_own(address: str) -> bool:
     with RouteSocket() as route:
-        return any(each.partition("/")[0] == address for _, each in route.addresses())
+        return any(assigned.partition("/")[0] == address for _, assigned in route.addresses())
 
 
 def mtu_towards(endpoints: Iterable[str]) -> int:
     """What fits the routes to all of them."""
     found = [MTU_MAX]
-    for each in filter(None, endpoints):
+    for endpoint in filter(None, endpoints):
         with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as probe, contextlib.suppress(OSError, ValueError):
-            probe.connect((str(IPv4Interface(each).ip), 1))
+            probe.connect((str(IPv4Interface(endpoint).ip), 1))
             found.append(probe.getsockopt(socket.IPPROTO_IP, _IP_MTU) - OVERHEAD_BYTES)
     return min(found)

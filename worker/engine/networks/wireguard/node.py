@@ -195,7 +195,7 @@ class WireGuard:
             self._keys = await self._pool.run(link.keys, self._key_file)
         mtu = self.mtu
         if new or not mtu:
-            mtu = await self._pool.run(link.mtu_towards, [each.endpoint for each in plan.peers])
+            mtu = await self._pool.run(link.mtu_towards, [peer.endpoint for peer in plan.peers])
         await self._pool.run(link.ensure, IPv4Interface(plan.address), mtu, self._host_rules.table)
         self.mtu, self._taken_subnet = mtu, subnet
         await self._host_rules.set_relayed_links([LINK])
