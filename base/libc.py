@@ -15,6 +15,7 @@ import os
 libc = ctypes.CDLL(None, use_errno=True)
 
 MFD_CLOEXEC, MFD_ALLOW_SEALING = 1, 2
+_M_ARENA_MAX = -8
 _PIDFD_SEND_SIGNAL, _PIDFD_OPEN, _PIDFD_GETFD = 424, 434, 438  # numbers from 424 on are the same on every architecture
 
 
@@ -36,6 +37,15 @@ def check(result: int, what: str = "") -> int:
 def syscall(what: str, number: int, *arguments: object) -> int:
     """Make a system call by its number. Raises OSError."""
     return check(libc.syscall(ctypes.c_long(number), *arguments), what)
+
+
+def limit_arenas(count: int) -> None:
+    """Make the threads share `count` heaps of malloc. Call before the first thread starts.
+
+    glibc gives each thread a heap, up to eight for each core, and what is free in one is of no use to the others.
+    """
+    if hasattr(libc, "mallopt"):  # musl has neither the function nor such heaps
+        libc.mallopt(_M_ARENA_MAX, count)
 
 
 def memfd_create(name: str, flags: int = MFD_CLOEXEC) -> int:

@@ -10,6 +10,7 @@ import asyncio
 import contextlib
 import faulthandler
 import fcntl
+import gc
 import logging
 import os
 import signal
@@ -25,7 +26,7 @@ import uvloop
 
 from api.errors import Conflict, Internal, InvalidArgument, ShoalError
 from api.wire.architectures import unsupported
-from base import diskerrors, faultpoint, logsetup, openfiles, privileges, tlsclient
+from base import diskerrors, faultpoint, libc, logsetup, openfiles, privileges, tlsclient
 from base.privileges import Capability
 from base.supervise import OnFailure, TaskOwner, exit_handlers
 from daemon import codesnapshot, stackdump
@@ -40,6 +41,8 @@ if TYPE_CHECKING:
 
 log = logging.getLogger(__name__)
 LOCK_S = 5.0
+ARENAS = 2
+"""The daemon has some forty threads, but the interpreter lock lets few of them allocate at a time."""
 USED = frozenset(Capability) - {Capability.AUDIT_WRITE, Capability.MAC_ADMIN}
 """The daemon's own capabilities. Its service has all: containers can't get more than the service has."""
 
@@ -77,6 +80,7 @@ def run(words: Sequence[str]) -> int:
     os.umask(0o022)
     diskerrors.set_home(config.data_root)
     openfiles.raise_limit()
+    libc.limit_arenas(ARENAS)
     try:
         config = remapped(config)
         with _sole_owner(config):
@@ -110,11 +114,23 @@ def _use_proxies(config: daemon_config.Config) -> None:
             os.environ[name] = os.environ[name.lower()] = value
 
 
+@contextlib.contextmanager
+def _without_collections() -> Iterator[None]:
+    """For imports: their objects stay, so the garbage collector need not visit them, neither now nor later."""
+    gc.disable()
+    try:
+        yield
+    finally:
+        gc.freeze()
+        gc.enable()
+
+
 async def _serve(config: daemon_config.Config, words: Sequence[str], manager: ServiceManager) -> None:
     # Late: these imports start threads, and the namespace comes first.
-    with tlsclient.without_authorities():
-        import aiohttp  # noqa: F401
-    from daemon.daemon import Daemon
+    with _without_collections():
+        with tlsclient.without_authorities():
+            import aiohttp  # noqa: F401
+        from daemon.daemon import Daemon
 
     # The start does not wait for it: on a slow disk, reading some hundred files takes seconds.
     threading.Thread(target=codesnapshot.install, args=(ROOT,), name="code-snapshot", daemon=True).start()

@@ -25,7 +25,7 @@ import threading
 if __name__ == "__main__":
     sys.path.append(os.path.normpath(os.path.join(os.path.abspath(__file__), *[os.pardir] * 5)))
 
-from base.libc import check, libc
+from base.libc import check, libc, limit_arenas
 
 TEXT, JSON = 0, 1
 """Request types: the format of the commands' output."""
@@ -161,6 +161,7 @@ class _Server:
 
 
 def _main(control: int, namespace: int) -> None:
+    limit_arenas(1)
     server = _Server()
     server.enter(namespace)
     server.run(socket.socket(fileno=control))
