@@ -11,6 +11,7 @@ a node of an earlier release ignores it as the reply to no probe.
 from __future__ import annotations
 
 import struct
+from functools import lru_cache
 from ipaddress import IPv4Address
 from typing import NamedTuple
 
@@ -73,12 +74,23 @@ def _echo(kind: int, source: str, destination: str, payload: bytes) -> bytes:
     """An IP packet with an ICMP echo message."""
     icmp = _with_checksum(struct.pack("!BBHHH", kind, 0, 0, ECHO_ID, 0) + payload, at=2)
     header = struct.pack("!BBHHHBBH", 0x45, 0, _IP_BYTES + len(icmp), 0, 0, 64, _ICMP, 0)
-    return _with_checksum(header + IPv4Address(source).packed + IPv4Address(destination).packed, at=10) + icmp
+    return _with_checksum(header + _packed(source) + _packed(destination), at=10) + icmp
 
 
 def _in_vxlan(vni: int, source: str, mac: bytes, packet: bytes) -> bytes:
-    ethernet = mac + bytes.fromhex(mac_of(IPv4Address(source)).replace(":", "")) + struct.pack("!H", _IPV4)
+    ethernet = mac + _packed_mac(source) + struct.pack("!H", _IPV4)
     return struct.pack("!II", _VXLAN_HAS_VNI, vni << 8) + ethernet + packet
+
+
+# Parsing an address takes longer than all the rest of a probe, and a node uses the same few all the time.
+@lru_cache(maxsize=256)
+def _packed(address: str) -> bytes:
+    return IPv4Address(address).packed
+
+
+@lru_cache(maxsize=256)
+def _packed_mac(address: str) -> bytes:
+    return bytes.fromhex(mac_of(IPv4Address(address)).replace(":", ""))
 
 
 def padded(probe: bytes, size: int, *, ipv6: bool) -> bytes:
