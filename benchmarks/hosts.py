@@ -54,13 +54,18 @@ class Swarm:
         return {PACKETS: statistics.median(packets) / took, CPU: 100 * statistics.median(cpu_s) / took}
 
     def update(self) -> Figures:
-        """The CPU time is that of all hosts, and includes what they use when idle."""
+        """The CPU time includes what the hosts use when idle."""
         old = self._running()
-        began, used_s = time.monotonic(), sum(map(self._cpu_s, self._hosts))
+        began, before = time.monotonic(), {host: self._cpu_s(host) for host in self._hosts}
         self._lab.docker("m1", "service", "update", "--detach", "--env-add=VERSION=2", "web")
         self._wait_running(other_than=old)
-        used_s = sum(map(self._cpu_s, self._hosts)) - used_s
-        return {REPLACED: 1000 * used_s / len(old), "rolling update, 10 at a time, s": time.monotonic() - began}
+        used_ms = {host: 1000 * (self._cpu_s(host) - before[host]) / len(old) for host in self._hosts}
+        return {
+            REPLACED: sum(used_ms.values()),
+            "of that, the managers": sum(used_ms[host] for host in self._hosts[:MANAGERS]),
+            "of that, a worker": statistics.median(used_ms[host] for host in self._workers),
+            "rolling update, 10 at a time, s": time.monotonic() - began,
+        }
 
     def lose_host(self) -> Figures:
         victim, others = self._hosts[-1], self._hosts[:-1]
@@ -127,6 +132,7 @@ def run(*, sizes: Sequence[int], turns: int, idle_s: float) -> None:
     for _ in range(turns):
         for size, found in samples.items():
             found.append(_turn(size, idle_s))
+            print(f"{size} hosts: {found[-1]}", flush=True)
     columns = [medians(found) for found in samples.values()]
     print(f"{'hosts':44}" + "".join(f"{size:>9}" for size in samples) + "  largest / smallest")
     for row in columns[0]:

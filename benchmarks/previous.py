@@ -1,4 +1,4 @@
-"""Whether this commit is slower than the last release: `docker run` and service updates, in turns.
+"""Whether this commit is slower than the last release: containers, API requests and services, in turns.
 
 Each has a swarm of one node with default settings, and the same docker CLI and image. They go first alternately.
 Aim: each median is at most 1.05 of the release's.
@@ -10,6 +10,7 @@ import statistics
 import tempfile
 import time
 from collections.abc import Callable, Iterator, Sequence
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -27,6 +28,8 @@ from tests.releases import RELEASES, unpack
 AIM = 1.05
 WARM_UP = 2
 REPLICAS = 5
+MANY = 20
+REQUESTS = 200
 THIS = "this commit"
 
 
@@ -39,10 +42,15 @@ def run(*, turns: int) -> None:
         except pytest.skip.Exception as error:
             raise LabError(str(error)) from None
         sites = {THIS: stack.enter_context(_site("new", ())), release.version: stack.enter_context(_site("old", old))}
+        programs: dict[Swarm, Sequence[str]] = {sites[THIS]: (), sites[release.version]: old}
         rows = {
             "docker run --rm busybox true": _in_turns(sites, _container, 3 * turns),
+            "docker exec": _in_turns(sites, _exec, 3 * turns),
+            f"{REQUESTS} requests to inspect a container": _in_turns(sites, _inspections, 3 * turns),
             "docker service update of a label": _in_turns(sites, _label, 3 * turns),
             f"a rolling update of {REPLICAS} tasks": _in_turns(sites, _rolling_update, turns),
+            f"the start of {MANY} tasks": _in_turns(sites, _new_tasks, turns),
+            "the daemon's start": _in_turns(sites, partial(_restart, programs), turns),
         }
     print(f"{'median ms':<36}{THIS:>12}{release.version:>12}{'ratio':>8}   aim: at most {AIM}")
     for name, row in rows.items():
@@ -55,7 +63,7 @@ def run(*, turns: int) -> None:
 
 @contextlib.contextmanager
 def _site(name: str, program: Sequence[str]) -> Iterator[Swarm]:
-    """A swarm with the service `web`, on a data root that only `program` has used."""
+    """A swarm with the service `web` and the container `idle`, on a data root that only `program` has used."""
     with running(f"previous{os.getpid()}-{name}") as lab:
         lab.stop("m1")
         lab.run("m1", "rm", "-r", "/var/lib/shoal").check_returncode()
@@ -66,6 +74,7 @@ def _site(name: str, program: Sequence[str]) -> Iterator[Swarm]:
             site = Swarm(lab, api)
             with site.starts("m1", REPLICAS):
                 site.create(site.spec("web", "sleep", "1d", replicas=REPLICAS) | {"UpdateConfig": {"Parallelism": 1}})
+            lab.docker("m1", "run", "--detach", "--name=idle", "busybox", "sleep", "1d")
             yield site
 
 
@@ -83,6 +92,17 @@ def _container(site: Swarm, _: int) -> float:
     return seconds
 
 
+def _exec(site: Swarm, _: int) -> float:
+    return docker(site.lab, "exec", "idle", "true")
+
+
+def _inspections(site: Swarm, _: int) -> float:
+    began = time.perf_counter()
+    for _ in range(REQUESTS):
+        site.api("GET", "/containers/idle/json")
+    return time.perf_counter() - began
+
+
 def _label(site: Swarm, turn: int) -> float:
     return docker(site.lab, "service", "update", "--detach", f"--label-add=turn={turn}", "web")
 
@@ -95,5 +115,28 @@ def _rolling_update(site: Swarm, _: int) -> float:
     seconds += time.perf_counter() - responded
     state = ("service", "inspect", "--format={{.UpdateStatus.State}}", "web")
     until(lambda: site.lab.docker("m1", *state).strip() == "completed", timeout_s=60, what="the end of the update")
+    site.wait_quiet()
+    return seconds
+
+
+def _new_tasks(site: Swarm, turn: int) -> float:
+    name = f"many{turn}"
+    with site.starts("m1", MANY):
+        began = time.perf_counter()
+        site.create(site.spec(name, "sleep", "1d", replicas=MANY))
+    seconds = time.perf_counter() - began
+    site.api("DELETE", f"/services/{name}")
+    containers = ("ps", "--all", "--quiet", f"--filter=name={name}")
+    until(lambda: not site.lab.docker("m1", *containers), timeout_s=60, what=f"the removal of {name}", interval_s=0.2)
+    site.wait_quiet()
+    return seconds
+
+
+def _restart(programs: dict[Swarm, Sequence[str]], site: Swarm, _: int) -> float:
+    """Seconds until the first response. This ends the connection of `site.api`, so it is the last measurement."""
+    site.lab.stop("m1")
+    began = time.perf_counter()
+    site.lab.start("m1", program=programs[site])
+    seconds = time.perf_counter() - began
     site.wait_quiet()
     return seconds

@@ -24,7 +24,7 @@ def main() -> int:
     """Choose and run one benchmark."""
     parser = argparse.ArgumentParser(prog="script/bench", description="Benchmarks of Shoal beside a real dockerd.")
     commands = parser.add_subparsers(required=True, dest="what")
-    previous = commands.add_parser("previous", help="docker run and service updates, beside the last release")
+    previous = commands.add_parser("previous", help="containers, API requests and services, beside the last release")
     previous.add_argument("--turns", type=int, default=20, help="rolling updates of each (default 20)")
     scheduler = commands.add_parser("scheduler", help="place backlogs of tasks, with the store and without Raft")
     scheduler.add_argument("--nodes", type=int, default=1_000)
@@ -107,6 +107,13 @@ def main() -> int:
     hosts.add_argument("--sizes", type=positive, nargs="+", default=[10, 30, 60], help="hosts (default 10 30 60)")
     hosts.add_argument("--turns", type=positive, default=3, help="of each size (default 3)")
     hosts.add_argument("--idle", type=positive, default=30, help="seconds of watching the workers (default 30)")
+    leaks = commands.add_parser("leaks", help="memory and descriptors during deployments and jobs, by Raft snapshot")
+    leaks.add_argument("--snapshots", type=positive, default=3, help="to wait for (default 3)")
+    leaks.add_argument("--interval", type=positive, default=10_000, help="entries between two (default 10,000)")
+    files = commands.add_parser("files", help="a volume of small files: a move beside plain rsync, a backup's freeze")
+    files.add_argument("--files", type=positive, default=100_000, help="in the volume (default 100,000)")
+    files.add_argument("--bytes", type=int, default=1_000, help="of each file (default 1,000)")
+    files.add_argument("--turns", type=positive, default=3, help="of each figure (default 3)")
     arguments = parser.parse_args()
     if Path(sys.prefix) != ROOT / ".venv":  # started by the machine's Python
         os.execv(PYTHON, [str(PYTHON), str(Path(__file__).resolve()), *sys.argv[1:]])
@@ -118,10 +125,12 @@ def main() -> int:
     from benchmarks import distribution as distribution_benchmark
     from benchmarks import engine as engine_benchmark
     from benchmarks import failover as failover_benchmark
+    from benchmarks import files as files_benchmark
     from benchmarks import growth as growth_benchmark
     from benchmarks import hosts as hosts_benchmark
     from benchmarks import https as https_benchmark
     from benchmarks import images as images_benchmark
+    from benchmarks import leaks as leaks_benchmark
     from benchmarks import network as network_benchmark
     from benchmarks import outage as outage_benchmark
     from benchmarks import previous as previous_benchmark
@@ -165,6 +174,10 @@ def main() -> int:
             )
         elif arguments.what == "hosts":
             hosts_benchmark.run(sizes=arguments.sizes, turns=arguments.turns, idle_s=arguments.idle)
+        elif arguments.what == "leaks":
+            leaks_benchmark.run(snapshots=arguments.snapshots, interval=arguments.interval)
+        elif arguments.what == "files":
+            files_benchmark.run(count=arguments.files, size=arguments.bytes, turns=arguments.turns)
         elif arguments.what == "store":
             store_benchmark.run(arguments.objects)
         elif arguments.what == "simulated":

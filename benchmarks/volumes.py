@@ -13,6 +13,7 @@ import sys
 import time
 from collections import defaultdict
 from functools import partial
+from pathlib import Path
 from typing import Any
 
 from benchmarks.results import keep
@@ -101,9 +102,22 @@ def peak_memory_mb(lab: Lab) -> float:
     return max(int(text.partition("VmHWM:")[2].split()[0]) for text in texts) / 1024
 
 
-def settle(database: Writer, host: str) -> None:
-    database.until(lambda: not [*volumes_root(database.lab, host).glob("*.old-*")], "the old copy to go", 600)
+def settle(service: Writer, host: str) -> None:
+    service.until(lambda: not [*volumes_root(service.lab, host).glob("*.old-*")], "the old copy to go", 600)
     os.sync()
+
+
+def enable_backups(service: Writer) -> None:
+    """Into a directory of the node on which the service runs."""
+    (volumes_root(service.lab, service.running()).parent / "repository").mkdir()
+    Today(service.lab.socket("m1")).ok("secret", "create", "backup", "-", stdin=CREDENTIALS)
+    labels = {
+        "shoal.backup": "@yearly",
+        "shoal.backup.repository": "/var/lib/shoal/repository",
+        "shoal.backup.secret": "backup",
+    }
+    spec = service.api.service(service.name)["Spec"]
+    service.api.update(service.name, spec | {"Labels": spec["Labels"] | labels})
 
 
 def measure_database(lab: Lab, size_mb: int, turns: int, samples: Samples) -> None:
@@ -113,12 +127,7 @@ def measure_database(lab: Lab, size_mb: int, turns: int, samples: Samples) -> No
         source = database.running()
         samples["move under load: interruption, s"].append(database.timed("move", "pg")[1])
         settle(database, source)
-    repository = volumes_root(lab, database.running()).parent / "repository"
-    repository.mkdir()
-    database.cli.ok("secret", "create", "backup", "-", stdin=CREDENTIALS)
-    labels = {"shoal.backup.repository": "/var/lib/shoal/repository", "shoal.backup.secret": "backup"}
-    database.cli.ok("service", "update", "-d", *(f"--label-add={k}={v}" for k, v in labels.items()),
-                    "--label-add=shoal.backup=@yearly", "pg")  # fmt: skip
+    enable_backups(database)
     for _ in range(turns):
         samples["backup: duration, s"].append(database.timed("backup", "pg")[0])
         samples["backup: freeze, s"].append(database.row()["Backup"]["FreezeSeconds"])  # type: ignore[index]
@@ -135,11 +144,11 @@ def measure_database(lab: Lab, size_mb: int, turns: int, samples: Samples) -> No
         source = database.row()["Node"]  # type: ignore[index]
         settle(database, OTHER[source])
         samples["copy at rest: plain rsync, s"].append(plain_rsync(lab, source, "pg"))
-        samples["copy at rest: shoald, s"].append(_timed_move(database))
+        samples["copy at rest: shoald, s"].append(timed_move(database))
     samples["shoald's peak memory after the database, MB"].append(peak_memory_mb(lab))
 
 
-def _timed_move(service: Writer) -> float:
+def timed_move(service: Writer) -> float:
     os.sync()
     began = time.monotonic()
     transfer = service.api.call("POST", "/swarm/volumes/move", {"Service": service.name}).value["ID"]
@@ -147,14 +156,19 @@ def _timed_move(service: Writer) -> float:
     return time.monotonic() - began
 
 
-def measure_files(lab: Lab, count: int, samples: Samples) -> None:
-    writer = Writer(lab, "files")
-    root = writer.path(writer.create({"shoal.volumes": "move"}))
+def write_files(root: Path, count: int, *, size: int) -> None:
+    """Files of `size` random bytes, 1,000 in each directory."""
     for number in range(count):
         if number % 1000 == 0:
             (directory := root / str(number)).mkdir()
-        (directory / str(number)).touch()
-    samples[f"move of {count} files: duration, s"].append(_timed_move(writer))
+        (directory / str(number)).write_bytes(os.urandom(size))
+
+
+def measure_files(lab: Lab, count: int, samples: Samples) -> None:
+    writer = Writer(lab, "files")
+    root = writer.path(writer.create({"shoal.volumes": "move"}))
+    write_files(root, count, size=0)
+    samples[f"move of {count} files: duration, s"].append(timed_move(writer))
     samples["shoald's peak memory after those, MB"].append(peak_memory_mb(lab))
 
 

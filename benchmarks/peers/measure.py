@@ -28,6 +28,8 @@ PAUSE_S = 1.0
 """Between a rollout and the next timed step."""
 SETTLE_S = 10.0
 """Between the last change and the measurement of an idle cluster."""
+CRASH_AGE_S = 12.0
+"""Between a task's first response and its crash. Shoal treats an exit in the first 10 s as a failed start."""
 Figures = Iterator[tuple[str, float]]
 
 
@@ -63,6 +65,7 @@ class Turn:
         first, served = self._observer.wait_published()
         yield "from nothing to a serving app, s", served - began
         self._converge(app)
+        time.sleep(max(served + CRASH_AGE_S - time.monotonic(), 0))
         self._observer.crash()
         began = time.monotonic()
         _, served = self._observer.wait_published(other_than=first)
