@@ -211,6 +211,9 @@ class WireGuardConfig(Record, frozen=True, kw_only=True):
     phase: Phase = Phase.PREPARED
     subnet: str = WIREGUARD_SUBNET
     port: int = WIREGUARD_PORT
+    checks_routes: bool = False
+    """A host that joins refuses a subnet within one of its networks. Release 0.3.1 accepted such a subnet, and a swarm
+    that has got one there must still be able to add hosts."""
 
 
 class UpdateStatus(Record, frozen=True, kw_only=True):

@@ -99,6 +99,8 @@ class WireGuardPlan(Record, frozen=True, kw_only=True):
     peers: list[WireGuardPeer] = []
     check: dict[str, str] = {}
     """Names by address: the nodes that must respond through the link before the plan counts as applied."""
+    checks_routes: bool = False
+    """As `WireGuardConfig.checks_routes`."""
 
 
 class WireGuardChange(Api, kw_only=True):
@@ -129,6 +131,8 @@ class WireGuardStatus(Api, kw_only=True):
     """`prepared`, `used` or `enforced`. Empty when off, and in earlier releases."""
     subnet: str = ""
     port: int = 0
+    checks_routes: bool = False
+    """A host that joins refuses a subnet within one of its networks."""
     relay: str = ""
     """The manager that forwards for nodes behind NAT."""
     nodes: list[WireGuardNode] = []

@@ -80,7 +80,7 @@ def changed(view: View, change: WireGuardChange) -> WireGuardConfig | None:
         return replace(present, enabled=change.enabled)
     if not change.enabled:
         return None
-    config = WireGuardConfig(subnet=change.subnet or SUBNET, port=change.port or PORT)
+    config = WireGuardConfig(subnet=change.subnet or SUBNET, port=change.port or PORT, checks_routes=True)
     subnet = checked_subnet(config.subnet)
     check_port(config.port)
     for node in view.all(Node):

@@ -167,6 +167,7 @@ def plan_of(view: View, node: Node) -> WireGuardPlan:
         data_port=(cluster.wire.port if cluster is not None else 0) or pools.PORT,
         peers=list(peers.values()),
         check=check,
+        checks_routes=config.checks_routes,
     )
 
 
@@ -249,6 +250,7 @@ def status_of(view: View) -> WireGuardStatus:
         phase=config.phase.name.lower() if config.phase else "",
         subnet=config.subnet,
         port=config.port,
+        checks_routes=config.checks_routes,
         relay=relay.shown_name if relay is not None else "",
         nodes=nodes,
     )

@@ -134,7 +134,7 @@ FIELDS: Final[dict[str, Fields]] = {
         Reason=OfObject(timeline_reason),
     ),
     "httpproxy.CertificateReport": Fields("Host State NotAfter RenewsAt RetryAt TLS", Error=error),
-    "wireguard.WireGuardStatus": Fields("State Phase Subnet Port Relay Nodes"),
+    "wireguard.WireGuardStatus": Fields("State Phase Subnet Port ChecksRoutes Relay Nodes"),
     "wireguard.WireGuardNode": Fields("NodeID Node Address Endpoint BehindNat State", Error=error),
     "httpproxy.HttpReport": Fields(
         "HttpPort HttpsPort Constraints TrustedProxies AcmeTermsAccepted AcmeEmail Routes Proxies AccessLog",

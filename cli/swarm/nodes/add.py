@@ -207,7 +207,8 @@ class _Addition:
             raise NotSupported(f"cannot add {host.name}: WireGuard needs IPv4, not {self._address}. {advice}")
         if self._encrypts and not self._node_id:
             subnet = self._wireguard.subnet or self._change.subnet or SUBNET
-            tunnel.check_subnet(subnet, host.name, host.ssh_client, found)
+            checks_routes = self._wireguard.checks_routes or not self._wireguard.subnet
+            tunnel.check_subnet(subnet, host.name, host.ssh_client, found, checks_routes=checks_routes)
         # A swarm of one needs none of these ports yet, and gets a warning instead.
         if self._client is not None and not self._node_id and (refusal := self._refusal(self._swarm_ports())):
             raise Conflict(f"cannot add {host.name}, and nothing was changed: {refusal}")

@@ -38,16 +38,16 @@ def check_choice(change: WireGuardChange, present: WireGuardStatus, *, is_new: b
         raise InvalidArgument("--wireguard-port and --wireguard-subnet apply only to a new swarm with WireGuard")
 
 
-def check_subnet(subnet: str, host: str, ssh_client: str, facts: Facts) -> None:
+def check_subnet(subnet: str, host: str, ssh_client: str, facts: Facts, *, checks_routes: bool = True) -> None:
     """Raises Conflict if a host that is not yet a node needs addresses of the tunnel's subnet."""
-    if use := _use_of(IPv4Network(subnet), ssh_client, facts):
+    if use := _use_of(IPv4Network(subnet), ssh_client, facts, checks_routes=checks_routes):
         raise Conflict(
             f"cannot add {host}, and nothing was changed: {use} WireGuard's subnet {subnet}. Choose another with "
             "--wireguard-subnet, or for an existing swarm with shoal wireguard off and on --subnet"
         )
 
 
-def _use_of(subnet: IPv4Network, ssh_client: str, facts: Facts) -> str:
+def _use_of(subnet: IPv4Network, ssh_client: str, facts: Facts, *, checks_routes: bool) -> str:
     """The beginning of a sentence that ends with the subnet. Empty if the host does not need it."""
     users = {address: f"its address {address}" for address in facts.addresses.split()}
     users[ssh_client] = f"your SSH connection comes from {ssh_client}, which"
@@ -55,6 +55,8 @@ def _use_of(subnet: IPv4Network, ssh_client: str, facts: Facts) -> str:
         with contextlib.suppress(ValueError):  # IPv6, or unknown
             if IPv4Address(address) in subnet:
                 return f"{description} is in"
+    if not checks_routes:
+        return ""
     for destination in facts.routes.split():
         with contextlib.suppress(ValueError):  # the node repeats this check before it takes the subnet
             if is_part_of(subnet, IPv4Network(destination)):

@@ -199,6 +199,7 @@ def test_the_subnet_of_wireguard_must_spare_the_networks_of_the_host():
         tunnel.check_subnet(subnet, "m1", "-", found)
     with pytest.raises(Conflict, match=r"its network 10\.0\.0\.0/16 contains WireGuard's subnet 10\.0\.128\.0/17"):
         tunnel.check_subnet("10.0.128.0/17", "m1", "-", found)
+    tunnel.check_subnet("10.0.128.0/17", "m1", "-", found, checks_routes=False)
 
 
 @pytest.mark.parametrize(("repaired_s", "fault"), [(12, ""), (1000, "no response from w2")])

@@ -15,7 +15,9 @@ from api.types.wireguard import LINK, Phase, WireGuardPlan
 from api.wire.descriptions import description
 from worker.engine.networks.wireguard import link, node
 
-PLAN = WireGuardPlan(phase=Phase.ENFORCED, version="ENFORCED", address="10.0.128.5/17", data_port=4789)
+PLAN = WireGuardPlan(
+    phase=Phase.ENFORCED, version="ENFORCED", address="10.0.128.5/17", data_port=4789, checks_routes=True
+)
 KEY = "A" * 43 + "="
 PRIVATE_ROUTE = ("eth1", "10.0.0.0/16")
 
@@ -96,6 +98,13 @@ async def test_routes_that_lead_to_no_neighbors_in_the_subnet(host, route):
     host.set_routes(route)
     async with host.booted() as wireguard:
         await wireguard.apply(PLAN)
+        assert host.has_taken_subnet
+
+
+async def test_a_swarm_whose_subnet_is_from_release_0_3_1_can_add_hosts(host):
+    host.set_routes(PRIVATE_ROUTE)
+    async with host.booted() as wireguard:
+        await wireguard.apply(replace(PLAN, checks_routes=False))
         assert host.has_taken_subnet
 
 

@@ -213,6 +213,8 @@ class WireGuard:
         `shoal wireguard off` finds the overlays broken and turns it on again."""
         if subnet == self._taken_subnet:
             return []
+        if self._plan.phase > Phase.PREPARED and not self._plan.checks_routes:
+            return []  # it joins a swarm that has worked with this subnet since release 0.3.1
         networks = await self._pool.run(link.networks_around, subnet)
         return [network for network in networks if network not in self._tolerated.get(subnet, [])]
 
