@@ -5,14 +5,15 @@ Every message after the first is an increment. A long increment is split, and on
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 
 from msgspec.structs import replace
 
 from api.types.dispatch import AssignmentsMessage
-from api.types.mountsharing import is_persistent
+from api.types.mountsharing import is_persistent, overlap, place_of, written_data
 from api.types.objects import Node, NodeState, Service, Task, TaskState
 from api.types.secret import Dependency
+from api.types.swarm import Mount
 from base.clock import NS
 from base.incremental import Merged, Seen
 from manager.dispatcher.assignments import difference, is_wanted
@@ -167,16 +168,24 @@ class AssignmentSet:
             now[task_id] = before
             self._held.add(task_id)
         self._delayed, self.retry_s = delayed, min(waits_s, default=None)
-        if any(_gives_up_data(self._wanted[task_id], view) for task_id in self._held):
-            self._hold_starts(now)
+        for task_id in sorted(self._held):
+            if given_up := _given_up(self._wanted[task_id], view):
+                self._hold_starts(now, given_up, is_long=delayed.get(task_id, now_s) > now_s)
         return now
 
-    def _hold_starts(self, tasks: dict[str, Task]) -> None:
+    def _hold_starts(self, tasks: dict[str, Task], given_up: Sequence[Mount], *, is_long: bool) -> None:
         """The node makes a new task wait for a stopping one on the same data, but it cannot know of an order to stop
-        that is held back. Until that is sent, tasks with data are prepared and not started."""
+        that is held back. Until that is sent, tasks with data are prepared and not started.
+
+        Only the node sees symbolic links, so a short wait holds all such tasks. A stop delay may last an hour, and
+        holds only those that name the data.
+        """
         for task_id, task in tasks.items():
             is_due = task.desired_state is TaskState.RUNNING and task.status.state < TaskState.STARTING
-            if is_due and task_id not in self._held and any(map(is_persistent, task.spec.container_spec.mounts)):
+            mounts = [mount for mount in task.spec.container_spec.mounts if is_persistent(mount)]
+            if is_long:
+                mounts = [mount for mount in mounts if any(_may_overlap(mount, other) for other in given_up)]
+            if is_due and task_id not in self._held and mounts:
                 tasks[task_id] = replace(task, desired_state=TaskState.READY)
                 self._held.add(task_id)
 
@@ -195,18 +204,26 @@ def _up(view: View) -> Iterator[str]:
             yield node.id
 
 
-def _gives_up_data(task: Task, view: View) -> bool:
-    """Whether the task writes to data that no task of its service keeps, so that another service may take it over."""
-    mounts = task.spec.container_spec.mounts
-    written = [mount.source for mount in mounts if is_persistent(mount) and not mount.read_only]
+def _given_up(task: Task, view: View) -> list[Mount]:
+    """The data that the task writes to and no task of its service keeps, so that another service may take it over."""
+    written = written_data(task.spec.container_spec.mounts)
     service = view.get(Service, task.service_id)
     if service is None or _has_no_replicas(service):
-        return bool(written)
+        return written
     kept = {mount.source for mount in service.spec.task_template.container_spec.mounts}
     if task.desired_state is TaskState.REMOVE:
         # Its slot is scaled away, and a template may give each slot data of its own.
         kept = {source for source in kept if "{{" not in source}
-    return not kept.issuperset(written)
+    return [mount for mount in written if mount.source not in kept]
+
+
+def _may_overlap(one: Mount, other: Mount) -> bool:
+    """A template may stand for any name that begins as it does."""
+    places = place_of(one), place_of(other)
+    if not any("{{" in place for place in places):
+        return overlap(*places)
+    first, second = (place.partition("{{")[0] for place in places)
+    return first.startswith(second) or second.startswith(first)
 
 
 def _has_no_replicas(service: Service) -> bool:

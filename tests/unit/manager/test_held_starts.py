@@ -18,13 +18,14 @@ def desired(message):
     return {task.id: task.desired_state for task in message.update_tasks}
 
 
-async def assignments(old, new, *, template=WITH_DATA, replicas=1):
+async def assignments(old, new, *, template=WITH_DATA, replicas=1, labels=None):
     """The service of the store mounts the volume. No node acknowledges anything, so the order to stop is held."""
     store, state = await told(replace(old, spec=template), replace(new, spec=WITH_DATA))
     stored = service()
     spec = replace(
         stored.spec, task_template=template, mode=ServiceMode(replicated=ReplicatedService(replicas=replicas))
     )
+    spec = replace(spec, labels=labels or {})
     store._memory.rows["services"].put(replace(stored, spec=spec))
     return store, AssignmentSet("n1", state, Draining(0.0), lambda: 0)
 
@@ -53,4 +54,16 @@ async def test_scaling_down_delays_other_tasks_only_if_it_gives_data_up(source, 
     old = replace(task("old", "10.1.0.3", desired_state=TaskState.REMOVE), slot=2)
     new = replace(task("new", "10.1.0.4", state=TaskState.ASSIGNED), service_id="other")
     store, orders = await assignments(old, new, template=template, replicas=replicas)
+    assert desired(orders.complete(store.view(), 100.0)) == {"old": TaskState.RUNNING, "new": expected}
+
+
+@pytest.mark.parametrize(
+    ("source", "expected"),
+    [("data", TaskState.READY), ("da{{.Task.Slot}}", TaskState.READY), ("uploads", TaskState.RUNNING)],
+)
+async def test_a_stop_delay_holds_only_the_tasks_that_name_the_data(source, expected):
+    template = TaskSpec(container_spec=ContainerSpec(image="nginx", mounts=[Mount(source=source, target="/data")]))
+    old = task("old", "10.1.0.3", desired_state=TaskState.REMOVE)
+    new = replace(task("new", "10.1.0.4", state=TaskState.ASSIGNED), service_id="other")
+    store, orders = await assignments(old, new, template=template, replicas=0, labels={"shoal.stop-delay": "30m"})
     assert desired(orders.complete(store.view(), 100.0)) == {"old": TaskState.RUNNING, "new": expected}
