@@ -240,6 +240,7 @@ def _read(name: str, config: Json, workstation: Workstation, notes: list[str], g
         raise refusal(", because a swarm cannot apply these keys", findings.unsupported, advice)
     notes += [*findings.notes, *(f"{finding} (ignored)" for finding in findings.unsupported)]
     stack.is_awaited = not given.detach
+    stack.unselected = [service.spec for service in stack.services if service.spec.name not in chosen]
     return selection.only(stack, chosen)
 
 

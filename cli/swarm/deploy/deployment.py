@@ -111,6 +111,7 @@ class Deployment:
             cluster = survey(self._client, stack, current, self._node_id)
             first, last = self._order_removals(stack, current, cluster, removed, removed_last, is_restore=is_restore)
             found = writers.second_writers(stack, current, cluster, set(orphans) - {*removed, *first})
+            found.refusals.extend(writers.unselected_writers(stack, current, cluster))
             self._refuse_writers(found, writers.order_handovers(stack, current, cluster))
             leaving = sorted({*orphans, *removed, *removed_last})
             gone = datachanges.predecessors(stack, current, cluster, leaving)

@@ -115,6 +115,8 @@ class Stack(msgspec.Struct, kw_only=True):
     networks: list[NetworkCreate] = []
     external_networks: list[str] = []
     files: list[File] = []
+    unselected: list[ServiceSpec] = []
+    """The file's services that the deployment leaves as they are."""
     is_rollback: bool = False
     is_awaited: bool = False
     """The deployment waits for the tasks, so one that no node can run fails it."""

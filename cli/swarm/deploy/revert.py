@@ -6,7 +6,7 @@ volumes.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from graphlib import CycleError, TopologicalSorter
 from typing import Final
 
@@ -24,6 +24,7 @@ from api.wire import accesscontrol, httplabels
 from api.wire.specform import normal_task
 from cli.swarm.deploy.locations import constraints_of, with_constraints
 from cli.swarm.deploy.model import IMAGE_ID, File, Stack, StackService, holds_data
+from cli.swarm.deploy.replacement import is_periodic_or_job, shares_route
 from cli.swarm.deploy.selection import only
 from cli.swarm.deploy.sources import mounts_of, written
 
@@ -90,9 +91,24 @@ def stopped_by_hand(history: StackHistory, target: RevisionView) -> set[str]:
         if revision.result == Result.FOUND:
             stopped |= without_replicas - before
         before = without_replicas
-    # A service that was stopped for another one must not run beside it, on the same data.
-    in_use = {data for spec in target.services if not _has_no_replicas(spec) for data in written(spec).values()}
-    return {spec.name for spec in target.services if spec.name in stopped and in_use.isdisjoint(written(spec).values())}
+    return stopped
+
+
+def _is_second_writer(spec: ServiceSpec, wanted: Sequence[ServiceSpec], present: Mapping[str, ServiceSpec]) -> bool:
+    """Whether it would begin to write beside another service. Some share their data already, as a web service and its
+    worker do, and one of those may have had another name."""
+    wanted_names = {other.name for other in wanted}
+    for data in written(spec).values():
+        rivals, writers = _writers_of(data, wanted) - {spec.name}, _writers_of(data, present.values())
+        has_successor = spec.name not in present and not writers <= wanted_names
+        is_shared_now = rivals <= writers and (spec.name in writers or has_successor)
+        if rivals and not is_shared_now:
+            return True
+    return False
+
+
+def _writers_of(data: str, specs: Iterable[ServiceSpec]) -> set[str]:
+    return {spec.name for spec in specs if not _has_no_replicas(spec) and data in written(spec).values()}
 
 
 def _has_no_replicas(spec: ServiceSpec) -> bool:
@@ -148,12 +164,16 @@ class Revert:
     def __init__(self, name: str, specs: Sequence[ServiceSpec], present: Present) -> None:
         self._name, self._present = name, present
         self.notes: list[str] = []
-        earlier = {spec.name: spec for spec in specs}
+        self._earlier = earlier = {spec.name: spec for spec in specs}
         self._jobs = {name for name, spec in earlier.items() if self._runs_once(spec)}
         for job in sorted(self._jobs):
             if job not in present.specs or _template(present.specs[job]) != _template(earlier[job]):
                 self.notes.append(f"{job}: is not rolled back, because that would run it again")
         wanted = [self._adapted(spec) for spec in specs if spec.name not in self._jobs]
+        for index, spec in enumerate(wanted):
+            # A service may have had no replicas because another one used its data. Then it cannot keep its count.
+            if _has_no_replicas(earlier[spec.name]) and _is_second_writer(spec, wanted, present.specs):
+                wanted[index] = replace(spec, mode=earlier[spec.name].mode)
         for spec in wanted:
             now = present.specs.get(spec.name) or _with_same_route(spec, present.specs.values())
             self.notes += [f"{spec.name}: {note}" for note in accesscontrol.notes(now, spec)]
@@ -199,18 +219,29 @@ class Revert:
     def _adapted(self, spec: ServiceSpec) -> ServiceSpec:
         spec, now = self._without_waiting_for_jobs(spec), self._present.specs.get(spec.name)
         if now is None:  # it may have been renamed since
-            data = set(written(spec).values())
-            heirs = (other for other in self._present.specs.values() if data & set(written(other).values()))
-            heir = next(heirs, None)
-            if heir is None:
-                return spec
-            if spec.name in self._present.scaled and _has_no_replicas(spec) and heir.mode.name == spec.mode.name:
-                spec = replace(spec, mode=heir.mode)
-            return _in_place_of(spec, heir)
+            successor = self._successor(spec)
+            is_stopped_by_hand = spec.name in self._present.scaled and _has_no_replicas(spec)
+            if is_stopped_by_hand and successor is not None and successor.mode.name == spec.mode.name:
+                spec = replace(spec, mode=successor.mode)
+            heir = _with_same_data(spec, self._present.specs.values())
+            return spec if heir is None else _in_place_of(spec, heir)
         keeps_count = spec.name in self._present.scaled or _COUNTED_BY_THE_SWARM & spec.labels.keys()
         mode = now.mode if keeps_count and now.mode.name == spec.mode.name else spec.mode
         task = replace(spec.task_template, force_update=now.task_template.force_update)
         return _with_present_data(replace(spec, mode=mode, task_template=task), now)
+
+    def _successor(self, spec: ServiceSpec) -> ServiceSpec | None:
+        """For a service that returns: the one that does its work now, and that the rollback removes."""
+        added = [other for name, other in self._present.specs.items() if name not in self._earlier]
+        added = [other for other in added if not is_periodic_or_job(other) and not _has_no_replicas(other)]
+        for other in added:
+            if shares_route(spec, other) or (_entrances(spec) & _entrances(other)) - {httplabels.HOST}:
+                return other
+        if written(spec):
+            return _with_same_data(spec, added) or _with_same_data(spec, self._present.specs.values())
+        # Without data, any other new service may be its successor. To run it is safer than to leave its work undone.
+        returning = [other for name, other in self._earlier.items() if name not in self._present.specs]
+        return next((other for other in added if _is_unclaimed(other, returning)), None)
 
     def _without_waiting_for_jobs(self, spec: ServiceSpec) -> ServiceSpec:
         """Tasks would wait forever for a job that has failed or is gone."""
@@ -255,6 +286,16 @@ def with_present_protection(specs: Sequence[ServiceSpec], present: Mapping[str, 
     if present.keys() - {spec.name for spec in specs}:
         options.remove(accesscontrol.FORWARD_AUTH)
     return [accesscontrol.kept(spec, present.get(spec.name, spec), options) for spec in specs]
+
+
+def _with_same_data(spec: ServiceSpec, others: Iterable[ServiceSpec]) -> ServiceSpec | None:
+    data = set(written(spec).values())
+    return next((other for other in others if not data.isdisjoint(written(other).values())), None)
+
+
+def _is_unclaimed(added: ServiceSpec, returning: Collection[ServiceSpec]) -> bool:
+    """Whether it has no data, and is the successor of none of these on a route."""
+    return not written(added) and not any(shares_route(added, spec) for spec in returning)
 
 
 def _with_same_route(spec: ServiceSpec, present: Collection[ServiceSpec]) -> ServiceSpec:

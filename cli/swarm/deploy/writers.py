@@ -187,18 +187,13 @@ def order_handovers(stack: Stack, current: Mapping[str, Deployed], cluster: Clus
     """Changes the stack so that a service gives data up before another one gets it. Returns why that is impossible."""
     handovers = []
     for old in stack.services:
-        before = current.get(old.spec.name)
-        if before is None:
-            continue
-        replicas = replicas_of(old.spec, before)
-        kept = names_of(written_data(old.spec, replicas, cluster)) if replicas else set()
-        given_up = [data for data in in_use(before.spec, cluster) if data.names.isdisjoint(kept)]
+        given_up = _given_up(old.spec, current, cluster)
         if not given_up:
             continue
         for new in stack.services:
             taken = _among(gained(new, current, cluster), given_up)
             if taken:
-                if not replicas:
+                if not replicas_of(old.spec, current[old.spec.name]):
                     old.after = []  # a service that only stops needs none of its dependencies
                 new.after = [*new.after, old.spec.name]
                 handovers.append(f"{new.spec.name}: takes over {shown(taken[0].source)} from {old.spec.name}")
@@ -211,6 +206,30 @@ def order_handovers(stack: Stack, current: Mapping[str, Deployed], cluster: Clus
     except CycleError:
         return [f"{text}, which cannot be updated first. Scale that service to 0" for text in handovers]
     return []
+
+
+def unselected_writers(stack: Stack, current: Mapping[str, Deployed], cluster: Cluster) -> list[str]:
+    """Why a service would write beside one that gives the data up in the file, but is not part of this deployment."""
+    refusals = []
+    for old in stack.unselected:
+        given_up = _given_up(old, current, cluster)
+        for new in stack.services:
+            if taken := _among(gained(new, current, cluster), given_up):
+                refusals.append(
+                    f"{new.spec.name}: takes over {shown(taken[0].source)} from {old.name}, which still writes to it. "
+                    f"Also pass --service {_key(old)}"
+                )
+    return refusals
+
+
+def _given_up(spec: ServiceSpec, current: Mapping[str, Deployed], cluster: Cluster) -> list[Data]:
+    """The data to which a service writes now, and no longer with this spec."""
+    before = current.get(spec.name)
+    if before is None:
+        return []
+    replicas = replicas_of(spec, before)
+    kept = names_of(written_data(spec, replicas, cluster)) if replicas else set()
+    return [data for data in in_use(before.spec, cluster) if data.names.isdisjoint(kept)]
 
 
 def successors(

@@ -66,6 +66,21 @@ async def scaled_to_0_and_deployed_with_a_count(user):
 
 
 @case
+async def renamed_and_moved(user):
+    """The refusal's advice works."""
+    await _deploy(user, volume="data", moves=True, node="m1")
+    world = user.world
+    world.project = world.project.with_changed(world.project.named("store"), name="pg", node="m2")
+    assert "deploy it on that node first" in (await user.deploy("--prune")).output
+    for node in ("m1", "m2"):
+        world.project = world.project.with_changed(world.project.named("pg"), node=node)
+        command = await user.deploy("--prune")
+        assert command.status == 0, command.output
+    await world.sleep(40)
+    assert [container.host.name for container in world.containers("shop_pg")] == ["m2"]
+
+
+@case
 async def scaled_to_0_and_scaled_up_by_hand(user):
     world = user.world
     await _stop_and_copy(user)

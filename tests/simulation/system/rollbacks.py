@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import re
 import sys
+from dataclasses import replace
 
 from tests.simulation.system.cases import play_case
 from tests.simulation.system.project import STACK, Project, Service
@@ -94,6 +95,63 @@ async def maintenance_before_a_rename(user):
     assert _builds(user, database) == [1]
 
 
+async def maintenance_before_a_rename_without_data(user):
+    world, web, worker = user.world, Service("web", "web", replicas=2), Service("mail", "worker", replicas=1)
+    await _begin(user, web, worker)
+    await _succeed(user, "scale", f"{web.full_name}=0", f"{worker.full_name}=0")
+    world.project = Project((replace(worker, name="mailer"), replace(web, name="site")))
+    assert (await user.deploy("--prune")).status == 0
+    await _succeed(user, "rollback", STACK, TIMEOUT)
+    assert (_builds(user, web), _builds(user, worker)) == ([1, 1], [1])
+
+
+async def maintenance_of_a_service_that_shares_its_volume(user):
+    world, web = user.world, Service("web", "web", replicas=1, volume="uploads")
+    await _begin(user, web, Service("mail", "worker", volume="uploads"))
+    for changes in ({"build": 2}, {"name": "site", "build": 1}):
+        await _succeed(user, "scale", f"{web.full_name}=0")
+        world.project = world.project.with_changed(world.project.named("web"), **changes)
+        await _succeed(user, "deploy", "--prune", TIMEOUT)
+        await _succeed(user, "rollback", STACK, TIMEOUT)
+        assert _builds(user, web) == [1]
+
+
+async def two_databases_that_take_turns(user):
+    first = Service("first", "db", volume="data", dataset="rows", replicas=1)
+    second = replace(first, name="second", replicas=0)
+    await _begin(user, Service("web", "web"), first, second)
+    await _succeed(user, "scale", f"{first.full_name}=0", f"{second.full_name}=1")
+    await _deploy(user, first, build=2)
+    await _succeed(user, "rollback", STACK, TIMEOUT)
+    assert len(_builds(user, first) + _builds(user, second)) == 1
+
+
+async def a_database_that_was_started_by_hand(user):
+    first = Service("first", "db", volume="data", dataset="rows", replicas=1)
+    second = replace(first, name="second", replicas=0)
+    await _begin(user, Service("web", "web"), first, second)
+    await _deploy(user, first, replicas=0)
+    await _succeed(user, "scale", f"{second.full_name}=1")
+    await _succeed(user, "rollback", STACK, TIMEOUT)
+    assert (_builds(user, first), _builds(user, second)) == ([1], [])
+    # The way back needs both services.
+    user.world.project = user.world.project.with_changed(second, replicas=1)
+    command = await user.world.shoal("deploy", "--service", "second")
+    assert (command.status, "Also pass --service first" in command.output) == (1, True), command.output
+    await _succeed(user, "deploy", "--service", "second", "--service", "first")
+    assert (_builds(user, first), _builds(user, second)) == ([], [1])
+
+
+async def a_service_that_was_stopped_and_then_removed(user):
+    world, web, worker = user.world, Service("web", "web"), Service("mail", "worker", replicas=1)
+    await _begin(user, web, worker)
+    await _succeed(user, "scale", f"{worker.full_name}=0")
+    world.project = Project((replace(web, name="site"),))
+    assert (await user.deploy("--prune")).status == 0
+    await _succeed(user, "rollback", STACK, TIMEOUT)
+    assert (_builds(user, web), _builds(user, worker)) == ([1], [])
+
+
 async def a_failover_that_undoes_a_restore(user):
     world = user.world
     database = Service("store", "db", volume="data", dataset="store", moves=True, backed_up=True)
@@ -123,6 +181,11 @@ CASES = {
         a_restart_with_the_canary_label,
         maintenance_before_the_deployment,
         maintenance_before_a_rename,
+        maintenance_before_a_rename_without_data,
+        maintenance_of_a_service_that_shares_its_volume,
+        two_databases_that_take_turns,
+        a_database_that_was_started_by_hand,
+        a_service_that_was_stopped_and_then_removed,
         a_failover_that_undoes_a_restore,
     )
 }

@@ -21,6 +21,9 @@ from cli.swarm.deploy.placement.state import REACH, State
 
 _NOT_CURRENT: Final = ("old copy", "other data of")
 _CHOOSE: Final = "Among several copies, choose one with deploy.placement.constraints, or remove the others"
+_MOVE_LATER: Final = (
+    "To move the data of a new or renamed service, deploy it on that node first, and then change its constraints"
+)
 _SHARED_STORAGE: Final = "For a path on shared storage, set the label shoal.volumes: prefer"
 _SILENT: Final = "Start that node, or remove it with docker node rm"
 
@@ -117,6 +120,9 @@ def _choose(state: State, group: list[StackService], reasons: Mapping[str, set[s
         return ""
     where = ", ".join(f"{what} is on {state.names(nodes)}" for what, nodes in reasons.items())
     remedies = [_CHOOSE if any(len(nodes & eligible) > 1 for nodes in reasons.values()) else REACH]
+    # The managers move only the volumes of a service that has run on them.
+    if not found <= eligible and any(moves(service) and service.spec.name not in state.current for service in group):
+        remedies.append(_MOVE_LATER)
     if any(service.directories for service in group):
         remedies.append(_SHARED_STORAGE)
     state.risk(group, where + ("" if found <= eligible else ", which the placement constraints exclude"), *remedies)

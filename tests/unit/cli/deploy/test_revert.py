@@ -205,10 +205,16 @@ def test_a_service_that_was_stopped_for_another_one_on_its_data_stays_stopped() 
     def on_data(name: str, count: int) -> ServiceSpec:
         return spec(name, "1", {}, [DATA], Mode={"Replicated": {"Replicas": count}})
 
-    history = history_with(("succeeded", on_data("a", 1)), ("found", on_data("a", 0)))
-    assert stopped_by_hand(history, history.revisions[-1]) == {"s_a"}
-    history.revisions[-1].services.append(on_data("b", 1))
-    assert stopped_by_hand(history, history.revisions[-1]) == set()
+    def counts_after_rollback(earlier, now):
+        present = Present(specs={f"s_{name}": on_data(name, count) for name, count in now.items()}, scaled={"s_a"})
+        revert = Revert("s", [on_data(name, count) for name, count in earlier.items()], present)
+        return {service.spec.name: service.spec.mode.replicated.replicas for service in revert.stack.services}
+
+    assert counts_after_rollback({"a": 0, "b": 1}, {"a": 1, "b": 0}) == {"s_a": 0, "s_b": 1}
+    assert counts_after_rollback({"a": 0, "b": 1}, {"b": 1}) == {"s_a": 0}
+    # They run side by side now, so the count stays.
+    assert counts_after_rollback({"a": 0, "b": 1}, {"a": 1, "b": 1}) == {}
+    assert counts_after_rollback({"a": 0, "b": 1}, {"renamed": 2, "b": 1}) == {"s_a": 2}
 
 
 def test_a_rollback_past_a_manual_update_says_so() -> None:
