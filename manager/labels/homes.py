@@ -13,8 +13,11 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from api.types.mountsharing import is_local_volume
+from api.types.mountsharing import is_adopted, is_local_volume
 from api.types.objects import Node, Service, SlotStatus, Task, TaskState
+from api.types.swarm import Placement
+from api.types.volumelocations import LOCATION_LABEL
+from api.wire import constraints
 from manager.labels.definitions import volume_policy
 from manager.labels.volumelabels import moves, volume_names
 
@@ -85,6 +88,20 @@ def may_have_written(task: Task) -> bool:
     return status.state is TaskState.FAILED and status.err.startswith(("task: non-zero exit", "task: dockerexec"))
 
 
+def predates_data(service: Service, task: Task, nodes: Iterable[Node]) -> bool:
+    """Whether the task is from before its service got mounts, together with a location or with constraints that
+    exclude the task's node. That node is then no home: the service would start there on an empty volume, or wait."""
+    template = service.spec.task_template
+    mounts = template.container_spec.mounts
+    # A task without mounts has still written to the anonymous volume of its image.
+    if task.spec.container_spec.mounts or not mounts or any(map(is_adopted, mounts)):
+        return False
+    if LOCATION_LABEL in service.spec.labels:
+        return True
+    wanted = constraints.parse((template.placement or Placement()).constraints)
+    return any(node.id == task.node_id and not constraints.satisfied(wanted, node) for node in nodes)
+
+
 def recorded(service: Service, tasks: Sequence[Task], now: int, nodes: Collection[Node] = ()) -> Service:
     """The service with the slots and homes that its tasks show. This also migrates services of 0.1.0."""
     if not is_tracked(service):
@@ -103,8 +120,10 @@ def recorded(service: Service, tasks: Sequence[Task], now: int, nodes: Collectio
         if slot is None:
             slot = SlotStatus(created_at=now, home=task.home, hostname=task.hostname, upgraded=is_upgraded(nodes))
         last = started.get(number)
-        if last is not None and last.node_id != slot.home and last.meta.created_at >= slot.home_since:
-            slot = replace(slot, home=last.node_id, home_since=last.meta.created_at)
+        if last is not None and last.meta.created_at >= slot.home_since:
+            home = "" if predates_data(service, last, nodes) else last.node_id
+            if home != slot.home:
+                slot = replace(slot, home=home, home_since=last.meta.created_at)
         slots[number] = slot
     for number, slot in slots.items():
         if (number in present) == bool(slot.removed_at):

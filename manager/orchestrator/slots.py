@@ -10,7 +10,7 @@ slot here.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Final
 
 import msgspec
@@ -234,7 +234,7 @@ def make_task(context: Context, slot: Slot) -> Task:
         job_iteration=service.job.iteration if service.job is not None else None,
         status=TaskStatus(timestamp=context.now, state=TaskState.NEW, message="created"),
         registry_auth=service.registry_auth,
-        home=_home(service, slot),
+        home=_home(service, slot, context.nodes.values()),
         hostname=homes.hostname_of(service, slot.number, context.nodes.values()),
         stop_first=service.job is None and not starts_first(service),
     )
@@ -244,10 +244,12 @@ def make_task(context: Context, slot: Slot) -> Task:
     return msgspec.structs.replace(task, desired_state=TaskState.READY if held else TaskState.RUNNING)
 
 
-def _home(service: Service, slot: Slot) -> str:
+def _home(service: Service, slot: Slot, nodes: Iterable[Node]) -> str:
     """The node to which the slot's next task returns; "" without that label, or before the first task has run."""
     last = slot.newest
-    inherited = "" if last is None else last.node_id if homes.may_have_written(last) else last.home
+    inherited = ""
+    if last is not None and not homes.predates_data(service, last, nodes):
+        inherited = last.node_id if homes.may_have_written(last) else last.home
     return homes.home_of(service, slot.number, inherited)
 
 

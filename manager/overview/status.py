@@ -58,7 +58,7 @@ def report(view: View, stored: Service, now: int) -> ServiceReport:
 
 def _report(view: View, stored: Service, now: int) -> ServiceReport:
     tasks = view.tasks_of_service(stored.id)
-    service = homes.recorded(revisions.migrated(stored, tasks), tasks, now)
+    service = homes.recorded(revisions.migrated(stored, tasks), tasks, now, view.all(Node))
     counts = count_tasks(service, tasks)
     return ServiceReport(
         id=service.id,

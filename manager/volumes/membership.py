@@ -13,7 +13,7 @@ from api.types.levels import IDENTITY_LEVEL
 from api.types.objects import Node, Service, Task, TaskState
 from api.types.volumesets import Member, Phase, VolumeSet
 from manager.labels.definitions import volume_policy
-from manager.labels.homes import may_have_written
+from manager.labels.homes import may_have_written, predates_data
 from manager.labels.volumelabels import moves, volume_names
 from manager.labels.volumesets import binds, find_set
 from manager.labels.volumesets import node_name as node_name
@@ -46,8 +46,10 @@ def _started_on(view: View, service: Service, number: int, since: int) -> str:
     """The node of the slot's last task that has started, unless that task was created before this time."""
     started = [task for task in view.tasks_of_slot(service.id, number) if may_have_written(task)]
     last = max(started, key=lambda task: task.meta.created_at, default=None)
-    runs = last is not None and last.wanted and last.status.state is TaskState.RUNNING
-    return last.node_id if last is not None and (runs or last.meta.created_at >= since) else ""
+    if last is None or predates_data(service, last, view.all(Node)):
+        return ""
+    runs = last.wanted and last.status.state is TaskState.RUNNING
+    return last.node_id if runs or last.meta.created_at >= since else ""
 
 
 def _with_policy(view: View, volume_set: VolumeSet) -> VolumeSet:

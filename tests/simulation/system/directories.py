@@ -65,6 +65,49 @@ async def scaled_to_0_and_deployed_with_a_count(user):
     assert await _runs_on(user.world) == [("m2", "1")]
 
 
+async def _gets_existing_volume(user, **settings):
+    """The service runs without data on another node than that of the volume."""
+    world = user.world
+    await _deploy(user, volume="data", node="m1")
+    await world.docker("service", "rm", NAME)
+    await _deploy(user, "--allow-empty-volumes", role="worker", node="m2")
+    await _deploy(user, volume="data", **settings)
+    assert await _runs_on(world) == [("m1", "1")]
+
+
+@case
+async def a_service_without_data_gets_a_volume(user):
+    await _gets_existing_volume(user)
+
+
+@case
+async def a_service_without_data_gets_a_volume_that_moves(user):
+    await _gets_existing_volume(user, moves=True)
+
+
+@case
+async def a_service_without_data_gets_a_volume_and_its_node(user):
+    await _gets_existing_volume(user, node="m1")
+
+
+@case
+async def a_service_gets_back_a_volume_that_it_had_dropped(user):
+    await _deploy(user, volume="data", node="m1")
+    await _deploy(user, "--allow-empty-volumes", role="worker", node="m2")
+    await _deploy(user, volume="data")
+    assert await _runs_on(user.world) == [("m1", "1")]
+
+
+@case
+async def a_running_service_and_a_new_one_get_one_volume(user):
+    world = user.world
+    await _deploy(user, role="worker", replicas=2)
+    store = Service("store", "worker", volume="uploads", replicas=2)
+    world.project = Project((world.project.named("web"), store, Service("mail", "worker", volume="uploads")))
+    assert (await user.deploy()).status == 0
+    assert len({container.host.name for container in world.containers() if container.data_volume}) == 1
+
+
 @case
 async def renamed_and_moved(user):
     """The refusal's advice works."""

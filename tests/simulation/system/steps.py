@@ -203,6 +203,21 @@ async def switch_to_second_database(user, rng):
     await user.deploy("--prune")
 
 
+@step(2, since=7000)
+async def give_volume_to_running_service(user, rng):
+    """A service that has run without data takes the place of a database."""
+    world, picked = user.world, _pick(user, rng, "db")
+    if picked is None or picked.volume == ANONYMOUS:
+        return
+    before, name = world.project, f"db{rng.randrange(1000)}"
+    world.project = replace(before, services=(*before.services, Service(name, "worker")))
+    world.note(f"# edit the file: add {name} without data")
+    await user.deploy()
+    world.project = before.with_changed(picked, name=name)
+    world.note(f"# edit the file: remove {picked.name}, and give its volume and settings to {name}")
+    await user.deploy("--prune")
+
+
 @step(2)
 async def change_protection_of_data(user, rng):
     service = _pick(user, rng, "db")

@@ -45,6 +45,7 @@ FOUND_BY_SEARCH = {
     "the same without waiting": f"{SWITCH}:19",
     "the same with shoal scale": f"{SWITCH}:14",
     "the same with docker service scale": f"{SWITCH}:3",
+    "a running service gets the volume of another": "--seed 17 --steps give_volume_to_running_service:1 rollback:1",
     "a site that crashes without a quorum": "--seed 4099",
 }
 
