@@ -219,6 +219,8 @@ def _given_up(task: Task, view: View) -> list[Mount]:
 
 def _may_overlap(one: Mount, other: Mount) -> bool:
     """A template may stand for any name that begins as it does."""
+    if one.source == other.source:  # a volume keeps the options with which it was created
+        return True
     places = place_of(one), place_of(other)
     if not any("{{" in place for place in places):
         return overlap(*places)

@@ -94,8 +94,10 @@ def predates_data(service: Service, task: Task, nodes: Iterable[Node]) -> bool:
     template = service.spec.task_template
     mounts = template.container_spec.mounts
     # A task without mounts has still written to the anonymous volume of its image.
-    if task.spec.container_spec.mounts or not mounts or any(map(is_adopted, mounts)):
+    if task.spec.container_spec.mounts or any(map(is_adopted, mounts)):
         return False
+    if not mounts:  # no task may be left to show this when a service at 0 replicas gets mounts
+        return not volume_policy(service.spec.labels)
     if LOCATION_LABEL in service.spec.labels:
         return True
     wanted = constraints.parse((template.placement or Placement()).constraints)

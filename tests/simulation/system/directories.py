@@ -99,6 +99,16 @@ async def a_service_gets_back_a_volume_that_it_had_dropped(user):
 
 
 @case
+async def a_service_at_0_gets_back_a_volume(user):
+    await _deploy(user, volume="data", node="m1")
+    await _deploy(user, "--allow-empty-volumes", role="worker", node="m2")
+    await _deploy(user, role="worker", node="m2", replicas=0)
+    await user.world.sleep(60)
+    await _deploy(user, volume="data", replicas=1)
+    assert await _runs_on(user.world) == [("m1", "1")]
+
+
+@case
 async def a_running_service_and_a_new_one_get_one_volume(user):
     world = user.world
     await _deploy(user, role="worker", replicas=2)
