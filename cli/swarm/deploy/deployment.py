@@ -11,6 +11,7 @@ from typing import Final
 
 from api.client.client import Client
 from api.errors import Cancelled, Conflict, InvalidArgument, NotInSwarm, NotSupported, ShoalError
+from api.types.labels import CANARY
 from api.types.stacks import Result, RevisionBody
 from api.types.swarm import PinnedImage, ServiceSpec
 from api.types.swarm_views import TaskView
@@ -279,12 +280,15 @@ class Deployment:
         """`kept`: the services that keep their present specs."""
         tasks = {name: tasks_of(self._client, service.id) for name, service in current.items()}
         states = {name: [task.status.state for task in found] for name, found in tasks.items()}
+        history = history_of(self._client, self._name)
         present = Present(
-            specs={spec.name: spec for spec in history_of(self._client, self._name).present},
+            specs={spec.name: spec for spec in history.present},
             running={name for name, task_states in states.items() if "running" in task_states},
             down={name for name, found in tasks.items() if _is_down(found)},
             completed={name for name, task_states in states.items() if task_states[-1:] == ["complete"]},
             scaled=scaled,
+            changing={name for name, service in current.items() if _is_changing(service) and not is_restore},
+            deployed=[revision.services for revision in history.revisions if revision.result == Result.SUCCEEDED],
         )
         specs = [spec for spec in specs if spec.name not in kept]
         specs += [spec for name, spec in present.specs.items() if name in kept]
@@ -443,6 +447,11 @@ class Deployment:
                     spec for revision in history_of(self._client, self._name).revisions for spec in revision.services
                 ]
             remove_old_versions(self._client, self._name, kept)
+
+
+def _is_changing(service: Deployed) -> bool:
+    """A canary that waits counts as an update too, but a rollback that includes its service would promote it."""
+    return service.update_state in ("updating", "rollback_started") and CANARY not in service.spec.labels
 
 
 def _is_down(tasks: Sequence[TaskView]) -> bool:

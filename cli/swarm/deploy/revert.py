@@ -15,7 +15,7 @@ from msgspec.structs import replace
 
 from api.errors import InvalidArgument, NotFound
 from api.types.labels import AFTER, BACKUP, SCALE, SCHEDULE, VOLUMES
-from api.types.mountsharing import is_anonymous, is_persistent
+from api.types.mountsharing import is_anonymous, is_persistent, is_same_program
 from api.types.secret import DependencySpec
 from api.types.stacks import Result, RevisionView, StackHistory
 from api.types.swarm import NODE_NETWORKS, PinnedImage, ServiceSpec
@@ -94,17 +94,26 @@ def stopped_by_hand(history: StackHistory, target: RevisionView) -> set[str]:
     return stopped
 
 
-def _is_second_writer(spec: ServiceSpec, wanted: Sequence[ServiceSpec], present: Mapping[str, ServiceSpec]) -> bool:
-    """Whether it would begin to write beside another service. Some share their data already, as a web service and its
-    worker do, and one of those may have had another name."""
+def _is_second_writer(spec: ServiceSpec, wanted: Sequence[ServiceSpec], present: Present) -> bool:
+    """Whether it would begin to write beside another service. Some may share their data, as a web service and its
+    worker do: they do so now, if under another name, or a deployment has run them together."""
     wanted_names = {other.name for other in wanted}
     for data in written(spec).values():
-        rivals, writers = _writers_of(data, wanted) - {spec.name}, _writers_of(data, present.values())
-        has_successor = spec.name not in present and not writers <= wanted_names
-        is_shared_now = rivals <= writers and (spec.name in writers or has_successor)
-        if rivals and not is_shared_now:
+        writers = _writers_of(data, present.specs.values())
+        added = (present.specs[name] for name in writers - wanted_names)
+        has_successor = spec.name not in present.specs and any(_does_same_work(spec, other) for other in added)
+        partners = writers if spec.name in writers or has_successor else set()
+        for specs in present.deployed:
+            if spec.name in (earlier_writers := _writers_of(data, specs)):
+                partners = partners | earlier_writers
+        if _writers_of(data, wanted) - partners - {spec.name}:
             return True
     return False
+
+
+def _does_same_work(spec: ServiceSpec, other: ServiceSpec) -> bool:
+    """A mount of the same data does not show that: a service that dumps a database has one too."""
+    return shares_route(spec, other) or is_same_program(spec.task_template, other.task_template)
 
 
 def _writers_of(data: str, specs: Iterable[ServiceSpec]) -> set[str]:
@@ -158,6 +167,10 @@ class Present(msgspec.Struct, frozen=True, kw_only=True):
     """Those whose newest task has exited with 0."""
     scaled: Collection[str] = ()
     """Those whose replica count a user has set."""
+    changing: Collection[str] = ()
+    """Those whose tasks are still being replaced."""
+    deployed: Sequence[Sequence[ServiceSpec]] = ()
+    """The services of each kept deployment that has succeeded."""
 
 
 class Revert:
@@ -172,7 +185,7 @@ class Revert:
         wanted = [self._adapted(spec) for spec in specs if spec.name not in self._jobs]
         for index, spec in enumerate(wanted):
             # A service may have had no replicas because another one used its data. Then it cannot keep its count.
-            if _has_no_replicas(earlier[spec.name]) and _is_second_writer(spec, wanted, present.specs):
+            if _has_no_replicas(earlier[spec.name]) and _is_second_writer(spec, wanted, present):
                 wanted[index] = replace(spec, mode=earlier[spec.name].mode)
         for spec in wanted:
             now = present.specs.get(spec.name) or _with_same_route(spec, present.specs.values())
@@ -181,11 +194,14 @@ class Revert:
                 self.notes.append(f"{spec.name}: is stopped, because that revision has no replicas of it")
             if spec.name not in present.specs and _has_no_replicas(spec):
                 self.notes.append(f"{spec.name}: returns without replicas, as in that revision")
+            elif spec.name not in present.specs and _has_no_replicas(earlier[spec.name]):
+                self.notes.append(f"{spec.name}: had no replicas then, and gets those of the service that it replaces")
             if BACKUP in now.labels and BACKUP not in spec.labels:
                 self.notes.append(f"{spec.name}: is no longer backed up, because that revision lacks {BACKUP}")
         whole = self._stack([*wanted, *(earlier[job] for job in sorted(self._jobs))], earlier)
-        self.stack = only(whole, [spec.name for spec in wanted if spec != present.specs.get(spec.name)])
-        """Only the services that differ."""
+        differing = [spec.name for spec in wanted if spec != present.specs.get(spec.name)]
+        self.stack = only(whole, [*differing, *(spec.name for spec in wanted if spec.name in present.changing)])
+        """Only the services that differ, and those whose tasks do not have their spec yet."""
         for spec in wanted:
             # A rollback does not wait for the other services, because their faults must not block it.
             if spec == present.specs.get(spec.name) and spec.name in present.down:

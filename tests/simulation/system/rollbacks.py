@@ -116,6 +116,27 @@ async def maintenance_of_a_service_that_shares_its_volume(user):
         assert _builds(user, web) == [1]
 
 
+async def maintenance_before_the_rename_of_a_partner(user):
+    web, worker = Service("web", "web", replicas=1, volume="uploads"), Service("mail", "worker", volume="uploads")
+    await _begin(user, web, worker)
+    await _succeed(user, "scale", f"{web.full_name}=0")
+    user.world.project = Project((replace(web, build=2), replace(worker, name="mailer")))
+    await _succeed(user, "deploy", "--prune", TIMEOUT)
+    await _succeed(user, "rollback", STACK, TIMEOUT)
+    assert (_builds(user, web), _builds(user, worker)) == ([1], [1])
+
+
+async def a_new_user_of_the_volume_is_no_successor(user):
+    web, first = Service("web", "web"), Service("first", "db", volume="data", dataset="rows", replicas=1)
+    second = replace(first, name="second", replicas=0)
+    await _begin(user, web, first, second)
+    await _succeed(user, "scale", f"{first.full_name}=0", f"{second.full_name}=1")
+    user.world.project = Project((web, replace(second, replicas=1), Service("dump", "worker", volume="data")))
+    await _succeed(user, "deploy", "--prune", TIMEOUT)
+    await _succeed(user, "rollback", STACK, TIMEOUT)
+    assert (_builds(user, first), _builds(user, second)) == ([], [1])
+
+
 async def two_databases_that_take_turns(user):
     first = Service("first", "db", volume="data", dataset="rows", replicas=1)
     second = replace(first, name="second", replicas=0)
@@ -183,6 +204,8 @@ CASES = {
         maintenance_before_a_rename,
         maintenance_before_a_rename_without_data,
         maintenance_of_a_service_that_shares_its_volume,
+        maintenance_before_the_rename_of_a_partner,
+        a_new_user_of_the_volume_is_no_successor,
         two_databases_that_take_turns,
         a_database_that_was_started_by_hand,
         a_service_that_was_stopped_and_then_removed,

@@ -46,6 +46,7 @@ FOUND_BY_SEARCH = {
     "the same with shoal scale": f"{SWITCH}:14",
     "the same with docker service scale": f"{SWITCH}:3",
     "a running service gets the volume of another": "--seed 17 --steps give_volume_to_running_service:1 rollback:1",
+    "a rollback while docker's own is under way": "--seed 7007",
     "a site that crashes without a quorum": "--seed 4099",
 }
 
