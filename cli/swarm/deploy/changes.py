@@ -50,6 +50,8 @@ class Changes:
         self.removed_names = [*removed, *removed_last]
         self.priorities: dict[str, dict[str, str]] = {}
         """For services of `removed_last`, the labels with which they keep their routes until then."""
+        self.givers: dict[str, dict[str, set[str]]] = {}
+        """By service, as `writers.givers`."""
         self.taken_over: dict[str, set[str]] = {}
         """By service, the data to which it begins to write."""
         self.ready: set[str] = set()

@@ -134,6 +134,7 @@ class Deployment:
                     changes, refusals = self._checked_changes(stack, current, [*first, *early], last)
             for service in stack.services:
                 changes.taken_over[service.spec.name] = writers.taken_over(service, current, cluster)
+                changes.givers[service.spec.name] = writers.givers(service, stack, current, cluster)
             if not is_restore:
                 self._require_successor_images(current)
                 self._note_outages(stack, current, set(orphans) - set(changes.removed_names))

@@ -1,4 +1,4 @@
-"""Waits until services that were removed or scaled to 0 have stopped writing to the data that others take over.
+"""Waits until services have stopped writing to the data that others take over.
 
 A node of release 0.3.1 holds a task back only for earlier tasks of the same service, and a leader of that release does
 not hold it back either. No node sees a task on another one that writes to the same shared storage.
@@ -6,7 +6,8 @@ not hold it back either. No node sees a task on another one that writes to the s
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Collection, Mapping
+from functools import partial
 from typing import Final
 
 from api.client.client import Client
@@ -15,7 +16,8 @@ from api.types.swarm_views import NodeView, ServiceView, TaskView
 from cli.swarm.common.polling import Poll
 from cli.swarm.common.retry import retried
 from cli.swarm.common.services import tasks_of
-from cli.swarm.deploy.swarm import services_of
+from cli.swarm.deploy.sources import mounts_of
+from cli.swarm.deploy.swarm import Deployed, replicas_of, services_of
 
 _ACTIVE: Final = ("assigned", "accepted", "preparing", "ready", "starting", "running")
 
@@ -30,6 +32,55 @@ def removed_writer(client: Client, sources: Collection[str]) -> str:
     """Empty if there is none."""
     writers = retried(lambda: _removed_writers(client, sources)) if sources else []
     return writers[0] if writers else ""
+
+
+def wait_for_givers(client: Client, stack: str, givers: Mapping[str, Collection[str]], timeout_s: float) -> None:
+    """`givers`: see `writers.givers`. Their updates have been sent. Raises Conflict if one fails, or is late."""
+
+    def awaited() -> str:
+        for name, service in _services_among(client, stack, givers).items():
+            is_paused = service.update_state == "paused" and replicas_of(service.spec, None) > 0
+            if _mounts_any(service, givers[name]) or (is_paused and _writing_task(client, service, givers[name])):
+                raise Conflict(f"the update of {name} has failed, so no other service takes over its data")
+        return unfinished_giver(client, stack, givers)
+
+    if giver := Poll(timeout_s).await_end(awaited):
+        raise Conflict(f"another service takes over data only after {giver}. Deploy again once it has ended")
+
+
+def unfinished_giver(client: Client, stack: str, givers: Mapping[str, Collection[str]]) -> str:
+    """An update that gives data up must have ended: until then old tasks run, and a failure brings them back. Empty
+    if all have."""
+    for name, service in _services_among(client, stack, givers).items():
+        is_under_way = service.update_state in ("updating", "rollback_started") and replicas_of(service.spec, None) > 0
+        if is_under_way or _mounts_any(service, givers[name]):
+            return f"the update of {name}"
+        if task_id := _writing_task(client, service, givers[name]):
+            return f"task {task_id} of {name}"
+    return ""
+
+
+def _writing_task(client: Client, service: Deployed, sources: Collection[str]) -> str:
+    """Its ID; empty if there is none."""
+    tasks = retried(partial(tasks_of, client, service.id))
+    writers = [task for task in tasks if task.status.state in _ACTIVE and _writes(task, sources)]
+    nodes = retried(partial(_nodes_that_report, client)) if writers else set()
+    return next((task.id for task in writers if task.node_id in nodes), "")
+
+
+def _services_among(client: Client, stack: str, names: Collection[str]) -> dict[str, Deployed]:
+    found = retried(partial(services_of, client, stack)) if names else {}
+    return {name: service for name, service in found.items() if name in names}
+
+
+def _mounts_any(service: Deployed, sources: Collection[str]) -> bool:
+    writes = any(mount.source in sources and not mount.read_only for mount in mounts_of(service.spec))
+    return writes and replicas_of(service.spec, None) > 0
+
+
+def _nodes_that_report(client: Client) -> set[str]:
+    """A node that is down reports no end. Its data may have been restored elsewhere."""
+    return {node.id for node in client.get("/nodes", list[NodeView]) if node.status.state != "down"}
 
 
 def has_started(client: Client, successor: str, stack: str, sources: Collection[str]) -> bool:
@@ -49,8 +100,7 @@ def _removed_writers(client: Client, sources: Collection[str]) -> list[str]:
     if not writers:
         return []
     services = {service.id: service for service in client.get("/services", list[ServiceView])}
-    # A node that is down reports no end. Its data may have been restored elsewhere.
-    nodes = {node.id for node in client.get("/nodes", list[NodeView]) if node.status.state != "down"}
+    nodes = _nodes_that_report(client)
     found = []
     for task in writers:
         if task.node_id not in nodes:

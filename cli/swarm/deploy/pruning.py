@@ -7,16 +7,14 @@ it. The others may go first, but the plan keeps those until the end that can run
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from typing import Final, NamedTuple
+from typing import NamedTuple
 
 from api.types.labels import CANARY
 from api.types.swarm import ServiceSpec
 from api.wire import httplabels
 from cli.swarm.deploy.model import Stack
+from cli.swarm.deploy.replacement import may_replace
 from cli.swarm.deploy.swarm import Deployed
-
-_UNFINISHED: Final = ("updating", "paused", "rollback_started", "rollback_paused")
-"""States of an update in which tasks of the previous spec may serve. A canary waits in the first."""
 
 
 class Removals(NamedTuple):
@@ -35,9 +33,7 @@ def order(stack: Stack, current: Mapping[str, Deployed], pruned: Sequence[str], 
         if name in pruned:
             continue
         spec = planned.get(name, service.spec)
-        needed = _dropped_logins(service.spec, spec)
-        if service.previous_spec is not None and service.update_state in _UNFINISHED:
-            needed |= _dropped_logins(service.previous_spec, spec)
+        needed = {login for earlier in service.specs_in_use for login in _dropped_logins(earlier, spec)}
         if detach or name not in planned or CANARY in spec.labels:
             afterwards |= dict.fromkeys(needed, name)
         else:
@@ -49,11 +45,27 @@ def order(stack: Stack, current: Mapping[str, Deployed], pruned: Sequence[str], 
                 f"{name}: is not removed yet, because it protects the old tasks of {afterwards[name.lower()]}. "
                 "When that update is complete, deploy with --prune again"
             )
+        elif successor := _unselected_successor(current[name].spec, stack, current):
+            removals.notes.append(
+                f"{name}: is not removed yet, because {successor} replaces it, and is not among the selected services"
+            )
         elif name.lower() in during_rollout:
             removals.last.append(name)
         else:
             removals.first.append(name)
     return removals
+
+
+def _unselected_successor(old: ServiceSpec, stack: Stack, current: Mapping[str, Deployed]) -> str:
+    """The service of the file that would take its place, if the deployment leaves that one out. Else empty."""
+
+    def takes_its_place(spec: ServiceSpec) -> bool:
+        before = current.get(spec.name)
+        return may_replace(spec, old) and not (before is not None and may_replace(before.spec, old))
+
+    if any(takes_its_place(service.spec) for service in stack.services):
+        return ""
+    return next((spec.name for spec in stack.unselected if takes_its_place(spec)), "")
 
 
 def _dropped_logins(before: ServiceSpec, after: ServiceSpec) -> set[str]:

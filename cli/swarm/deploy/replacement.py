@@ -6,10 +6,12 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import NamedTuple
 
 from api.types.labels import CANARY, SCHEDULE
+from api.types.mountsharing import is_same_program
 from api.types.swarm import Resources, ServiceSpec
 from api.wire import accesscontrol, httplabels
 from api.wire.httplabels import HttpLabels
 from cli.swarm.deploy.model import Stack, StackService
+from cli.swarm.deploy.sources import written
 from cli.swarm.deploy.swarm import Deployed
 
 
@@ -96,6 +98,13 @@ def skipped_canaries(stack: Stack, current: Mapping[str, Deployed], removed: Seq
         for service in stack.services
         if CANARY in service.spec.labels and service.spec.name not in current
     ]
+
+
+def may_replace(new: ServiceSpec, old: ServiceSpec) -> bool:
+    """Whether it has a route, a port, the data or the program of the other one."""
+    if shares_route(new, old) or _ports(new) & _ports(old) or is_same_program(new.task_template, old.task_template):
+        return True
+    return not set(written(new).values()).isdisjoint(written(old).values())
 
 
 def is_periodic_or_job(spec: ServiceSpec) -> bool:

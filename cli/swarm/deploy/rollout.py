@@ -30,7 +30,7 @@ from cli.swarm.common.polling import Poll
 from cli.swarm.common.retry import once, retried
 from cli.swarm.common.services import tasks_of
 from cli.swarm.deploy.changes import Changes
-from cli.swarm.deploy.handover import removed_writer, wait_for_removed_writers
+from cli.swarm.deploy.handover import removed_writer, unfinished_giver, wait_for_givers, wait_for_removed_writers
 from cli.swarm.deploy.model import IMAGE_ID, StackService
 from cli.swarm.deploy.progress import Phase, Progress, judge, reason, same_template
 from cli.swarm.deploy.readback import changes_by_others, deviations, with_changes_since
@@ -99,10 +99,12 @@ class Rollout:
                 self._follow(timeout_s)
             for service in list(self._waiting):
                 unsent = {other.spec.name for other in self._waiting}
-                if unsent.isdisjoint(service.after) and not removed_writer(self._client, self._data_for(service)):
+                if unsent.isdisjoint(service.after) and not self._earlier_writer(service):
                     self._submit(service)
                     self._waiting.remove(service)
             while self._waiting:
+                givers = self._changes.givers.get(self._waiting[0].spec.name, {})
+                wait_for_givers(self._client, self._changes.stack.name, givers, timeout_s)
                 wait_for_removed_writers(self._client, self._data_for(self._waiting[0]), timeout_s)
                 self._submit(self._waiting[0])
                 del self._waiting[0]
@@ -113,6 +115,12 @@ class Rollout:
     def _data_for(self, service: StackService) -> set[str]:
         """A removed service may still write to it. A service without such data waits for no removal."""
         return self._changes.taken_over.get(service.spec.name, set())
+
+    def _earlier_writer(self, service: StackService) -> str:
+        """What must end before the service gets its data; empty if nothing."""
+        givers = self._changes.givers.get(service.spec.name, {})
+        giver = unfinished_giver(self._client, self._changes.stack.name, givers)
+        return giver or removed_writer(self._client, self._data_for(service))
 
     def _follow(self, timeout_s: float) -> None:
         """Raises InvalidArgument with a report on each service that failed or was not ready in time."""
@@ -162,7 +170,7 @@ class Rollout:
                 retried(partial(self._observe, service.spec.name, watch))
 
     def _awaits_writer(self, service: StackService) -> bool:
-        writer = removed_writer(self._client, self._data_for(service))
+        writer = self._earlier_writer(service)
         if writer:
             name = service.spec.name
             self._display.show(f"{name:<{self._width}}  waiting for {writer} to end", name, done=False)

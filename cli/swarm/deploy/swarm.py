@@ -27,6 +27,14 @@ class Deployed(msgspec.Struct, frozen=True):
     is_pinned: bool = False
     """Its tasks run a manager's build, and not a registry's image."""
 
+    @property
+    def specs_in_use(self) -> list[ServiceSpec]:
+        """During an unfinished update, tasks of the previous spec may run, or return. A canary waits in `updating`."""
+        is_unfinished = self.update_state in ("updating", "paused", "rollback_started", "rollback_paused")
+        if self.previous_spec is not None and is_unfinished:
+            return [self.spec, self.previous_spec]
+        return [self.spec]
+
 
 def deployed(view: ServiceView) -> Deployed:
     previous = None if view.previous_spec is msgspec.UNSET else _decoded(view.previous_spec)

@@ -6,7 +6,7 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from graphlib import CycleError, TopologicalSorter
 from typing import Final, NamedTuple
 
-from api.types.labels import BACKUP, VOLUMES
+from api.types.labels import BACKUP, CANARY, VOLUMES
 from api.types.lease import is_exclusive
 from api.types.mountsharing import have_own_data, is_same_program, overlap, repository_of
 from api.types.swarm import ServiceSpec
@@ -22,6 +22,7 @@ from cli.swarm.deploy.sources import (
     is_built,
     is_path,
     is_per_slot,
+    mounts_of,
     names_of,
     shown,
     source_for_all_slots,
@@ -185,20 +186,25 @@ def _way_out(spec: ServiceSpec, other: ServiceSpec) -> str:
 
 def order_handovers(stack: Stack, current: Mapping[str, Deployed], cluster: Cluster) -> list[str]:
     """Changes the stack so that a service gives data up before another one gets it. Returns why that is impossible."""
-    handovers = []
+    handovers, refusals = [], []
     for old in stack.services:
         given_up = _given_up(old.spec, current, cluster)
-        if not given_up:
-            continue
         for new in stack.services:
-            taken = _among(gained(new, current, cluster), given_up)
-            if taken:
-                if not replicas_of(old.spec, current[old.spec.name]):
-                    old.after = []  # a service that only stops needs none of its dependencies
-                new.after = [*new.after, old.spec.name]
-                handovers.append(f"{new.spec.name}: takes over {shown(taken[0].source)} from {old.spec.name}")
-    if not handovers:
-        return []
+            taken = _among(gained(new, current, cluster), given_up) if given_up and new is not old else []
+            if not taken:
+                continue
+            text = f"{new.spec.name}: takes over {shown(taken[0].source)} from {old.spec.name}"
+            if stack.is_rollback or not replicas_of(old.spec, current[old.spec.name]):
+                # A service that only stops needs no dependency, and in a rollback its dependencies run already.
+                old.after = []
+            elif CANARY in old.spec.labels:
+                refusals.append(
+                    f"{text}, whose other tasks keep it during a canary. First deploy and promote that service alone"
+                )
+            new.after = [*new.after, old.spec.name]
+            handovers.append(text)
+    if refusals or not handovers:
+        return refusals
     named = {service.spec.name: service for service in stack.services}
     try:
         order = TopologicalSorter({name: service.after for name, service in named.items()}).static_order()
@@ -229,7 +235,26 @@ def _given_up(spec: ServiceSpec, current: Mapping[str, Deployed], cluster: Clust
         return []
     replicas = replicas_of(spec, before)
     kept = names_of(written_data(spec, replicas, cluster)) if replicas else set()
-    return [data for data in in_use(before.spec, cluster) if data.names.isdisjoint(kept)]
+    used = [data for earlier in before.specs_in_use for data in in_use(earlier, cluster)]
+    return [data for data in used if data.names.isdisjoint(kept)]
+
+
+def givers(
+    service: StackService, stack: Stack, current: Mapping[str, Deployed], cluster: Cluster
+) -> dict[str, set[str]]:
+    """For each service that stays and gives data up to this one: the sources of those mounts."""
+    found = {}
+    for old in stack.services:
+        if old.spec.name == service.spec.name:
+            continue
+        given_up = _among(_given_up(old.spec, current, cluster), gained(service, current, cluster))
+        sources = {data.mount.source for data in given_up}
+        if sources and replicas_of(old.spec, current[old.spec.name]):
+            # The other slots keep a template. The managers make a task wait for a slot that is scaled away.
+            sources -= {mount.source for mount in mounts_of(old.spec) if not mount.read_only}
+        if sources:
+            found[old.spec.name] = sources
+    return found
 
 
 def successors(

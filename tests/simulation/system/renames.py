@@ -258,6 +258,58 @@ async def recovery_chooses_the_replica_that_exists(user):
         assert command.status == 0, command.output
 
 
+def _handover(**settings):
+    """The service `db` goes on without data, and a new one gets its volume."""
+    return _web("web"), Service("db", "worker", **settings), _db("pg")
+
+
+def _writers(world):
+    return sorted(container.service for container in world.containers() if container.role == "db")
+
+
+async def _hand_over(user, *options, **settings):
+    user.world.project, user.deployed = Project(_handover(**settings)), None
+    command = await user.world.shoal("deploy", "--timeout=90", *options)
+    await user.world.sleep(40)
+    return command
+
+
+@case
+async def a_handover_with_detach_waits_for_the_update(user):
+    await _deploy(user, _web("web"), _db("db"))
+    for order in ("stop-first", "start-first"):
+        command = await _hand_over(user, "--detach", order=order, build=2, broken=True)
+        assert (command.status, _writers(user.world)) == (1, ["shop_db"]), command.output
+    command = await _hand_over(user, "--detach", order="start-first")
+    assert (command.status, _writers(user.world)) == (0, ["shop_pg"]), command.output
+
+
+@case
+async def a_handover_waits_for_a_canary(user):
+    world = user.world
+    await _deploy(user, _web("web"), Service("db", "worker", volume="data", replicas=2, node="m1"))
+    world.project = Project(_handover(replicas=2, node="m1", canary=True))
+    user.deployed = None
+    assert (await world.shoal("deploy", "--service", "db", "--allow-empty-volumes")).status == 0
+    # The spec has lost the volume, and a task still has it.
+    command = await world.shoal("deploy", "--timeout=30")
+    assert "whose other tasks keep it during a canary" in command.output, command.output
+    assert (await world.shoal("promote", "shop_db")).status == 0
+    await world.sleep(40)
+    command = await world.shoal("deploy", "--timeout=90")
+    assert (command.status, _writers(world)) == (0, ["shop_pg"]), command.output
+
+
+@case
+async def a_selection_prunes_no_service_whose_successor_it_leaves_out(user):
+    world, worker = user.world, Service("mail", "worker")
+    await _deploy(user, _web("web"), _db("db"), worker, Service("old", "worker"))
+    world.project, user.deployed = Project((_web("www"), _db("pg"), worker)), None
+    command = await world.shoal("deploy", "--prune", "--service", "mail")
+    assert "shop_db: is not removed yet, because shop_pg replaces it" in command.output, command.output
+    assert (await _specs(world)).keys() == {"web", "db", "mail"}
+
+
 def main(name):
     async def play(user):
         user.had_trouble = True

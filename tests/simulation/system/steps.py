@@ -218,6 +218,26 @@ async def give_volume_to_running_service(user, rng):
     await user.deploy("--prune")
 
 
+@step(2, since=8000)
+async def hand_volume_over(user, rng):
+    """A database's service goes on without data, in a version that may crash, and a new service gets its volume."""
+    world, picked = user.world, _pick(user, rng, "db")
+    if picked is None or picked.volume == ANONYMOUS:
+        return
+    before, name = world.project, f"db{rng.randrange(1000)}"
+    order, is_broken = rng.choice(["stop-first", "start-first"]), rng.random() < 0.4
+    giver = Service(picked.name, "worker", build=rng.randrange(2, 1000), broken=is_broken, order=order)
+    after = before.with_changed(picked, name=name)
+    world.project = replace(after, services=(*after.services, giver))
+    world.note(f"# edit the file: {name} gets the volume and settings of {picked.name}, which becomes {giver}")
+    user.deployed, user.had_trouble = None, True
+    await world.shoal("deploy", TIMEOUT, *rng.choice([[], ["--detach"], ["--atomic"]]))
+    await world.sleep(20)
+    world.project = after
+    world.note(f"# edit the file: remove {picked.name}")
+    await user.deploy("--prune")
+
+
 @step(2)
 async def change_protection_of_data(user, rng):
     service = _pick(user, rng, "db")

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
+import msgspec
 import pytest
 from msgspec.structs import replace
 
@@ -72,6 +73,21 @@ def test_a_service_is_scaled_to_0_before_another_one_starts_on_its_volume() -> N
     stack.services[1].after = ["s_a"]
     assert writers.order_handovers(stack, current, cluster_with()) == []
     assert [(service.spec.name, service.after) for service in stack.services] == [("s_b", []), ("s_a", ["s_b"])]
+
+
+def test_a_service_whose_update_is_paused_still_has_its_earlier_data() -> None:
+    current, earlier = present({"a": mounting("y")}), present({"a": mounting("x")})["s_a"].spec
+    stack = stack_of({"a": mounting("y"), "b": mounting("x")})
+    for state, expected in (("completed", {}), ("paused", {"s_a": {"x"}})):
+        current["s_a"] = msgspec.structs.replace(current["s_a"], update_state=state, previous_spec=earlier)
+        assert writers.givers(stack.services[1], stack, current, cluster_with()) == expected
+
+
+def test_a_rollback_returns_a_volume_to_a_dependency() -> None:
+    stack = stack_of({"a": mounting("x"), "b": mounting("y")})
+    stack.services[1].after, stack.is_rollback = ["s_a"], True
+    assert writers.order_handovers(stack, present({"a": mounting("z"), "b": mounting("x")}), cluster_with()) == []
+    assert [service.spec.name for service in stack.services] == ["s_b", "s_a"]
 
 
 def beside_other_stack(service, *, key="db", node="m1", before=None) -> writers.Findings:
