@@ -118,6 +118,8 @@ class Stack(msgspec.Struct, kw_only=True):
     unselected: list[ServiceSpec] = []
     """The file's services that the deployment leaves as they are."""
     is_rollback: bool = False
+    running: set[str] = set()
+    """For a rollback: the services that have a running task now."""
     is_awaited: bool = False
     """The deployment waits for the tasks, so one that no node can run fails it."""
 

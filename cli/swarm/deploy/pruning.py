@@ -6,14 +6,14 @@ it. The others may go first, but the plan keeps those until the end that can run
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import NamedTuple
 
 from api.types.labels import CANARY
 from api.types.swarm import ServiceSpec
 from api.wire import httplabels
 from cli.swarm.deploy.model import Stack
-from cli.swarm.deploy.replacement import may_replace
+from cli.swarm.deploy.replacement import may_replace, shares_data, shares_entrance
 from cli.swarm.deploy.swarm import Deployed
 
 
@@ -47,7 +47,7 @@ def order(stack: Stack, current: Mapping[str, Deployed], pruned: Sequence[str], 
             )
         elif successor := _unselected_successor(current[name].spec, stack, current):
             removals.notes.append(
-                f"{name}: is not removed yet, because {successor} replaces it, and is not among the selected services"
+                f"{name}: is not removed yet, because {successor} replaces it, and is not selected. Select it too"
             )
         elif name.lower() in during_rollout:
             removals.last.append(name)
@@ -59,13 +59,18 @@ def order(stack: Stack, current: Mapping[str, Deployed], pruned: Sequence[str], 
 def _unselected_successor(old: ServiceSpec, stack: Stack, current: Mapping[str, Deployed]) -> str:
     """The service of the file that would take its place, if the deployment leaves that one out. Else empty."""
 
-    def takes_its_place(spec: ServiceSpec) -> bool:
+    def takes_its_place(spec: ServiceSpec, matches: Callable[[ServiceSpec, ServiceSpec], bool]) -> bool:
         before = current.get(spec.name)
-        return may_replace(spec, old) and not (before is not None and may_replace(before.spec, old))
+        return matches(spec, old) and not (before is not None and matches(before.spec, old))
 
-    if any(takes_its_place(service.spec) for service in stack.services):
-        return ""
-    return next((spec.name for spec in stack.unselected if takes_its_place(spec)), "")
+    # The strongest evidence decides: a worker may have the volume of a web service, and does not serve its route.
+    for matches in (shares_entrance, shares_data, may_replace):
+        if any(takes_its_place(service.spec, matches) for service in stack.services):
+            return ""
+        for spec in stack.unselected:
+            if takes_its_place(spec, matches):
+                return spec.name
+    return ""
 
 
 def _dropped_logins(before: ServiceSpec, after: ServiceSpec) -> set[str]:

@@ -100,11 +100,18 @@ def skipped_canaries(stack: Stack, current: Mapping[str, Deployed], removed: Seq
     ]
 
 
+def shares_entrance(one: ServiceSpec, other: ServiceSpec) -> bool:
+    """Whether both have the same route or published port."""
+    return shares_route(one, other) or bool(_ports(one) & _ports(other))
+
+
+def shares_data(one: ServiceSpec, other: ServiceSpec) -> bool:
+    return not set(written(one).values()).isdisjoint(written(other).values())
+
+
 def may_replace(new: ServiceSpec, old: ServiceSpec) -> bool:
     """Whether it has a route, a port, the data or the program of the other one."""
-    if shares_route(new, old) or _ports(new) & _ports(old) or is_same_program(new.task_template, old.task_template):
-        return True
-    return not set(written(new).values()).isdisjoint(written(old).values())
+    return shares_entrance(new, old) or shares_data(new, old) or is_same_program(new.task_template, old.task_template)
 
 
 def is_periodic_or_job(spec: ServiceSpec) -> bool:

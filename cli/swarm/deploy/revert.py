@@ -202,6 +202,10 @@ class Revert:
         differing = [spec.name for spec in wanted if spec != present.specs.get(spec.name)]
         self.stack = only(whole, [*differing, *(spec.name for spec in wanted if spec.name in present.changing)])
         """Only the services that differ, and those whose tasks do not have their spec yet."""
+        # The others do not wait for an update that was under way, which may be slow or fail.
+        dependencies = {service.spec.name: service.after for service in only(whole, differing).services}
+        for service in self.stack.services:
+            service.after = dependencies.get(service.spec.name, [])
         for spec in wanted:
             # A rollback does not wait for the other services, because their faults must not block it.
             if spec == present.specs.get(spec.name) and spec.name in present.down:
@@ -286,6 +290,7 @@ class Revert:
         return Stack(
             name=self._name,
             is_rollback=True,
+            running=set(self._present.running),
             services=[_service(named[name], after[name]) for name in order],
             external_networks=sorted({network.target for task in tasks for network in task.networks} - NODE_NETWORKS),
             files=[

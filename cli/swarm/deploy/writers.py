@@ -47,7 +47,7 @@ def second_writers(
     found = Findings([], [])
     for service in stack.services:
         for name in sorted(left_running):
-            new, old = gained(service, current, cluster), in_use(current[name].spec, cluster)
+            new, old = gained(service, current, cluster), _used_by(current[name], cluster)
             taken = _among(new, old)
             if taken:
                 found.refusals.append(
@@ -187,6 +187,7 @@ def _way_out(spec: ServiceSpec, other: ServiceSpec) -> str:
 def order_handovers(stack: Stack, current: Mapping[str, Deployed], cluster: Cluster) -> list[str]:
     """Changes the stack so that a service gives data up before another one gets it. Returns why that is impossible."""
     handovers, refusals = [], []
+    givers_of: dict[str, list[str]] = {}
     for old in stack.services:
         given_up = _given_up(old.spec, current, cluster)
         for new in stack.services:
@@ -194,18 +195,22 @@ def order_handovers(stack: Stack, current: Mapping[str, Deployed], cluster: Clus
             if not taken:
                 continue
             text = f"{new.spec.name}: takes over {shown(taken[0].source)} from {old.spec.name}"
-            if stack.is_rollback or not replicas_of(old.spec, current[old.spec.name]):
-                # A service that only stops needs no dependency, and in a rollback its dependencies run already.
-                old.after = []
+            if not replicas_of(old.spec, current[old.spec.name]):
+                old.after = []  # a service that only stops needs none of its dependencies
+            elif stack.is_rollback:
+                # Its tasks can start beside the present version of a dependency, but not without one.
+                old.after = [name for name in old.after if name not in stack.running]
             elif CANARY in old.spec.labels:
                 refusals.append(
                     f"{text}, whose other tasks keep it during a canary. First deploy and promote that service alone"
                 )
-            new.after = [*new.after, old.spec.name]
+            givers_of.setdefault(new.spec.name, []).append(old.spec.name)
             handovers.append(text)
     if refusals or not handovers:
         return refusals
     named = {service.spec.name: service for service in stack.services}
+    for name, earlier in givers_of.items():  # only now, so that none is dropped with the dependencies
+        named[name].after = [*named[name].after, *earlier]
     try:
         order = TopologicalSorter({name: service.after for name, service in named.items()}).static_order()
         stack.services = [named[name] for name in order]
@@ -235,8 +240,12 @@ def _given_up(spec: ServiceSpec, current: Mapping[str, Deployed], cluster: Clust
         return []
     replicas = replicas_of(spec, before)
     kept = names_of(written_data(spec, replicas, cluster)) if replicas else set()
-    used = [data for earlier in before.specs_in_use for data in in_use(earlier, cluster)]
-    return [data for data in used if data.names.isdisjoint(kept)]
+    return [data for data in _used_by(before, cluster) if data.names.isdisjoint(kept)]
+
+
+def _used_by(service: Deployed, cluster: Cluster) -> list[Data]:
+    """Includes the data that only the old tasks of an unfinished update have."""
+    return [data for spec in service.specs_in_use for data in in_use(spec, cluster)]
 
 
 def givers(
@@ -263,7 +272,7 @@ def successors(
     """For each of these present services that gives data up, the services that get it."""
     found = {}
     for name in removed:
-        old = in_use(current[name].spec, cluster)
+        old = _used_by(current[name], cluster)
         heirs = [service for service in stack.services if _overlapping(old, gained(service, current, cluster))]
         if heirs:
             found[name] = heirs
@@ -273,7 +282,7 @@ def successors(
 def taken_over(service: StackService, current: Mapping[str, Deployed], cluster: Cluster) -> set[str]:
     """The volumes and paths to which the service begins to write, under each name that a spec has for them."""
     new = gained(service, current, cluster)
-    earlier = [*(other.spec for other in current.values()), *cluster.removed.values()]
+    earlier = [*(spec for other in current.values() for spec in other.specs_in_use), *cluster.removed.values()]
     old = [data for spec in earlier for data in _overlapping(in_use(spec, cluster), new)]
     return names_of(new) | {data.mount.source for data in (*new, *old)}
 

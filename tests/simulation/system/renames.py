@@ -310,6 +310,19 @@ async def a_selection_prunes_no_service_whose_successor_it_leaves_out(user):
     assert (await _specs(world)).keys() == {"web", "db", "mail"}
 
 
+@case
+async def a_worker_with_the_same_volume_does_not_replace_a_site(user):
+    world, web, worker = (
+        user.world,
+        Service("web", "web", volume="uploads"),
+        Service("mail", "worker", volume="uploads"),
+    )
+    await _deploy(user, web, worker)
+    world.project, user.deployed = Project((replace(web, name="site"), replace(worker, name="mailer"))), None
+    command = await world.shoal("deploy", "--prune", "--service", "mailer")
+    assert (command.status, "web" in await _specs(world)) == (1, True), command.output
+
+
 def main(name):
     async def play(user):
         user.had_trouble = True

@@ -83,11 +83,28 @@ def test_a_service_whose_update_is_paused_still_has_its_earlier_data() -> None:
         assert writers.givers(stack.services[1], stack, current, cluster_with()) == expected
 
 
-def test_a_rollback_returns_a_volume_to_a_dependency() -> None:
-    stack = stack_of({"a": mounting("x"), "b": mounting("y")})
-    stack.services[1].after, stack.is_rollback = ["s_a"], True
-    assert writers.order_handovers(stack, present({"a": mounting("z"), "b": mounting("x")}), cluster_with()) == []
-    assert [service.spec.name for service in stack.services] == ["s_b", "s_a"]
+def test_a_rollback_returns_a_volume_to_a_dependency_only_if_that_runs() -> None:
+    def rollback(running):
+        stack = stack_of({"a": mounting("x"), "b": mounting("y")})
+        stack.services[1].after, stack.is_rollback, stack.running = ["s_a"], True, running
+        refusals = writers.order_handovers(stack, present({"a": mounting("z"), "b": mounting("x")}), cluster_with())
+        return "refused" if refusals else [service.spec.name for service in stack.services]
+
+    assert (rollback({"s_a"}), rollback(set())) == (["s_b", "s_a"], "refused")
+
+
+def test_a_rollback_cannot_swap_two_volumes() -> None:
+    stack = stack_of({"a": mounting("y"), "b": mounting("x")})
+    stack.is_rollback, stack.running = True, {"s_a", "s_b"}
+    assert len(writers.order_handovers(stack, present({"a": mounting("x"), "b": mounting("y")}), cluster_with())) == 2
+
+
+def test_a_service_that_leaves_the_file_during_its_update_still_has_its_earlier_data() -> None:
+    current, earlier = present({"a": mounting("y")}), present({"a": mounting("x")})["s_a"].spec
+    current["s_a"] = msgspec.structs.replace(current["s_a"], update_state="paused", previous_spec=earlier)
+    stack = stack_of({"b": mounting("x")})
+    assert len(writers.second_writers(stack, current, cluster_with(), ["s_a"]).refusals) == 1
+    assert list(writers.successors(stack, current, cluster_with(), ["s_a"])) == ["s_a"]
 
 
 def beside_other_stack(service, *, key="db", node="m1", before=None) -> writers.Findings:
