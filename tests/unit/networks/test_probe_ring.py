@@ -221,3 +221,18 @@ def test_a_notice_has_the_form_of_a_reply_to_no_probe(address, alarm) -> None:
 @pytest.mark.parametrize("text", [b"", b"watch", b"other 10.0.0.1", b"\xff\xfe \x00"])
 def test_a_malformed_notice_is_ignored(text) -> None:
     assert packets.reply(bytes(50) + text) is None
+
+
+def test_an_alarm_may_name_a_node_that_has_just_left() -> None:
+    peers = [f"10.0.0.{number}" for number in range(10, 40)]
+    detector = Detector()
+    detector.watch(peers, (), "10.0.0.1")
+    for node in peers:
+        detector.replied(node, 0.0, 0.01)
+    left = peers[10]
+    for watcher in peers[6:10]:
+        detector.received(Notice(watcher, (left,)), 0.02)
+    detector.due(0.03)
+    detector.watch([node for node in peers if node != left], (), "10.0.0.1")
+    detector.received(Notice(peers[9], (left,), alarm=True), 0.04)
+    assert left not in detector.due(0.05)

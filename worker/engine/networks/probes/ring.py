@@ -56,6 +56,7 @@ class Ring:
         self._local, self._backends, self._order = local, backends, []
         if len(peers) > SMALL_PEERS and backends:
             self._order = sorted(peers, key=lambda node: (node < local, node))
+        self._delegated.intersection_update(peers)  # an alarm may name a former peer before the next plan
         self._received = {node: notice for node, notice in self._received.items() if node in peers}
         self._sent_s = {node: sent_s for node, sent_s in self._sent_s.items() if node in peers}
 
