@@ -24,7 +24,7 @@ from api.wire import accesscontrol, httplabels
 from api.wire.specform import normal_task
 from cli.swarm.deploy.locations import constraints_of, with_constraints
 from cli.swarm.deploy.model import IMAGE_ID, File, Stack, StackService, holds_data
-from cli.swarm.deploy.replacement import is_periodic_or_job, shares_route
+from cli.swarm.deploy.replacement import is_periodic_or_job, shares_data, shares_entrance, shares_route
 from cli.swarm.deploy.selection import only
 from cli.swarm.deploy.sources import mounts_of, written
 
@@ -255,7 +255,7 @@ class Revert:
         added = [other for name, other in self._present.specs.items() if name not in self._earlier]
         added = [other for other in added if not is_periodic_or_job(other) and not _has_no_replicas(other)]
         for other in added:
-            if shares_route(spec, other) or (_entrances(spec) & _entrances(other)) - {httplabels.HOST}:
+            if shares_entrance(spec, other):
                 return other
         if written(spec):
             return _with_same_data(spec, added) or _with_same_data(spec, self._present.specs.values())
@@ -310,8 +310,7 @@ def with_present_protection(specs: Sequence[ServiceSpec], present: Mapping[str, 
 
 
 def _with_same_data(spec: ServiceSpec, others: Iterable[ServiceSpec]) -> ServiceSpec | None:
-    data = set(written(spec).values())
-    return next((other for other in others if not data.isdisjoint(written(other).values())), None)
+    return next((other for other in others if shares_data(spec, other)), None)
 
 
 def _is_unclaimed(added: ServiceSpec, returning: Collection[ServiceSpec]) -> bool:
