@@ -51,7 +51,7 @@ def add_arguments(parser: Parser) -> None:
     add("--show-values", action="store_true", help="also print the values of variables and arguments in the plan")
     add("--with-registry-auth", action="store_true", help="store your registry logins in the swarm, for nodes to pull")
     add("--allow-empty-volumes", action="store_true", help="only warn if a service might start without its data")
-    add("-d", "--detach", action="store_true", help="submit all services at once, and do not wait")
+    add("-d", "--detach", action="store_true", help="do not wait, except before a service takes over data")
     add(
         "--timeout",
         type=int,
