@@ -172,7 +172,8 @@ class Tab:
 
     async def click(self, selector: str, text: str = "") -> None:
         """Click on the first element that shows this text, once it can be clicked and stays where it is. What appears
-        above an element moves it, also between the look and the click. So another click follows one that missed."""
+        above an element moves it, also between the look and the click. A click that misses is kept from the page,
+        where it could follow another link, and is repeated."""
         found = f"""(async () => {{
             const all = [...document.querySelectorAll({json.dumps(selector)})];
             const shows = (each) => each.offsetParent && each.innerText.includes({json.dumps(text)});
@@ -185,8 +186,17 @@ class Tab:
             const [x, y] = [box.x + box.width / 2, box.y + box.height / 2];
             const still = before.x === box.x && before.y === box.y && one.contains(document.elementFromPoint(x, y));
             if (!still) return null;
-            window.unclicked = one;
-            one.addEventListener("click", () => {{ window.unclicked = null; }}, {{ capture: true, once: true }});
+            window.missed = true;
+            window.checkClick = (event) => {{
+                if (!window.missed) return;
+                if (one.contains(event.target) && shows(one)) {{
+                    window.missed = false;
+                }} else {{
+                    event.preventDefault();
+                    event.stopImmediatePropagation();
+                }}
+            }};
+            window.addEventListener("click", window.checkClick, true);
             return [x, y];
         }})()"""
         missed = True
@@ -194,7 +204,7 @@ class Tab:
             x, y = await self.until(found)
             for kind in ("mousePressed", "mouseReleased"):
                 await self.call("Input.dispatchMouseEvent", type=kind, x=x, y=y, button="left", clickCount=1)
-            missed = await self.run("Boolean(window.unclicked)")
+            missed = await self.run('window.removeEventListener("click", window.checkClick, true); !!window.missed')
 
     async def type(self, text: str) -> None:
         """Into what has the focus."""
