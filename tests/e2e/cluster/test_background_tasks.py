@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import json
 from collections.abc import Iterator
 
@@ -10,7 +11,7 @@ import pytest
 from base.taskhealth import kind_of
 from lab import swarm
 from lab.lab import Lab, running
-from lab.paths import VENV_BIN
+from lab.paths import VENV_BIN, LabError
 from tests.e2e.client import Docker, fetch
 from tests.e2e.conftest import RUN
 from tests.support.background import background, fail, supervised
@@ -67,13 +68,23 @@ def doctor(lab: Lab, host: str) -> dict[str, str]:
     return {each["What"]: each["About"] for each in findings if each["Level"] != "ok"}
 
 
+def lasting_tasks(lab: Lab, host: str) -> list[str]:
+    """The short tasks that do not end. Others may start at any time, so no sample needs to be empty."""
+    lasting = set(background(lab, host)["Short"])
+
+    def have_ended() -> bool:
+        lasting.intersection_update(background(lab, host)["Short"])
+        return not lasting
+
+    with contextlib.suppress(LabError):
+        until(have_ended, what="short tasks to end")
+    return sorted(lasting)
+
+
 def test_no_long_lived_task_lacks_a_policy(lab: Lab) -> None:
     """A task that `spawn` has started must end by itself. One that stays needs `supervise`."""
     for host in ("m1", "w1"):
-        try:
-            until(lambda: not background(lab, host)["Short"], what="short tasks to end")  # noqa: B023
-        finally:
-            assert background(lab, host)["Short"] == []
+        assert lasting_tasks(lab, host) == []
 
 
 def test_faults_need_the_permission_of_the_host(lab: Lab) -> None:
