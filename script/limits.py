@@ -79,7 +79,7 @@ SECTIONS: dict[str, list[Limit]] = {
         Limit("characters in a service's name, with its stack", "manager.controlapi.validate.NAME_LENGTH_MAX", count),
         Limit("a service's spec", "manager.store.store.SPEC_BYTES_MAX", size),
         Limit("from the stop signal to SIGKILL (`stop_grace_period`)", "api.types.swarm.STOP_GRACE_NS", nanoseconds),
-        Limit("the run after which a task is restarted at once", "manager.orchestrator.restart.WORKED_NS", nanoseconds),
+        Limit("the run after which a task is restarted at once", "manager.spec.runtime.WORKED_NS", nanoseconds),
         Limit("the delay of other restarts (`restart_policy.delay`)", "api.types.swarm.RESTART_DELAY_NS", nanoseconds),
         Limit("the longest `shoal.stop-delay`", "manager.labels.stopdelay.MAX_NS", nanoseconds),
         Limit(

@@ -18,6 +18,7 @@ from base.diskerrors import NO_SPACE
 from manager.cron.schedule import is_labelled
 from manager.labels.exclusive import fenced_at
 from manager.labels.stopdelay import stop_delay_ns
+from manager.spec.runtime import has_worked
 from manager.spec.specequal import specs_equal
 
 STOP_WAIT_NS: Final = 60 * NS
@@ -27,8 +28,6 @@ SELF_ENDED: Final = frozenset({TaskState.COMPLETE, TaskState.FAILED, TaskState.R
 FAILURES: Final = frozenset({TaskState.FAILED, TaskState.REJECTED})
 LOST: Final = "the container ended while the daemon was away"
 """The end of a task's error if its node lost power (worker/engine/containers/lifecycle/restore.py)."""
-WORKED_NS: Final = 10 * NS
-"""A task that has run for this long is restarted at once, unless its spec gives a delay."""
 REPORT_NS: Final = 10 * NS
 """A node that returns reports within this time what ended while it was down."""
 
@@ -151,6 +150,6 @@ def _release_time(task: Task, before: Sequence[Task], nodes: Mapping[str, Node])
     if last.spec_version != task.spec_version:
         return 0
     # The default delay slows down a program that keeps crashing. One that has worked should serve again at once.
-    if last.status.ran_at and last.status.timestamp - last.status.ran_at >= WORKED_NS:
+    if has_worked(last):
         return 0
     return task.meta.created_at + RESTART_DELAY_NS

@@ -17,7 +17,7 @@ from collections.abc import Callable, Collection, Hashable, Iterable, Mapping, S
 import msgspec
 
 from api.types.labels import BACKUP, VOLUMES
-from api.types.mountsharing import is_local_volume
+from api.types.mountsharing import is_local_volume, writable_local_volumes
 from api.types.objects import Node, Task, TaskState
 from api.wire import constraints
 from api.wire.taskerrors import NO_SUITABLE_NODE
@@ -29,6 +29,7 @@ from manager.scheduler.filters import DISK, PIPELINE, NodeInfo, follows, host_po
 from manager.scheduler.load import FAILED, Totals
 from manager.spec.genericresources import GenericResourcePool
 from manager.spec.reservations import occupies, reservations
+from manager.spec.runtime import has_worked
 
 FAILURES_MAX = 3
 """A node is avoided after so many recent failures of tasks with the service's present spec. The task history is long
@@ -83,9 +84,7 @@ def decide(
         elif task.node_id in infos and TaskState.ASSIGNED <= task.status.state <= TaskState.RUNNING:
             infos[task.node_id].leave(task)
         elif task.status.state in FAILED and now - task.status.timestamp < FAILURES_WITHIN_NS:
-            # A full disk is no matter of luck: the next task would fail there, too.
-            count = FAILURES_MAX if NO_SPACE in task.status.err else 1
-            failures[task.service_id, task.spec_version, task.node_id] += count
+            failures[task.service_id, task.spec_version, task.node_id] += _weight_of_failure(task)
     for task in replaced:
         if task.node_id in infos:
             infos[task.node_id].replaced[task.service_id] += 1
@@ -100,6 +99,17 @@ def decide(
             found |= {decision.task.id: decision for decision in second}
         decisions.extend(found.values())
     return decisions
+
+
+def _weight_of_failure(task: Task) -> int:
+    """How much a failed task counts against its node."""
+    # A full disk is no matter of luck: the next task would fail there, too.
+    if NO_SPACE in task.status.err:
+        return FAILURES_MAX
+    # The node can run this program, and on any other node it would start without its data.
+    if has_worked(task) and writable_local_volumes(task.spec.container_spec.mounts):
+        return 0
+    return 1
 
 
 def rank_nodes(

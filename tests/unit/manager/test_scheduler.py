@@ -48,6 +48,15 @@ def test_a_node_where_the_service_fails_again_and_again_comes_last() -> None:
     assert placed_on(other, 101) == "n1", "another version of the service is another matter"
 
 
+@pytest.mark.parametrize(("driver", "ran_s", "node"), [("local", 12, "n1"), ("local", 2, "n2"), ("", 12, "n2")])
+def test_crashes_of_a_program_that_had_worked_do_not_move_it_away_from_its_volume(driver, ran_s, node) -> None:
+    service = make.service(task=make.template(driver=driver))
+    failed = [make.task(service, 1, state=TaskState.FAILED, on="n1", at=100) for _ in range(3)]
+    failed = [replace(task, status=replace(task.status, ran_at=(100 - ran_s) * NS)) for task in failed]
+    waiting = [make.task(service, 1, state=TaskState.PENDING, on="")]
+    assert decide(waiting, [make.node("n1"), make.node("n2")], failed, 101 * NS)[0].node_id == node
+
+
 def test_a_node_with_a_full_disk_comes_last_at_once() -> None:
     service = make.service()
     failed = make.task(service, 1, state=TaskState.REJECTED, on="n1", at=100)
