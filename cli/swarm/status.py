@@ -140,8 +140,11 @@ def _url_cell(report: ServiceReport) -> str:
 
 
 def _note_cell(report: ServiceReport) -> str:
-    reasons = [f"{_LEAVES.get(each.cause, each.cause)}: {each.reason}" for each in report.leaving]
-    reasons += [each.reason for each in report.waiting] + [each.what for each in report.problems]
+    # There is room for one reason. Data that was left behind comes first: the crashes that caused the move hide it.
+    reasons = [problem.what for problem in report.problems if problem.key.startswith("volume-left/")]
+    reasons += [f"{_LEAVES.get(entry.cause, entry.cause)}: {entry.reason}" for entry in report.leaving]
+    reasons += [entry.reason for entry in report.waiting]
+    reasons += [problem.what for problem in report.problems]
     text = reasons[0] if reasons else ""
     return text if len(text) <= NOTE_MAX else text[: NOTE_MAX - 3] + "..."
 

@@ -24,6 +24,8 @@ class Move(NamedTuple):
     task: Task
     from_node: str
     volumes: list[str]
+    earlier_nodes: list[str]
+    """The nodes on which the slot had these volumes before `from_node`, the latest first."""
 
 
 def local_volumes(task: Task) -> list[str]:
@@ -67,10 +69,14 @@ def moves(tasks: Iterable[Task], *, labelled: bool, now: int | None = None) -> I
             recent = now is None or now - newest.meta.created_at < EXPECTED_MOVE_NS
             earlier = earlier[:1] if recent and VOLUMES in newest.labels else []
         volumes = local_volumes(newest)
+        left_by_node: dict[str, list[str]] = {}
         for before in earlier:
-            if before.node_id != newest.node_id and (left := [v for v in local_volumes(before) if v in volumes]):
-                yield Move(newest, before.node_id, left)
-                break
+            left = [name for name in local_volumes(before) if name in volumes]
+            if left and before.node_id != newest.node_id:
+                left_by_node.setdefault(before.node_id, left)
+        if left_by_node:
+            from_node, *earlier_nodes = left_by_node
+            yield Move(newest, from_node, left_by_node[from_node], earlier_nodes)
 
 
 def _can_move(task: Task) -> bool:

@@ -373,11 +373,16 @@ def _of_service(view: View, service: Service, now: int) -> Iterator[Problem]:
         yield problem("schedule", f"{name} starts no scheduled runs", error, "correct the label, or update tzdata")
     for move in moves(tasks, labelled=VOLUMES in service.spec.labels, now=now):
         old, new = (_name_of(view, node_id) for node_id in (move.from_node, move.task.node_id))
+        why = f"the data of {', '.join(move.volumes)} stayed on {old}"
+        nodes = [_name_of(view, node_id) for node_id in move.earlier_nodes]
+        if nodes:
+            why += f", and earlier data on {', '.join(nodes)}"
         left = problem(
             "volume-left",
             f"{name}.{move.task.slot} moved from {old} to {new} without its local volumes",
-            f"the data of {', '.join(move.volumes)} stayed on {old}",
-            f"if it needs that data, copy it or run the task on {old} again (a constraint does that). Then "
+            why,
+            f"if it needs that data, copy it or run the task on {' or '.join([old, *nodes])} again (a constraint does "
+            "that). Then "
             f"docker service update --label-add {VOLUMES}=stay {name} keeps each task with its volumes",
             f"{move.task.slot}/{move.from_node}",
         )
