@@ -22,10 +22,12 @@ def positive(text: str) -> int:
 
 def main() -> int:
     """Choose and run one benchmark."""
-    parser = argparse.ArgumentParser(prog="script/bench", description="Benchmarks of Shoal beside a real dockerd.")
+    parser = argparse.ArgumentParser(prog="benchmarks/run.py", description="Benchmarks of Shoal beside a real dockerd.")
     commands = parser.add_subparsers(required=True, dest="what")
-    previous = commands.add_parser("previous", help="containers, API requests and services, beside the last release")
-    previous.add_argument("--turns", type=int, default=20, help="rolling updates of each (default 20)")
+    previous = commands.add_parser("previous", help="containers, builds, services and traffic, beside the last release")
+    previous.add_argument("--turns", type=positive, default=20, help="of each version (default 20)")
+    groups = ["engine", "services", "cluster"]
+    previous.add_argument("--parts", nargs="+", choices=groups, default=groups)
     scheduler = commands.add_parser("scheduler", help="place backlogs of tasks, with the store and without Raft")
     scheduler.add_argument("--nodes", type=int, default=1_000)
     scheduler.add_argument("--tasks", type=int, nargs="+", default=[1_000, 10_000, 100_000])
@@ -133,7 +135,6 @@ def main() -> int:
     from benchmarks import leaks as leaks_benchmark
     from benchmarks import network as network_benchmark
     from benchmarks import outage as outage_benchmark
-    from benchmarks import previous as previous_benchmark
     from benchmarks import registry as registry_benchmark
     from benchmarks import scheduler as scheduler_benchmark
     from benchmarks import simulated as simulated_benchmark
@@ -143,6 +144,7 @@ def main() -> int:
     from benchmarks import volumes as volumes_benchmark
     from benchmarks import wireguard as wireguard_benchmark
     from benchmarks.peers import measure as peers_benchmark
+    from benchmarks.previous import measure as previous_benchmark
     from lab.paths import LabError
 
     try:
@@ -185,7 +187,7 @@ def main() -> int:
                 arguments.nodes, arguments.tasks, arguments.services, arguments.rest, arguments.secrets, arguments.turns
             )
         elif arguments.what == "previous":
-            previous_benchmark.run(turns=arguments.turns)
+            previous_benchmark.run(turns=arguments.turns, parts=arguments.parts)
         elif arguments.what == "scheduler":
             scheduler_benchmark.run(arguments.nodes, arguments.tasks)
         elif arguments.what == "api":

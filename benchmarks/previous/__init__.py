@@ -1,0 +1,1 @@
+"""Whether this commit is slower than the last release."""
