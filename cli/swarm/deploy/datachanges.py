@@ -6,6 +6,7 @@ certain, the user gets a warning that names the data.
 
 from __future__ import annotations
 
+import functools
 from collections.abc import Collection, Mapping, Sequence
 from typing import NamedTuple
 
@@ -54,6 +55,11 @@ def check(stack: Stack, current: Mapping[str, Deployed], cluster: Cluster, leavi
     )
     used_now = names_of(data for service in current.values() for data in _of_all_slots(service.spec, cluster))
     gone = predecessors(stack, current, cluster, leaving)
+
+    @functools.cache
+    def unclaimed(slot: int) -> list[_Left]:
+        return _left_by(gone, slot, still_used, cluster) + _given_up(stack, current, slot, still_used, cluster)
+
     found = Findings([], [])
     for service in stack.services:
         spec, before = service.spec, current.get(service.spec.name)
@@ -72,7 +78,9 @@ def check(stack: Stack, current: Mapping[str, Deployed], cluster: Cluster, leavi
                 elif left.data.names.isdisjoint(still_used):
                     text = f"no longer writes to {shown(left.data.source)}, which keeps the data of {left.data.target}"
                     of_slot.warnings.append(f"{spec.name}: {text}")
-            for left in _left_by(gone, slot, still_used, cluster):
+            for left in unclaimed(slot):
+                if left.owner.name == spec.name:
+                    continue
                 # A service that returns to its earlier data may replace a present one that has newer data.
                 for successor in new if before is None and left.owner.name in current else begun:
                     is_free = successor.names.isdisjoint(used_now) or _is_of_other_slot(left, successor, cluster)
@@ -105,6 +113,22 @@ def _left_by(gone: Sequence[ServiceSpec], slot: int, still_used: set[str], clust
         for data in _earlier_data(spec, slot, cluster)
         if data.names.isdisjoint(still_used) and has_data(cluster, data.place)
     ]
+
+
+def _given_up(
+    stack: Stack, current: Mapping[str, Deployed], slot: int, still_used: set[str], cluster: Cluster
+) -> list[_Left]:
+    """The data of services that stay, and get no other data at its path. Their program may go on under another name."""
+    found = []
+    for service in stack.services:
+        before = current.get(service.spec.name)
+        if before is None:
+            continue
+        targets = [data.target for data in _data(service.spec, slot, cluster)]
+        for left in _left_by([before.spec], slot, still_used, cluster):
+            if not any(overlap(target, left.data.target) for target in targets):
+                found.append(left)
+    return found
 
 
 def _data(spec: ServiceSpec, slot: int, cluster: Cluster) -> list[Data]:

@@ -32,7 +32,8 @@ def check(
     """Why services might start without their data, wherever they run. `leaving`: the present services that are no
     longer part of the stack."""
     names = {service.spec.name for service in stack.services}
-    others = [current[name].spec for name in leaving]
+    # The name of a renamed service may stay in the file, for another program.
+    others = [service.spec for name, service in current.items() if name in leaving or name in names]
     others += [spec for name, spec in cluster.removed.items() if name not in names]
     mounted: set[str] = set()
     for service in stack.services:
@@ -94,7 +95,7 @@ def _dropped(service: StackService, before: Deployed, cluster: Cluster) -> Itera
 
 
 def _renamed(
-    service: StackService, leaving: list[ServiceSpec], mounted: Collection[str], cluster: Cluster
+    service: StackService, others: list[ServiceSpec], mounted: Collection[str], cluster: Cluster
 ) -> Iterator[str]:
     """An anonymous volume is named after its service, so it does not follow a rename. `mounted`: the volumes that the
     stack goes on using."""
@@ -104,7 +105,7 @@ def _renamed(
         for mount in mounts_of(spec)
         if is_anonymous(mount) and not has_data(cluster, source_of(spec, mount))
     }
-    for other in leaving:
+    for other in others:
         if not service.build and repository_of(other.task_template) != repository_of(spec.task_template):
             continue  # another program
         for mount in filter(is_anonymous, mounts_of(other)):

@@ -64,6 +64,13 @@ def test_that_also_holds_after_the_stack_was_removed() -> None:
     assert check({"pg": at("new")}, before={}, removed=specs) == ([], []), "an earlier deployment has removed it"
 
 
+def test_that_also_holds_if_the_old_name_stays_for_another_program() -> None:
+    (risk,) = check({"pg": at("new"), "db": mounting(image="redis")}).risks
+    assert risk.startswith("s_pg: the data of s_db is in volume old, but it would mount volume new, which is empty")
+    assert check({"pg": at("old"), "db": mounting(image="redis")}) == ([], [])
+    assert check({"pg": at("new"), "db": at("old")}) == ([], []), "a second database"
+
+
 def test_another_program_gets_its_own_volume() -> None:
     risks, (warning,) = check({"cache": at("new", image="redis")})
     assert not risks

@@ -305,6 +305,8 @@ def test_a_renamed_service_does_not_lose_its_anonymous_volume() -> None:
     before, data = {"db": anonymous("s_db-{{.Task.Slot}}")}, copy("s_db-1", "w1", "s_db.1")
     assert "s_db has /data in the volume s_db-1" in placed({"pg": anonymous("s_pg-1")}, data, before=before)[0]
     assert placed({"cache": anonymous("s_cache-1", image="other")}, data, before=before) == {}
+    other_program = {"db": mounting(image="other"), "pg": anonymous("s_pg-1")}
+    assert "s_db has /data in the volume s_db-1" in placed(other_program, data, before=before)[0]
 
 
 def test_an_adopted_volume_gets_no_second_replica() -> None:
