@@ -326,6 +326,8 @@ class SlotStatus(Record, frozen=True, kw_only=True):
     """As `Task.hostname`, of the slot's first task."""
     upgraded: bool = False
     """Whether every node had level 5 when the slot was created. A leader of release 0.3.1 clears it."""
+    dropped_volumes: dict[str, str] = {}
+    """The node of each protected volume that only the previous spec mounts, so that a rollback returns there."""
 
 
 class ScheduledRun(Record, frozen=True, kw_only=True):

@@ -18,7 +18,7 @@ from api.types.objects import Node, Service, SlotStatus, Task, TaskState
 from api.types.swarm import Placement
 from api.types.volumelocations import LOCATION_LABEL
 from api.wire import constraints
-from manager.labels.definitions import volume_policy
+from manager.labels.definitions import is_pinned, volume_policy
 from manager.labels.volumelabels import moves, volume_names
 
 SLOTS_MAX: Final = 1000
@@ -100,14 +100,68 @@ def predates_data(service: Service, task: Task, nodes: Iterable[Node]) -> bool:
         return not volume_policy(service.spec.labels)
     if LOCATION_LABEL in service.spec.labels:
         return True
-    wanted = constraints.parse((template.placement or Placement()).constraints)
-    return any(node.id == task.node_id and not constraints.satisfied(wanted, node) for node in nodes)
+    return _is_excluded(service, task.node_id, nodes)
+
+
+def _is_excluded(service: Service, node_id: str, nodes: Iterable[Node]) -> bool:
+    wanted = constraints.parse((service.spec.task_template.placement or Placement()).constraints)
+    return any(node.id == node_id and not constraints.satisfied(wanted, node) for node in nodes)
+
+
+def has_present_volume(service: Service, task: Task) -> bool:
+    """Whether the task mounts one of the local volumes that its slot has in the service's present spec."""
+    return not set(volume_names(service, task.slot, task.spec)).isdisjoint(volume_names(service, task.slot))
+
+
+def with_dropped_volumes(service: Service, tasks: Sequence[Task], now: int, nodes: Collection[Node]) -> Service:
+    """The service with the nodes of the volumes that its spec has dropped, and at home with those that it has again.
+
+    A task without the volumes may run on any node, which replaces the home. Call this in the transaction that changes
+    the spec: the scheduler and the volume sets must not see the earlier spec with that home.
+    """
+    slots = dict(service.slots)
+    for number, slot in service.slots.items():
+        dropped = _dropped_by_spec(service, number)
+        if not dropped and not slot.dropped_volumes:
+            continue
+        own = [task for task in tasks if task.slot == number]
+        last = max(filter(may_have_written, own), key=lambda task: task.meta.created_at, default=None)
+        in_use = volume_names(service, number, last.spec) if last is not None else []
+        known = slot.dropped_volumes | dict.fromkeys(in_use, slot.home)
+        nodes_by_volume = {name: known.get(name, slot.home) for name in dropped}
+        slots[number] = replace(slot, dropped_volumes={name: node for name, node in nodes_by_volume.items() if node})
+        home = _returns_to(service, number, last, nodes)
+        if home:
+            # Later than every task, so that one which has run without the volumes does not undo this.
+            since = max([now, *(task.meta.created_at + 1 for task in own)])
+            slots[number] = replace(slots[number], home=home, home_since=since)
+    return service if slots == service.slots else replace(service, slots=slots)
+
+
+def _dropped_by_spec(service: Service, number: int) -> list[str]:
+    """The protected volumes of the previous spec that the present one does not mount."""
+    previous = service.previous_spec
+    if previous is None or not is_pinned(previous.labels):
+        return []
+    present = volume_names(service, number)
+    return [name for name in volume_names(service, number, previous.task_template) if name not in present]
+
+
+def _returns_to(service: Service, number: int, last: Task | None, nodes: Iterable[Node]) -> str:
+    """The node of a dropped volume that the slot mounts again; empty if there is none. `last` has started last."""
+    # A location follows its data, also while another service uses it.
+    if LOCATION_LABEL in service.spec.labels or (last is not None and has_present_volume(service, last)):
+        return ""
+    dropped = service.slots[number].dropped_volumes
+    node_id = next((dropped[name] for name in volume_names(service, number) if name in dropped), "")
+    return "" if _is_excluded(service, node_id, nodes) else node_id
 
 
 def recorded(service: Service, tasks: Sequence[Task], now: int, nodes: Collection[Node] = ()) -> Service:
     """The service with the slots and homes that its tasks show. This also migrates services of 0.1.0."""
     if not is_tracked(service):
         return service
+    service = with_dropped_volumes(service, tasks, now, nodes)
     newest: dict[int, Task] = {}
     started: dict[int, Task] = {}
     for task in sorted(tasks, key=lambda task: task.meta.created_at):

@@ -83,7 +83,7 @@ def _plan_service(context: Context, tasks: Sequence[Task], steady: Collection[in
     service = plan.service or context.service
     puts = {task.id: task for group in plan.groups for task in group}
     after = [*({task.id: task for task in tasks} | puts).values()] if puts else tasks
-    if puts:
+    if puts or service.spec is not stored.spec:  # an automatic rollback changes the spec
         service = homes.recorded(service, after, context.now, nodes)
     plan.service = None if service is stored or service == stored else service
     plan.follows_progress = homes.is_tracked(service) or _awaits_successor(after)

@@ -90,7 +90,8 @@ def _service(old: View, new: View, service: Service, successors: Successors, now
 
 
 def _slot(slot: SlotStatus) -> SlotStatus:
-    """Without a backup that was under way, and without the errors of the old hosts."""
+    """Without a backup that was under way, and without the errors and the unused volumes of the old hosts."""
+    slot = replace(slot, dropped_volumes={})
     status = slot.backup
     if status is None:
         return slot

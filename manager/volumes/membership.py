@@ -13,7 +13,7 @@ from api.types.levels import IDENTITY_LEVEL
 from api.types.objects import Node, Service, Task, TaskState
 from api.types.volumesets import Member, Phase, VolumeSet
 from manager.labels.definitions import volume_policy
-from manager.labels.homes import may_have_written, predates_data
+from manager.labels.homes import has_present_volume, may_have_written, predates_data
 from manager.labels.volumelabels import moves, volume_names
 from manager.labels.volumesets import binds, find_set
 from manager.labels.volumesets import node_name as node_name
@@ -48,7 +48,7 @@ def _started_on(view: View, service: Service, number: int, since: int) -> str:
     last = max(started, key=lambda task: task.meta.created_at, default=None)
     if last is None or predates_data(service, last, view.all(Node)):
         return ""
-    runs = last.wanted and last.status.state is TaskState.RUNNING
+    runs = last.wanted and last.status.state is TaskState.RUNNING and has_present_volume(service, last)
     return last.node_id if runs or last.meta.created_at >= since else ""
 
 
@@ -60,7 +60,11 @@ def _with_policy(view: View, volume_set: VolumeSet) -> VolumeSet:
 def slot_volumes(view: View, service: Service, number: int) -> list[str]:
     """Of the current spec, and of the slot's tasks that still have an older one."""
     names = set(volume_names(service, number))
+    slot = service.slots.get(number)
     for task in filter(may_run, view.tasks_of_slot(service.id, number)):
+        # The slot has got another home since, where this task's volumes are not.
+        if slot is not None and task.meta.created_at < slot.home_since and slot.home not in ("", task.node_id):
+            continue
         names.update(volume_names(service, number, task.spec))
     return sorted(names)
 

@@ -72,6 +72,22 @@ def test_a_renamed_service_keeps_its_node_and_its_set(swarm, labels):
     assert (swarm.nodes(), [each.id for each in swarm.sets()], problems(swarm)) == (["n3"], [before.id], "")
 
 
+@PINNED
+@pytest.mark.parametrize("mount", [None, replace(LOCAL, source="other")], ids=["no volume", "another volume"])
+@pytest.mark.parametrize("replicas", [1, 0], ids=["running", "stopped"])
+def test_a_rollback_returns_to_a_volume_that_the_update_had_dropped(swarm, labels, mount, replicas):
+    swarm.create(spec_of(labels, mount=LOCAL, constraint="node.id==n3"))
+    swarm.update(with_constraint, "", wait_s=30)
+    swarm.update(with_replicas, replicas)
+    swarm.deploy(spec_of(mount=mount, constraint="node.id==n1"), wait_s=60)
+    assert swarm.nodes() == ["n1"]
+    swarm.roll_back()
+    swarm.update(with_replicas, 1)
+    assert swarm.nodes() == ["n3"]
+    assert [(volume_set.node_id, volume_set.volumes) for volume_set in swarm.sets()] == [("n3", ["data"])]
+    assert swarm.service("web").slots[1].dropped_volumes == {}
+
+
 def test_the_list_does_not_say_that_a_renamed_service_has_no_backups(swarm):
     rename(swarm, BACKUP)
     (row,) = listing.listed(swarm.store.view(), {})

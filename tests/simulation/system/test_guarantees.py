@@ -46,6 +46,12 @@ FOUND_BY_SEARCH = {
     "the same with shoal scale": f"{SWITCH}:14",
     "the same with docker service scale": f"{SWITCH}:3",
     "a running service gets the volume of another": "--seed 17 --steps give_volume_to_running_service:1 rollback:1",
+    "a renamed service and volume, whose old name stays": (
+        "--seed 8061 --steps rename_volume:741831963 hand_volume_over:803863580"
+    ),
+    "a service that gives up its volume fails on another node": (
+        "--seed 8100 --steps move_volume:950101445 hand_volume_over:403933774"
+    ),
     "a rollback while docker's own is under way": "--seed 7007",
     "a site that crashes without a quorum": "--seed 4099",
 }
