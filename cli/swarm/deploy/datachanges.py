@@ -23,6 +23,7 @@ from cli.swarm.deploy.sources import (
     is_built,
     is_path,
     is_per_slot,
+    mounts_of,
     names_of,
     shown,
     slots_of,
@@ -118,15 +119,15 @@ def _left_by(gone: Sequence[ServiceSpec], slot: int, still_used: set[str], clust
 def _given_up(
     stack: Stack, current: Mapping[str, Deployed], slot: int, still_used: set[str], cluster: Cluster
 ) -> list[_Left]:
-    """The data of services that stay, and get no other data at its path. Their program may go on under another name."""
+    """The data of services that stay with another program, or with nothing at its path."""
     found = []
     for service in stack.services:
         before = current.get(service.spec.name)
         if before is None:
             continue
-        targets = [data.target for data in _data(service.spec, slot, cluster)]
+        mounts = mounts_of(service.spec) if _has_same_image(service, before.spec) else []
         for left in _left_by([before.spec], slot, still_used, cluster):
-            if not any(overlap(target, left.data.target) for target in targets):
+            if not any(overlap(mount.target, left.data.target) for mount in mounts):
                 found.append(left)
     return found
 

@@ -69,6 +69,11 @@ def test_that_also_holds_if_the_old_name_stays_for_another_program() -> None:
     assert risk.startswith("s_pg: the data of s_db is in volume old, but it would mount volume new, which is empty")
     assert check({"pg": at("old"), "db": mounting(image="redis")}) == ([], [])
     assert check({"pg": at("new"), "db": at("old")}) == ([], []), "a second database"
+    other_program = {"pg": at("new"), "db": at("cache", image="redis")}
+    assert check(other_program, copy("cache", "w1")).risks == [risk]
+    reader = at("old")
+    reader["volumes"][0]["read_only"] = True
+    assert not check({"pg": at("new"), "db": reader}).risks
 
 
 def test_another_program_gets_its_own_volume() -> None:
