@@ -37,6 +37,7 @@ FLAGS = (
     "--remote-debugging-port=0",
 )
 TABS_MAX = 60
+CLICKS_MAX = 50
 KEYS = {"Enter": ("\r", 13), "Tab": ("", 9), "Escape": ("", 27)}
 
 
@@ -199,12 +200,13 @@ class Tab:
             window.addEventListener("click", window.checkClick, true);
             return [x, y];
         }})()"""
-        missed = True
-        while missed:
+        for _ in range(CLICKS_MAX):
             x, y = await self.until(found)
             for kind in ("mousePressed", "mouseReleased"):
                 await self.call("Input.dispatchMouseEvent", type=kind, x=x, y=y, button="left", clickCount=1)
-            missed = await self.run('window.removeEventListener("click", window.checkClick, true); !!window.missed')
+            if not await self.run('window.removeEventListener("click", window.checkClick, true); !!window.missed'):
+                return
+        raise AssertionError(f"no click has reached {selector} with the text {text!r}")
 
     async def type(self, text: str) -> None:
         """Into what has the focus."""
