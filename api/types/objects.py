@@ -327,7 +327,7 @@ class SlotStatus(Record, frozen=True, kw_only=True):
     upgraded: bool = False
     """Whether every node had level 5 when the slot was created. A leader of release 0.3.1 clears it."""
     dropped_volumes: dict[str, str] = {}
-    """The node of each protected volume that only the previous spec mounts, so that a rollback returns there."""
+    """The node of each protected volume that the slot no longer mounts, so that a rollback returns there."""
 
 
 class ScheduledRun(Record, frozen=True, kw_only=True):

@@ -16,13 +16,15 @@ from msgspec.structs import replace
 from api.types.mountsharing import is_adopted, is_local_volume
 from api.types.objects import Node, Service, SlotStatus, Task, TaskState
 from api.types.swarm import Placement
-from api.types.volumelocations import LOCATION_LABEL
+from api.types.volumelocations import LOCATION_LABEL, DataLocation
 from api.wire import constraints
 from manager.labels.definitions import is_pinned, volume_policy
 from manager.labels.volumelabels import moves, volume_names
 
 SLOTS_MAX: Final = 1000
 """Slots with higher numbers are not recorded, which bounds the size of a service. Their tasks pass the home on."""
+DROPPED_VOLUMES_MAX: Final = 4
+"""A slot remembers the nodes of so many volumes that it no longer mounts."""
 HOSTNAME_MAX: Final = 50
 """Leaves room for the slot's number."""
 SLOT_RECORDS_LEVEL: Final = 5
@@ -113,11 +115,16 @@ def has_present_volume(service: Service, task: Task) -> bool:
     return not set(volume_names(service, task.slot, task.spec)).isdisjoint(volume_names(service, task.slot))
 
 
-def with_dropped_volumes(service: Service, tasks: Sequence[Task], now: int, nodes: Collection[Node]) -> Service:
+def with_dropped_volumes(
+    service: Service, tasks: Sequence[Task], now: int, nodes: Collection[Node], location: DataLocation | None = None
+) -> Service:
     """The service with the nodes of the volumes that its spec has dropped, and at home with those that it has again.
 
     A task without the volumes may run on any node, which replaces the home. Call this in the transaction that changes
     the spec: the scheduler and the volume sets must not see the earlier spec with that home.
+
+    Args:
+        location: that of the new spec. It comes first, because a deployment may have found the data on another node.
     """
     slots = dict(service.slots)
     for number, slot in service.slots.items():
@@ -126,12 +133,11 @@ def with_dropped_volumes(service: Service, tasks: Sequence[Task], now: int, node
             continue
         own = [task for task in tasks if task.slot == number]
         last = max(filter(may_have_written, own), key=lambda task: task.meta.created_at, default=None)
-        in_use = volume_names(service, number, last.spec) if last is not None else []
-        known = slot.dropped_volumes | dict.fromkeys(in_use, slot.home)
-        nodes_by_volume = {name: known.get(name, slot.home) for name in dropped}
-        slots[number] = replace(slot, dropped_volumes={name: node for name, node in nodes_by_volume.items() if node})
-        home = _returns_to(service, number, last, nodes)
-        if home:
+        slots[number] = replace(slot, dropped_volumes=_nodes_of_dropped(service, number, dropped, last))
+        home = _returns_to(service, number, last)
+        if home and location is not None and (location.shared or number == 1):
+            home = location.node_id
+        if home and not _is_excluded(service, home, nodes):
             # Later than every task, so that one which has run without the volumes does not undo this.
             since = max([now, *(task.meta.created_at + 1 for task in own)])
             slots[number] = replace(slots[number], home=home, home_since=since)
@@ -147,14 +153,35 @@ def _dropped_by_spec(service: Service, number: int) -> list[str]:
     return [name for name in volume_names(service, number, previous.task_template) if name not in present]
 
 
-def _returns_to(service: Service, number: int, last: Task | None, nodes: Iterable[Node]) -> str:
-    """The node of a dropped volume that the slot mounts again; empty if there is none. `last` has started last."""
-    # A location follows its data, also while another service uses it.
-    if LOCATION_LABEL in service.spec.labels or (last is not None and has_present_volume(service, last)):
-        return ""
+def _nodes_of_dropped(service: Service, number: int, dropped: Sequence[str], last: Task | None) -> dict[str, str]:
+    """`last`: the slot's task that has started last."""
+    slot, present = service.slots[number], volume_names(service, number)
+    found = {name: node_id for name, node_id in slot.dropped_volumes.items() if name not in present}
+    in_use = volume_names(service, number, last.spec) if last is not None else []
+    # Once a task without the volume has started, the home is that task's node.
+    has_started = last is not None and last.meta.created_at >= slot.home_since
+    for name in dropped:
+        if slot.home and name not in found and (name in in_use or not has_started):
+            found[name] = slot.home
+    return dict(list(found.items())[-max(DROPPED_VOLUMES_MAX, len(dropped)) :])
+
+
+def _returns_to(service: Service, number: int, last: Task | None) -> str:
+    """The node of a dropped volume that the slot mounts again; empty if there is none."""
+    if last is not None and has_present_volume(service, last):
+        return ""  # the slot has newer data at its home
     dropped = service.slots[number].dropped_volumes
-    node_id = next((dropped[name] for name in volume_names(service, number) if name in dropped), "")
-    return "" if _is_excluded(service, node_id, nodes) else node_id
+    return next((dropped[name] for name in volume_names(service, number) if name in dropped), "")
+
+
+def following_dropped(service: Service, volumes: Collection[str], source: str, target: str) -> Service:
+    """The service after a move, a failover or a restore of volumes that it may have dropped."""
+    slots = dict(service.slots)
+    for number, slot in service.slots.items():
+        moved = {name: target for name in volumes if slot.dropped_volumes.get(name) == source}
+        if moved:
+            slots[number] = replace(slot, dropped_volumes=slot.dropped_volumes | moved)
+    return service if slots == service.slots else replace(service, slots=slots)
 
 
 def recorded(service: Service, tasks: Sequence[Task], now: int, nodes: Collection[Node] = ()) -> Service:

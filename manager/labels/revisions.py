@@ -19,7 +19,7 @@ from manager.cron import runs
 from manager.cron import schedule as cron
 from manager.cron.jobiteration import next_iteration
 from manager.labels import canary, homes, validate
-from manager.labels.locations import in_present_place
+from manager.labels.locations import in_present_place, location_of
 from manager.spec import protection, updatestatus
 from manager.spec.specequal import specs_equal
 from manager.store.view import View
@@ -56,7 +56,7 @@ def updated(view: View, service: Service, spec: ServiceSpec, now: int) -> Servic
     after = _with_rollback_target(service, after, tasks)
     if after.previous_spec is not None:
         after = replace(after, previous_spec=in_present_place(view, after.previous_spec, spec))
-    after = homes.with_dropped_volumes(after, tasks, now, view.all(Node))
+    after = homes.with_dropped_volumes(after, tasks, now, view.all(Node), location_of(view, spec.labels))
     return protection.recorded(service, after, tasks)
 
 
@@ -226,8 +226,9 @@ def rolled_back(view: View, service: Service, now: int) -> Service:
         job=next_iteration(view, spec, service, now),
     )
     after = replace(after, schedule=runs.after_update(view, service, after, now))
-    after = homes.with_dropped_volumes(after, view.tasks_of_service(service.id), now, view.all(Node))
-    after = protection.recorded(service, after, view.tasks_of_service(service.id))
+    tasks = view.tasks_of_service(service.id)
+    after = homes.with_dropped_volumes(after, tasks, now, view.all(Node), location_of(view, spec.labels))
+    after = protection.recorded(service, after, tasks)
     status = UpdateStatus(state=updatestatus.ROLLING_BACK, started_at=now, message="manually requested rollback")
     return replace(after, update_status=None if after.job is not None or runs.has_runs(after) else status)
 

@@ -26,6 +26,7 @@ from api.types.objects import Eviction, EvictionCause, Service, Task, TaskState
 from api.types.swarm import Mount, TaskSpec
 from manager.labels import availability
 from manager.labels.definitions import is_pinned, volume_policy
+from manager.labels.homes import home_of
 from manager.labels.volumelabels import moves
 from manager.orchestrator.restart import runs_once, stopped
 from manager.orchestrator.slots import (
@@ -156,7 +157,7 @@ def _plan_down(context: Context, slot: Slot, case: _Case) -> SlotPlan | None:
 def _plan_handover(context: Context, slot: Slot, case: _Case, budget: Budget) -> SlotPlan | None:
     """For a task whose node is up. None: it stops first, like any task that does not fit its node."""
     task, moving = case.task, case.eviction.cause is EvictionCause.REBALANCE
-    if moves(context.service.spec.labels) and not moving and not case.successors:
+    if _has_volumes_to_move(context.service, task) and not moving and not case.successors:
         eviction = replace(case.eviction, deadline=0, reason=VOLUMES_FIRST)
         return SlotPlan([replace(task, eviction=eviction)] if eviction != task.eviction else [])
     beside = case.movable and starts_beside(context.service, task.spec)
@@ -169,6 +170,16 @@ def _plan_handover(context: Context, slot: Slot, case: _Case, budget: Budget) ->
         budget.take()
     # A successor is released by the next plan, which measures its wait from the order to stop.
     return SlotPlan([given_up(context, task)]) if case.successors or moving else None
+
+
+def _has_volumes_to_move(service: Service, task: Task) -> bool:
+    """A task from before the service got its volumes would wait for a move that never begins."""
+    if not moves(service.spec.labels):
+        return False
+    home = home_of(service, task.slot)
+    if home:
+        return home == task.node_id
+    return any(map(is_local_volume, task.spec.container_spec.mounts))
 
 
 def _keep(context: Context, slot: Slot, case: _Case, *, may_create: bool, beside: bool) -> SlotPlan:

@@ -23,6 +23,7 @@ from base.clock import NS
 from base.ids import swarm_id
 from base.taskhealth import RETRY_OBJECT_S
 from manager import operations as ops
+from manager.labels import homes
 from manager.labels.definitions import volume_policy
 from manager.store.memory import Change
 from manager.store.store import Batch, Store
@@ -218,7 +219,10 @@ def plan(
         wakes.append(now + int(RETRY_OBJECT_S * NS) if outcome.failed else None)
         if batch.actions:
             break
+    written = {action.id for action in batch.actions}
     for stored_service in services:
+        if stored_service.id in written:
+            continue  # the view lacks that change, so the service waits for the next round
         with batch.isolated(stored_service.id) as outcome:
             service = backups.following_moves(membership.with_homes(view, stored_service, sets, now), new_id)
             service, wake_at = backups.planned(view, service, now, new_id)
@@ -265,6 +269,21 @@ def _is_obsolete(view: View, volume_set: VolumeSet) -> bool:
     return not volume_set.members or (dormant and not any(view.get(Node, node_id) for node_id in nodes))
 
 
+def _put_followers(batch: Batch, source: str, volume_set: VolumeSet) -> None:
+    """What refers to the node `source`, which the set's current copy has left. Each service is written once."""
+    constrained = set()
+    for follower in list(locations.following(batch.view, source, volume_set, batch.now)):
+        if isinstance(follower, Service):
+            constrained.add(follower.id)
+            batch.put(homes.following_dropped(follower, volume_set.volumes, source, volume_set.node_id))
+        else:
+            batch.put(follower)
+    for service in batch.view.all(Service):
+        followed = homes.following_dropped(service, volume_set.volumes, source, volume_set.node_id)
+        if followed is not service and service.id not in constrained:
+            batch.put_state(followed)
+
+
 def record(batch: Batch, services: Sequence[Service], node_id: str, report: VolumeReport) -> None:
     error = without_logins(report.error[:2000])[:1000]  # release 0.2.0 accepted a password in a repository's location
     report = replace(report, error=error, notice=report.notice[:1000], snapshot=report.snapshot[:64])
@@ -289,6 +308,5 @@ def _put(batch: Batch, after: VolumeSet) -> None:
         log.log(logging.WARNING if error else logging.INFO, "volume %s %s volumes=%s", before.kind.value, text, volumes)
     source = stored.node_id if stored is not None else ""
     if source != after.node_id and (stored is not None or after.transfer is not None):
-        for follower in list(locations.following(batch.view, source, after, batch.now)):
-            batch.put(follower)
+        _put_followers(batch, source, after)
     batch.put(after)

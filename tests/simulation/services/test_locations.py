@@ -88,6 +88,63 @@ def test_a_rollback_returns_to_a_volume_that_the_update_had_dropped(swarm, label
     assert swarm.service("web").slots[1].dropped_volumes == {}
 
 
+def dropped(swarm, labels, sharer=None):
+    """web has had its volume on n3, and runs on n1 without it. `sharer`: the labels of db, which keeps the volume."""
+    swarm.create(spec_of(labels, mount=LOCAL, constraint="node.id==n3"))
+    swarm.update(with_constraint, "", wait_s=30)
+    if sharer is not None:
+        swarm.create(spec_of(sharer, name="db", mount=LOCAL), wait_s=90)
+    swarm.deploy(spec_of(constraint="node.id==n1"), wait_s=60)
+    assert swarm.nodes() == ["n1"]
+
+
+@PINNED
+def test_a_dropped_volume_is_remembered_through_other_updates(swarm, labels):
+    dropped(swarm, labels)
+    swarm.update(with_label, "unrelated=x")
+    swarm.deploy(spec_of(labels, mount=LOCAL), wait_s=60)
+    assert swarm.nodes() == ["n3"]
+
+
+def test_a_rollback_follows_a_dropped_volume_that_another_service_has_moved(swarm):
+    dropped(swarm, MOVE, sharer=MOVE)
+    swarm.update(with_constraint, "node.id==n2", name="db", wait_s=90)
+    swarm.roll_back()
+    assert (swarm.nodes(), swarm.nodes("db"), len(swarm.sets())) == (["n2"], ["n2"], 1)
+
+
+def test_a_task_without_the_volume_does_not_wait_for_its_move(swarm):
+    swarm.create(spec_of(MOVE, mount=LOCAL, constraint="node.id==n3"), wait_s=30)
+    swarm.deploy(spec_of(constraint="node.id==n1"), wait_s=60)
+    swarm.roll_back()
+    assert (swarm.nodes(), swarm.service("web").update_status.state) == (["n3"], "rollback_completed")
+
+
+def test_a_rollback_follows_the_failover_of_a_dropped_volume(swarm):
+    dropped(swarm, MOVE, sharer=STANDBY)
+    swarm.lose_node("n3", power=True)
+    swarm.wait(60)
+    swarm.request("failover", "db")
+    swarm.wait(60)
+    swarm.roll_back()
+    assert swarm.nodes() == swarm.nodes("db") != []
+
+
+@pytest.mark.parametrize("found_on", ["n3", "n2"], ids=["same node", "copied by the user"])
+def test_a_dropped_volume_is_used_at_its_location(swarm, found_on):
+    locate(swarm, "n3")
+    locate(swarm, "n1", "other")
+    swarm.create(spec_of(STAY | AT_DATA, mount=LOCAL), wait_s=30)
+    other = replace(LOCAL, source="other")
+    at_other = STAY | STACK | {LOCATION_LABEL: "other"}
+    swarm.deploy(spec_of(at_other, mount=other, constraint="node.id==n1"), wait_s=60)
+    assert swarm.nodes() == ["n1"]
+    locate(swarm, found_on, replaces="n3")
+    swarm.roll_back()
+    assert swarm.nodes() == [found_on]
+    assert swarm.service("web").slots[1].dropped_volumes == {"other": "n1"}
+
+
 def test_the_list_does_not_say_that_a_renamed_service_has_no_backups(swarm):
     rename(swarm, BACKUP)
     (row,) = listing.listed(swarm.store.view(), {})
