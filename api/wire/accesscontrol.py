@@ -58,10 +58,12 @@ def losses(present: Mapping[str, str], other: Mapping[str, str]) -> Iterator[Los
 def _is_within(allowed: Sequence[str], limit: Sequence[str]) -> bool:
     """An empty list admits all clients."""
     limits = [ip_network(text) for text in limit]
-    return bool(allowed) and all(
-        any(subnet.overlaps(other) and other.prefixlen <= subnet.prefixlen for other in limits)
-        for subnet in map(ip_network, allowed)
-    )
+    if not allowed:
+        return False
+    for subnet in map(ip_network, allowed):
+        if not any(subnet.overlaps(other) and other.prefixlen <= subnet.prefixlen for other in limits):
+            return False
+    return True
 
 
 def kept(earlier: ServiceSpec, present: ServiceSpec, options: Collection[str] = OPTIONS) -> ServiceSpec:
@@ -77,7 +79,7 @@ def kept(earlier: ServiceSpec, present: ServiceSpec, options: Collection[str] = 
             return replace(earlier, labels=labels)
         tried.add((loss.option, loss.host, loss.path))
         repaired = _repaired(labels, present.labels, loss)
-        if httplabels.routes(repaired):
+        if httplabels.routes(repaired):  # invalid labels have no routes
             labels = repaired
 
 
@@ -98,9 +100,13 @@ def _repaired(labels: Mapping[str, str], present: Mapping[str, str], loss: Loss)
         found[f"{prefix}path"] = loss.path.rstrip("/")
         if tuple(hosts) != route.hosts:
             found[f"{prefix}host"] = ",".join(hosts)
-    options = [loss.option, f"{FORWARD_AUTH}-headers"] if loss.option == FORWARD_AUTH else [loss.option]
+    options = [loss.option]
+    if loss.option == FORWARD_AUTH:
+        options.append(f"{FORWARD_AUTH}-headers")
     for option in options:
-        if value := present.get(_prefix(loss.present.name) + option, present.get(httplabels.PREFIX + option)):
+        inherited = present.get(httplabels.PREFIX + option)
+        value = present.get(_prefix(loss.present.name) + option, inherited)
+        if value:
             found[prefix + option] = value
     return found
 

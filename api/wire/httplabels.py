@@ -116,13 +116,17 @@ def match(routes: Sequence[HttpLabels], host: str, path: str) -> HttpLabels | No
 
 def needs_options(found: Sequence[HttpLabels]) -> bool:
     """Whether a proxy of release 0.2.0 cannot serve these routes of a service."""
-    return len(found) > 1 or any(each.policy != NO_POLICY for each in found)
+    return len(found) > 1 or any(route.policy != NO_POLICY for route in found)
 
 
 def later_label(labels: Mapping[str, str]) -> str:
     """A label that the managers of release 0.2.0 would misread; empty if there is none."""
-    known = (each for each in labels if each in NAMES or each.startswith(FAMILIES))
-    return next((each for each in known if each not in FIRST_NAMES or (each == TLS and dns_secret(labels[TLS]))), "")
+    for name, value in labels.items():
+        if name not in NAMES and not name.startswith(FAMILIES):
+            continue
+        if name not in FIRST_NAMES or (name == TLS and dns_secret(value)):
+            return name
+    return ""
 
 
 def on_ingress(spec: ServiceSpec) -> bool:
@@ -137,8 +141,12 @@ def is_misplaced(spec: ServiceSpec) -> bool:
 
 def backend_in(own: Sequence[HttpLabels], route: HttpLabels, main: HttpLabels) -> HttpBackend:
     """Where a task that was created with the routes `own` serves `route`. `main` is the service's main route."""
-    same = (each for each in own if each.name == route.name)
-    return next(same, own[0] if own and route.backend == main.backend else route).backend
+    for own_route in own:
+        if own_route.name == route.name:
+            return own_route.backend
+    if own and route.backend == main.backend:
+        return own[0].backend
+    return route.backend
 
 
 def with_backends(labels: Mapping[str, str], task_labels: Mapping[str, str]) -> dict[str, str]:
@@ -161,8 +169,8 @@ def replaces_task(task_labels: Mapping[str, str], spec: ServiceSpec) -> bool:
     own = routes(task_labels)
     if not own:
         return not spec.on_mesh
-    known = {each.backend for each in own}
-    return any(each.backend not in known or backend_in(own, each, wanted[0]) != each.backend for each in wanted)
+    known = {route.backend for route in own}
+    return any(route.backend not in known or backend_in(own, route, wanted[0]) != route.backend for route in wanted)
 
 
 def check(spec: ServiceSpec) -> None:
@@ -172,7 +180,7 @@ def check(spec: ServiceSpec) -> None:
         return
     for name in given:
         if not _is_option(_split(name)[1]):
-            options = ", ".join(each.removeprefix(PREFIX) for each in NAMES)
+            options = ", ".join(label.removeprefix(PREFIX) for label in NAMES)
             raise InvalidArgument(
                 f"unknown label {name[:300]!r}: the labels of the HTTP proxy are {PREFIX}OPTION and "
                 f"{ROUTE}NAME.OPTION, with the options {options} and {HEADER}NAME"
@@ -181,7 +189,7 @@ def check(spec: ServiceSpec) -> None:
         raise InvalidArgument(f"label {given[0]} needs the label {HOST} (example: shop.example.com)")
     _parse(_ours(spec.labels))
     networks = [*spec.task_template.networks, *spec.networks]
-    if any((each if isinstance(each, str) else each.target) == "host" for each in networks):
+    if any((network if isinstance(network, str) else network.target) == "host" for network in networks):
         raise InvalidArgument(
             f"label {HOST}: the HTTP proxy cannot reach a service on the network host. Use an overlay network, or none"
         )
@@ -217,10 +225,10 @@ def _parse(labels: tuple[tuple[str, str], ...]) -> tuple[HttpLabels, ...]:
     found = [_route(name or "", Options(_inherited(given[None], own) | own)) for name, own in given.items()]
     _check_together(found)
     # The tasks trust these headers, so a client must not send them through a route without authentication either.
-    trusted = {header: None for each in found for header in each.policy.identity_headers}
-    if any(each.policy.forward_auth for each in found):
+    trusted = {header: None for route in found for header in route.policy.identity_headers}
+    if any(route.policy.forward_auth for route in found):
         trusted |= dict.fromkeys(httppolicy.IDENTITY_HEADERS)
-    return tuple(each._replace(policy=replace(each.policy, removed_headers=tuple(trusted))) for each in found)
+    return tuple(route._replace(policy=replace(route.policy, removed_headers=tuple(trusted))) for route in found)
 
 
 def _inherited(main: Mapping[str, tuple[str, str]], own: Mapping[str, object]) -> dict[str, tuple[str, str]]:
@@ -234,7 +242,7 @@ def _route(name: str, options: Options) -> HttpLabels:
     if not port:
         raise InvalidArgument(f"label {HOST} needs the label {PORT}: the port on which the tasks listen (example: 80)")
     tls = options.read("tls", _tls, ACME)
-    if tls == ACME and (wildcard := next((each for each in hosts if each.startswith("*")), None)):
+    if tls == ACME and (wildcard := next((host for host in hosts if host.startswith("*")), None)):
         raise InvalidArgument(
             f"label {options.labels['host'][0]}: ACME's HTTP-01 challenge cannot validate the wildcard {wildcard}. "
             f"List the names, or set {TLS} to {DNS}NAME, {SECRET}NAME or {INTERNAL}"
@@ -272,7 +280,8 @@ def _check_together(found: Sequence[HttpLabels]) -> None:
     modes: dict[str, str] = {}
     for route in found:
         for host in route.hosts:
-            if same := taken & (keys := {host + path for path in route.paths}):
+            keys = {host + path for path in route.paths}
+            if same := taken & keys:
                 raise InvalidArgument(
                     f"the service has the route {min(same).rstrip('/')} twice. "
                     f"Set {ROUTE}{route.name}.host or {ROUTE}{route.name}.path to another value"

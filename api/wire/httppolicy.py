@@ -162,11 +162,15 @@ OPTIONS: Final = tuple(_FIELDS)
 
 def policy(options: Options) -> HttpPolicy:
     """Raises InvalidArgument."""
-    fields: dict[str, Any] = {
-        field: options.read(option, parse, None)
-        for option, (field, parse) in _FIELDS.items()
-        if option in options.labels and (parse in (boolean, _strips) or options.labels[option][1] != OFF)
-    }
+    fields: dict[str, Any] = {}
+    for option, (field, parse) in _FIELDS.items():
+        if option not in options.labels:
+            continue
+        _, value = options.labels[option]
+        # `off` lets a route turn off an inherited option. Those that take `false` use that instead.
+        if value == OFF and parse not in (boolean, _strips):
+            continue
+        fields[field] = options.read(option, parse, None)
     if "forward_auth" in fields and FORWARD_AUTH_HEADERS not in options.labels:
         fields["identity_headers"] = IDENTITY_HEADERS
     return HttpPolicy(**fields, headers=_headers(options))
@@ -183,7 +187,8 @@ def _headers(options: Options) -> tuple[tuple[str, str], ...]:
     for option, (label, value) in options.labels.items():
         if not option.startswith(HEADER):
             continue
-        if not HEADER_PATTERN.fullmatch(name := option.removeprefix(HEADER)):
+        name = option.removeprefix(HEADER)
+        if not HEADER_PATTERN.fullmatch(name):
             raise InvalidArgument(
                 f"invalid label {label[:300]!r}: expected a header name with letters, digits and -, other than those "
                 "of the connection, such as Content-Length"

@@ -88,7 +88,9 @@ class AccessPort:
             return REVOKED
         if client.expires_at <= time.time_ns():
             return EXPIRED
-        return NO_LEADER if time.monotonic() - self._confirmed_s > UNCONFIRMED_S else ""
+        if time.monotonic() - self._confirmed_s > UNCONFIRMED_S:
+            return NO_LEADER
+        return ""
 
     async def _keep_confirmed(self) -> None:
         while True:
@@ -122,7 +124,8 @@ class AccessPort:
             self._read_clients(view)
             settings, certified = self._tls.settings, Certified(authorities[0].root, _hosts(view))
             if certified != self._certified:
-                settings, self._certified = settings._replace(context=_context(certified)), certified
+                settings = settings._replace(context=_context(certified))
+                self._certified = certified
             self._tls.update(settings)
             # Otherwise the first clients would be told that there is no leader.
             if self._listener is None and time.monotonic() - self._confirmed_s <= UNCONFIRMED_S:

@@ -18,7 +18,8 @@ class TlsFiles:
 
     def __init__(self, config: Config) -> None:
         self._is_used = config.tls or config.tlsverify
-        self._paths = config.tlscert, config.tlskey, config.tlscacert if config.tlsverify else None
+        ca_path = config.tlscacert if config.tlsverify else None
+        self._paths = config.tlscert, config.tlskey, ca_path
         self._server: tls.ServerTls | None = None
         self._loaded = b""
         self._failure = ""
@@ -32,7 +33,8 @@ class TlsFiles:
 
     def reload(self) -> bool:
         """Whether changed files are in force now. The connections of revoked clients end."""
-        digest, self._failure = self._digest(), ""
+        digest = self._digest()
+        self._failure = ""
         if self._server is None or digest == self._loaded:
             return False
         try:

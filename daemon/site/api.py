@@ -68,8 +68,10 @@ class SiteApi:
             raise InvalidArgument("the first setup needs --repository, --credentials and --key-file")
         _check_source(location, credentials)
         _check_key(key, credentials)
-        if body.keep or before is None:
-            keep = backups.parse_retention("" if body.keep == KEEP_ALL else body.keep or DEFAULT_KEEP)
+        if body.keep == KEEP_ALL:
+            keep = backups.parse_retention("")
+        elif body.keep or before is None:
+            keep = backups.parse_retention(body.keep or DEFAULT_KEEP)
         else:
             keep = before.keep
         repository = SiteRepository(stored_repository(view, location, credentials), self._host.cache)
@@ -126,7 +128,9 @@ class SiteApi:
             raise Conflict("a restore is under way on this manager. If you have just interrupted it, try again")
         async with self._restoring:
             restore = await Restore.opened(self._manager, self._host, self._volumes, source, body)
-            return await (restore.plan() if body.dry_run else restore.run())
+            if body.dry_run:
+                return await restore.plan()
+            return await restore.run()
 
 
 def _read_only(source: SiteSource) -> Repository:

@@ -79,10 +79,11 @@ class SiteBackups:
 
     async def run_once(self) -> None:
         await self._store.update(Component.MANAGER, _mark_ready)
-        while (began := self._store.view().site_backup()) is not None and not is_turn_of_site(
-            self._store.view(), began
-        ):
+        began = self._store.view().site_backup()
+        # The run takes its turn at the repository among the backups of volumes.
+        while began is not None and not is_turn_of_site(self._store.view(), began):
             await asyncio.sleep(LOOK_S)
+            began = self._store.view().site_backup()
         if began is None:
             return
         try:
@@ -125,7 +126,7 @@ class SiteBackups:
             size = sum(path.stat().st_size for path in (directory / BLOBS).iterdir())
         log.info("site backup finished snapshot=%s", snapshot)
         services = contents.restored_services(view)
-        missing = [service for service in services if not builds.keys() >= set(contents.needed_builds(view, service))]
+        missing = [service for service in services if not set(contents.needed_builds(view, service)).issubset(builds)]
         names = tuple(sorted(service.spec.name for service in missing))
         result = RunResult(snapshot=snapshot, taken_at=now, digest=contents.digest(view), missing_builds=names)
         if not schedule.is_check_due(backup, now):

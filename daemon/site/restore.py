@@ -110,7 +110,7 @@ class Restore:
         begun, chosen = new.site_restore(), successors.chosen(self._old, new, self._body.nodes)
         if begun is None:
             return chosen
-        if self._body.nodes and any(begun.successors.get(node_id) != chosen[node_id] for node_id in self._named_ids()):
+        if any(begun.successors.get(node_id) != chosen[node_id] for node_id in self._named_ids()):
             raise Conflict("the restore has begun with other nodes, which constraints now name. Leave out --node")
         return begun.successors
 
@@ -181,17 +181,18 @@ class Restore:
     async def _import_builds(self) -> str:
         """Into this manager's store, from which the other nodes fetch them. Returns the first error."""
         wanted = {image: build for image, build in self._saved.builds.items() if not self._host.has(image)}
+        if not wanted:
+            return ""
         errors = []
         try:
-            if wanted:
-                async with self._host.directory("restore") as directory:
-                    repository = SiteRepository(self._source, self._host.cache)
-                    blobs = await repository.download_blobs(self._snapshot.id, directory)
-                    for image, build in wanted.items():
-                        try:
-                            await self._host.import_build(image, build, blobs)
-                        except (ShoalError, OSError) as error:
-                            errors.append(message_of(error))
+            async with self._host.directory("restore") as directory:
+                repository = SiteRepository(self._source, self._host.cache)
+                blobs = await repository.download_blobs(self._snapshot.id, directory)
+                for image, build in wanted.items():
+                    try:
+                        await self._host.import_build(image, build, blobs)
+                    except (ShoalError, OSError) as error:
+                        errors.append(message_of(error))
         except (ShoalError, OSError) as error:
             errors.append(message_of(error))
         return errors[0] if errors else ""
@@ -207,7 +208,7 @@ class Restore:
             if present is not None and present.spec.task_template.pinned_image != _pin(old, service):
                 continue  # it has been deployed again
             needed = contents.needed_builds(old, service)
-            if not self._saved.builds.keys() >= set(needed):
+            if not set(needed).issubset(self._saved.builds):
                 blocked.setdefault(service.spec.name, "the backup lacks its build. Build and deploy it again")
             elif build_error and not all(map(self._host.has, needed)):
                 blocked.setdefault(service.spec.name, f"its build was not restored: {build_error}")

@@ -253,7 +253,9 @@ class SiteVolumes:
         view = self._manager.store.view()
         suitable = serving_nodes(view, volume_set)[0]
         suitable = [node_id for node_id in suitable if other_set_on(view, volume_set, node_id) is None]
-        return suitable[0] if suitable and successor not in suitable else successor
+        if suitable and successor not in suitable:
+            return suitable[0]
+        return successor
 
     async def _idle_set(self, member: Member) -> VolumeSet | None:
         deadline = self._manager.store.clock.monotonic() + TRANSFER_S

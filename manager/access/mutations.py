@@ -56,7 +56,8 @@ def _add(operation: ops.AddClient, batch: Batch) -> IssuedCertificate:
         raise Conflict(f"{name} already has a certificate: choose another name, or run shoal access revoke {name}")
     stored = next(iter(batch.view.all(ClientAuthority)), None)
     authority = stored or ClientAuthority(root=create_client_root(batch.now))
-    unit, life_ns = READER_UNIT if body.role == READER else "", body.days * DAY_NS
+    unit = READER_UNIT if body.role == READER else ""
+    life_ns = body.days * DAY_NS
     certificate = issue_for_client(authority.root, body.request.encode(), name, unit, batch.now, life_ns)
     if stored is None:
         batch.put(authority)

@@ -133,8 +133,11 @@ def warnings(spec: ServiceSpec) -> Iterator[str]:
 
 def _proxy_ports(config: HttpConfig, spec: ServiceSpec, service: Service | None = None) -> Iterator[PortConfig]:
     """With constraints, a port of mode host may be on a node without the proxy. A node reports a conflict itself."""
-    ports = [*(spec.endpoint_spec.ports if spec.endpoint_spec is not None else ())]
-    ports += service.endpoint.ports if service is not None and service.endpoint is not None else ()
+    ports: list[PortConfig] = []
+    if spec.endpoint_spec is not None:
+        ports += spec.endpoint_spec.ports
+    if service is not None and service.endpoint is not None:
+        ports += service.endpoint.ports
     ours = (config.listeners.http_port, config.listeners.https_port)
     for port in ports:
         if port.protocol == "tcp" and port.published_port in ours and not (port.on_host and config.constraints):
@@ -155,7 +158,9 @@ def _check_overlap(view: View, labels: HttpLabels, theirs: HttpLabels, other: Se
 
 def _older_proxies(view: View, level: int) -> list[str]:
     described = (node.description for node in view.all(Node) if listeners_of(view, node) is not None)
-    return sorted(each.hostname for each in described if each is not None and each.level < level)
+    return sorted(
+        description.hostname for description in described if description is not None and description.level < level
+    )
 
 
 def _check_references(view: View, labels: HttpLabels) -> None:
@@ -184,8 +189,10 @@ def _check_secret(view: View, labels: HttpLabels, before: Service | None, now: i
         bundle = x509.read_bundle(secret.spec.data)
     except ValueError as error:
         raise InvalidArgument(f"label {TLS}: cannot use secret {secret.spec.name}: {error}") from None
-    specs = (before.spec, before.previous_spec) if before is not None else ()
-    had = {each.tls for spec in specs if spec for each in httplabels.routes(spec.labels)}
+    had: set[str] = set()
+    if before is not None:
+        specs = (before.spec, before.previous_spec)
+        had = {route.tls for spec in specs if spec for route in httplabels.routes(spec.labels)}
     if now >= bundle.not_after and labels.tls not in had:
         raise InvalidArgument(f"label {TLS}: cannot use secret {secret.spec.name}: {bundle.invalid_because(now)}")
     for host in labels.hosts:

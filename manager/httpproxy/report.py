@@ -36,7 +36,7 @@ _SET_DIRECTORY: Final = "shoal http set --acme-directory URL --accept-terms"
 def swarm_report(view: View, usages: Mapping[str, NodeUsage], now: int) -> HttpReport:
     config = config_of(view)
     services = sorted(
-        (service for service, labels in routed_services(view) if not labels.name), key=lambda each: each.spec.name
+        (service for service, labels in routed_services(view) if not labels.name), key=lambda service: service.spec.name
     )
     proxies = [_proxy(view, node, usages.get(node.id)) for node in _proxy_nodes(view)]
     return HttpReport(
@@ -48,7 +48,7 @@ def swarm_report(view: View, usages: Mapping[str, NodeUsage], now: int) -> HttpR
         acme_terms_accepted=config.acme.terms_accepted,
         acme_email=config.acme.email,
         routes=[route for service in services if (route := route_report(view, service, usages, now)) is not None],
-        proxies=sorted(proxies, key=lambda each: each.node),
+        proxies=sorted(proxies, key=lambda proxy: proxy.node),
         access_log=config.listeners.access_log,
     )
 
@@ -66,21 +66,21 @@ def route_report(view: View, service: Service, usages: Mapping[str, NodeUsage], 
         port=labels.backend.port,
         tls=labels.tls,
         certificates=[
-            _certificate(view, config, host, chosen.get(host, each.tls), now)
-            for host, each in _with_tls(routes).items()
+            _certificate(view, config, host, chosen.get(host, route.tls), now)
+            for host, route in _with_tls(routes).items()
         ],
-        requests=sum(each.requests for each in counts),
-        errors=sum(each.errors for each in counts),
+        requests=sum(count.requests for count in counts),
+        errors=sum(count.errors for count in counts),
         unavailable=_unavailable(view, service, routes, usages),
         options=httppolicy.in_effect(labels.policy),
         named_routes=[
             NamedRouteReport(
-                name=each.name,
-                urls=urls(config, each),
-                port=each.backend.port,
-                options=httppolicy.in_effect(each.policy),
+                name=route.name,
+                urls=urls(config, route),
+                port=route.backend.port,
+                options=httppolicy.in_effect(route.policy),
             )
-            for each in routes[1:]
+            for route in routes[1:]
         ],
     )
 

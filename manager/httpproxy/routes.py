@@ -60,7 +60,7 @@ def route_of(view: View, service: Service, tasks: Sequence[Task]) -> HttpRoute |
     own = {task.id: httplabels.routes(task.labels) for task in tasks}
     hosts = dict.fromkeys(host for labels in found if labels.tls != httplabels.OFF for host in labels.hosts)
     stored = (view.get(HttpCertificate, host) for host in hosts)
-    certificates = [_for_nodes(each) for each in stored if each is not None and each.pem]
+    certificates = [_for_nodes(certificate) for certificate in stored if certificate is not None and certificate.pem]
     # Beside tasks with long connections, such as WebSockets, a canary would get every new request.
     round_robin = service.canary is not None
     routes = [replace(_route(view, labels, main, own), round_robin=round_robin) for labels in found]
@@ -79,7 +79,7 @@ def route_of(view: View, service: Service, tasks: Sequence[Task]) -> HttpRoute |
 def _route(view: View, labels: HttpLabels, main: HttpLabels, own: Mapping[str, Sequence[HttpLabels]]) -> HttpRoute:
     """`own`: the routes with which each task was created."""
     original = labels._replace(name=original_name(labels))
-    backends = {task_id: httplabels.backend_in(each, original, main) for task_id, each in own.items()}
+    backends = {task_id: httplabels.backend_in(routes, original, main) for task_id, routes in own.items()}
     users, page = None, b""
     with contextlib.suppress(ValueError):  # the route then responds with 503, and the status says why
         users = users_of(view, labels)

@@ -72,8 +72,9 @@ class HttpSettings:
                     f"cannot renew the certificate of {host} now: the CA has asked to wait until "
                     f"{timestamp(order.retry_after)}. The order is repeated then"
                 )
-            for each in [certificate, *_ordered_with(batch, certificate)]:
-                batch.put(replace(each, renewal_requested=True, order=each.order and replace(each.order, retry_at=0)))
+            for renewed in [certificate, *_ordered_with(batch, certificate)]:
+                retried = renewed.order and replace(renewed.order, retry_at=0)
+                batch.put(replace(renewed, renewal_requested=True, order=retried))
 
         await self._store.update(Component.CONTROL_API, change)
 
@@ -84,11 +85,13 @@ class HttpSettings:
 def _ordered_with(batch: Batch, certificate: HttpCertificate) -> list[HttpCertificate]:
     """The other host names that have the same certificate from a CA, or that were in the same failed order."""
 
-    def shared(each: HttpCertificate) -> bytes:
-        return each.pem if each.source.startswith("https://") else each.order.key_pem if each.order else b""
+    def shared(stored: HttpCertificate) -> bytes:
+        if stored.source.startswith("https://"):
+            return stored.pem
+        return stored.order.key_pem if stored.order else b""
 
-    others = (each for each in batch.view.all(HttpCertificate) if each.id != certificate.id)
-    return [each for each in others if shared(each) == shared(certificate) != b""]
+    others = (other for other in batch.view.all(HttpCertificate) if other.id != certificate.id)
+    return [other for other in others if shared(other) == shared(certificate) != b""]
 
 
 async def change_certificates(

@@ -71,7 +71,8 @@ def proven_spec(view: View, service: Service) -> ServiceSpec:
 def kept_slots(service: Service) -> dict[int, SlotStatus]:
     """The slots whose data a restore brings back. At scale 0, those that the service had."""
     started = {number: slot for number, slot in service.slots.items() if slot.home}
-    return {number: slot for number, slot in started.items() if not slot.removed_at} or started
+    present = {number: slot for number, slot in started.items() if not slot.removed_at}
+    return present or started
 
 
 def needed_builds(view: View, service: Service) -> list[str]:

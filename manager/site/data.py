@@ -56,14 +56,16 @@ def places(old: View) -> dict[Place, list[Member]]:
 
 def _nodes_of_slots(old: View, service: Service, *, has_directories: bool) -> list[tuple[int, str]]:
     """A global service, or one with only directories, records no homes, so its tasks have to tell."""
-    if homes := [(number, slot.home) for number, slot in contents.kept_slots(service).items()]:
+    homes = [(number, slot.home) for number, slot in contents.kept_slots(service).items()]
+    if homes:
         return homes
     tasks = sorted(old.tasks_of_service(service.id), key=lambda task: task.meta.created_at)
     ran = [task for task in tasks if task.status.ran_at and task.desired_state < TaskState.REMOVE]
     if service.spec.mode.on_each_node:
         return sorted({(0, task.node_id) for task in ran if old.get(Node, task.node_id) is not None})
     if ran or not has_directories:
-        return list({task.slot: task.node_id for task in ran}.items())
+        last_nodes = {task.slot: task.node_id for task in ran}
+        return list(last_nodes.items())
     # At scale 0, or before its first start, no task tells. Its directories may have files all the same.
     location = location_of(old, service.spec.labels)
     return [(1, location.node_id if location is not None else "")]

@@ -26,7 +26,9 @@ class Outlook(NamedTuple):
 def of_services(old: View, new: View, successors: Successors, known: Mapping[str, str]) -> Outlook:
     """`known`: by name, the services that are blocked by their data or their builds."""
     begun, blocked = new.site_restore(), dict(known)
-    nodes = labelled_nodes(new, successors.labels() if begun is None else {})
+    # The first step of a restore gives the nodes their labels.
+    pending_labels = successors.labels() if begun is None else {}
+    nodes = labelled_nodes(new, pending_labels)
     specs = {}
     for service in contents.restored_services(old):
         present = new.get(Service, service.id)
@@ -52,11 +54,12 @@ def of_services(old: View, new: View, successors: Successors, known: Mapping[str
 
 def _with_dependents(old: View, services: Sequence[Service], reasons: Mapping[str, str]) -> dict[str, str]:
     """The reasons, and one for each service that waits for one of these services, in any number of steps."""
-    found, count = dict(reasons), -1
-    while count != len(found):
+    found = dict(reasons)
+    while True:
         count = len(found)
         for service in services:
             for dependency in contents.dependencies_of(old, service):
                 if dependency.spec.name in found:
                     found.setdefault(service.spec.name, f"it waits for {dependency.spec.name}")
-    return found
+        if len(found) == count:
+            return found

@@ -61,7 +61,9 @@ def _lacks_snapshot(service: Service, number: int, slot: SlotStatus) -> bool:
     """Also of a volume that was added after the last backup. Earlier releases did not record the volumes."""
     if slot.backup is None or not slot.backup.snapshot:
         return True
-    return bool(slot.backup.volumes) and not set(volume_names(service, number)) <= set(slot.backup.volumes)
+    if not slot.backup.volumes:
+        return False
+    return not set(volume_names(service, number)).issubset(slot.backup.volumes)
 
 
 def site_problems(view: View, now: int) -> Iterator[Problem]:

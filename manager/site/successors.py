@@ -71,9 +71,8 @@ class Successors:
                 # With the old node's labels, `shoal node` would log in to the old host.
                 if not name.startswith(SSH):
                     is_address = bool(value) and value == lost.status.addr
-                    inherited.setdefault(successor.id, {}).setdefault(
-                        name, successor.status.addr if is_address else value
-                    )
+                    labels = inherited.setdefault(successor.id, {})
+                    labels.setdefault(name, successor.status.addr if is_address else value)
         return inherited
 
     def spec(self, spec: ServiceSpec) -> ServiceSpec:

@@ -99,7 +99,8 @@ class StackApi:
                 )
             )
             # Changes are shown against the last good revision.
-            before = revision.services if revision.result.is_good else before
+            if revision.result.is_good:
+                before = revision.services
         return found
 
 

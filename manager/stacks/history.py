@@ -67,12 +67,13 @@ def _is_promoted(view: View, recorded: ServiceSpec) -> bool:
 
 
 def _with_network_names(view: View, spec: ServiceSpec) -> ServiceSpec:
-    attachments = [
-        attachment
-        if (network := view.get(SwarmNetwork, attachment.target)) is None
-        else replace(attachment, target=network.spec.name)
-        for attachment in spec.task_template.networks
-    ]
+    attachments = []
+    for attachment in spec.task_template.networks:
+        network = view.get(SwarmNetwork, attachment.target)
+        if network is None:
+            attachments.append(attachment)
+        else:
+            attachments.append(replace(attachment, target=network.spec.name))
     container = replace(spec.task_template.container_spec, secret_env={})  # follows from the labels
     return replace(spec, task_template=replace(spec.task_template, networks=attachments, container_spec=container))
 
@@ -93,10 +94,16 @@ def with_services(revision: StackRevision, services: Sequence[ServiceSpec]) -> S
 def is_unrecorded(services: Sequence[ServiceSpec], revisions: Sequence[StackRevision]) -> bool:
     """Whether other commands have created or changed the services, apart from restarts and the swarm's own
     scaling. What a failed deployment has left is not worth returning to."""
-    if not services or not revisions:
-        return bool(services)
+    if not services:
+        return False
+    if not revisions:
+        return True
     last = revisions[-1]
-    return last.result.is_good and bool(changed([*map(_unscaled, last.services)], [*map(_unscaled, services)]))
+    if not last.result.is_good:
+        return False
+    recorded = [_unscaled(spec) for spec in last.services]
+    current = [_unscaled(spec) for spec in services]
+    return bool(changed(recorded, current))
 
 
 def _unscaled(spec: ServiceSpec) -> ServiceSpec:
@@ -105,7 +112,8 @@ def _unscaled(spec: ServiceSpec) -> ServiceSpec:
 
 
 def changed(before: Sequence[ServiceSpec], after: Sequence[ServiceSpec]) -> list[str]:
-    old, now = ({spec.name: spec for spec in specs} for specs in (before, after))
+    old = {spec.name: spec for spec in before}
+    now = {spec.name: spec for spec in after}
     return sorted(name for name in old.keys() | now.keys() if old.get(name) != now.get(name))
 
 

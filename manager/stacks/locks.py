@@ -20,7 +20,9 @@ ABANDONED_NS: Final = 3600 * NS
 def live(view: View, stack: str, now: int) -> StackLock | None:
     """An expiry too far ahead was set by a wrong clock, and must not block the stack."""
     lock = view.get(StackLock, stack)
-    return lock if lock is not None and now < lock.expires_at <= now + 10 * LOCK_S * NS else None
+    if lock is not None and now < lock.expires_at <= now + 10 * LOCK_S * NS:
+        return lock
+    return None
 
 
 def refuse_if_locked(view: View, stack: str, now: int) -> None:

@@ -65,9 +65,10 @@ def _begin(operation: ops.BeginRevision, batch: Batch) -> int:
     stack, now = operation.stack, batch.now
     lock = locks.renewed(batch.view, stack, operation.token, now)
     if lock.revision:
-        return lock.revision
+        return lock.revision  # a repeated request
     revisions, present = history.of_stack(batch.view, stack), history.present(batch.view, stack)
-    number, added = revisions[-1].number + 1 if revisions else 1, []
+    number = revisions[-1].number + 1 if revisions else 1
+    added = []
     if history.is_unrecorded(present, revisions):
         found = history.with_services(history.new(stack, number, now, Result.FOUND), present)
         added.append(replace(found, unpromoted=history.waiting_canaries(batch.view, stack)))
@@ -95,14 +96,14 @@ def _finish(operation: ops.FinishRevision, batch: Batch) -> int:
         raise Conflict(f"this deployment of {operation.stack} has begun no revision")
     revisions = history.of_stack(batch.view, operation.stack)
     if not revisions or revisions[-1].number != lock.revision:
-        return 0
+        return 0  # a repeated request, after the first one has deleted the revision below
     *earlier, revision = revisions
     revision = replace(revision, result=operation.result)
     if operation.result.is_good:
         revision = history.with_services(revision, history.present(batch.view, operation.stack))
         revision = replace(revision, unpromoted=history.waiting_canaries(batch.view, operation.stack))
         if earlier and earlier[-1].result.is_good and earlier[-1].services == revision.services:
-            batch.delete(revision)
+            batch.delete(revision)  # the deployment has changed nothing
             return 0
     _store(batch, [revision])
     return revision.number

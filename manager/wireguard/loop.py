@@ -46,7 +46,8 @@ class WireGuardLoop:
             # Just after turning off, nodes still have their addresses, which a new setting must not take over.
             if plans.config_of(batch.view) is None and advance(batch):
                 return False
-            if (config := changed(batch.view, operation.change)) not in (None, plans.config_of(batch.view)):
+            config = changed(batch.view, operation.change)
+            if config is not None and config != plans.config_of(batch.view):
                 batch.put(config)
             return True
 
@@ -59,11 +60,16 @@ def advance(batch: Batch) -> bool:
     config, nodes = plans.config_of(batch.view), list(batch.view.all(Node))
     written = False
     for index, node in enumerate(nodes):
-        if (wanted := plans.with_member(node, config, nodes)) != node and not batch.full:
+        wanted = plans.with_member(node, config, nodes)
+        if wanted != node and not batch.full:
             batch.put(wanted)
-            nodes[index], written = wanted, True
-    if written or config is None or (phase := plans.next_phase(batch.view, config)) is config.phase:
+            nodes[index] = wanted  # so that no later node gets the same address
+            written = True
+    if written or config is None:
         return written
+    phase = plans.next_phase(batch.view, config)
+    if phase is config.phase:
+        return False
     log.info("WireGuard enters its next phase phase=%s", phase.name.lower())
     if phase is Phase.OFF:
         batch.delete(config)

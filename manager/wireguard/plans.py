@@ -58,10 +58,13 @@ def _has_earlier_plan(node: Node, config: WireGuardConfig) -> bool:
 
 def _free_address(config: WireGuardConfig, node: Node, nodes: Iterable[Node]) -> str:
     """The search starts at a hash of the ID, so that a removed node's address is rarely reused."""
-    subnet, used = IPv4Network(config.subnet), {other.wireguard.address for other in nodes if other.wireguard}
-    count, start = subnet.num_addresses - 2, int.from_bytes(hashlib.sha256(node.id.encode()).digest()[:4])
+    subnet = IPv4Network(config.subnet)
+    used = {other.wireguard.address for other in nodes if other.wireguard}
+    count = subnet.num_addresses - 2  # without the network and broadcast addresses
+    start = int.from_bytes(hashlib.sha256(node.id.encode()).digest()[:4])
     for step in range(count):
-        if (address := str(subnet[1 + (start + step) % count])) not in used:
+        address = str(subnet[1 + (start + step) % count])
+        if address not in used:
             return address
     raise Conflict(f"WireGuard's subnet {subnet} has no free address")
 
@@ -71,12 +74,14 @@ def as_seen(node: Node | None) -> object:
     if node is None or node.wireguard is None:
         return None
     report, behind_nat = report_of(node), _is_behind_nat(node)
-    for_relay = bool(report.error), report.silent if behind_nat else None
+    silent = report.silent if behind_nat else None
+    for_relay = bool(report.error), silent
     return node.wireguard, report.public_key, behind_nat, outer_address(node), _roles(node), for_relay
 
 
 def _roles(node: Node) -> tuple[bool, int | None]:
-    return _is_ready(node), node.away_until if node.manager_status is not None else None
+    away_until = node.away_until if node.manager_status is not None else None
+    return _is_ready(node), away_until
 
 
 def _is_ready(node: Node) -> bool:
@@ -121,7 +126,10 @@ def _relay(members: Sequence[Node]) -> Node | None:
 def is_relay(view: View, node_id: str) -> bool:
     """False while no node is behind NAT."""
     members = _members(view)
-    return any(map(_is_behind_nat, members)) and (relay := _relay(members)) is not None and relay.id == node_id
+    if not any(map(_is_behind_nat, members)):
+        return False
+    relay = _relay(members)
+    return relay is not None and relay.id == node_id
 
 
 def _needs_relay(one: Node, other: Node) -> bool:
@@ -144,20 +152,25 @@ def plan_of(view: View, node: Node) -> WireGuardPlan:
     if config is None or node.wireguard is None:
         return WireGuardPlan()
     members = _members(view)
-    others, relay = [member for member in members if member.id != node.id], _relay(members)
+    others = [member for member in members if member.id != node.id]
+    relay = _relay(members)
     relayed = [_address(other) for other in others if _needs_relay(node, other)]
-    peers = {
-        report_of(other).public_key: WireGuardPeer(
-            public_key=report_of(other).public_key,
-            endpoint="" if _is_behind_nat(other) else outer_address(other),
-            addresses=[_address(other), *(relayed if other is relay else ())],
-        )
-        for other in reversed(others)  # a node that claims another's key does not displace it
-        if _address(other) not in relayed
-    }
-    checking = config.enabled and config.phase is Phase.PREPARED
-    check = {_address(other): other.shown_name for other in others if checking and _is_ready(other)}
-    detail = hashlib.sha256(repr((peers, check)).encode()).hexdigest()[:12] if checking else ""
+    peers: dict[str, WireGuardPeer] = {}
+    for other in reversed(others):  # a node that claims another's key does not displace it
+        if _address(other) in relayed:
+            continue
+        addresses = [_address(other)]
+        if other is relay:
+            addresses += relayed
+        public_key = report_of(other).public_key
+        endpoint = "" if _is_behind_nat(other) else outer_address(other)
+        peers[public_key] = WireGuardPeer(public_key=public_key, endpoint=endpoint, addresses=addresses)
+    check: dict[str, str] = {}
+    detail = ""
+    if config.enabled and config.phase is Phase.PREPARED:
+        check = {_address(other): other.shown_name for other in others if _is_ready(other)}
+        # The node confirms that every other node responds, so other peers need a new confirmation.
+        detail = hashlib.sha256(repr((peers, check)).encode()).hexdigest()[:12]
     return WireGuardPlan(
         phase=node.wireguard.phase,
         version=f"{node.wireguard.phase.name}{detail}",
@@ -187,7 +200,8 @@ def _state(view: View, config: WireGuardConfig, node: Node) -> str:
     if node.wireguard.phase is not config.phase:
         return "pending"
     checking = config.enabled and config.phase is Phase.PREPARED
-    return "ready" if report.applied == (plan_of(view, node).version if checking else config.phase.name) else "pending"
+    version = plan_of(view, node).version if checking else config.phase.name
+    return "ready" if report.applied == version else "pending"
 
 
 def next_phase(view: View, config: WireGuardConfig) -> Phase:
@@ -245,8 +259,14 @@ def status_of(view: View) -> WireGuardStatus:
     nodes = [_node_status(view, config, node) for node in sorted(view.all(Node), key=lambda node: node.shown_name)]
     is_on = config.phase is Phase.ENFORCED and all(_state(view, config, node) != "pending" for node in view.all(Node))
     relay = _relay(_members(view)) if any(node.behind_nat for node in nodes) else None
+    if not config.enabled:
+        state = "turning off"
+    elif is_on:
+        state = "on"
+    else:
+        state = "turning on"
     return WireGuardStatus(
-        state="turning off" if not config.enabled else "on" if is_on else "turning on",
+        state=state,
         phase=config.phase.name.lower() if config.phase else "",
         subnet=config.subnet,
         port=config.port,

@@ -72,12 +72,13 @@ class Recording:
         request, notes, target = self._request, self._notes, self._target
         body = summary.document(request.get(BODY))
         if self._action == "stack.lock" and body.get("Renew") and status == 204:
-            return
+            return  # a deployment renews its lock for as long as it runs
         if self._action == "stack.unlock" and not request.query.get("token"):
             return  # it releases nothing: `shoal deploy` asks in this way whether all managers are upgraded
         created = _created(response)
         if not target.name:
-            target = self._backend.find(self._action.partition(".")[0], created) if created else target
+            if created:
+                target = self._backend.find(self._action.partition(".")[0], created)
             target = Target(summary.requested_name(request.query, body) or target.name, created, stack=target.stack)
         lines: Iterable[str] = summary.of_request(request.query, body, target.name)
         if notes.specs is not None:
@@ -90,7 +91,12 @@ class Recording:
             lines = [*lines, f"exec={exec_id[:12]}"]
         elif self._action == "exec.start":
             lines = [f"exec={request.match_info['id'][:12]}"]
-        result = "cancelled" if not status else "failed" if status >= 400 or notes.failed else "ok"
+        if not status:
+            result = "cancelled"
+        elif status >= 400 or notes.failed:
+            result = "failed"
+        else:
+            result = "ok"
         entry = _entry(request, self._action, target, lines, result, status)
         self._backend.record(entry, notes.node_id or target.node_id)
 
@@ -155,8 +161,10 @@ def record_denial(backend: AuditBackend, request: web.Request, route: Route | No
     """By a role, an authorization plugin or the check of origins."""
     if request.get(HANDLER_ERROR) is not error:
         with _harmless():
-            action = (route and action_of(route)) or "client.request"
-            target = _target(backend, request, action) if route is not None else Target("")
+            action, target = "client.request", Target("")
+            if route is not None:
+                action = action_of(route) or action
+                target = _target(backend, request, action)
             backend.record(_entry(request, action, target, [f"{request.method} {request.path}"], "denied", 403))
 
 

@@ -63,7 +63,8 @@ def identify(transport: asyncio.BaseTransport, role: Role) -> Identity:
     if not certificate:
         return Identity("", "tcp", role, address)
     units = {unit.strip().lower() for unit in _subject(certificate, "organizationalUnitName")}
-    if roles := {unit.removeprefix(ROLE_PREFIX) for unit in units if unit.startswith(ROLE_PREFIX)}:
+    roles = {unit.removeprefix(ROLE_PREFIX) for unit in units if unit.startswith(ROLE_PREFIX)}
+    if roles:
         role = Role.READER if roles == {Role.READER} else Role.NONE
     names = _subject(certificate, "commonName") or [f"serial {certificate.get('serialNumber', '')}"]
     if refusal := transport.get_extra_info(REFUSAL, str)():
@@ -104,8 +105,10 @@ def _local_user(pid: int, uid: int) -> tuple[str, str]:
 
 def _origin(pid: str) -> tuple[str, int]:
     """The ID of a process's container, and the user who has logged in."""
-    containers, login = _CONTAINER_ID.findall(_proc(pid, "cgroup")), _proc(pid, "loginuid")
-    return containers[-1].decode() if containers else "", int(login or _NO_LOGIN)
+    containers = _CONTAINER_ID.findall(_proc(pid, "cgroup"))
+    container = containers[-1].decode() if containers else ""
+    login = int(_proc(pid, "loginuid") or _NO_LOGIN)
+    return container, login
 
 
 @cache

@@ -38,6 +38,7 @@ class Account:
         self.transports: set[asyncio.BaseTransport] = set()
         self.responses = asyncio.Semaphore(RESPONSES_EACH)
         self.ready_s = 0.0
+        """The monotonic time from which the reader is within its share again."""
         self._accounts = accounts
         self._turn = asyncio.Lock()
         self._own_search = asyncio.Lock()

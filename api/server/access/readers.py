@@ -36,8 +36,9 @@ async def serve(request: web.Request, route: Route, who: Identity, account: Acco
     if who.role is not Role.READER:
         reason = who.refusal or f"the client certificate names an unknown role; the only role is {READER_UNIT}"
         raise Forbidden(f"access denied: {reason}")
-    rule = READERS.get(f"{route.method} {route.path}")
-    if f"{route.method} {route.path}" == PLUGIN_INSPECT:
+    route_name = f"{route.method} {route.path}"
+    rule = READERS.get(route_name)
+    if route_name == PLUGIN_INSPECT:
         raise NotFound("the reader role sees no plugins")
     if rule is None:
         raise Forbidden(f"access denied: the reader role does not allow {request.method} {request.path[:200]}")
@@ -47,7 +48,9 @@ async def serve(request: web.Request, route: Route, who: Identity, account: Acco
         if isinstance(rule, JsonLines):
             redact: Callable[[bytes], bytes] = partial(redacted, rule.kind)
             request[REDACT] = redact
-        async with account.search() if isinstance(rule, Unfiltered) and rule.searches else nullcontext():
+        is_search = isinstance(rule, Unfiltered) and rule.searches
+        turn = account.search() if is_search else nullcontext()
+        async with turn:
             return await account.metered(work(), lambda: STREAMING in request or HIJACKED in request)
     request[WHOLE] = True
     async with account.responses:

@@ -42,7 +42,8 @@ def _mask(kind: inspect.Type) -> Mask:
         return _struct_mask(kind)
     if isinstance(kind, _UNTYPED):
         return masks.hidden
-    inner = [mask for part in _parts(kind) if (mask := _mask(part)) is not masks.public]
+    part_masks = [_mask(part) for part in _parts(kind)]
+    inner = [mask for mask in part_masks if mask is not masks.public]
     if not inner:
         return masks.public
     if len(inner) > 1:

@@ -45,7 +45,10 @@ def document(body: bytes | None) -> dict[str, Any]:
 def requested_name(query: Mapping[str, str], body: Mapping[str, Any]) -> str:
     """Of an object that the path does not name."""
     names = [query.get(name) for name in _NAMING] + [body.get("Name"), body.get("Service")]
-    return next((masks.own_text(name.partition("?")[0]) for name in names if name and isinstance(name, str)), "")
+    for name in names:
+        if name and isinstance(name, str):
+            return str(masks.own_text(name.partition("?")[0]))
+    return ""
 
 
 def of_request(query: Mapping[str, str], body: Mapping[str, Any], name: str) -> Iterator[str]:
@@ -76,7 +79,10 @@ def _of_body(body: Mapping[str, Any], depth: int) -> Iterator[str]:
                 yield from _of_body(value, depth - 1)
         elif lower in _COMMANDS or lower in _KEYS or lower in _SETTINGS:
             words = [str(element) for element in value] if isinstance(value, list) else [str(value)]
-            yield f"{key}={masks.command(' '.join(words)) if lower in _COMMANDS else ','.join(words)}"
+            if lower in _COMMANDS:
+                yield f"{key}={masks.command(' '.join(words))}"
+            else:
+                yield f"{key}={','.join(words)}"
 
 
 def _values(part: Any, *keys: str) -> str:
@@ -91,8 +97,10 @@ def importance(line: str) -> int:
 
 def bounded(lines: Iterable[str]) -> list[str]:
     found = list(lines)
-    more = [f"and {len(found) - LINES_MAX} more"] if len(found) > LINES_MAX else []
-    return [*(shortened(masks.own_text(line)) for line in found[:LINES_MAX]), *more]
+    kept = [shortened(masks.own_text(line)) for line in found[:LINES_MAX]]
+    if len(found) > LINES_MAX:
+        kept.append(f"and {len(found) - LINES_MAX} more")
+    return kept
 
 
 def shortened(text: str) -> str:

@@ -96,8 +96,9 @@ def _list(client: Client, given: argparse.Namespace) -> str:
 
 
 def _add(client: Client, given: argparse.Namespace) -> str:
-    path, role = _path_of(given.name), READER if given.reader else ADMIN
-    _clients(client)
+    path = _path_of(given.name)
+    role = READER if given.reader else ADMIN
+    _clients(client)  # only for its error, if the manager's release is too old
     address = printable(given.address).strip("[]") if given.address is not None else _own_address(client)
     key_pem, request = context.new_key()
     target = given.output or Path(f"{given.name}.dockercontext")

@@ -49,7 +49,8 @@ def restore(client: Client, given: argparse.Namespace) -> str:
         plan = client.post("/swarm/site/restore", SiteRestoreView, body)
     if not confirm(list(_plan_lines(plan, given, time.time_ns())), given):
         return "dry run: nothing was changed"
-    body.snapshot, body.dry_run = plan.snapshot.id, False
+    body.snapshot = plan.snapshot.id  # the one that the user has confirmed, even if there is a newer one by now
+    body.dry_run = False
     try:
         with waiting("restoring the state, the builds and the volumes"), client.timeout(None):
             result = client.post("/swarm/site/restore", SiteRestoreView, body)
@@ -118,7 +119,8 @@ def _plan_lines(plan: SiteRestoreView, given: argparse.Namespace, now: int) -> I
 
 
 def _data_line(row: DataPlan, now: int, *, allow_empty: bool) -> str:
-    name = f"{'directory' if row.name.startswith('/') else 'volume'} {row.name} of {', '.join(row.services)}"
+    kind = "directory" if row.name.startswith("/") else "volume"
+    name = f"{kind} {row.name} of {', '.join(row.services)}"
     if row.state == RESTORE:
         return f"restore {name} on {row.node} from snapshot {row.snapshot}, {age(row.time, now)} old"
     if row.state == PRESENT:
@@ -158,4 +160,5 @@ def _keeps_failing(report: ServiceReport) -> bool:
 def _reason(report: ServiceReport) -> str:
     reasons = [f"{problem.what}: {problem.why}" for problem in report.problems if problem.key.startswith("crash-loop/")]
     reasons += [task.reason for task in report.waiting]
-    return f"{reasons[0] if reasons else 'its tasks have not started'}. See {output.program} status {report.name}"
+    reason = reasons[0] if reasons else "its tasks have not started"
+    return f"{reason}. See {output.program} status {report.name}"

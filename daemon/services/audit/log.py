@@ -79,12 +79,16 @@ class AuditLog:
             self._store.add("denied", entry)
             return
         self._store.add("changes", entry)
-        if (node_id or not entry.action.startswith(LOCAL_KINDS)) and (nodes := self._service.nodes()) is not None:
-            keepers = self._service.manager_ids()
-            if node_id != nodes.own_id and (node := nodes.view.get(Node, node_id)) is not None:
-                entry.forwarded_to = node.shown_name
-                keepers.add(node_id)
-            self._copies.add(keepers - {nodes.own_id}, entry)
+        if not node_id and entry.action.startswith(LOCAL_KINDS):
+            return
+        nodes = self._service.nodes()
+        if nodes is None:
+            return
+        keepers = self._service.manager_ids()
+        if node_id != nodes.own_id and (node := nodes.view.get(Node, node_id)) is not None:
+            entry.forwarded_to = node.shown_name
+            keepers.add(node_id)
+        self._copies.add(keepers - {nodes.own_id}, entry)
 
     async def serve(self, member: SwarmMember) -> None:
         """A `daemon.swarm.node.MemberService`."""
@@ -115,7 +119,8 @@ class AuditLog:
 
         if nodes is not None:
             report.missing = (await ask_all(nodes.others(), partial(merge_from, nodes), READ_S)).missing()
-        report.more, report.entries = len(report.entries) > query.tail, report.entries[-query.tail :]
+        report.more = len(report.entries) > query.tail
+        report.entries = report.entries[-query.tail :]
         return report
 
 
@@ -124,7 +129,10 @@ async def _read_node(nodes: Nodes, node: Node, query: AuditQuery) -> list[AuditE
     if_older = "its release writes no audit log"
     async with nodes.connect(node, AUDIT_READ_SERVICE, level=AUDIT_LEVEL, if_older=if_older) as stream:
         await stream.send(query)
-        while len(entries) <= query.tail + 1 and not (batch := await stream.receive(AuditBatch)).last:
+        while len(entries) <= query.tail + 1:
+            batch = await stream.receive(AuditBatch)
+            if batch.last:
+                break
             entries += batch.entries
     return entries
 

@@ -72,7 +72,8 @@ class AuditStore:
         """Entries stay in their queue until they are written."""
         try:
             for name, queue in self._queues.items():
-                if entries := queue[:]:
+                entries = list(queue)  # requests add to the queue during the write
+                if entries:
                     await asyncio.to_thread(self._append, name, entries)
                     del queue[: len(entries)]
         except OSError as error:
@@ -91,9 +92,10 @@ class AuditStore:
             self._logs[name].append(entries)
 
     def problems(self) -> list[str]:
+        if not self._failing:
+            return []
         waiting = sum(map(len, self._queues.values()))
-        text = f"{UNWRITABLE}: {waiting} entries wait in memory, and {self._lost} were dropped"
-        return [text] if self._failing else []
+        return [f"{UNWRITABLE}: {waiting} entries wait in memory, and {self._lost} were dropped"]
 
     async def read(self, query: AuditQuery) -> list[AuditEntry]:
         """One more than `query.tail`, if there are more. Raises Internal."""

@@ -22,10 +22,10 @@ def in_engine(containers: Containers, kind: str, ref: str) -> Target | None:
     """The object of an exec is its container."""
     if kind in ("container", "exec"):
         with suppress(ShoalError):
-            record = containers.get(containers.execs.inspect(ref).container_id if kind == "exec" else ref).record
-            return Target(
-                record.name.removeprefix("/"), record.id, stack=(record.config.labels or {}).get(STACK_LABEL, "")
-            )
+            container_ref = containers.execs.inspect(ref).container_id if kind == "exec" else ref
+            record = containers.get(container_ref).record
+            labels = record.config.labels or {}
+            return Target(record.name.removeprefix("/"), record.id, stack=labels.get(STACK_LABEL, ""))
     return None
 
 

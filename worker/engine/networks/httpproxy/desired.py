@@ -81,27 +81,29 @@ def derive(
     for service in services:
         if service.http is not None and TOKEN.fullmatch(service.id):
             claims += [_claim(service, route) for route in service.http.served if TOKEN.fullmatch(route.name or "-")]
-            for each in service.http.certificates:
-                if each.id in certificates and each.host in service.http.hosts and HOST_PATTERN.fullmatch(each.host):
-                    desired.certificates[each.id] = each.host
+            for certificate in service.http.certificates:
+                host = certificate.host
+                if certificate.id in certificates and host in service.http.hosts and HOST_PATTERN.fullmatch(host):
+                    desired.certificates[certificate.id] = host
     protected: dict[str, set[str]] = {}
     unstripped: dict[str, set[str]] = {}
     for claim in claims:
-        if (claim.route.policy or NO_POLICY).controls_access:
+        route_policy = claim.route.policy or NO_POLICY
+        if route_policy.controls_access:
             for host in claim.hosts:
                 for name in _covered(host, claim.service):
                     protected.setdefault(name, set()).update(claim.paths)
-                if not (claim.route.policy or NO_POLICY).strip_prefix:
+                if not route_policy.strip_prefix:
                     unstripped.setdefault(claim.service.id, set()).update(claim.paths)
-                for prefix in (claim.route.policy or NO_POLICY).stripped:
+                for prefix in route_policy.stripped:
                     rests = (
                         path[len(prefix) - 1 :] for path in claim.paths if path.startswith(prefix) and path != prefix
                     )
                     unstripped.setdefault(claim.service.id, set()).update(rests)
     for claim in sorted(claims, key=_precedence):
         _add_route(desired, claim, _rules(claim, _confined(claim, protected, unstripped), users, listeners))
-    asked = {each.route.policy.forward_auth for each in claims if each.route.policy is not None}
-    names = {each.service for each in asked if each is not None and SERVICE_PATTERN.fullmatch(each.service)}
+    asked = {claim.route.policy.forward_auth for claim in claims if claim.route.policy is not None}
+    names = {target.service for target in asked if target is not None and SERVICE_PATTERN.fullmatch(target.service)}
     if names:
         for claim in claims:
             if not claim.route.name and (name := claim.service.name.lower()) in names:
@@ -117,8 +119,10 @@ def _claim(service: OverlayService, route: HttpRoute) -> _Claim:
 
 def _covered(host: str, service: OverlayService) -> list[str]:
     """The host, and those of the service's exact names that it matches as a wildcard. They reach the same tasks."""
-    names = service.http.hosts if service.http is not None and host.startswith("*.") else ()
-    return [host, *(each for each in names if each.partition(".")[2] == host[2:])]
+    covered = [host]
+    if service.http is not None and host.startswith("*."):
+        covered += [name for name in service.http.hosts if name.partition(".")[2] == host[2:]]
+    return covered
 
 
 def _precedence(claim: _Claim) -> tuple[bool, int, str]:
@@ -136,11 +140,13 @@ def _confined(
         unstripped: by service, those of them that its tasks see.
     """
     found = {(host, prefix) for host in claim.hosts for prefix in protected.get(host, ())}
-    if (claim.route.policy or NO_POLICY).strip_prefix:
+    route_policy = claim.route.policy or NO_POLICY
+    if route_policy.strip_prefix:
         seen = unstripped.get(claim.service.id, ())
-        stripped = (claim.route.policy or NO_POLICY).stripped or claim.paths
+        stripped = route_policy.stripped or claim.paths
         found |= {(host, own + prefix[1:]) for host in claim.hosts for own in stripped for prefix in seen}
-    return sorted(each for each in found if each[1] not in claim.paths and each[1].startswith(tuple(claim.paths)))
+    own_paths = tuple(claim.paths)
+    return sorted((host, prefix) for host, prefix in found if prefix not in own_paths and prefix.startswith(own_paths))
 
 
 def _rules(

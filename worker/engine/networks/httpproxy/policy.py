@@ -85,7 +85,9 @@ def page_file(page: bytes) -> str:
 @lru_cache(maxsize=4096)
 def rules(subject: Subject) -> Rules:
     policy = subject.policy
-    page = subject.page[: httppolicy.PAGE_BYTES_MAX] or DEFAULT_PAGE * policy.maintenance
+    page = subject.page[: httppolicy.PAGE_BYTES_MAX]
+    if not page and policy.maintenance:
+        page = DEFAULT_PAGE
     name = f"users-{hashlib.sha256(subject.users.encode()).hexdigest()[:16]}"
     try:
         lines = [
@@ -183,10 +185,13 @@ def _maintenance(policy: HttpPolicy, page: bytes) -> Iterator[str]:
 
 
 def _userlist(name: str, users: str) -> str:
-    lines = (_valid(USER_PATTERN, line).partition(":") for line in users.splitlines())
-    return users and f"\nuserlist {name}\n" + _indented(
-        [f"user {user} password '{hashed}'" for user, _, hashed in lines]
-    )
+    if not users:
+        return ""
+    lines = []
+    for line in users.splitlines():
+        user, _, hashed = _valid(USER_PATTERN, line).partition(":")
+        lines.append(f"user {user} password '{hashed}'")
+    return f"\nuserlist {name}\n" + _indented(lines)
 
 
 def _basic_auth(policy: HttpPolicy, userlist: str) -> Iterator[str]:
@@ -270,8 +275,11 @@ def _strip(policy: HttpPolicy, own: Sequence[str]) -> Iterator[str]:
 
 def _response(policy: HttpPolicy) -> Iterator[str]:
     for name, value in policy.headers:
-        action = f"set-header {name} %[{_data(value)}]" if value else f"del-header {name}"
-        yield _valid(HEADER_PATTERN, name) and f"http-after-response {action}"
+        header = _valid(HEADER_PATTERN, name)
+        if value:
+            yield f"http-after-response set-header {header} %[{_data(value)}]"
+        else:
+            yield f"http-after-response del-header {header}"
     if policy.compress:
         yield "compression algo gzip"
         yield f"compression type {COMPRESSED_TYPES}"
