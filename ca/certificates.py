@@ -32,7 +32,7 @@ from cryptography.hazmat.primitives.serialization import (
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from api.errors import InvalidArgument
-from api.types.objects import RootCA
+from api.types.ca import RootCA
 from base import pem as pem_files
 from base.clock import NS
 from base.logsetup import Secret

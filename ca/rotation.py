@@ -20,7 +20,8 @@ from cryptography import x509
 from cryptography.exceptions import InvalidSignature
 
 from api.errors import Conflict
-from api.types.objects import Cluster, JoinTokens, Node, RootCA, RootRotation, Signer
+from api.types.ca import JoinTokens, RootCA, RootRotation, Signer
+from api.types.objects import Cluster, Node
 from ca.certificates import create_root, cross_signed, name_and_key
 from ca.tokens import new_tokens, root_digest
 

@@ -14,7 +14,7 @@ from cryptography import x509
 from cryptography.hazmat.primitives.serialization import Encoding
 
 from api.errors import InvalidArgument
-from api.types.objects import JoinTokens
+from api.types.ca import JoinTokens
 from base.ids import base36, swarm_id
 from base.logsetup import Secret
 

@@ -10,10 +10,11 @@ from collections.abc import AsyncGenerator, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager
 from typing import Protocol
 
+from api.types.ca import Signer
 from api.types.cluster import SwarmInit, SwarmJoin
 from api.types.httpproxy import HttpReport, HttpSettingsChange
 from api.types.logs import LogsMessage, LogsWanted
-from api.types.objects import Cluster, Node, Service, Signer, SwarmNetwork, Task, TaskCounts, Waiting
+from api.types.objects import Cluster, Node, Service, SwarmNetwork, Task, TaskCounts, Waiting
 from api.types.overview import Problem
 from api.types.secret import Config, DependencySpec, Kind, Secret
 from api.types.servicestatus import ServiceReport

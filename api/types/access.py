@@ -5,7 +5,8 @@ from __future__ import annotations
 from typing import Final
 
 from api.types.base import Api, Record
-from api.types.objects import Meta, RootCA
+from api.types.ca import RootCA
+from api.types.objects import Meta
 
 ROLES_LEVEL: Final = 5
 """The first level whose nodes apply the role of a forwarded request."""

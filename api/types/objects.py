@@ -10,6 +10,7 @@ import enum
 from typing import Final, NamedTuple
 
 from api.types.base import Record
+from api.types.ca import JoinTokens, RootCA, RootRotation
 from api.types.genericresource import GenericResource
 from api.types.swarm import IPAMPool, NetworkSpec, NodeSpec, PinnedImage, PortConfig, ServiceSpec, SwarmSpec, TaskSpec
 from api.types.volumeidentity import VolumeIdentity
@@ -550,38 +551,6 @@ class Attachment(Record, frozen=True, kw_only=True):
     aliases: list[str] = []
     address: str
     """With prefix length."""
-
-
-class JoinTokens(Record, frozen=True, kw_only=True):
-    worker: str = ""
-    manager: str = ""
-
-
-class RootCA(Record, frozen=True, kw_only=True):
-    certificate_pem: bytes = b""
-    key_pem: bytes = b""
-    """Empty when an external CA signs."""
-
-
-class Signer(Record, frozen=True, kw_only=True):
-    """A signer of nodes' certificates, as shown by the API."""
-
-    trusted_pem: bytes
-    """The root trusted by the swarm's nodes."""
-    subject: bytes
-    """DER, as in the certificate; so is the key."""
-    public_key: bytes
-
-
-class RootRotation(Record, frozen=True, kw_only=True):
-    """The root is being replaced (ca/rotation.py)."""
-
-    root_ca: RootCA = RootCA()
-    """The new root: signs already."""
-    cross_signed_pem: bytes = b""
-    """The new root's key, certified by the old root."""
-    began: int = 0
-    """Nanoseconds since the epoch."""
 
 
 class Wire(Record, frozen=True, kw_only=True):

@@ -15,7 +15,8 @@ from api.errors import ShoalError
 from api.server import tls
 from api.server.app import App
 from api.types.access import ACCESS_PORT, NO_LEADER, ApiClient, ClientAuthority
-from api.types.objects import Node, RootCA
+from api.types.ca import RootCA
+from api.types.objects import Node
 from base import pem
 from base.supervise import alongside
 

@@ -6,7 +6,8 @@ import msgspec
 from msgspec.structs import replace
 
 from api.errors import InvalidArgument
-from api.types.objects import Certificate, Cluster, JoinTokens, ManagerStatus, Node, RootCA, Wire
+from api.types.ca import JoinTokens, RootCA
+from api.types.objects import Certificate, Cluster, ManagerStatus, Node, Wire
 from api.types.swarm import NodeSpec, SwarmSpec
 from base.clock import Clock
 from base.ids import swarm_id

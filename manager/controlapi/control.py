@@ -12,10 +12,11 @@ from typing import Any, Protocol
 import msgspec
 
 from api.errors import NotSupported, ShoalError
+from api.types.ca import Signer
 from api.types.httpproxy import HttpReport, HttpSettingsChange
 from api.types.levels import HTTP_OPTIONS_LEVEL, WIREGUARD_LEVEL, Need, need
 from api.types.logs import LogsMessage, LogsWanted
-from api.types.objects import Attachment, Cluster, Node, Service, Signer, SwarmNetwork, Task, TaskCounts, Waiting
+from api.types.objects import Attachment, Cluster, Node, Service, SwarmNetwork, Task, TaskCounts, Waiting
 from api.types.overview import Problem
 from api.types.secret import Config, DependencySpec, Kind, Secret
 from api.types.servicestatus import ServiceReport

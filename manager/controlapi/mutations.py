@@ -11,8 +11,9 @@ from typing import Protocol, TypeVar
 import msgspec
 
 from api.errors import Conflict, InvalidArgument, NotSupported, OutOfSequence
+from api.types.ca import JoinTokens
 from api.types.levels import Need
-from api.types.objects import Cluster, JoinTokens, Node, NodeState, Service, SwarmNetwork
+from api.types.objects import Cluster, Node, NodeState, Service, SwarmNetwork
 from api.types.swarm import ServiceSpec
 from base.ids import swarm_id
 from ca.autolock import new_unlock_key

@@ -4,12 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
-from api.types.objects import (
-    Cluster,
-    JoinTokens,
-    Node,
-    RootCA,
-)
+from api.types.ca import JoinTokens, RootCA
+from api.types.objects import Cluster, Node
 from api.types.swarm import (
     ContainerSpec,
     ServiceSpec,

@@ -15,6 +15,7 @@ from msgspec.structs import replace
 from api.server.convert import specs
 from api.server.convert.meta import head, plain
 from api.server.convert.overlay import attachment_view
+from api.types.ca import Signer
 from api.types.objects import (
     MISPLACED,
     Cluster,
@@ -24,7 +25,6 @@ from api.types.objects import (
     Node,
     ScalingStep,
     Service,
-    Signer,
     SwarmNetwork,
     Task,
     TaskCounts,

@@ -8,7 +8,7 @@ from typing import Any
 
 from aiohttp import web
 
-from api.types.objects import RootCA
+from api.types.ca import RootCA
 from base.clock import SystemClock
 from ca import certificates as certs
 

@@ -23,8 +23,9 @@ from cryptography.x509.oid import NameOID
 from api.errors import Forbidden, InvalidArgument, Unauthorized, Unavailable
 from api.rpc.client import Exchanges, call
 from api.rpc.swarm_methods import CA_GET_ROOT, CA_ISSUE, CONTROL_CALL, MANAGERS
+from api.types.ca import JoinTokens
 from api.types.dispatch import ForwardRequest, ForwardResponse, GetRootCARequest, IssueCertificateRequest
-from api.types.objects import JoinTokens, Node
+from api.types.objects import Node
 from api.types.swarm import NodeSpec
 from base.ids import swarm_id
 from ca import certificates as certs

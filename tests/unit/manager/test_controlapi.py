@@ -6,15 +6,8 @@ import msgspec
 import pytest
 
 from api import errors
-from api.types.objects import (
-    JoinTokens,
-    ManagerStatus,
-    Node,
-    NodeState,
-    NodeStatus,
-    Service,
-    UpdateStatus,
-)
+from api.types.ca import JoinTokens
+from api.types.objects import ManagerStatus, Node, NodeState, NodeStatus, Service, UpdateStatus
 from api.types.swarm import (
     BindOptions,
     CAConfig,

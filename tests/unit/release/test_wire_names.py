@@ -13,8 +13,8 @@ from api import errors
 from api.client import stackcli
 from api.rpc import errors as rpc_errors
 from api.types.base import Record
+from api.types.ca import Signer
 from api.types.dataplane import OverlayChange
-from api.types.objects import Signer
 from base import unprivileged
 from cli.commands import COMMANDS
 from manager import forward, operations
