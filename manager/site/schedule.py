@@ -97,4 +97,7 @@ def ended(stored: SiteBackup, began: SiteBackup, result: RunResult, now: int) ->
     )
     if not result.checked:
         return after
-    return replace(after, checked_at=now, check_error=result.check_error, retention_error=result.retention_error)
+    # A check that was requested during this run is meant for the next snapshot.
+    is_requested = stored.requested != began.requested and not stored.checked_at
+    checked_at = 0 if is_requested else now
+    return replace(after, checked_at=checked_at, check_error=result.check_error, retention_error=result.retention_error)

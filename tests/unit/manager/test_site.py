@@ -82,6 +82,13 @@ def test_a_run_with_the_old_key_does_not_count_for_the_new_one():
     assert schedule.is_due(view_of(), after, Changes(), NOW)
 
 
+def test_a_check_that_is_requested_during_another_one_stays_due():
+    result = RunResult(snapshot="new", taken_at=NOW, checked=True)
+    assert not schedule.is_check_due(schedule.ended(FRESH, FRESH, result, NOW), NOW)
+    requested = replace(FRESH, requested=FRESH.requested + 1, checked_at=0)
+    assert schedule.is_check_due(schedule.ended(requested, FRESH, result, NOW), NOW)
+
+
 def test_a_late_backup_is_a_fault():
     assert not list(site_problems(view_of(FRESH), NOW + DAY_NS))
     (problem,) = site_problems(view_of(FRESH), NOW + DAY_NS + 3601 * NS)
