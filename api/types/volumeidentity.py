@@ -46,6 +46,11 @@ class KnownVolume(Record, frozen=True, kw_only=True):
     path in the container. None while no task runs."""
 
 
+class WatchedVolume(Record, frozen=True, kw_only=True):
+    created_ns: int
+    has_data: bool = False
+
+
 class Inventory(Record, frozen=True, kw_only=True):
     """A node's volumes that have a claim, are named by its orders, or were set aside."""
 
@@ -54,6 +59,8 @@ class Inventory(Record, frozen=True, kw_only=True):
     """By users."""
     seen: dict[str, str] = {}
     """By set ID, the version of the `ClaimOrder` that the node had before it looked."""
+    watched: dict[str, WatchedVolume] = {}
+    """Those of `VolumeOrders.watched` that the node has."""
 
 
 def mismatch(expected: VolumeIdentity, found: VolumeIdentity | None, removed: Collection[VolumeIdentity]) -> str:

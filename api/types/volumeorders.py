@@ -130,6 +130,8 @@ class VolumeOrders(Record, frozen=True, kw_only=True):
     claims: list[ClaimOrder] = []
     released: list[str] = []
     """Volumes whose claims have ended."""
+    watched: list[str] = []
+    """Volumes of services without a label for them. The inventory says whether the node has data in them."""
     inventory_id: str = ""
     """Each leader has another one, and wants a report of the node's inventory under it."""
 

@@ -9,9 +9,9 @@ from msgspec.structs import replace
 
 from api.types.labels import VOLUMES
 from api.types.mountsharing import writable_local_volumes
-from api.types.objects import Task, TaskState
+from api.types.objects import Service, Task, TaskState
 from base.clock import NS
-from manager.labels.definitions import MOVE
+from manager.labels.definitions import MOVE, volume_policy
 from manager.store.view import View
 
 EXPECTED_MOVE_NS: Final = 60 * 60 * NS
@@ -19,13 +19,14 @@ EXPECTED_MOVE_NS: Final = 60 * 60 * NS
 
 
 class Move(NamedTuple):
-    """A task has started without the volumes of an earlier task of its slot."""
+    """A slot's task has started without data that other nodes have."""
 
-    task: Task
-    from_node: str
+    slot: int
+    node_id: str
     volumes: list[str]
-    earlier_nodes: list[str]
-    """The nodes on which the slot had these volumes before `from_node`, the latest first."""
+    from_nodes: list[str]
+    """The one with the oldest data first."""
+    is_fault: bool
 
 
 def local_volumes(task: Task) -> list[str]:
@@ -49,14 +50,23 @@ def _takes_volumes_along(task: Task) -> bool:
     return task.labels.get(VOLUMES) == MOVE or bool(task.volumes)
 
 
-def moves(tasks: Iterable[Task], *, labelled: bool, now: int | None = None) -> Iterator[Move]:
-    """At most one for each slot of a service, as far as the task history goes back.
+def moves(service: Service, tasks: Iterable[Task], now: int | None = None) -> Iterator[Move]:
+    """At most one for each slot. `now`: None to count a move in spite of the label, whatever its age."""
+    reported = set()
+    for number, slot in sorted(service.slots.items()):
+        if slot.left_volumes and slot.home and not volume_policy(service.spec.labels):
+            nodes = dict.fromkeys(node_id for nodes in slot.left_volumes.values() for node_id in nodes)
+            nodes.pop(slot.home, None)  # the task has just returned
+            if nodes:
+                reported.add(number)
+                yield Move(number, slot.home, list(slot.left_volumes), list(nodes), is_fault=True)
+    yield from (move for move in _moves_in_history(service, tasks, now) if move.slot not in reported)
 
-    Args:
-        labelled: the service has the label `shoal.volumes` now. Its user knows of the risk, so only a recent move that
-            happened in spite of the label counts.
-        now: None to count such a move whatever its age.
-    """
+
+def _moves_in_history(service: Service, tasks: Iterable[Task], now: int | None) -> Iterator[Move]:
+    """These need no report from the nodes, and include those of replicas that share a volume's name."""
+    # Its user knows of the risk, so only a recent move that happened in spite of the label counts.
+    labelled = VOLUMES in service.spec.labels
     slots: dict[int, list[Task]] = {}
     for task in tasks:
         if _can_move(task) and task.status.ran_at and task.spec.container_spec.mounts:
@@ -75,8 +85,17 @@ def moves(tasks: Iterable[Task], *, labelled: bool, now: int | None = None) -> I
             if left and before.node_id != newest.node_id:
                 left_by_node.setdefault(before.node_id, left)
         if left_by_node:
-            from_node, *earlier_nodes = left_by_node
-            yield Move(newest, from_node, left_by_node[from_node], earlier_nodes)
+            nodes = list(reversed(left_by_node))
+            left = left_by_node[nodes[0]]
+            yield Move(newest.slot, newest.node_id, left, nodes, is_fault=_has_lost_data(service, newest, left))
+
+
+def _has_lost_data(service: Service, task: Task, volumes: Iterable[str]) -> bool:
+    """Several replicas usually keep a cache on each node, and the label's value says that the user accepts a move."""
+    replicated = service.spec.mode.replicated
+    if VOLUMES in service.spec.labels or replicated is None or (replicated.replicas or 1) > 1:
+        return False
+    return not set(volumes).isdisjoint(writable_local_volumes(task.spec.container_spec.mounts))
 
 
 def _can_move(task: Task) -> bool:

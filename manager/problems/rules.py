@@ -14,7 +14,7 @@ from cryptography import x509
 
 from api.errors import InvalidArgument
 from api.types.labels import VOLUMES
-from api.types.mountsharing import start_first_warning, writable_local_volumes
+from api.types.mountsharing import start_first_warning
 from api.types.objects import Eviction, EvictionCause, Node, NodeState, Service, Task, TaskState, Waiting
 from api.types.overview import Problem
 from api.types.usage import BACKGROUND_PROBLEMS_MAX, NodeUsage
@@ -371,34 +371,30 @@ def _of_service(view: View, service: Service, now: int) -> Iterator[Problem]:
         )
     if error := cron.error_of(service.spec.labels):
         yield problem("schedule", f"{name} starts no scheduled runs", error, "correct the label, or update tzdata")
-    for move in moves(tasks, labelled=VOLUMES in service.spec.labels, now=now):
-        old, new = (_name_of(view, node_id) for node_id in (move.from_node, move.task.node_id))
-        why = f"the data of {', '.join(move.volumes)} stayed on {old}"
-        nodes = [_name_of(view, node_id) for node_id in move.earlier_nodes]
-        if nodes:
-            why += f", and earlier data on {', '.join(nodes)}"
-        left = problem(
-            "volume-left",
-            f"{name}.{move.task.slot} moved from {old} to {new} without its local volumes",
-            why,
-            f"if it needs that data, copy it or run the task on {' or '.join([old, *nodes])} again (a constraint does "
-            "that). Then "
-            f"docker service update --label-add {VOLUMES}=stay {name} keeps each task with its volumes",
-            f"{move.task.slot}/{move.from_node}",
-        )
-        yield left if _has_lost_data(service, move) else as_warning(left)
+    yield from (_left_behind(view, service, move) for move in moves(service, tasks, now))
     yield from volume_problems.of_service(view, service, now)
     if warning := start_first_warning(service.spec):
         why, _, hint = warning.partition(". ")
         yield problem("volume-shared", f"{name} can run two tasks on one local volume", why, hint.removesuffix("."))
 
 
-def _has_lost_data(service: Service, move: Move) -> bool:
-    """Several replicas usually keep a cache on each node, and the label's value says that the user accepts a move."""
-    replicated = service.spec.mode.replicated
-    if VOLUMES in service.spec.labels or replicated is None or (replicated.replicas or 1) > 1:
-        return False
-    return not set(move.volumes).isdisjoint(writable_local_volumes(move.task.spec.container_spec.mounts))
+def _left_behind(view: View, service: Service, move: Move) -> Problem:
+    name = service.spec.name
+    old, *later = (_name_of(view, node_id) for node_id in move.from_nodes)
+    why = f"the data of {', '.join(move.volumes)} stayed on {old}"
+    if later:
+        why += f", and later data on {', '.join(later)}"
+    problem = service_problem(
+        "volume-left",
+        service,
+        f"{name}.{move.slot} moved from {old} to {_name_of(view, move.node_id)} without its local volumes",
+        why,
+        f"if it needs that data, copy it or run the task on {' or '.join([old, *later])} again (a constraint does "
+        f"that). Only then run docker service update --label-add {VOLUMES}=stay {name}, which keeps each task on its "
+        "present node and ends this report",
+        part=f"{move.slot}/{move.from_nodes[0]}",
+    )
+    return problem if move.is_fault else as_warning(problem)
 
 
 def _missing(view: View, service: Service, tasks: Sequence[Task], now: int) -> Iterator[Problem]:
@@ -524,7 +520,7 @@ def is_sound(view: View, service: Service) -> bool:
         return False
     if updatestatus.under_way(service):
         return False
-    if start_first_warning(service.spec) or any(moves(tasks, labelled=VOLUMES in service.spec.labels)):
+    if start_first_warning(service.spec) or any(moves(service, tasks)):
         return False
     if volume_problems.is_watched(service) or cron.error_of(service.spec.labels) or any(map(_is_leaving, tasks)):
         return False

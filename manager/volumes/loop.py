@@ -29,7 +29,7 @@ from manager.store.memory import Change
 from manager.store.store import Batch, Store
 from manager.store.transitions import Component
 from manager.store.view import View
-from manager.volumes import backups, identity, locations, membership, orders, requests, standby, transfers
+from manager.volumes import backups, identity, leftbehind, locations, membership, orders, requests, standby, transfers
 
 log = logging.getLogger(__name__)
 
@@ -48,6 +48,9 @@ class VolumeController:
         self._orders: dict[str, VolumeOrders] | None = None
         self._service_ids: set[str] = set()
         """Services with any of the volume labels, or with state from them."""
+        self._unprotected_ids: set[str] = set()
+        """Services with local volumes and none of these labels."""
+        self._watched: list[str] = []
         self._inventories: dict[str, Inventory] = {}
         self._inventory_id = ""
 
@@ -55,7 +58,8 @@ class VolumeController:
         """None until this leader knows them: the node then keeps its last orders."""
         if self._orders is None:
             return None
-        return replace(self._orders.get(node_id) or VolumeOrders(), inventory_id=self._inventory_id)
+        own = self._orders.get(node_id) or VolumeOrders()
+        return replace(own, watched=self._watched, inventory_id=self._inventory_id)
 
     def rpc_handlers(self) -> dict[Method[Any, Any], tuple[frozenset[str], Handler]]:
         return {VOLUMES_REPORT: (NODES, self.report)}
@@ -72,6 +76,7 @@ class VolumeController:
         try:
             async with self._store.watch(TABLES) as watch:
                 self._service_ids = {each.id for each in self._store.view().all(Service) if _is_relevant(each)}
+                self._unprotected_ids = {service.id for service in self._store.view().all(Service)}
                 while True:
                     wake_at = await self._store.update(Component.ORCHESTRATOR, self.step)
                     self._publish()
@@ -81,6 +86,7 @@ class VolumeController:
                         batch = await watch.next(None if until is None else max(until - loop.time(), 0))
                         if batch.rescan:
                             self._service_ids |= {each.id for each in self._store.view().all(Service)}
+                            self._unprotected_ids |= self._service_ids
                         if any([self._matters(change) for change in batch.changes]) or batch.rescan:  # noqa: C419
                             break
         finally:
@@ -96,32 +102,43 @@ class VolumeController:
         if change.table == "services":
             if change.new is not None and _is_relevant(change.new):
                 self._service_ids.add(change.id)
+            if change.new is not None and leftbehind.is_watched(change.new):
+                self._unprotected_ids.add(change.id)
             # A service without the labels may have taken the name of a set's member.
             created = change.old is None and bool(self._orders or self._inventories)
-            return change.id in self._service_ids or created
+            return change.id in self._service_ids or change.id in self._unprotected_ids or created
         return change.table == "volumesets" or bool(self._service_ids or self._orders or self._inventories)
 
     def _services(self, view: View) -> list[Service]:
         found = (view.get(Service, service_id) for service_id in sorted(self._service_ids))
         return [service for service in found if service is not None and _is_relevant(service)]
 
+    def _unprotected(self, view: View) -> list[Service]:
+        found = (view.get(Service, service_id) for service_id in sorted(self._unprotected_ids))
+        return [service for service in found if service is not None and leftbehind.is_watched(service)]
+
     def step(self, batch: Batch) -> int | None:
         """One round of all planners. Returns when to look again, in ns."""
         services = self._services(batch.view)
         self._service_ids = {service.id for service in services}
         self._inventories = {key: each for key, each in self._inventories.items() if batch.view.get(Node, key)}
-        return plan(batch, services, self._inventories, swarm_id)
+        wake_at = plan(batch, services, self._inventories, swarm_id)
+        unprotected = self._unprotected(batch.view)
+        self._unprotected_ids = {service.id for service in unprotected}
+        _record_left_volumes(batch, unprotected, self._inventories)
+        return wake_at
 
     def _publish(self) -> None:
         view, before = self._store.view(), self._orders
         self._orders = now = dict(
             orders.orders_by_node(view, self._services(view), self._inventories, self._store.clock.now_ns())
         )
-        if before is None:
+        watched_before, self._watched = self._watched, leftbehind.watched(self._unprotected(view))
+        if before is not None and _transfers(before) != _transfers(now):
+            faultpoint.reach("copy.planned")
+        if before is None or self._watched != watched_before:
             self._notify(node.id for node in view.all(Node))
         else:
-            if _transfers(before) != _transfers(now):
-                faultpoint.reach("copy.planned")
             self._notify(node_id for node_id in {*before, *now} if before.get(node_id) != now.get(node_id))
 
     async def report(self, report: VolumeReport, peer: Peer) -> VolumeReported:
@@ -141,6 +158,7 @@ class VolumeController:
         has_copies = any(
             each.node_id == node_id for own in self._store.view().all(VolumeSet) for each in own.other_copies
         )
+        has_copies = has_copies or node_id in leftbehind.named_nodes(self._unprotected(self._store.view()))
         if known is not None or has_copies or inventory != Inventory():
             self._inventories[node_id] = inventory
             await self._store.update(Component.ORCHESTRATOR, self.step)
@@ -234,6 +252,15 @@ def plan(
                     batch.put(task)
         wakes.append(now + int(RETRY_OBJECT_S * NS) if outcome.failed else None)
     return min((each for each in wakes if each is not None), default=None)
+
+
+def _record_left_volumes(batch: Batch, services: Sequence[Service], inventories: identity.Inventories) -> None:
+    written = {action.id for action in batch.actions}
+    for service in services:
+        with batch.isolated(service.id):
+            after = leftbehind.recorded(batch.view, service, inventories)
+            if after is not service and service.id not in written and not batch.full:
+                batch.put_state(after)
 
 
 def _plan_set(

@@ -3,18 +3,18 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
 
 from msgspec.structs import replace
 
 from api.types.container import TASK_ID_LABEL, MountPoint
 from api.types.mountsharing import is_system_path
-from api.types.volumeidentity import OLD_COPY_LABEL, Claim, Inventory, KnownVolume
+from api.types.volumeidentity import OLD_COPY_LABEL, Claim, Inventory, KnownVolume, WatchedVolume
 from api.types.volumeorders import ClaimOrder, VolumeOrders, VolumeReport
 from worker.engine.volumes.model import VolumeRecord
 from worker.engine.volumes.pruning import plain
-from worker.volumes.local import LocalVolumes
+from worker.volumes.local import LocalVolumes, empty_directories
 
 POLL_S = 5.0
 """For changes behind the daemon's back, and for the mounts of containers."""
@@ -39,16 +39,20 @@ class InventoryReporter:
         reported = None
         while True:
             self._changed.clear()
-            if (orders := self._orders).inventory_id:
+            orders = self._orders
+            polls = bool(orders.claims)
+            if orders.inventory_id:
                 await self._store_claims(orders)
-                if (
-                    report := VolumeReport(id=orders.inventory_id, inventory=await self._inventory(orders))
-                ) != reported:
+                inventory = await self._inventory(orders)
+                # Nothing tells the daemon of the first write to a volume.
+                polls = polls or not all(volume.has_data for volume in inventory.watched.values())
+                report = VolumeReport(id=orders.inventory_id, inventory=inventory)
+                if report != reported:
                     await self._report(report)
                     reported = report
             await asyncio.sleep(PAUSE_S)
             with suppress(TimeoutError):
-                async with asyncio.timeout(POLL_S if orders.claims else None):
+                async with asyncio.timeout(POLL_S if polls else None):
                     await self._changed.wait()
 
     async def _store_claims(self, orders: VolumeOrders) -> None:
@@ -76,7 +80,18 @@ class InventoryReporter:
         }
         removed = {name: found for name in named if (found := store.removals.of(name))}
         seen = {order.claim.set_id: order.version for order in orders.claims}
-        return Inventory(volumes=volumes, removed=removed, seen=seen)
+        return Inventory(volumes=volumes, removed=removed, seen=seen, watched=await self._watched(orders.watched))
+
+    async def _watched(self, names: Sequence[str]) -> dict[str, WatchedVolume]:
+        store = self._local.store
+        identities = {name: identity for name in names if (identity := store.identity(name)) is not None}
+        if not identities:
+            return {}
+        empty = await asyncio.to_thread(empty_directories, {name: store.data(name) for name in identities})
+        return {
+            name: WatchedVolume(created_ns=identity.created_ns, has_data=name not in empty)
+            for name, identity in identities.items()
+        }
 
     async def _other_mounts(self, names: set[str]) -> Mapping[str, dict[str, str]]:
         """Only the container shows the volumes that its image declares."""

@@ -187,3 +187,13 @@ class LocalVolumes:
 
 def container_name(container: ContainerSummary) -> str:
     return container.names[0].lstrip("/") if container.names else container.id[:12]
+
+
+def empty_directories(data: dict[str, Path]) -> set[str]:
+    """The names of the volumes that have no files. One that cannot be read may have some."""
+    found = set()
+    for name, directory in data.items():
+        with suppress(OSError), os.scandir(directory) as entries:
+            if next(entries, None) is None:
+                found.add(name)
+    return found

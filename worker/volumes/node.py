@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import os
 from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
@@ -17,7 +16,7 @@ from worker.engine.volumes.pruning import plain
 from worker.volumes import directories
 from worker.volumes.backups import Backups
 from worker.volumes.copies import TEMPORARY, Copies
-from worker.volumes.local import LocalVolumes, container_name
+from worker.volumes.local import LocalVolumes, container_name, empty_directories
 from worker.volumes.restores import Restores
 
 log = logging.getLogger(__name__)
@@ -86,7 +85,7 @@ class NodeVolumes:
                     for record in sorted(records, key=lambda each: each.anonymous):
                         measured[record.name] = await self.local.size(record)
         data = {record.name: self.local.store.data(record.name) for record in records if plain(record)}
-        empty = await asyncio.to_thread(_empty, data)
+        empty = await asyncio.to_thread(empty_directories, data)
         writers: dict[str | None, list[str]] = {}
         for user in await self.local.users([record.name for record in records if record.holders]):
             if TASK_ID_LABEL not in user.labels:
@@ -106,13 +105,3 @@ class NodeVolumes:
             )
             for record in records
         ]
-
-
-def _empty(data: dict[str, Path]) -> set[str]:
-    """The names of the volumes that have no files. One that cannot be read may have some."""
-    found = set()
-    for name, directory in data.items():
-        with suppress(OSError), os.scandir(directory) as entries:
-            if next(entries, None) is None:
-                found.add(name)
-    return found

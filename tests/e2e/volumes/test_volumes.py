@@ -10,8 +10,9 @@ import pytest
 
 from lab import swarm
 from tests.e2e.client import Docker, Today
-from tests.e2e.services import spec
+from tests.e2e.services import Swarm, spec
 from tests.support.volumes import CREDENTIALS, WRITER, Writer, copies, docker, volumes_root
+from tests.support.waiting import until
 
 MOVE = {"shoal.volumes": "move"}
 
@@ -48,6 +49,22 @@ def test_a_drain_moves_the_volumes_with_the_task(lab):
     assert "old copy, kept until" in table[old_a]
     assert writer.problems() == "[]"
     assert f"to node {first}: not available for new tasks" in writer.refused("move", "drained", first)
+
+
+def test_data_that_a_plain_service_does_not_have_is_a_fault_until_it_is_removed(lab):
+    api = Swarm(lab)
+
+    def faults():
+        found = api.get("/swarm/troubles")
+        return [problem["What"] for problem in found if problem["Key"].startswith("volume-left/")]
+
+    lab.docker("w1", "run", "--rm", "-v", "left:/data", "busybox", "touch", "/data/row")
+    mounts = [{"Type": "volume", "Source": "left", "Target": "/data"}]
+    api.create(spec("plain", container={"Mounts": mounts}, task={"Placement": {"Constraints": ["node.hostname==w2"]}}))
+    until(lambda: faults() == ["plain.1 moved from w1 to w2 without its local volumes"], what="the fault")
+    lab.docker("w1", "volume", "rm", "left")
+    until(lambda: not faults(), what="the end of the fault")
+    api.remove("plain")
 
 
 @pytest.mark.thorough

@@ -15,7 +15,7 @@ from api.errors import Unavailable
 from api.rpc.server import Peer
 from api.types import lease
 from api.types.objects import TaskState
-from api.types.volumeidentity import Claim, Inventory, KnownVolume, VolumeIdentity
+from api.types.volumeidentity import Claim, Inventory, KnownVolume, VolumeIdentity, WatchedVolume
 from api.types.volumeorders import TransferRequest, VolumeOrders, VolumeReport
 from api.types.volumesets import Phase, Progress, TransferKind, VolumeSet
 from api.wire.volumenames import old_copy_name
@@ -74,7 +74,12 @@ class Disk:
             for name, each in self.volumes.items()
         }
         seen = {order.claim.set_id: order.version for order in self.orders.claims}
-        inventory = Inventory(volumes=volumes, removed=deepcopy(self.removed), seen=seen)
+        watched = {
+            name: WatchedVolume(created_ns=volume.created_ns, has_data=bool(volume.writes))
+            for name, volume in self.volumes.items()
+            if name in self.orders.watched
+        }
+        inventory = Inventory(volumes=volumes, removed=deepcopy(self.removed), seen=seen, watched=watched)
         if (report := VolumeReport(id=self.orders.inventory_id, inventory=inventory)) != self.reported:
             yield report
 

@@ -214,8 +214,8 @@ def test_a_task_that_left_its_local_volume_behind_is_a_problem(nodes: tuple[str,
 def test_a_task_that_has_moved_twice_names_both_nodes_with_its_data() -> None:
     nodes = [make.node(name) for name in ("n1", "n2", "n3")]
     (found,) = of_service(view(DATABASE, *nodes, *slot_history(DATABASE, "n1", "n2", "n3")), DATABASE, NOW)
-    assert found.why.endswith("stayed on host-n2, and earlier data on host-n1")
-    assert "run the task on host-n2 or host-n1 again" in found.hint
+    assert found.why.endswith("stayed on host-n1, and later data on host-n2")
+    assert "run the task on host-n1 or host-n2 again" in found.hint
 
 
 @pytest.mark.parametrize(("driver", "nodes"), [("local", ("n1", "n1")), ("", ("n1", "n2")), ("ceph", ("n1", "n2"))])

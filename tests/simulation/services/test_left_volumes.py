@@ -1,0 +1,118 @@
+"""A service without a volume label may start anywhere. It is a fault for as long as another node has its data."""
+
+from __future__ import annotations
+
+import pytest
+from msgspec.structs import replace
+
+from manager.problems.rules import of_service
+from tests.simulation.services import test_volume_identity
+from tests.simulation.services.scenarios import spec_of
+from tests.simulation.services.specs import LOCAL, with_constraint, with_image, with_label, with_replicas
+from tests.simulation.services.volumeworld import Volume
+
+swarm = test_volume_identity.swarm
+LEFT = "web.1 moved from host-n1 to host-n2 without its local volumes"
+
+
+def faults(swarm, name="web"):
+    found = of_service(swarm.store.view(), swarm.service(name), swarm.clock.now_ns())
+    return [problem.what for problem in found if problem.key.startswith("volume-left") and problem.severity == "fault"]
+
+
+def on(node, **more):
+    return spec_of(**{"mount": LOCAL, "constraint": f"node.id=={node}"} | more)
+
+
+def forget_tasks(swarm):
+    for version in range(2, 9):
+        swarm.update(with_image, f"v{version}")
+    assert {task.node_id for task in swarm.tasks("web")} == {"n2"}
+
+
+def moved(swarm):
+    swarm.create(on("n1"))
+    swarm.update(with_constraint, "node.id==n2")
+    forget_tasks(swarm)
+    assert faults(swarm) == [LEFT]
+
+
+def test_a_start_after_scaling_to_zero(swarm):
+    swarm.create(on("n1"))
+    swarm.update(with_replicas, 0)
+    swarm.deploy(on("n2"))
+    assert faults(swarm) == [LEFT]
+
+
+@pytest.mark.parametrize("earlier_name", ["web", "db"])
+def test_a_start_after_the_removal_of_the_service(swarm, earlier_name):
+    swarm.create(on("n1", name=earlier_name))
+    swarm.run(swarm.control.remove_service(earlier_name))
+    swarm.wait(15)
+    swarm.create(on("n2"))
+    assert faults(swarm) == [LEFT]
+
+
+@pytest.mark.parametrize(("writes", "expected"), [([1], [LEFT]), ([], [])], ids=["with data", "empty"])
+def test_a_volume_that_no_service_has_used(swarm, writes, expected):
+    swarm.disks["n1"].volumes["data"] = Volume(created_ns=-1, writes=writes)
+    swarm.create(on("n2"))
+    assert faults(swarm) == expected
+
+
+def test_the_fault_outlasts_scaling_and_a_new_leader_while_that_node_is_down(swarm):
+    moved(swarm)
+    swarm.update(with_replicas, 0)
+    swarm.update(with_replicas, 1)
+    assert faults(swarm) == [LEFT]
+    swarm.lose_node("n1", power=True)
+    swarm.depose()
+    swarm.elect()
+    swarm.wait(30)
+    assert faults(swarm) == [LEFT]
+
+
+@pytest.mark.parametrize("has_new_leader", [False, True])
+def test_it_ends_with_the_removal_of_the_old_volume(swarm, has_new_leader):
+    moved(swarm)
+    swarm.lose_node("n1")
+    if has_new_leader:
+        swarm.depose()
+        swarm.elect()
+    swarm.disks["n1"].remove("data")
+    swarm.return_node("n1")
+    swarm.wait(15)
+    assert faults(swarm) == []
+
+
+def test_it_ends_with_a_label(swarm):
+    moved(swarm)
+    swarm.update(with_label, "shoal.volumes", "prefer")
+    assert (faults(swarm), swarm.service("web").slots[1].left_volumes) == ([], {})
+
+
+def test_a_task_that_has_returned_has_left_no_earlier_data(swarm):
+    moved(swarm)
+    swarm.update(with_constraint, "node.id==n1")
+    assert swarm.service("web").slots[1].left_volumes == {}
+
+
+def test_replicas_with_volumes_of_their_own(swarm):
+    swarm.create(on("n1", replicas=2, mount=replace(LOCAL, source="data{{.Task.Slot}}")))
+    swarm.update(with_constraint, "node.id==n2", wait_s=60)
+    assert faults(swarm) == [LEFT, LEFT.replace("web.1", "web.2")]
+
+
+@pytest.mark.parametrize("replicas", [1, 0])
+def test_the_volume_of_another_service_is_not_left_behind(swarm, replicas):
+    swarm.create(on("n1", name="db"))
+    swarm.update(with_replicas, replicas, name="db")
+    swarm.create(on("n2"))
+    assert (faults(swarm), faults(swarm, "db")) == ([], [])
+
+
+def test_the_caches_of_other_replicas_are_not_left_behind(swarm):
+    swarm.create(spec_of(mount=LOCAL, replicas=3))
+    assert faults(swarm) == []
+    swarm.update(with_replicas, 1)
+    assert faults(swarm) == []
