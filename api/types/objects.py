@@ -328,9 +328,10 @@ class SlotStatus(Record, frozen=True, kw_only=True):
     upgraded: bool = False
     """Whether every node had level 5 when the slot was created. A leader of release 0.3.1 clears it."""
     dropped_volumes: dict[str, str] = {}
-    """The node of each protected volume that the slot no longer mounts, so that a rollback returns there."""
+    """The node of each protected volume that the slot no longer mounts, so that a rollback returns there.
+    Empty once the volume is gone."""
     left_volumes: dict[str, list[str]] = {}
-    """By unprotected volume: the nodes with data from before the slot's home had this volume, the oldest first."""
+    """By unprotected volume: the other nodes that have data which the slot's home lacks, the oldest first."""
 
 
 class ScheduledRun(Record, frozen=True, kw_only=True):

@@ -61,6 +61,10 @@ class Inventory(Record, frozen=True, kw_only=True):
     """By set ID, the version of the `ClaimOrder` that the node had before it looked."""
     watched: dict[str, WatchedVolume] = {}
     """Those of `VolumeOrders.watched` that the node has."""
+    absent: list[str] = []
+    """Those of `VolumeOrders.expected` that the node does not have."""
+    empty: list[str] = []
+    """Those of `VolumeOrders.expected` that have no files in the data root."""
 
 
 def mismatch(expected: VolumeIdentity, found: VolumeIdentity | None, removed: Collection[VolumeIdentity]) -> str:

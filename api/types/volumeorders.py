@@ -132,6 +132,8 @@ class VolumeOrders(Record, frozen=True, kw_only=True):
     """Volumes whose claims have ended."""
     watched: list[str] = []
     """Volumes of services without a label for them. The inventory says whether the node has data in them."""
+    expected: list[str] = []
+    """Volumes that a slot has dropped or left on this node. The inventory says when their data is gone."""
     inventory_id: str = ""
     """Each leader has another one, and wants a report of the node's inventory under it."""
 

@@ -19,6 +19,7 @@ from api.types.swarm import Placement
 from api.types.volumelocations import LOCATION_LABEL, DataLocation
 from api.wire import constraints
 from manager.labels.definitions import is_pinned, volume_policy
+from manager.labels.unprotected import with_left_volumes
 from manager.labels.volumelabels import moves, volume_names
 
 SLOTS_MAX: Final = 1000
@@ -171,7 +172,7 @@ def _returns_to(service: Service, number: int, last: Task | None) -> str:
     if last is not None and has_present_volume(service, last):
         return ""  # the slot has newer data at its home
     dropped = service.slots[number].dropped_volumes
-    return next((dropped[name] for name in volume_names(service, number) if name in dropped), "")
+    return next((dropped[name] for name in volume_names(service, number) if dropped.get(name)), "")
 
 
 def following_dropped(service: Service, volumes: Collection[str], source: str, target: str) -> Service:
@@ -206,6 +207,9 @@ def recorded(service: Service, tasks: Sequence[Task], now: int, nodes: Collectio
         if last is not None and last.meta.created_at >= slot.home_since:
             home = "" if predates_data(service, last, nodes) else last.node_id
             if home != slot.home:
+                # A node of an earlier release could not report that the volume is gone.
+                if home and any(node.id == slot.home and is_upgraded([node]) for node in nodes):
+                    slot = with_left_volumes(service, number, slot, home)
                 slot = replace(slot, home=home, home_since=last.meta.created_at)
         slots[number] = slot
     for number, slot in slots.items():

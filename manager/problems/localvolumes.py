@@ -11,7 +11,8 @@ from api.types.labels import VOLUMES
 from api.types.mountsharing import writable_local_volumes
 from api.types.objects import Service, Task, TaskState
 from base.clock import NS
-from manager.labels.definitions import MOVE, volume_policy
+from manager.labels.definitions import MOVE
+from manager.labels.unprotected import is_unprotected
 from manager.store.view import View
 
 EXPECTED_MOVE_NS: Final = 60 * 60 * NS
@@ -54,9 +55,8 @@ def moves(service: Service, tasks: Iterable[Task], now: int | None = None) -> It
     """At most one for each slot. `now`: None to count a move in spite of the label, whatever its age."""
     reported = set()
     for number, slot in sorted(service.slots.items()):
-        if slot.left_volumes and slot.home and not volume_policy(service.spec.labels):
+        if slot.home and not slot.removed_at and is_unprotected(service):
             nodes = dict.fromkeys(node_id for nodes in slot.left_volumes.values() for node_id in nodes)
-            nodes.pop(slot.home, None)  # the task has just returned
             if nodes:
                 reported.add(number)
                 yield Move(number, slot.home, list(slot.left_volumes), list(nodes), is_fault=True)

@@ -1,104 +1,146 @@
-"""Finds the data that services without a volume label have left on other nodes. Pure.
+"""Compares the data that slots have left on other nodes with the nodes' inventories. Pure.
 
-Such a service may start anywhere, as in Docker. The nodes' inventories show that its volume is newer than another
-node's, also after its tasks or the service itself were removed. The result is stored, because that node may be down.
+The orchestrator records a volume when a slot drops it, or starts elsewhere without it. The inventories add the data
+that is older than the slot, as after the removal of a service, and show when recorded data is gone.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterator
 from typing import Final
 
 from msgspec.structs import replace
 
-from api.types.mountsharing import volumes_of_all_replicas, writable_local_volumes
 from api.types.objects import Node, Service, SlotStatus
-from api.types.volumelocations import LOCATION_LABEL
-from manager.labels.definitions import volume_policy
-from manager.labels.volumelabels import volume_names
+from api.types.volumeidentity import Inventory
+from manager.labels.unprotected import NODES_MAX, is_unprotected, written_volumes
 from manager.store.view import View
 from manager.volumes.identity import Inventories
 
 WATCHED_MAX: Final = 500
 """Every node gets the names."""
-NODES_MAX: Final = 5
-"""For each volume of a slot."""
 
 
-def is_watched(service: Service) -> bool:
-    """Also while it has a result that must be cleared."""
-    if any(slot.left_volumes for slot in service.slots.values()):
-        return True
-    return _is_unprotected(service) and bool(writable_local_volumes(service.spec.task_template.container_spec.mounts))
+class Watcher:
+    """Looks only at the services that have changed, or whose volumes have: a swarm may have thousands of others."""
+
+    def __init__(self) -> None:
+        self._due: set[str] = set()
+        self._watched: dict[str, set[str]] = {}
+        """By service ID: the volumes for which an older one on another node counts."""
+        self._expected: dict[str, set[tuple[str, str]]] = {}
+        """By service ID: the node and the name of each recorded volume."""
+
+    def service_changed(self, service_id: str, service: Service | None) -> bool:
+        """Returns whether that needs a look."""
+        is_known = service_id in self._watched or service_id in self._expected
+        if is_known or (service is not None and (any(_watched(service)) or any(_expected(service)))):
+            self._due.add(service_id)
+        return service_id in self._due
+
+    def inventory_changed(self, before: Inventory, after: Inventory) -> None:
+        names = {name for name, volume in after.watched.items() if volume != before.watched.get(name)}
+        self._due |= {service_id for service_id, own in self._watched.items() if not own.isdisjoint(names)}
+
+    def due(self, view: View) -> list[Service]:
+        """The services to compare now. Those with records are few, and also depend on the removal of nodes."""
+        found = []
+        for service_id in sorted(self._due | self._expected.keys()):
+            self._watched.pop(service_id, None)
+            self._expected.pop(service_id, None)
+            service = view.get(Service, service_id)
+            if service is None:
+                self._due.discard(service_id)
+                continue
+            found.append(service)
+            if watched := set(_watched(service)):
+                self._watched[service_id] = watched
+            if expected := set(_expected(service)):
+                self._expected[service_id] = expected
+        return found
+
+    def settled(self, service_id: str) -> None:
+        """The stored service agrees with the inventories."""
+        self._due.discard(service_id)
+
+    def watched(self) -> list[str]:
+        return sorted({name for names in self._watched.values() for name in names})[:WATCHED_MAX]
+
+    def expected(self) -> list[tuple[str, str]]:
+        return sorted({entry for entries in self._expected.values() for entry in entries})
 
 
-def _is_unprotected(service: Service) -> bool:
-    """A global service's task belongs to its node, and a job's task has no successor that needs its data."""
-    if service.spec.mode.replicated is None or service.schedule is not None:
-        return False
-    return not volume_policy(service.spec.labels) and LOCATION_LABEL not in service.spec.labels
-
-
-def _own_volumes(service: Service, number: int) -> list[str]:
-    """Those that only this slot writes to. Several replicas with one volume name usually keep a cache on each node."""
-    slot = service.slots[number]
-    if not _is_unprotected(service) or slot.removed_at or not slot.home:
+def _watched_in_slot(service: Service, number: int) -> list[str]:
+    if not is_unprotected(service) or not service.slots[number].home:
         return []
-    template = service.spec.task_template
-    mounts = template.container_spec.mounts
-    sources = set(writable_local_volumes(mounts))
-    if sum(not other.removed_at for other in service.slots.values()) > 1:
-        sources -= {mount.source for mount in volumes_of_all_replicas(mounts)}
-    container = replace(template.container_spec, mounts=[mount for mount in mounts if mount.source in sources])
-    return volume_names(service, number, replace(template, container_spec=container))
+    # A service that has had several replicas may have left a cache on any node.
+    return written_volumes(service, number, with_shared_names=len(service.slots) == 1)
 
 
-def watched(services: Iterable[Service]) -> list[str]:
-    """The volumes that the nodes shall report on."""
-    names = {name for service in services for number in service.slots for name in _own_volumes(service, number)}
-    return sorted(names)[:WATCHED_MAX]
+def _watched(service: Service) -> Iterator[str]:
+    for number in service.slots:
+        yield from _watched_in_slot(service, number)
 
 
-def named_nodes(services: Iterable[Service]) -> set[str]:
-    """Those that the stored results name."""
-    slots = (slot for service in services for slot in service.slots.values())
-    return {node_id for slot in slots for nodes in slot.left_volumes.values() for node_id in nodes}
+def _expected(service: Service) -> Iterator[tuple[str, str]]:
+    for slot in service.slots.values():
+        yield from ((node_id, name) for name, node_id in slot.dropped_volumes.items() if node_id)
+        yield from ((node_id, name) for name, nodes in slot.left_volumes.items() for node_id in nodes)
 
 
 def recorded(view: View, service: Service, inventories: Inventories) -> Service:
     slots = {}
     for number, slot in service.slots.items():
-        left = {}
-        for name in _own_volumes(service, number):
-            nodes = _nodes_with_earlier_data(view, slot, name, inventories)
-            nodes = [node_id for node_id in nodes if not _is_of_others(view, service, number, name, node_id)]
-            if nodes:
-                left[name] = nodes[:NODES_MAX]
-        slots[number] = slot if left == slot.left_volumes else replace(slot, left_volumes=left)
+        left = _left_volumes(view, service, number, inventories)
+        # The name stays, or the orchestrator would record the volume again.
+        dropped = {
+            name: "" if name in inventories.get(node_id, Inventory()).absent else node_id
+            for name, node_id in slot.dropped_volumes.items()
+        }
+        slots[number] = replace(slot, left_volumes=left, dropped_volumes=dropped)
     return service if slots == service.slots else replace(service, slots=slots)
 
 
-def _nodes_with_earlier_data(view: View, slot: SlotStatus, name: str, inventories: Inventories) -> list[str]:
-    known = [node_id for node_id in slot.left_volumes.get(name, ()) if view.get(Node, node_id) is not None]
-    known = [node_id for node_id in known if node_id != slot.home]
+def _left_volumes(view: View, service: Service, number: int, inventories: Inventories) -> dict[str, list[str]]:
+    if not is_unprotected(service):
+        return {}
+    slot, watched = service.slots[number], _watched_in_slot(service, number)
+    left = {}
+    for name in written_volumes(service, number):
+        nodes = list(slot.left_volumes.get(name, ()))
+        if name in watched:
+            for node_id in _nodes_with_older_data(slot, name, inventories):
+                if node_id not in nodes and not _is_of_others(view, service, name, node_id):
+                    nodes.append(node_id)
+        nodes = [node_id for node_id in nodes if node_id != slot.home and _may_have(view, node_id, name, inventories)]
+        if nodes:
+            left[name] = nodes[:NODES_MAX]
+    return left
+
+
+def _nodes_with_older_data(slot: SlotStatus, name: str, inventories: Inventories) -> list[str]:
+    """The oldest first. A volume that is newer than the home's may be a copy that a user has made."""
     copies = {node_id: found.watched[name] for node_id, found in inventories.items() if name in found.watched}
     own = copies.get(slot.home)
     if own is None:
-        return known  # the home has not reported yet
-    earlier = [node_id for node_id, copy in copies.items() if copy.has_data and copy.created_ns < own.created_ns]
-    # A node without an inventory may only be down, so it stays until it reports or is removed.
-    still_known = [node_id for node_id in known if node_id in earlier or node_id not in inventories]
-    added = sorted(set(earlier) - set(known), key=lambda node_id: copies[node_id].created_ns)
-    return still_known + added
+        return []
+    older = [node_id for node_id, copy in copies.items() if copy.has_data and copy.created_ns < own.created_ns]
+    return sorted(older, key=lambda node_id: copies[node_id].created_ns)
 
 
-def _is_of_others(view: View, service: Service, number: int, name: str, node_id: str) -> bool:
-    """Whether that node's volume is another slot's, of any service and also one that was scaled away."""
+def _may_have(view: View, node_id: str, name: str, inventories: Inventories) -> bool:
+    """A node that says nothing may only be down, so it counts until it is removed."""
+    inventory = inventories.get(node_id, Inventory())
+    return view.get(Node, node_id) is not None and name not in inventory.absent and name not in inventory.empty
+
+
+def _is_of_others(view: View, service: Service, name: str, node_id: str) -> bool:
+    """Whether another service keeps its own data in that node's volume, also at 0 replicas."""
     for other in view.all(Service):
-        if other.spec.mode.on_each_node and name in volume_names(other, 0):
+        if other.spec.mode.on_each_node:
+            numbers = [0]
+        else:
+            numbers = [number for number, slot in other.slots.items() if slot.home == node_id]
+        if other.id != service.id and any(name in written_volumes(other, number) for number in numbers):
             return True
-        for other_number, slot in other.slots.items():
-            is_own = (other.id, other_number) == (service.id, number)
-            if slot.home == node_id and not is_own and name in volume_names(other, other_number):
-                return True
     return False

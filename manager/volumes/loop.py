@@ -48,9 +48,9 @@ class VolumeController:
         self._orders: dict[str, VolumeOrders] | None = None
         self._service_ids: set[str] = set()
         """Services with any of the volume labels, or with state from them."""
-        self._unprotected_ids: set[str] = set()
-        """Services with local volumes and none of these labels."""
+        self._watcher = leftbehind.Watcher()
         self._watched: list[str] = []
+        """As last sent to all nodes."""
         self._inventories: dict[str, Inventory] = {}
         self._inventory_id = ""
 
@@ -76,7 +76,7 @@ class VolumeController:
         try:
             async with self._store.watch(TABLES) as watch:
                 self._service_ids = {each.id for each in self._store.view().all(Service) if _is_relevant(each)}
-                self._unprotected_ids = {service.id for service in self._store.view().all(Service)}
+                self._watch_all()
                 while True:
                     wake_at = await self._store.update(Component.ORCHESTRATOR, self.step)
                     self._publish()
@@ -86,11 +86,16 @@ class VolumeController:
                         batch = await watch.next(None if until is None else max(until - loop.time(), 0))
                         if batch.rescan:
                             self._service_ids |= {each.id for each in self._store.view().all(Service)}
-                            self._unprotected_ids |= self._service_ids
+                            self._watch_all()
                         if any([self._matters(change) for change in batch.changes]) or batch.rescan:  # noqa: C419
                             break
         finally:
             self._orders = None
+
+    def _watch_all(self) -> None:
+        self._watcher = leftbehind.Watcher()
+        for service in self._store.view().all(Service):
+            self._watcher.service_changed(service.id, service)
 
     def _sleep_s(self, wake_at: int) -> float:
         return min(max(wake_at - self._store.clock.now_ns(), 0) / NS, SLEEP_MAX_S)
@@ -102,20 +107,15 @@ class VolumeController:
         if change.table == "services":
             if change.new is not None and _is_relevant(change.new):
                 self._service_ids.add(change.id)
-            if change.new is not None and leftbehind.is_watched(change.new):
-                self._unprotected_ids.add(change.id)
             # A service without the labels may have taken the name of a set's member.
             created = change.old is None and bool(self._orders or self._inventories)
-            return change.id in self._service_ids or change.id in self._unprotected_ids or created
+            is_watched = self._watcher.service_changed(change.id, change.new)
+            return change.id in self._service_ids or created or is_watched
         return change.table == "volumesets" or bool(self._service_ids or self._orders or self._inventories)
 
     def _services(self, view: View) -> list[Service]:
         found = (view.get(Service, service_id) for service_id in sorted(self._service_ids))
         return [service for service in found if service is not None and _is_relevant(service)]
-
-    def _unprotected(self, view: View) -> list[Service]:
-        found = (view.get(Service, service_id) for service_id in sorted(self._unprotected_ids))
-        return [service for service in found if service is not None and leftbehind.is_watched(service)]
 
     def step(self, batch: Batch) -> int | None:
         """One round of all planners. Returns when to look again, in ns."""
@@ -123,17 +123,26 @@ class VolumeController:
         self._service_ids = {service.id for service in services}
         self._inventories = {key: each for key, each in self._inventories.items() if batch.view.get(Node, key)}
         wake_at = plan(batch, services, self._inventories, swarm_id)
-        unprotected = self._unprotected(batch.view)
-        self._unprotected_ids = {service.id for service in unprotected}
-        _record_left_volumes(batch, unprotected, self._inventories)
+        self._compare_left_volumes(batch)
         return wake_at
+
+    def _compare_left_volumes(self, batch: Batch) -> None:
+        written = {action.id for action in batch.actions}
+        for service in self._watcher.due(batch.view):
+            with batch.isolated(service.id):
+                after = leftbehind.recorded(batch.view, service, self._inventories)
+                if after is service:
+                    self._watcher.settled(service.id)
+                elif service.id not in written and not batch.full:
+                    batch.put_state(after)
 
     def _publish(self) -> None:
         view, before = self._store.view(), self._orders
-        self._orders = now = dict(
-            orders.orders_by_node(view, self._services(view), self._inventories, self._store.clock.now_ns())
-        )
-        watched_before, self._watched = self._watched, leftbehind.watched(self._unprotected(view))
+        by_node = orders.orders_by_node(view, self._services(view), self._inventories, self._store.clock.now_ns())
+        for node_id, name in self._watcher.expected():
+            by_node[node_id].expected.append(name)
+        self._orders = now = dict(by_node)
+        watched_before, self._watched = self._watched, self._watcher.watched()
         if before is not None and _transfers(before) != _transfers(now):
             faultpoint.reach("copy.planned")
         if before is None or self._watched != watched_before:
@@ -158,9 +167,9 @@ class VolumeController:
         has_copies = any(
             each.node_id == node_id for own in self._store.view().all(VolumeSet) for each in own.other_copies
         )
-        has_copies = has_copies or node_id in leftbehind.named_nodes(self._unprotected(self._store.view()))
         if known is not None or has_copies or inventory != Inventory():
             self._inventories[node_id] = inventory
+            self._watcher.inventory_changed(known or Inventory(), inventory)
             await self._store.update(Component.ORCHESTRATOR, self.step)
             if self._orders is not None:
                 self._publish()
@@ -252,15 +261,6 @@ def plan(
                     batch.put(task)
         wakes.append(now + int(RETRY_OBJECT_S * NS) if outcome.failed else None)
     return min((each for each in wakes if each is not None), default=None)
-
-
-def _record_left_volumes(batch: Batch, services: Sequence[Service], inventories: identity.Inventories) -> None:
-    written = {action.id for action in batch.actions}
-    for service in services:
-        with batch.isolated(service.id):
-            after = leftbehind.recorded(batch.view, service, inventories)
-            if after is not service and service.id not in written and not batch.full:
-                batch.put_state(after)
 
 
 def _plan_set(

@@ -80,7 +80,12 @@ class InventoryReporter:
         }
         removed = {name: found for name in named if (found := store.removals.of(name))}
         seen = {order.claim.set_id: order.version for order in orders.claims}
-        return Inventory(volumes=volumes, removed=removed, seen=seen, watched=await self._watched(orders.watched))
+        watched = await self._watched([*orders.watched, *orders.expected])
+        absent = [name for name in orders.expected if store.find(name) is None]
+        # A volume with options may be shared storage, so it does not count as data of this node.
+        with_data = {name for name, volume in watched.items() if volume.has_data}
+        empty = [name for name in orders.expected if name not in absent and name not in with_data]
+        return Inventory(volumes=volumes, removed=removed, seen=seen, watched=watched, absent=absent, empty=empty)
 
     async def _watched(self, names: Sequence[str]) -> dict[str, WatchedVolume]:
         store = self._local.store

@@ -6,6 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from manager.problems.rules import of_service
+from manager.volumes import leftbehind
 from tests.simulation.services import test_volume_identity
 from tests.simulation.services.scenarios import spec_of
 from tests.simulation.services.specs import LOCAL, with_constraint, with_image, with_label, with_replicas
@@ -91,10 +92,39 @@ def test_it_ends_with_a_label(swarm):
     assert (faults(swarm), swarm.service("web").slots[1].left_volumes) == ([], {})
 
 
-def test_a_task_that_has_returned_has_left_no_earlier_data(swarm):
+def test_a_task_that_has_returned_lacks_what_it_wrote_meanwhile(swarm):
     moved(swarm)
-    swarm.update(with_constraint, "node.id==n1")
-    assert swarm.service("web").slots[1].left_volumes == {}
+    swarm.update(with_replicas, 0)
+    swarm.deploy(on("n1"))
+    assert faults(swarm) == ["web.1 moved from host-n2 to host-n1 without its local volumes"]
+
+
+def test_a_start_while_the_node_with_the_data_is_down(swarm):
+    swarm.create(on("n1"))
+    swarm.update(with_replicas, 0)
+    swarm.lose_node("n1", power=True)
+    swarm.depose()
+    swarm.elect()
+    swarm.deploy(on("n2"))
+    assert faults(swarm) == [LEFT]
+
+
+def test_a_service_that_stays_with_the_old_volume_does_not_hide_the_fault(swarm):
+    swarm.create(on("n1", name="dump", mount=replace(LOCAL, read_only=True)))
+    moved(swarm)
+
+
+def test_more_replicas_and_more_services_do_not_end_it(swarm, monkeypatch):
+    moved(swarm)
+    monkeypatch.setattr(leftbehind, "WATCHED_MAX", 0)
+    swarm.update(with_replicas, 2)
+    assert faults(swarm) == [LEFT]
+
+
+def test_a_new_volume_on_a_new_node_leaves_nothing_behind(swarm):
+    swarm.create(on("n1"))
+    swarm.deploy(on("n2", mount=replace(LOCAL, source="other")))
+    assert faults(swarm) == []
 
 
 def test_replicas_with_volumes_of_their_own(swarm):
@@ -113,6 +143,8 @@ def test_the_volume_of_another_service_is_not_left_behind(swarm, replicas):
 
 def test_the_caches_of_other_replicas_are_not_left_behind(swarm):
     swarm.create(spec_of(mount=LOCAL, replicas=3))
+    swarm.update(with_constraint, "node.id==n2", wait_s=60)
     assert faults(swarm) == []
     swarm.update(with_replicas, 1)
+    forget_tasks(swarm)
     assert faults(swarm) == []

@@ -113,6 +113,15 @@ def test_a_rollback_follows_a_dropped_volume_that_another_service_has_moved(swar
     assert (swarm.nodes(), swarm.nodes("db"), len(swarm.sets())) == (["n2"], ["n2"], 1)
 
 
+@PINNED
+def test_a_dropped_volume_that_was_removed_is_forgotten(swarm, labels):
+    dropped(swarm, labels)
+    swarm.disks["n3"].remove("data")
+    swarm.drain("n3")
+    swarm.roll_back()
+    assert swarm.nodes() in (["n1"], ["n2"])
+
+
 def test_a_task_without_the_volume_does_not_wait_for_its_move(swarm):
     swarm.create(spec_of(MOVE, mount=LOCAL, constraint="node.id==n3"), wait_s=30)
     swarm.deploy(spec_of(constraint="node.id==n1"), wait_s=60)

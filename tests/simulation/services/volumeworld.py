@@ -77,9 +77,16 @@ class Disk:
         watched = {
             name: WatchedVolume(created_ns=volume.created_ns, has_data=bool(volume.writes))
             for name, volume in self.volumes.items()
-            if name in self.orders.watched
+            if name in self.orders.watched or name in self.orders.expected
         }
-        inventory = Inventory(volumes=volumes, removed=deepcopy(self.removed), seen=seen, watched=watched)
+        inventory = Inventory(
+            volumes=volumes,
+            removed=deepcopy(self.removed),
+            seen=seen,
+            watched=watched,
+            absent=[name for name in self.orders.expected if name not in watched],
+            empty=[name for name in self.orders.expected if name in watched and not watched[name].has_data],
+        )
         if (report := VolumeReport(id=self.orders.inventory_id, inventory=inventory)) != self.reported:
             yield report
 
