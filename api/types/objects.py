@@ -332,6 +332,8 @@ class SlotStatus(Record, frozen=True, kw_only=True):
     Empty once the volume is gone."""
     left_volumes: dict[str, list[str]] = {}
     """By unprotected volume: the other nodes that have data which the slot's home lacks, the oldest first."""
+    always_pinned: bool = False
+    """Whether the slot has had a label that keeps it with its volumes since its creation."""
 
 
 class ScheduledRun(Record, frozen=True, kw_only=True):

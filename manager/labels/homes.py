@@ -203,6 +203,9 @@ def recorded(service: Service, tasks: Sequence[Task], now: int, nodes: Collectio
         slot = slots.get(number)
         if slot is None:
             slot = SlotStatus(created_at=now, home=task.home, hostname=task.hostname, upgraded=is_upgraded(nodes))
+            slot = replace(slot, always_pinned=slot.upgraded and is_pinned(task.labels))
+        if slot.always_pinned and not is_pinned(service.spec.labels):
+            slot = replace(slot, always_pinned=False)
         last = started.get(number)
         if last is not None and last.meta.created_at >= slot.home_since:
             home = "" if predates_data(service, last, nodes) else last.node_id

@@ -1,4 +1,4 @@
-"""The volumes of services that have no label for them. Such a service may start anywhere, as in Docker. Pure."""
+"""The volumes that no label protects. Their services may start anywhere, as in Docker. Pure."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from api.types.mountsharing import volumes_of_all_replicas, writable_local_volumes
 from api.types.objects import Service, SlotStatus
 from api.types.volumelocations import LOCATION_LABEL
-from manager.labels.definitions import volume_policy
+from manager.labels.definitions import is_pinned, volume_policy
 from manager.labels.volumelabels import volume_names
 
 NODES_MAX: Final = 5
@@ -17,10 +17,23 @@ NODES_MAX: Final = 5
 
 
 def is_unprotected(service: Service) -> bool:
-    """A global service's task belongs to its node, and a job's task has no successor that needs its data."""
+    return _may_miss_data(service) and not volume_policy(service.spec.labels)
+
+
+def reports_left_volumes(service: Service, slot: SlotStatus) -> bool:
+    """A label that a user adds accepts the slot's present data. One that it had from the start cannot have: the slot
+    may have missed a volume that no label protected."""
+    if is_pinned(service.spec.labels):
+        return slot.always_pinned and _may_miss_data(service)
+    return is_unprotected(service)
+
+
+def _may_miss_data(service: Service) -> bool:
+    """A global service's task belongs to its node, a job's task has no successor that needs its data, and a location
+    is the copy that a deployment has chosen."""
     if service.spec.mode.replicated is None or service.schedule is not None:
         return False
-    return not volume_policy(service.spec.labels) and LOCATION_LABEL not in service.spec.labels
+    return LOCATION_LABEL not in service.spec.labels
 
 
 def written_volumes(service: Service, number: int, *, with_shared_names: bool = True) -> list[str]:

@@ -2,17 +2,20 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
-from api.types.labels import VOLUMES
+from api.types.labels import STACK_LABEL, VOLUMES
 from api.types.mountsharing import writable_local_volumes
 from api.types.objects import Service, Task, TaskState
+from api.types.overview import Problem
 from base.clock import NS
-from manager.labels.definitions import MOVE
-from manager.labels.unprotected import is_unprotected
+from manager.labels.definitions import MOVE, is_pinned
+from manager.labels.unprotected import reports_left_volumes
+from manager.labels.volumesets import node_name
+from manager.spec.checks import as_warning, service_problem
 from manager.store.view import View
 
 EXPECTED_MOVE_NS: Final = 60 * 60 * NS
@@ -55,7 +58,7 @@ def moves(service: Service, tasks: Iterable[Task], now: int | None = None) -> It
     """At most one for each slot. `now`: None to count a move in spite of the label, whatever its age."""
     reported = set()
     for number, slot in sorted(service.slots.items()):
-        if slot.home and not slot.removed_at and is_unprotected(service):
+        if slot.home and not slot.removed_at and reports_left_volumes(service, slot):
             nodes = dict.fromkeys(node_id for nodes in slot.left_volumes.values() for node_id in nodes)
             if nodes:
                 reported.add(number)
@@ -101,3 +104,38 @@ def _has_lost_data(service: Service, task: Task, volumes: Iterable[str]) -> bool
 def _can_move(task: Task) -> bool:
     """A global service's task belongs to its node, and a job's task has no successor that needs its data."""
     return task.slot > 0 and task.job_iteration is None and task.desired_state is not TaskState.REMOVE
+
+
+def left_behind(view: View, service: Service, move: Move) -> Problem:
+    name = service.spec.name
+    old, *later = (node_name(view, node_id) for node_id in move.from_nodes)
+    why = f"the data of {', '.join(move.volumes)} stayed on {old}"
+    if later:
+        why += f", and later data on {', '.join(later)}"
+    problem = service_problem(
+        "volume-left",
+        service,
+        f"{name}.{move.slot} moved from {old} to {node_name(view, move.node_id)} without its local volumes",
+        why,
+        _hint_for_left_behind(service, move, [old, *later]),
+        part=f"{move.slot}/{move.from_nodes[0]}",
+    )
+    return problem if move.is_fault else as_warning(problem)
+
+
+def _hint_for_left_behind(service: Service, move: Move, nodes: Sequence[str]) -> str:
+    name = service.spec.name
+    if move.is_fault and is_pinned(service.spec.labels):
+        arguments = f"{name} --slot {move.slot}" if len(service.slots) > 1 else name
+        return (
+            f"shoal volume adopt {arguments} {nodes[0]} makes that the current data. If the service has the right "
+            f"data, run on {' and '.join(nodes)}: docker volume rm {' '.join(move.volumes)}"
+        )
+    hint = (
+        "each node's copy has other writes, so compare them. If it needs that data, copy it or run the task on "
+        f"{' or '.join(nodes)} again (a constraint does that). Once it runs with the right data, docker service update "
+        f"--label-add {VOLUMES}=stay {name} keeps each task on its present node and ends this report"
+    )
+    if STACK_LABEL in service.spec.labels:
+        hint += ". Add the label to the stack's file too"
+    return hint

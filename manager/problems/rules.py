@@ -39,7 +39,7 @@ from manager.problems.hostfindings import host_problems
 from manager.problems.ignoredlabels import HINT, label_problems
 from manager.problems.interrupted import deployment_problems
 from manager.problems.leaderless import Contacts, leaderless_problems
-from manager.problems.localvolumes import Move, moves, services_with_data
+from manager.problems.localvolumes import left_behind, moves, services_with_data
 from manager.problems.planned import awaits_reboot
 from manager.problems.publishedports import port_problems
 from manager.problems.secondwriters import writer_problems
@@ -371,30 +371,11 @@ def _of_service(view: View, service: Service, now: int) -> Iterator[Problem]:
         )
     if error := cron.error_of(service.spec.labels):
         yield problem("schedule", f"{name} starts no scheduled runs", error, "correct the label, or update tzdata")
-    yield from (_left_behind(view, service, move) for move in moves(service, tasks, now))
+    yield from (left_behind(view, service, move) for move in moves(service, tasks, now))
     yield from volume_problems.of_service(view, service, now)
     if warning := start_first_warning(service.spec):
         why, _, hint = warning.partition(". ")
         yield problem("volume-shared", f"{name} can run two tasks on one local volume", why, hint.removesuffix("."))
-
-
-def _left_behind(view: View, service: Service, move: Move) -> Problem:
-    name = service.spec.name
-    old, *later = (_name_of(view, node_id) for node_id in move.from_nodes)
-    why = f"the data of {', '.join(move.volumes)} stayed on {old}"
-    if later:
-        why += f", and later data on {', '.join(later)}"
-    problem = service_problem(
-        "volume-left",
-        service,
-        f"{name}.{move.slot} moved from {old} to {_name_of(view, move.node_id)} without its local volumes",
-        why,
-        f"if it needs that data, copy it or run the task on {' or '.join([old, *later])} again (a constraint does "
-        f"that). Only then run docker service update --label-add {VOLUMES}=stay {name}, which keeps each task on its "
-        "present node and ends this report",
-        part=f"{move.slot}/{move.from_nodes[0]}",
-    )
-    return problem if move.is_fault else as_warning(problem)
 
 
 def _missing(view: View, service: Service, tasks: Sequence[Task], now: int) -> Iterator[Problem]:

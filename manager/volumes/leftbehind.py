@@ -13,12 +13,15 @@ from msgspec.structs import replace
 
 from api.types.objects import Node, Service, SlotStatus
 from api.types.volumeidentity import Inventory
-from manager.labels.unprotected import NODES_MAX, is_unprotected, written_volumes
+from base.clock import NS
+from manager.labels.unprotected import NODES_MAX, reports_left_volumes, written_volumes
 from manager.store.view import View
 from manager.volumes.identity import Inventories
 
 WATCHED_MAX: Final = 500
 """Every node gets the names."""
+CLOCK_SKEW_NS: Final = 5 * NS
+"""A slot's creation time is the leader's, and a volume's is its node's."""
 
 
 class Watcher:
@@ -71,7 +74,8 @@ class Watcher:
 
 
 def _watched_in_slot(service: Service, number: int) -> list[str]:
-    if not is_unprotected(service) or not service.slots[number].home:
+    slot = service.slots[number]
+    if not slot.home or not reports_left_volumes(service, slot):
         return []
     # A service that has had several replicas may have left a cache on any node.
     return written_volumes(service, number, with_shared_names=len(service.slots) == 1)
@@ -102,9 +106,9 @@ def recorded(view: View, service: Service, inventories: Inventories) -> Service:
 
 
 def _left_volumes(view: View, service: Service, number: int, inventories: Inventories) -> dict[str, list[str]]:
-    if not is_unprotected(service):
-        return {}
     slot, watched = service.slots[number], _watched_in_slot(service, number)
+    if not reports_left_volumes(service, slot):
+        return {}
     left = {}
     for name in written_volumes(service, number):
         nodes = list(slot.left_volumes.get(name, ()))
@@ -125,7 +129,17 @@ def _nodes_with_older_data(slot: SlotStatus, name: str, inventories: Inventories
     if own is None:
         return []
     older = [node_id for node_id, copy in copies.items() if copy.has_data and copy.created_ns < own.created_ns]
+    if slot.always_pinned:
+        # Only a slot that has started empty counts. Sets account for copied, restored and claimed volumes.
+        known = inventories[slot.home].volumes.get(name)
+        if known is None or known.identity.generation or own.created_ns < slot.created_at - CLOCK_SKEW_NS:
+            return []
+        older = [node_id for node_id in older if not _is_claimed(inventories[node_id], name)]
     return sorted(older, key=lambda node_id: copies[node_id].created_ns)
+
+
+def _is_claimed(inventory: Inventory, name: str) -> bool:
+    return name in inventory.volumes and inventory.volumes[name].claim is not None
 
 
 def _may_have(view: View, node_id: str, name: str, inventories: Inventories) -> bool:

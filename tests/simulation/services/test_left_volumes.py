@@ -10,15 +10,24 @@ from manager.volumes import leftbehind
 from tests.simulation.services import test_volume_identity
 from tests.simulation.services.scenarios import spec_of
 from tests.simulation.services.specs import LOCAL, with_constraint, with_image, with_label, with_replicas
+from tests.simulation.services.test_volume_identity import PINNED
 from tests.simulation.services.volumeworld import Volume
 
 swarm = test_volume_identity.swarm
 LEFT = "web.1 moved from host-n1 to host-n2 without its local volumes"
 
 
-def faults(swarm, name="web"):
+def problems(swarm, name):
     found = of_service(swarm.store.view(), swarm.service(name), swarm.clock.now_ns())
-    return [problem.what for problem in found if problem.key.startswith("volume-left") and problem.severity == "fault"]
+    return [problem for problem in found if problem.key.startswith("volume-left") and problem.severity == "fault"]
+
+
+def faults(swarm, name="web"):
+    return [problem.what for problem in problems(swarm, name)]
+
+
+def hints(swarm):
+    return " ".join(problem.hint for problem in problems(swarm, "web"))
 
 
 def on(node, **more):
@@ -61,6 +70,32 @@ def test_a_volume_that_no_service_has_used(swarm, writes, expected):
     assert faults(swarm) == expected
 
 
+@PINNED
+@pytest.mark.parametrize("remedy", ["adopt", "remove"])
+def test_a_service_that_is_created_again_with_a_label(swarm, labels, remedy):
+    swarm.create(on("n1"))
+    swarm.run(swarm.control.remove_service("web"))
+    swarm.drain("n1")
+    swarm.create(spec_of(labels, mount=LOCAL, constraint="node.id!=n3"))
+    swarm.update_node("n1", availability="active")
+    assert faults(swarm) == [LEFT]
+    assert "shoal volume adopt web host-n1" in hints(swarm)
+    if remedy == "adopt":
+        swarm.request("restore", slot=1, node="n1", adopts=True)
+    else:
+        swarm.disks["n1"].remove("data")
+    swarm.wait(60)
+    assert (swarm.nodes(), faults(swarm)) == (["n1" if remedy == "adopt" else "n2"], [])
+
+
+@PINNED
+def test_a_label_and_a_constraint_choose_one_of_two_copies(swarm, labels):
+    swarm.disks["n1"].volumes["data"] = Volume(created_ns=-2, writes=[1])
+    swarm.disks["n2"].volumes["data"] = Volume(created_ns=-1, writes=[2])
+    swarm.create(spec_of(labels, mount=LOCAL, constraint="node.id==n2"))
+    assert faults(swarm) == []
+
+
 def test_the_fault_outlasts_scaling_and_a_new_leader_while_that_node_is_down(swarm):
     moved(swarm)
     swarm.update(with_replicas, 0)
@@ -86,9 +121,10 @@ def test_it_ends_with_the_removal_of_the_old_volume(swarm, has_new_leader):
     assert faults(swarm) == []
 
 
-def test_it_ends_with_a_label(swarm):
+@pytest.mark.parametrize("value", ["stay", "prefer"])
+def test_it_ends_with_a_label(swarm, value):
     moved(swarm)
-    swarm.update(with_label, "shoal.volumes", "prefer")
+    swarm.update(with_label, "shoal.volumes", value)
     assert (faults(swarm), swarm.service("web").slots[1].left_volumes) == ([], {})
 
 

@@ -160,7 +160,7 @@ class VolumeWorld(Scenario):
             self._started.add(task.id)
             for volume in volumes_of(task):
                 number = next(self._counter)
-                disk.volumes.setdefault(volume, Volume(created_ns=number)).writes.append(number)
+                disk.volumes.setdefault(volume, Volume(created_ns=self.clock.now_ns() + number)).writes.append(number)
 
     def _in_use(self, name: str, volumes) -> bool:
         host = self.machines[name]
