@@ -240,22 +240,24 @@ def idle_percent(pids: list[int], seconds: float) -> list[float]:
     return [round((processor_s(pid) - was) / seconds * 100, 2) for pid, was in zip(pids, before, strict=True)]
 
 
-def one_turn(seconds: float, idle_s: float) -> dict[str, dict[str, float]]:
+def one_turn(runner: asyncio.Runner, seconds: float, idle_s: float) -> dict[str, dict[str, float]]:
     with tempfile.TemporaryDirectory(prefix="shoal-commits-", dir="/var/tmp") as place:
         directory = Path(place)
         with managers(directory) as pids:
             idle = {"shoal": statistics.mean(idle_percent(pids, idle_s))}
-            metrics = asyncio.run(of_managers(directory, seconds, pids))
+            metrics = runner.run(of_managers(directory, seconds, pids))
         with etcd(directory) as pids:
             time.sleep(3)
             idle["etcd"] = statistics.mean(idle_percent(pids, idle_s))
-            metrics |= asyncio.run(of_etcd(seconds, pids))
+            metrics |= runner.run(of_etcd(seconds, pids))
     return metrics | {"idle_percent_of_a_core": idle}
 
 
 def run(*, seconds: float, idle_s: float, turns: int) -> None:
     """Measure, print the medians, and keep all figures."""
-    samples = [one_turn(seconds, idle_s) for _ in range(turns)]
+    # gRPC's events can go to a loop that was closed, so all turns share one.
+    with asyncio.Runner() as runner:
+        samples = [one_turn(runner, seconds, idle_s) for _ in range(turns)]
     for name in samples[0]:
         print(f"{name:<24} {json.dumps(medians([turn[name] for turn in samples]))}")
     print(f"kept in {keep('commits', {'payload_bytes': len(PAYLOAD), 'seconds': seconds, 'turns': samples})}")
