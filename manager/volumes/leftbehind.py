@@ -43,6 +43,8 @@ class Watcher:
 
     def inventory_changed(self, before: Inventory, after: Inventory) -> None:
         names = {name for name, volume in after.watched.items() if volume != before.watched.get(name)}
+        # A node may list a volume for its set only in a later report.
+        names |= after.volumes.keys() - before.volumes.keys()
         self._due |= {service_id for service_id, own in self._watched.items() if not own.isdisjoint(names)}
 
     def due(self, view: View) -> list[Service]:

@@ -51,20 +51,22 @@ def test_a_drain_moves_the_volumes_with_the_task(lab):
     assert f"to node {first}: not available for new tasks" in writer.refused("move", "drained", first)
 
 
-def test_data_that_a_plain_service_does_not_have_is_a_fault_until_it_is_removed(lab):
+@pytest.mark.parametrize(("name", "labels"), [("plain", {}), ("labelled", {"shoal.volumes": "stay"})])
+def test_data_that_a_new_service_does_not_have_is_a_fault_until_it_is_removed(lab, name, labels):
     api = Swarm(lab)
 
     def faults():
         found = api.get("/swarm/troubles")
         return [problem["What"] for problem in found if problem["Key"].startswith("volume-left/")]
 
-    lab.docker("w1", "run", "--rm", "-v", "left:/data", "busybox", "touch", "/data/row")
-    mounts = [{"Type": "volume", "Source": "left", "Target": "/data"}]
-    api.create(spec("plain", container={"Mounts": mounts}, task={"Placement": {"Constraints": ["node.hostname==w2"]}}))
-    until(lambda: faults() == ["plain.1 moved from w1 to w2 without its local volumes"], what="the fault")
-    lab.docker("w1", "volume", "rm", "left")
+    lab.docker("w1", "run", "--rm", "-v", f"{name}-left:/data", "busybox", "touch", "/data/row")
+    mounts = [{"Type": "volume", "Source": f"{name}-left", "Target": "/data"}]
+    placement = {"Placement": {"Constraints": ["node.hostname==w2"]}}
+    api.create(spec(name, container={"Mounts": mounts}, task=placement, Labels=labels))
+    until(lambda: faults() == [f"{name}.1 moved from w1 to w2 without its local volumes"], what="the fault")
+    lab.docker("w1", "volume", "rm", f"{name}-left")
     until(lambda: not faults(), what="the end of the fault")
-    api.remove("plain")
+    api.remove(name)
 
 
 @pytest.mark.thorough
