@@ -69,6 +69,14 @@ class AuditStore:
                 await self.flush()
 
     async def flush(self) -> None:
+        await self._write_queues()
+        if self._lost and not self._failing:
+            log.error("the audit log has dropped entries count=%d", self._lost)
+            self._queues["changes"].append(self._lost_entry(self._lost))
+            self._lost = 0
+            await self._write_queues()  # when the daemon stops, no later call writes that entry
+
+    async def _write_queues(self) -> None:
         """Entries stay in their queue until they are written."""
         try:
             for name, queue in self._queues.items():
@@ -82,10 +90,6 @@ class AuditStore:
             self._failing = True
             return
         self._failing = False
-        if self._lost:
-            log.error("the audit log has dropped entries count=%d", self._lost)
-            self._queues["changes"].append(self._lost_entry(self._lost))
-            self._lost = 0
 
     def _append(self, name: str, entries: Sequence[AuditEntry]) -> None:
         with self._writing:

@@ -64,7 +64,6 @@ async def test_entries_wait_for_the_disk_and_dropped_ones_are_counted(
     assert await ids(log) == [0, 1, 2]
     (tmp_path / "missing").mkdir()
     await log.flush()
-    await log.flush()
     written = await opened(tmp_path / "missing/audit").read(AuditQuery())
     assert ([each.object for each in written], log.problems()) == (["shop_web"] * 3 + ["2"], [])
 
