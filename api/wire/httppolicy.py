@@ -229,7 +229,7 @@ def _fault_of(line: str) -> str:
     if hashed.startswith("$$"):
         return "has $$ in its hash. Only a Compose file needs that: write a single $"
     if hashed and not re.fullmatch(_USER_NAME, user):
-        return "has an invalid user name: use up to 64 ASCII letters, digits and _ . @ + -, and begin with a letter"
+        return "has an invalid user name: use up to 64 ASCII letters, digits and _ . @ + -, and none of . @ + - first"
     if ":" in hashed:
         return "has a third field: remove everything after the hash"
     if re.match(r"\$[56]\$rounds=", hashed):
