@@ -7,7 +7,7 @@ certain, the user gets a warning that names the data.
 from __future__ import annotations
 
 import functools
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import NamedTuple
 
 from api.types.mountsharing import is_anonymous, overlap, repository_of
@@ -178,9 +178,20 @@ def _is_same_build(spec: ServiceSpec, other: ServiceSpec) -> bool:
     """A build's image is named after its service, so its name does not show a rename. Its ID or its settings do."""
     if not (is_built(spec) and is_built(other)):
         return False
+    if build_of(spec) == build_of(other):
+        return True
     one, two = spec.task_template.container_spec, other.task_template.container_spec
-    settings = (one.command, one.args, one.env)
-    return build_of(spec) == build_of(other) or (any(settings) and settings == (two.command, two.args, two.env))
+    if (one.command, one.args) != (two.command, two.args):
+        return False
+    if one.command or one.args:
+        return True
+    # The deployment that renames a service may also change a value, or add a variable.
+    names, other_names = _variable_names(one.env), _variable_names(two.env)
+    return len(names & other_names) > max(len(names), len(other_names)) / 2
+
+
+def _variable_names(variables: Iterable[str]) -> set[str]:
+    return {variable.partition("=")[0] for variable in variables}
 
 
 def _judge(stack: Stack, service: StackService, left: _Left, new: Data, cluster: Cluster, found: Findings) -> None:

@@ -52,6 +52,9 @@ FOUND_BY_SEARCH = {
     "a service that gives up its volume fails on another node": (
         "--seed 8100 --steps move_volume:950101445 hand_volume_over:403933774"
     ),
+    "a renamed service and volume, with a new build and a new variable": (
+        "--seed 9111 --steps rename_service_and_volume:1038856380 rollback:508674259 change_variable:807647876"
+    ),
     "a rollback while docker's own is under way": "--seed 7007",
     "a site that crashes without a quorum": "--seed 4099",
 }

@@ -55,6 +55,23 @@ def test_a_build_is_the_same_program_if_its_image_is(image_id, is_refused) -> No
     assert (bool(found.risks), bool(found.warnings)) == (is_refused, not is_refused)
 
 
+@pytest.mark.parametrize(
+    ("old", "new", "is_refused"),
+    [
+        ({"environment": {"DB": "a", "USER": "b"}}, {"environment": {"DB": "a", "USER": "c"}}, True),
+        ({"environment": {"DB": "a", "USER": "b"}}, {"environment": {"DB": "a", "USER": "b", "TZ": "UTC"}}, True),
+        ({"command": ["serve"]}, {"command": ["serve"], "environment": {"TZ": "UTC"}}, True),
+        ({"environment": {"DB": "a", "TZ": "UTC"}}, {"environment": {"QUEUE": "a", "TZ": "UTC"}}, False),
+        ({"command": ["serve"], "environment": {"DB": "a"}}, {"command": ["work"], "environment": {"DB": "a"}}, False),
+    ],
+)
+def test_a_new_build_is_the_same_program_if_its_settings_are_similar(old, new, is_refused) -> None:
+    before = at("old", image="db") | old | {"labels": {IMAGE_ID: "sha256:1"}}
+    after = at("new", image="pg") | new | {"labels": {IMAGE_ID: "sha256:2"}}
+    found = check({"pg": after}, before={"db": before})
+    assert (bool(found.risks), bool(found.warnings)) == (is_refused, not is_refused)
+
+
 def test_that_also_holds_after_the_stack_was_removed() -> None:
     specs = {name: service.spec for name, service in present({"db": at("old")}).items()}
     assert (
