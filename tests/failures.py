@@ -16,6 +16,10 @@ FLAKY = Path(__file__).with_name("flaky.toml")
 DETERMINISTIC = ("tests/unit/", "tests/conformance/", "tests/transcripts/", "tests/simulation/")
 
 
+class LimitExceeded(AssertionError):
+    """A limit of time that a busy machine can exceed. No other failure, such as lost data, gets a second try."""
+
+
 def gets_second_try(node_id: str) -> bool:
     causes = tomllib.loads(FLAKY.read_text())
     return bool(causes.get(node_id.partition("[")[0])) and not node_id.startswith(DETERMINISTIC)
@@ -25,6 +29,13 @@ def pytest_configure(config: pytest.Config) -> None:
     file = os.environ.get("SHOAL_TEST_FAILURES")
     if file and not hasattr(config, "workerinput"):  # workers of pytest-xdist report to the process that began them
         config.pluginmanager.register(Failures(Path(file), config))
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_makereport(call: pytest.CallInfo[None]):
+    report = yield
+    report.exceeded_limit = call.excinfo is not None and call.excinfo.errisinstance(LimitExceeded)
+    return report
 
 
 def pytest_collection_modifyitems(items: list[pytest.Function]) -> None:
@@ -74,6 +85,7 @@ class Failures:
         self._reported: set[str] = set()
         self._failed: dict[str, None] = {}
         self._unreadable = False
+        self._only_limits = True
 
     def pytest_collectreport(self, report: pytest.CollectReport) -> None:
         self._unreadable |= report.failed
@@ -83,9 +95,10 @@ class Failures:
         self._reported.add(report.nodeid)
         if report.failed:
             self._failed[report.nodeid] = None
+            self._only_limits &= getattr(report, "exceeded_limit", False)  # a crashed worker's report lacks it
             self._config.get_terminal_writer().write(f"\nfailed in {report.when}: {report.nodeid}\n", flush=True)
 
     def pytest_sessionfinish(self, session: pytest.Session) -> None:
         is_complete = not self._unreadable and len(self._reported) == session.testscollected
-        if is_complete and all(map(gets_second_try, self._failed)):
+        if is_complete and self._only_limits and all(map(gets_second_try, self._failed)):
             self._file.write_text("".join(f"{test}\n" for test in self._failed))

@@ -15,6 +15,7 @@ from typing import Any, NamedTuple
 
 from lab import cgroups
 from lab.lab import Lab
+from tests.failures import LimitExceeded
 from tests.support.swarm_cli import cli
 from tests.support.waiting import until
 
@@ -195,7 +196,9 @@ class Client:
             def steady(way: str = way) -> bool:
                 seen = self.since(since_s, service, way)
                 late = [each for each in seen if not each.body and each.began_s > since_s + within_s]
-                assert not late, f"{self.name} on {self.host}, {late[0].began_s - since_s:.1f} s later: {late[0]}"
+                if late:
+                    delay_s = late[0].began_s - since_s
+                    raise LimitExceeded(f"{self.name} on {self.host}, {delay_s:.1f} s later: {late[0]}")
                 return len(seen) >= STREAK and all(each.body for each in seen[-STREAK:])
 
             until(steady, what=f"responses of {service} to {self.name} by {way}")

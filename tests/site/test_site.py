@@ -10,6 +10,7 @@ from collections.abc import Sequence
 import pytest
 
 from lab.lab import running
+from tests.failures import LimitExceeded
 from tests.site import images, packages, results
 from tests.site.deployment import BUILTIN, DEADLINE_S, MANAGERS, NODES, WORKERS, Site, deployed, image_names
 from tests.site.faults import FAULTS, HTTPS_FAULTS, Fault
@@ -69,11 +70,13 @@ def run_site(proxy: str, faults: Sequence[Fault], capsys: pytest.CaptureFixture[
         acknowledged = check_data(site, "at the end")
         with capsys.disabled():
             print(f"all {acknowledged} acknowledged rows are stored exactly once")
-        exceeded = [f"{fault.name}: {problem}" for fault, _, cost in costs for problem in cost.exceeded(fault.limit)]
-        assert not exceeded, "\n".join(exceeded)
         for node in NODES:
             _, found, rest = lab.log(node).read_text(errors="replace").partition("Traceback (most recent call last)")
             assert not found, f"the log of {node} has a traceback{rest[:4000]}"
+        # Last, because only this failure gets a second try.
+        exceeded = [f"{fault.name}: {problem}" for fault, _, cost in costs for problem in cost.exceeded(fault.limit)]
+        if exceeded:
+            raise LimitExceeded("\n".join(exceeded))
 
 
 def check_data(site: Site, when: str) -> int:

@@ -395,6 +395,7 @@ async def expect_old_state(socket: Path, picture: Path) -> None:
 
 
 @pytest.mark.thorough
+@pytest.mark.timed
 def test_lost_nodes(drill: Drill, tmp_path: Path) -> None:
     lab = drill.lab
     drill.alerts("set --delay 10s")

@@ -112,6 +112,7 @@ def test_standalone_containers_streams_and_terminals(swarm_lab: Lab, tmp_path: P
 
 
 @pytest.mark.thorough
+@pytest.mark.timed
 def test_an_unreachable_node_costs_a_bounded_wait_and_a_warning(swarm_lab: Lab) -> None:
     docker, name = everywhere(swarm_lab), task_on(swarm_lab, "w1")
     with container(swarm_lab, "w2", "near"):

@@ -143,12 +143,14 @@ class Site:
         until(self._is_complete, what="all tasks to run", interval_s=0.3)
         since_s = time.monotonic()
         hosts = {name: self._hosts_of(name) for name in (*self.replicas, "agent")} | {"db": ["w2"]}
-        for client in self.clients:
-            for name, servers in hosts.items():
-                if client.host in self.managed and any(self._reaches(client.host, each) for each in servers):
-                    client.assert_recovers(name, since_s, within_s)
-        for client in self.clients:
-            client.assert_right_services()
+        try:
+            for client in self.clients:
+                for name, servers in hosts.items():
+                    if client.host in self.managed and any(self._reaches(client.host, host) for host in servers):
+                        client.assert_recovers(name, since_s, within_s)
+        finally:  # a late recovery gets a second try, and must not hide a wrong response
+            for client in self.clients:
+                client.assert_right_services()
 
 
 OPERATIONS = (Site.update, Site.scale, Site.new_client, Site.new_service, Site.leader_change, Site.daemon_restart)

@@ -116,6 +116,7 @@ def test_the_label_comes_and_goes_with_updates(swarm_lab: Lab) -> None:
 
 
 @pytest.mark.thorough
+@pytest.mark.timed
 def test_connections_outlive_the_daemon_and_a_killed_relay_is_replaced(swarm_lab: Lab) -> None:
     app(swarm_lab, "web", *PROXY, "--constraint", "node.hostname==w1", replicas=1, proxied=True)
     wait_told(swarm_lab, "m2")

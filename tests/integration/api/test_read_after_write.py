@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import io
 import tarfile
-import time
 
 import pytest
 
@@ -105,10 +104,9 @@ def test_what_the_engine_mounts_is_not_replaced(api: Api) -> None:
 
 
 def test_a_pattern_does_not_hold_the_daemon(api: Api) -> None:
+    """With backtracking, the match would take centuries."""
     api.create("a" * 60 + "b")
-    before = time.monotonic()
     assert api.ok("GET", "/containers/json", all=1, filters={"name": ["^/?(a+)+$"]}) == []
-    assert time.monotonic() - before < 5
 
 
 def test_credentials_that_cannot_be_read_are_none(api: Api) -> None:

@@ -235,6 +235,7 @@ def test_exec(api: Api) -> None:
     "containers.remove.query.v",
     "containers.remove.query.force",
 )
+@pytest.mark.timed
 def test_verbs(api: Api) -> None:
     stubborn = ("sh", "-c", "trap 'echo asked' TERM USR1; echo ready; while true; do sleep 0.05; done")
     api.create("one", *stubborn, Tty=True)

@@ -23,28 +23,37 @@ def test_passes():
 FAILS_ONCE = """
 import pathlib
 import pytest
+from tests.failures import LimitExceeded
 
 @pytest.mark.parametrize("odd", ["a b::c[d]/$x'\\"*\\\\é\\n"])
 def test_fails_once(odd):
     seen = pathlib.Path(__file__).with_name("seen")
-    assert seen.exists() or seen.touch()
+    if not seen.exists():
+        seen.touch()
+        raise LimitExceeded
 """
+LOSES_DATA_ONCE = FAILS_ONCE.replace("raise LimitExceeded", "assert not 'a lost row'")
 TEARS_DOWN_ONCE = """
 import pathlib
 import pytest
+from tests.failures import LimitExceeded
 
 @pytest.fixture
 def torn():
     yield
     seen = pathlib.Path(__file__).with_name("torn")
-    assert seen.exists() or seen.touch()
+    if not seen.exists():
+        seen.touch()
+        raise LimitExceeded
 
 def test_is_torn_down_at_the_second_try(torn):
     pass
 """
 ALWAYS_FAILS = """
+from tests.failures import LimitExceeded
+
 def test_always_fails():
-    assert not "the reason"
+    raise LimitExceeded("the reason")
 """
 CRASHES_ONCE = """
 import os
@@ -84,6 +93,7 @@ def test_slow():
 SHARE_A_FIXTURE = """
 import pathlib
 import pytest
+from tests.failures import LimitExceeded
 
 @pytest.fixture(scope="module")
 def daemon():
@@ -110,7 +120,9 @@ def test_of_another_stage(daemon):
 
 def test_continues(client):
     assert client == ["swarm"]
-    assert pathlib.Path("seen").exists() or pathlib.Path("seen").touch()
+    if not pathlib.Path("seen").exists():
+        pathlib.Path("seen").touch()
+        raise LimitExceeded
 
 def test_later(daemon):
     pass
@@ -119,7 +131,7 @@ TIMED = """
 import pathlib
 import pytest
 
-\x40pytest.mark.timed
+@pytest.mark.\x74imed
 def test_in_time():
     with open("ran", "a") as file:
         print("timed", file=file)
@@ -177,7 +189,6 @@ def run(tree: Path, *words: str) -> tuple[int, str, list[str]]:
 
 def test_what_passes_at_the_second_try_is_flaky_and_the_run_is_green(tree: Path) -> None:
     add(tree, "e2e/test_one.py", PASSES + FAILS_ONCE)
-    add(tree, "e2e/test_two.py", PASSES + CRASHES_ONCE)
     add(tree, "e2e/test_nothing_left.py", PASSES + TEARS_DOWN_ONCE)
     code, said, summary = run(tree, "--only", "e2e")
     assert code == 0, said
@@ -186,7 +197,6 @@ def test_what_passes_at_the_second_try_is_flaky_and_the_run_is_green(tree: Path)
     assert sorted(summary[1:-1]) == [
         "flaky: tests/e2e/test_nothing_left.py::test_is_torn_down_at_the_second_try",
         "flaky: tests/e2e/test_one.py::test_fails_once[a b::c[d]/$x'\"*\\\\\\xe9\\n]",
-        "flaky: tests/e2e/test_two.py::test_crashes_once",
     ]
     assert summary[-1] == "all ok"
 
@@ -232,13 +242,15 @@ def test_what_fails_twice_is_named_with_both_outputs(tree: Path) -> None:
     assert summary[0] == "integration: FAILED"
     assert summary[1].startswith("flaky: tests/integration/test_one.py::test_fails_once[")
     assert summary[2:] == ["failed twice: tests/integration/test_one.py::test_always_fails", "FAILED"]
-    assert said.count("""assert not "the reason"\n""") == 2
+    assert said.count('raise LimitExceeded("the reason")\n') == 2
 
 
 @pytest.mark.parametrize(
     ("text", "words"),
     [
         pytest.param(FAILS_ONCE + PASSES, ("--", "-x"), id="tests that never ran"),
+        pytest.param(LOSES_DATA_ONCE, (), id="a failure that is not about a limit"),
+        pytest.param(CRASHES_ONCE, (), id="a crash"),
         pytest.param(
             "import nothing_of_that_name\n",
             ("--", "--continue-on-collection-errors"),
@@ -274,6 +286,21 @@ def test_a_timed_test_runs_once_and_after_the_others(tree: Path) -> None:
     add(tree, "integration/test_one.py", TIMED)
     code, said, summary = run(tree, "--only", "integration,timed")
     assert (code, summary) == (0, ["integration: ok", "timed: ok", "all ok"]), said
+    assert (tree / "ran").read_text().split() == ["untimed", "timed"]
+
+
+def test_a_marker_of_a_whole_file_is_found(tree: Path) -> None:
+    add(tree, "integration/test_one.py", "import pytest\npytestmark = pytest.mark.\x74imed\n" + ALWAYS_FAILS)
+    code, said, summary = run(tree, "--only", "timed")
+    assert (code, summary[0]) == (1, "timed: FAILED"), said
+
+
+def test_a_slow_timed_test_runs_after_the_other_slow_ones(tree: Path) -> None:
+    add(tree, "integration/test_one.py", TIMED + "pytestmark = pytest.mark.thorough\n")
+    add(tree, "e2e/test_two.py", PASSES)
+    add(tree, "differential/test_three.py", PASSES)
+    code, said, summary = run(tree, "--only", "thorough")
+    assert (code, summary) == (0, ["thorough: ok", "all ok"]), said
     assert (tree / "ran").read_text().split() == ["untimed", "timed"]
 
 
