@@ -12,19 +12,33 @@ STACK_LABEL: Final = "com.docker.stack.namespace"
 ANONYMOUS_LABEL: Final = "com.docker.stack.anonymous"
 """On a volume that a Compose file does not name: its path in the container."""
 
+SERVICE_ID_LABEL: Final = "com.docker.swarm.service.id"
+"""On a task's container."""
+
 AFTER: Final = "shoal.after"
 """On a service: names of services, with commas. Its tasks start once all tasks of these run, and are healthy if they
 have a health check. In a stack, the short names of the compose file will do."""
 BACKUP: Final = "shoal.backup"
 """On a service: the schedule of its volumes' backups."""
+BACKUP_COMMAND: Final = "shoal.backup.command"
+"""On a service: a command that runs in its container before each backup."""
+BACKUP_REPOSITORY: Final = "shoal.backup.repository"
+"""On a service: the location of its restic repository."""
 BACKUP_SECRET: Final = "shoal.backup.secret"
 """On a service: the secret with the credentials of its repository."""
 CANARY: Final = "shoal.canary"
 """On a service: the number of tasks that get a new task template before its promotion."""
+DNS: Final = "shoal.dns"
+"""On a service: with `self`, its names lead a task to itself until it is running."""
+MESH: Final = "shoal.mesh"
+"""On a service: `local` keeps the routing mesh to tasks of the node that took the connection; `proxy` begins each TCP
+connection with a PROXY protocol header with the client's address."""
 SCALE: Final = "shoal.scale"
 """On a service: the minimum and maximum replica count, and the target usage: `2-10 cpu=60% memory=80%`."""
 SCHEDULE: Final = "shoal.schedule"
 """On a service: times as in a crontab: `0 3 * * *`, `@daily` or `@every 1h`."""
+STANDBY: Final = "shoal.volumes.standby"
+"""On a service: how often the standby copy of its volumes is refreshed."""
 VOLUMES: Final = "shoal.volumes"
 """On a service: where a task starts again whose earlier task had local volumes on a node. `stay`: on this node alone,
 and the task waits while it is away; `prefer`: elsewhere, with new volumes, while the node takes no tasks;

@@ -10,7 +10,7 @@ from collections.abc import Callable
 from typing import Final
 
 from api.types.auth import LOGIN_REFUSED
-from api.types.labels import BACKUP, STACK_LABEL
+from api.types.labels import BACKUP, STACK_LABEL, STANDBY
 from api.types.mountsharing import is_local_volume, written_directories
 from api.types.objects import Task
 from api.types.swarm import Resources
@@ -40,7 +40,7 @@ def _unavailable(task: Task) -> str:
     text = "start a down node, or run docker node update --availability active on a drained one (see docker node ls)"
     service = task.service_name if task.slot <= 1 else f"{task.service_name} --slot {task.slot}"
     commands = []
-    if "shoal.volumes.standby" in task.labels:
+    if STANDBY in task.labels:
         commands.append(f"shoal volume failover {service}")
     if BACKUP in task.labels:
         commands.append(f"shoal volume restore --replace {service}")

@@ -13,6 +13,7 @@ import msgspec
 
 from api.errors import Forbidden, InvalidArgument
 from api.types.base import fields_of
+from api.types.labels import BACKUP_REPOSITORY
 from api.types.swarm import (
     NODE_NETWORKS,
     AppArmorOptions,
@@ -38,7 +39,6 @@ from api.wire import constraints
 from base.clock import NS
 from manager.labels.definitions import moves_a_minute
 from manager.labels.validate import check_labels
-from manager.labels.volumelabels import REPOSITORY
 
 S = TypeVar("S", bound=msgspec.Struct)
 NAME_LENGTH_MAX = 63
@@ -91,10 +91,10 @@ def service_spec(spec: ServiceSpec, before: ServiceSpec | None = None) -> Servic
 
 def _labels_to_check(spec: ServiceSpec, before: ServiceSpec | None) -> dict[str, str]:
     """Release 0.2.0 accepted a login in an S3 location. It must not block other changes of the service."""
-    location = spec.labels.get(REPOSITORY, "")
-    if before is None or not location.startswith("s3:") or location != before.labels.get(REPOSITORY):
+    location = spec.labels.get(BACKUP_REPOSITORY, "")
+    if before is None or not location.startswith("s3:") or location != before.labels.get(BACKUP_REPOSITORY):
         return spec.labels
-    return spec.labels | {REPOSITORY: "s3:unchanged/location"}
+    return spec.labels | {BACKUP_REPOSITORY: "s3:unchanged/location"}
 
 
 def worded(part: S) -> S:

@@ -17,6 +17,7 @@ import msgspec
 
 from api.errors import InvalidArgument
 from api.types.dataplane import IngressEndpoint, Overlay, OverlayPool, OverlayPort, OverlayService, OverlayTask
+from api.types.labels import DNS, MESH
 from api.types.objects import (
     Attachment,
     NetworkAttachment,
@@ -34,7 +35,7 @@ from base.gotemplate import OPEN
 from base.incremental import replaced
 from manager.dispatcher.encryption import encrypted, keys_of, may_hear, with_keys
 from manager.httpproxy.routes import listeners_of, route_of
-from manager.labels.definitions import DNS, LOCAL, MESH, PROXY, SELF
+from manager.labels.definitions import LOCAL, PROXY, SELF
 from manager.spec import networks6, protection
 from manager.spec.driveroptions import BETWEEN_HOSTS, PATH_MTU_MIN, inner_mtu
 from manager.spec.underlay import underlay

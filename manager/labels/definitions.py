@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from typing import Final
 
 from api.errors import InvalidArgument
-from api.types.labels import BACKUP, VOLUMES
+from api.types.labels import BACKUP, DNS, MESH, VOLUMES
 from api.wire import publishing
 from base.clock import parse_duration
 
@@ -15,15 +15,12 @@ REBALANCE: Final = "shoal.rebalance"
 """On a service, or on the swarm for all services: the number of a service's tasks that may move in a minute, to even
 out the load. Without the label, or with 0, no task moves."""
 
-MESH: Final = "shoal.mesh"
-"""On a service: `local` keeps the routing mesh to tasks of the node that took the connection; `proxy` begins each TCP
-connection with a PROXY protocol header with the client's address."""
 LOCAL: Final = "local"
 PROXY: Final = "proxy"
+"""The values of `shoal.mesh`."""
 
-DNS: Final = "shoal.dns"
-"""On a service: with `self`, its names lead a task to itself until it is running."""
 SELF: Final = "self"
+"""The value of `shoal.dns`."""
 
 FOLLOW: Final = "shoal.follow"
 """On a secret or config: services with an older version go over to this version (`manager.configrollout`). `true`, or

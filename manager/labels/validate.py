@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import Final, NamedTuple
 
-from api.types.labels import AFTER, BACKUP, CANARY, SCALE, SCHEDULE, VOLUMES
+from api.types.labels import AFTER, BACKUP, CANARY, DNS, MESH, SCALE, SCHEDULE, VOLUMES
 from api.types.lease import EXCLUSIVE
 from api.types.levels import HTTP_OPTIONS_LEVEL, IDENTITY_LEVEL, SECRET_ENV_LEVEL, Need
 from api.types.swarm import ServiceSpec
@@ -17,7 +17,7 @@ from api.wire import httplabels, publishing, runoptions, secretenv
 from manager.autoscaler import decide as autoscaling
 from manager.cron import schedule as cron
 from manager.labels import availability, canary, dependson, exclusive, stopdelay, volumelabels
-from manager.labels.definitions import DNS, MESH, REBALANCE, check_dns, check_mesh, check_volumes, moves_a_minute
+from manager.labels.definitions import REBALANCE, check_dns, check_mesh, check_volumes, moves_a_minute
 
 PREFLIGHT_LEVEL: Final = 5
 

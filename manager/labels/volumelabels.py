@@ -7,7 +7,7 @@ from collections.abc import Callable, Mapping
 from typing import Final, NamedTuple, TypeVar
 
 from api.errors import InvalidArgument
-from api.types.labels import BACKUP, BACKUP_SECRET, VOLUMES
+from api.types.labels import BACKUP, BACKUP_COMMAND, BACKUP_REPOSITORY, BACKUP_SECRET, STANDBY, VOLUMES
 from api.types.mountsharing import is_local_volume, is_system_path, volumes_of_all_replicas, written_directories
 from api.types.objects import Service
 from api.types.swarm import ServiceSpec, TaskSpec
@@ -21,18 +21,26 @@ from manager.store.view import View
 
 T = TypeVar("T")
 
-STANDBY: Final = "shoal.volumes.standby"
 KEEP_OLD: Final = "shoal.volumes.keep-old"
 MAX_FREEZE: Final = "shoal.volumes.max-freeze"
-REPOSITORY: Final = "shoal.backup.repository"
 KEEP: Final = "shoal.backup.keep"
-COMMAND: Final = "shoal.backup.command"
 BINDS: Final = "shoal.backup.binds"
 CHECK: Final = "shoal.backup.check"
 TIMEZONE: Final = "shoal.backup.timezone"
 ZONE: Final = "shoal.backup.zone"
 """The same as `TIMEZONE`."""
-_NAMES: Final = (STANDBY, KEEP_OLD, MAX_FREEZE, REPOSITORY, BACKUP_SECRET, KEEP, COMMAND, BINDS, CHECK, TIMEZONE)
+_NAMES: Final = (
+    STANDBY,
+    KEEP_OLD,
+    MAX_FREEZE,
+    BACKUP_REPOSITORY,
+    BACKUP_SECRET,
+    KEEP,
+    BACKUP_COMMAND,
+    BINDS,
+    CHECK,
+    TIMEZONE,
+)
 NAMES: Final = (*_NAMES, ZONE)
 PREFIX: Final = f"{VOLUMES}."
 
@@ -74,15 +82,16 @@ def duration_of(labels: Mapping[str, str], name: str) -> int:
 
 def inherits_repository(labels: Mapping[str, str]) -> bool:
     """Whether the service's backups go to the repository of the site."""
-    return BACKUP in labels and REPOSITORY not in labels and BACKUP_SECRET not in labels
+    return BACKUP in labels and BACKUP_REPOSITORY not in labels and BACKUP_SECRET not in labels
 
 
 def check_repository(view: View, labels: Mapping[str, str]) -> None:
     """Raises InvalidArgument if the service has backups, but no repository."""
     if inherits_repository(labels) and view.site_backup() is None:
         raise InvalidArgument(
-            f"label {BACKUP} needs the label {REPOSITORY} (example: {REPOSITORY}=sftp:user@host:/srv/backups), or a "
-            "repository for the whole site: shoal site set"
+            f"label {BACKUP} needs the label {BACKUP_REPOSITORY} "
+            f"(example: {BACKUP_REPOSITORY}=sftp:user@host:/srv/backups), or a repository for "
+            "the whole site: shoal site set"
         )
 
 
@@ -91,16 +100,19 @@ def backup_policy(labels: Mapping[str, str]) -> BackupPolicy | None:
     if BACKUP not in labels:
         return None
     if not inherits_repository(labels):
-        for name, example in ((REPOSITORY, "sftp:user@host:/srv/backups"), (BACKUP_SECRET, "backup-credentials")):
+        for name, example in (
+            (BACKUP_REPOSITORY, "sftp:user@host:/srv/backups"),
+            (BACKUP_SECRET, "backup-credentials"),
+        ):
             if not labels.get(name):
                 raise InvalidArgument(f"label {BACKUP} needs the label {name} (example: {name}={example})")
-        _named(REPOSITORY, backups.check_location, labels[REPOSITORY])
+        _named(BACKUP_REPOSITORY, backups.check_location, labels[BACKUP_REPOSITORY])
     return BackupPolicy(
         cron.parse(BACKUP, labels[BACKUP], *cron.zone_of(labels, TIMEZONE, ZONE)),
-        labels.get(REPOSITORY, ""),
+        labels.get(BACKUP_REPOSITORY, ""),
         labels.get(BACKUP_SECRET, ""),
         _named(KEEP, backups.parse_retention, labels.get(KEEP, "")),
-        labels.get(COMMAND, ""),
+        labels.get(BACKUP_COMMAND, ""),
         cron.parse(CHECK, labels[CHECK], *cron.zone_of(labels, TIMEZONE, ZONE)) if CHECK in labels else None,
     )
 
@@ -230,7 +242,7 @@ def check(spec: ServiceSpec) -> None:
             if (value := duration(labels[name], most)) is None or value < least:
                 raise InvalidArgument(f"label {name}: {labels[name]!r} is not a duration from {words} (example: 5m)")
     if backup_policy(labels) is not None:
-        _named(REPOSITORY, backups.refuse_password, labels.get(REPOSITORY, ""))
+        _named(BACKUP_REPOSITORY, backups.refuse_password, labels.get(BACKUP_REPOSITORY, ""))
         _check_binds(spec)
         _check_service(spec, BACKUP)
     if moves(labels):

@@ -13,7 +13,7 @@ import msgspec
 from cryptography import x509
 
 from api.errors import InvalidArgument
-from api.types.labels import VOLUMES
+from api.types.labels import BACKUP_REPOSITORY, VOLUMES
 from api.types.mountsharing import start_first_warning
 from api.types.objects import Eviction, EvictionCause, Node, NodeState, Service, Task, TaskState, Waiting
 from api.types.overview import Problem
@@ -28,7 +28,6 @@ from manager.httpproxy.report import proxy_problems, service_problems
 from manager.labels import names as label_names
 from manager.labels.availability import DRAIN_TIMEOUT
 from manager.labels.dependson import ABSENT, WAITING
-from manager.labels.volumelabels import REPOSITORY
 from manager.orchestrator.progress import progress
 from manager.orchestrator.slots import meets
 from manager.problems import failures, stalls
@@ -327,9 +326,9 @@ def _of_service(view: View, service: Service, now: int) -> Iterator[Problem]:
     if ignored := label_names.warnings(service.spec):
         yield problem("label", f"{name} has a label without effect", "; ".join(ignored), HINT)
     try:
-        refuse_password(service.spec.labels.get(REPOSITORY, ""))
+        refuse_password(service.spec.labels.get(BACKUP_REPOSITORY, ""))
     except InvalidArgument as refusal:  # release 0.2.0 accepted it
-        what = f"{name} has a login in its label {REPOSITORY}"
+        what = f"{name} has a login in its label {BACKUP_REPOSITORY}"
         yield problem("label", what, refusal.message, "change that password, and remove it from the label", "login")
     status = service.update_status
     if status is not None and status.state in PAUSED:

@@ -7,13 +7,13 @@ from collections.abc import Callable, Collection
 from msgspec.structs import replace
 
 from api.errors import Conflict, InvalidArgument, NotFound
-from api.types.labels import VOLUMES
+from api.types.labels import STANDBY, VOLUMES
 from api.types.objects import BackupStatus, Node, Service
 from api.types.volumeorders import TransferRequest
 from api.types.volumesets import Member, OldCopyKind, TransferKind, VolumeSet
 from manager.controlapi.lookup import find_node, find_service
 from manager.labels.definitions import MOVE, volume_policy
-from manager.labels.volumelabels import STANDBY, moves, volume_names
+from manager.labels.volumelabels import moves, volume_names
 from manager.labels.volumesets import ways_back
 from manager.store.view import View
 from manager.volumes import backups, targets, transfers

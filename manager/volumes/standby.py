@@ -12,11 +12,12 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from api.types.labels import STANDBY
 from api.types.objects import Node
 from api.types.volumeorders import VolumeReport
 from api.types.volumesets import OldCopy, OldCopyKind, Progress, Standby, TransferKind, VolumeSet
 from base.clock import NS
-from manager.labels.volumelabels import STANDBY, duration_of
+from manager.labels.volumelabels import duration_of
 from manager.store.view import View
 from manager.volumes import targets
 from manager.volumes.membership import knows_identities, services_of

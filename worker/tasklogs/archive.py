@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Final
 
 from api.types.container import TASK_ID_LABEL
-from api.types.labels import STACK_LABEL
+from api.types.labels import SERVICE_ID_LABEL, STACK_LABEL
 from api.types.logsearch import LoggedTask
 from base.clock import Clock
 from base.supervise import OnFailure, TaskOwner, to_its_end
@@ -22,7 +22,6 @@ from worker.tasklogs.retention import KeptLog, Limits, shortfall, surplus
 
 log = logging.getLogger(__name__)
 
-SERVICE_ID_LABEL: Final = "com.docker.swarm.service.id"
 PERIOD_S: Final = 30.0
 PAUSE_S: Final = 1.0
 """Logs that arrive within this time share a round."""

@@ -7,6 +7,7 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from api.types.history import EVENT, PROBLEM
+from api.types.labels import BACKUP_COMMAND, BACKUP_REPOSITORY
 from api.wire import descriptions, logins
 
 HIDDEN: Final = logins.HIDDEN
@@ -114,8 +115,8 @@ def _repository(value: str) -> str:
 
 
 _SECRET_LABELS: Final[dict[str, Callable[[str], object]]] = {
-    "shoal.backup.command": command,
-    "shoal.backup.repository": _repository,
+    BACKUP_COMMAND: command,
+    BACKUP_REPOSITORY: _repository,
     # A hash over a container's variables and command, which would test guesses of them.
     "com.docker.compose.config-hash": text,
 }

@@ -5,10 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
+from api.types.container import TASK_ID_LABEL
 from cli.host.doctor.findings import Finding, warning
 from manager.labels.names import object_warnings
-
-_OF_TASKS = "com.docker.swarm.task.id"
 
 
 def judge(containers: Sequence[Mapping[str, Any]], volumes: Sequence[Mapping[str, Any]]) -> Iterator[Finding]:
@@ -16,6 +15,6 @@ def judge(containers: Sequence[Mapping[str, Any]], volumes: Sequence[Mapping[str
     objects = [("container", container["Names"][0].lstrip("/"), container["Labels"] or {}) for container in containers]
     objects += [("volume", volume["Name"], volume["Labels"] or {}) for volume in volumes]
     for kind, name, labels in objects:
-        if _OF_TASKS not in labels and (found := object_warnings(kind, labels)):
+        if TASK_ID_LABEL not in labels and (found := object_warnings(kind, labels)):
             hint = f"set it on the service; a {kind} keeps its labels until it is created again"
             yield warning("labels", f"{kind} {name}: {'; '.join(found)}", hint)

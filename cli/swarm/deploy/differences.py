@@ -9,6 +9,7 @@ import re
 from collections.abc import Collection, Iterator, Mapping
 from typing import Final
 
+from api.types.labels import MESH
 from api.types.swarm import DIRECTORY, HOST_NETWORK, HealthCheck, ServiceSpec
 from api.wire import httplabels, publishing
 from base.clock import NS
@@ -134,7 +135,7 @@ def _of_spec(spec: ServiceSpec, nodes: int, image_checks: Mapping[str, HealthChe
             continue
         if publishing.is_loopback(addresses.get(port.published_port, "0.0.0.0")):
             yield LOOPBACK
-        elif "shoal.mesh" not in spec.labels:
+        elif MESH not in spec.labels:
             yield CLIENT_ADDRESS
     if uses_host_network(spec) and not spec.mode.on_each_node and not constraints_of(spec):
         yield ANY_NODE

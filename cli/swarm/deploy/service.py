@@ -9,7 +9,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from api.types.genericresource import DiscreteResource, GenericResource
-from api.types.labels import AFTER, VOLUMES
+from api.types.labels import AFTER, DNS, VOLUMES
 from api.types.mountsharing import is_persistent, writable_local_volumes
 from api.types.swarm import (
     ContainerSpec,
@@ -85,7 +85,7 @@ def translate(stack: str, name: str, document: Section, files: Files, workstatio
         labels[AFTER] = ",".join(entries)
     networks = _networks(name, document)
     if not mode.is_job and _checks_own_name(container, service_name(stack, name), networks):
-        labels["shoal.dns"] = "self"
+        labels[DNS] = "self"
     if not mode.on_each_node and (writable_local_volumes(container.mounts) or mounts.directories):
         labels[VOLUMES] = "stay"
     given = {key: value for key, value in own_labels.items() if key.partition(".")[0] == "shoal"}

@@ -7,13 +7,13 @@ import os
 from collections.abc import Callable, Mapping
 from typing import Final
 
+from api.types.labels import SERVICE_ID_LABEL
 from api.types.usage import CounterSample, RequestCounts
 from base.clock import NS, Clock
 from daemon.engine import Engine
 from daemon.services.history.store import HistoryStore
 from daemon.services.history.usage import SAMPLE_S, Reading, between
 from worker.agent import hoststats
-from worker.tasklogs.archive import SERVICE_ID_LABEL
 
 TICK_NS: Final = NS // os.sysconf("SC_CLK_TCK")
 

@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from api.errors import Unavailable
+from api.types.labels import SERVICE_ID_LABEL
 from api.types.usage import FINDINGS_MAX, HostFinding
 from base import openfiles
 from daemon.engine import Engine
@@ -27,7 +28,6 @@ if TYPE_CHECKING:
 CHECK_S: Final = 10.0
 DISK_S: Final = 2.0
 """A file system that takes longer is reported as stalled."""
-SERVICE_ID_LABEL: Final = "com.docker.swarm.service.id"
 
 
 class HostChecks:

@@ -12,12 +12,12 @@ from api.server.access import masks
 from api.server.access.redact import redacted, unclassified
 from api.server.access.routes import ADMINS, AUDITED, READERS, Unfiltered
 from api.types.base import Api
+from api.types.labels import BACKUP_REPOSITORY
 from api.types.swarm import ContainerSpec, ServiceSpec, TaskSpec
 from api.types.swarm_views import ServiceView
 from api.wire.specdiff import logged_differences
 from daemon.config.settings import Config
 from daemon.daemon import Daemon
-from manager.labels.volumelabels import REPOSITORY
 
 ROUTES = """
 Add each of these routes, as written here, to one table in api/server/access/routes.py:
@@ -101,8 +101,12 @@ def test_what_the_table_does_not_name_is_reported_and_dropped() -> None:
         (masks.own_text, "s3:https://host/bucket/a@b", "s3:https://host/bucket/a@b"),
         (masks.own_text, "No such image: org/s3:1@sha256:0", "No such image: org/s3:1@sha256:0"),
         (masks.own_text, "docker://busybox:latest@sha256:0", "docker://busybox:latest@sha256:0"),
-        (masks.labels, {REPOSITORY: "s3:http://key:ab@host/b"}, {REPOSITORY: "s3:http://<hidden>@host/b"}),
-        (masks.labels, {REPOSITORY: "sftp://ann@host/b"}, {REPOSITORY: "sftp://ann@host/b"}),
+        (
+            masks.labels,
+            {BACKUP_REPOSITORY: "s3:http://key:ab@host/b"},
+            {BACKUP_REPOSITORY: "s3:http://<hidden>@host/b"},
+        ),
+        (masks.labels, {BACKUP_REPOSITORY: "sftp://ann@host/b"}, {BACKUP_REPOSITORY: "sftp://ann@host/b"}),
         (masks.own_text, "https://host:5000/app@sha256:0", "https://host:5000/app@sha256:0"),
         (masks.own_text, "https://[::1]:5000/app@sha256:0", "https://[::1]:5000/app@sha256:0"),
         (masks.own_text, '{"message":"data: user=a,password=x"}', '{"message":"data: user=a,password=<hidden>"}'),
@@ -116,8 +120,10 @@ def test_masks(mask: Any, value: Any, shown: Any) -> None:
 
 def test_the_audit_log_gets_no_password_of_a_refused_value() -> None:
     container = ContainerSpec(env=["PASSWORD: hunter2"])
-    spec = ServiceSpec(labels={REPOSITORY: "sftp:ann:hunter2@nas:/b"}, task_template=TaskSpec(container_spec=container))
+    spec = ServiceSpec(
+        labels={BACKUP_REPOSITORY: "sftp:ann:hunter2@nas:/b"}, task_template=TaskSpec(container_spec=container)
+    )
     assert list(logged_differences(ServiceSpec(), spec)) == [
         "Env.<hidden>: added",
-        f"Labels.{REPOSITORY}: none -> sftp:***@nas:/b",
+        f"Labels.{BACKUP_REPOSITORY}: none -> sftp:***@nas:/b",
     ]
