@@ -83,8 +83,7 @@ class Nodes:
 
     @property
     def own_name(self) -> str:
-        node = self.view.get(Node, self.own_id)
-        return node.shown_name if node is not None else self.own_id
+        return self.view.node_name(self.own_id)
 
     def others(self) -> list[Node]:
         return [node for node in self.view.all(Node) if node.id != self.own_id]

@@ -25,7 +25,6 @@ from manager.site.data import Place, Source
 from manager.site.report import time_text
 from manager.store.view import View
 from manager.volumes.backups import repository_of
-from manager.volumes.membership import node_name
 from manager.volumes.targets import is_ready, other_set_on, serving_nodes
 
 POLL_S: Final = 0.1
@@ -175,7 +174,7 @@ class SiteVolumes:
         return found
 
     def _explain_directory(self, item: Item, new: View) -> None:
-        node = node_name(new, item.node_id)
+        node = new.node_name(item.node_id)
         item.message = f"copy it to {node}"
         for member in item.members:
             service = self._old.service_named(member.service)
@@ -296,7 +295,7 @@ class SiteVolumes:
             DataPlan(
                 name=item.place.name,
                 services=[f"{member.service}.{member.slot}" for member in item.members],
-                node=node_name(new, item.node_id),
+                node=new.node_name(item.node_id),
                 state=item.state,
                 snapshot=item.source.snapshot.id if item.source is not None else "",
                 time=time_text(item.source.snapshot.time) if item.source is not None else "",

@@ -19,7 +19,6 @@ from msgspec.structs import replace
 
 from api.errors import Unavailable
 from api.types.alerts import AlertReceiver, Mailbox, Message
-from api.types.objects import Node
 from base.atomicfile import write_durably
 from base.backoff import backoff
 from base.clock import NS, parse_time
@@ -84,8 +83,7 @@ Mailboxes = LeaderMailboxes | QuorumMailboxes
 
 
 def origin_of(view: View, node_id: str) -> decide.Origin:
-    node = view.get(Node, node_id)
-    return decide.Origin(settings_of(view).name, node.shown_name if node is not None else node_id)
+    return decide.Origin(settings_of(view).name, view.node_name(node_id))
 
 
 class Notifier:

@@ -5,7 +5,6 @@ from __future__ import annotations
 from api.errors import NotSupported
 from api.types.levels import HTTP_OPTIONS_LEVEL, HTTP_PROXY_LEVEL, PEERS_LEVEL, Need, need
 from api.types.objects import Node, Service, SwarmNetwork, Wire
-from manager.controlapi.lookup import hostname
 from manager.httpproxy.routes import config_of
 from manager.labels.validate import needed as needed_by_labels
 from manager.store.tables import TABLES
@@ -22,7 +21,7 @@ def check_level(view: View, needed: Need, node_id: str) -> None:
             continue
         known = node.description.level if node.description is not None else node.manager_status.joined_level
         if known < needed.level:
-            name = hostname(node) or node.id
+            name = node.shown_name
             raise NotSupported(f"{needed.field}: manager {name} runs a release without it: upgrade all managers first")
 
 

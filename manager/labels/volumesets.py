@@ -100,7 +100,7 @@ def loss(view: View, volume_set: VolumeSet, volumes: Collection[str]) -> str:
     if node is None:
         return f"volume {', '.join(volume_set.volumes)} is on node {volume_set.node_id}, which has left the swarm"
     wrong = [f"volume {name} {volume_set.missing[name]}" for name in volumes if name in volume_set.missing]
-    return f"{wrong[0]} on node {node_name(view, node.id)}" if wrong else ""
+    return f"{wrong[0]} on node {view.node_name(node.id)}" if wrong else ""
 
 
 def ways_back(view: View, volume_set: VolumeSet, service: str) -> str:
@@ -135,11 +135,6 @@ def backup_secret(view: View, service: Service) -> str:
     """The name of the secret with the service's backup credentials, or empty. A stack's own secret comes first."""
     name, stack = service.spec.labels.get(BACKUP_SECRET, ""), service.spec.labels.get(STACK_LABEL)
     return f"{stack}_{name}" if name and stack and view.dependency_named("secret", f"{stack}_{name}") else name
-
-
-def node_name(view: View, node_id: str) -> str:
-    node = view.get(Node, node_id)
-    return node.shown_name if node is not None else node_id
 
 
 def _beside_first_user(view: View, task: Task, volumes: Collection[str]) -> tuple[Task, str]:

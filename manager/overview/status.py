@@ -23,7 +23,6 @@ from api.types.servicestatus import (
 from base.clock import rfc3339nano
 from manager.autoscaler import decide as autoscaling
 from manager.controlapi.counts import count_tasks
-from manager.controlapi.lookup import hostname
 from manager.controlapi.pendingreasons import waiting
 from manager.cron import runs
 from manager.cron import schedule as cron
@@ -80,11 +79,6 @@ def _report(view: View, stored: Service, now: int) -> ServiceReport:
 
 def _time(ns: int) -> str:
     return rfc3339nano(ns) if ns else ""
-
-
-def _name(view: View, node_id: str) -> str:
-    node = view.get(Node, node_id)
-    return (hostname(node) if node is not None else "") or node_id
 
 
 def _updated(service: Service, tasks: Sequence[Task]) -> int:
@@ -178,7 +172,7 @@ def _volumes(view: View, service: Service) -> VolumesReport | None:
         HomeReport(
             slot=number - service.spec.mode.is_job,
             node_id=slot.home,
-            node=_name(view, slot.home),
+            node=view.node_name(slot.home),
             node_state=_state(view.get(Node, slot.home)),
             scaled_away=bool(slot.removed_at),
         )
@@ -200,7 +194,7 @@ def _waiting(view: View, tasks: Sequence[Task]) -> list[WaitReport]:
         WaitReport(
             task_id=each.task_id,
             slot=each.slot,
-            node=_name(view, each.node_id),
+            node=view.node_name(each.node_id),
             since=_time(each.since),
             reason=each.reason,
             hint=each.hint,
@@ -214,7 +208,7 @@ def _leaving(view: View, tasks: Sequence[Task]) -> list[WaitReport]:
         WaitReport(
             task_id=task.id,
             slot=task.shown_slot,
-            node=_name(view, task.node_id),
+            node=view.node_name(task.node_id),
             since=_time(task.eviction.since),
             reason=task.eviction.reason,
             cause=task.eviction.cause.value,

@@ -14,7 +14,6 @@ from api.types.overview import Problem
 from base.clock import NS
 from manager.labels.definitions import MOVE, is_pinned
 from manager.labels.unprotected import reports_left_volumes
-from manager.labels.volumesets import node_name
 from manager.spec.checks import as_warning, service_problem
 from manager.store.view import View
 
@@ -108,14 +107,14 @@ def _can_move(task: Task) -> bool:
 
 def left_behind(view: View, service: Service, move: Move) -> Problem:
     name = service.spec.name
-    old, *later = (node_name(view, node_id) for node_id in move.from_nodes)
+    old, *later = (view.node_name(node_id) for node_id in move.from_nodes)
     why = f"the data of {', '.join(move.volumes)} stayed on {old}"
     if later:
         why += f", and later data on {', '.join(later)}"
     problem = service_problem(
         "volume-left",
         service,
-        f"{name}.{move.slot} moved from {old} to {node_name(view, move.node_id)} without its local volumes",
+        f"{name}.{move.slot} moved from {old} to {view.node_name(move.node_id)} without its local volumes",
         why,
         _hint_for_left_behind(service, move, [old, *later]),
         part=f"{move.slot}/{move.from_nodes[0]}",

@@ -211,7 +211,7 @@ def _absent(view: View, node: Node, observations: Observations, now: int) -> Pro
     """A fault, unless the node announced its stop or was drained."""
     name, manager = node.shown_name, node.manager_status is not None
     if ready := node.status.state is NodeState.READY:
-        asker = "the leader" if observations.leader else _name_of(view, observations.contacts.own)
+        asker = "the leader" if observations.leader else view.node_name(observations.contacts.own)
         what, why = f"Manager {name} is unreachable", [f"it does not respond to {asker}"]
         hint = "run shoal doctor on that node, and check that no firewall blocks its swarm port"
     else:
@@ -356,7 +356,7 @@ def _of_service(view: View, service: Service, now: int) -> Iterator[Problem]:
     yield from stalls.update_problems(service, tasks, now)
     yield from stalls.backup_problems(service, now)
     for (node_id, cause), held in _held_evictions(tasks, now).items():
-        first, node = min(held, key=lambda eviction: eviction.deadline), _name_of(view, node_id)
+        first, node = min(held, key=lambda eviction: eviction.deadline), view.node_name(node_id)
         what = (
             f"The drain of {node} is waiting" if cause is EvictionCause.DRAIN else f"A move away from {node} is waiting"
         )
@@ -466,11 +466,6 @@ def _held_evictions(tasks: Sequence[Task], now: int) -> dict[tuple[str, Eviction
         if now - task.eviction.since > (3 * TOLERANCE_NS if starting else TOLERANCE_NS // 4):
             found.setdefault((task.node_id, task.eviction.cause), []).append(task.eviction)
     return found
-
-
-def _name_of(view: View, node_id: str) -> str:
-    node = view.get(Node, node_id)
-    return node.shown_name if node is not None else node_id
 
 
 def with_reason(view: View, task: Task, now: int) -> Task:

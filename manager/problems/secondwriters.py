@@ -16,7 +16,6 @@ from api.types.volumelocations import SHARE_LABEL
 from api.wire import httplabels
 from base.clock import NS
 from manager.labels.volumelabels import is_protected
-from manager.labels.volumesets import node_name
 from manager.labels.writers import Use, last_deployed, may_share, uses_of, were_deployed_together
 from manager.spec.checks import as_warning, service_problem
 from manager.store.view import View
@@ -46,7 +45,7 @@ def writer_problems(view: View) -> Iterator[Problem]:
         services.sort(key=lambda service: service.meta.created_at)
         if use.place in uploads or any(httplabels.HOST in service.spec.labels for service in services):
             continue
-        where = f"{use.shown} on {node_name(view, node_id)}"
+        where = f"{use.shown} on {view.node_name(node_id)}"
         for position, service in enumerate(services):
             if not may_share(service):
                 yield from _of_replicas(view, service, tasks[service.id], where)

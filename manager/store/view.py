@@ -84,6 +84,11 @@ class View:
         """The cluster object; None before the first manager has written it."""
         return next(iter(self.all(Cluster)), None)
 
+    def node_name(self, node_id: str) -> str:
+        """For messages. A node that has been removed has only its ID."""
+        node = self.get(Node, node_id)
+        return node.shown_name if node is not None else node_id
+
     def ingress(self) -> SwarmNetwork | None:
         """The network of the routing mesh."""
         return next((network for network in self.all(SwarmNetwork) if network.spec.ingress), None)

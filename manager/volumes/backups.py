@@ -22,7 +22,7 @@ from manager.labels import volumelabels as labels
 from manager.labels.volumesets import backup_secret
 from manager.spec.peers import has_peer_channel
 from manager.store.view import View
-from manager.volumes.membership import knows_identities, node_name
+from manager.volumes.membership import knows_identities
 from manager.volumes.targets import is_ready
 
 RETRY_NS: Final = 10 * 60 * NS
@@ -139,7 +139,7 @@ def _ended(status: BackupStatus, error: str, now: int) -> BackupStatus:
 
 
 def _obstacle(view: View, service: Service, status: BackupStatus) -> str:
-    node, name = view.get(Node, status.node_id), node_name(view, status.node_id)
+    node, name = view.get(Node, status.node_id), view.node_name(status.node_id)
     if node is None or not is_ready(node):
         return f"node {name} is down"
     if not has_peer_channel(node):

@@ -21,7 +21,7 @@ from base.clock import NS
 from manager.labels.definitions import is_pinned, volume_policy
 from manager.store.view import View
 from manager.volumes import transfers
-from manager.volumes.membership import node_name, services_of, slot_volumes
+from manager.volumes.membership import services_of, slot_volumes
 from manager.volumes.targets import is_ready
 
 Inventories = Mapping[str, Inventory]
@@ -72,7 +72,7 @@ def checked(view: View, volume_set: VolumeSet, inventories: Inventories, now: in
         wrong = mismatch(expected, identity, inventory.removed.get(name, ())) if expected is not None else ""
         # Services that are not pinned prefer running to waiting for their data, so they get a notice only.
         if wrong and falls_back and identity is not None:
-            notice = f"volume {name} {wrong} on node {node_name(view, volume_set.node_id)}, and the task uses it anyway"
+            notice = f"volume {name} {wrong} on node {view.node_name(volume_set.node_id)}, and the task uses it anyway"
             volume_set, wrong = replace(volume_set, notice=notice, notice_at=now), ""
         # The expected identity stays on record, so that the right volume is recognized when it comes back.
         if wrong and expected is not None:
@@ -174,7 +174,7 @@ class Copies:
             return replace(after, transfer=replace(after.transfer, adopts=True))
         # This transfer copies outdated data. Once it has failed, a later round adopts the newer copy.
         if volume_set.transfer.phase is Phase.COPYING:
-            return transfers.failed(volume_set, f"node {node_name(self._view, node_id)} has a newer copy", now)
+            return transfers.failed(volume_set, f"node {self._view.node_name(node_id)} has a newer copy", now)
         return volume_set
 
     def _has_rejoined(self, volume_set: VolumeSet, node_id: str, name: str) -> bool:
@@ -184,7 +184,7 @@ class Copies:
             return False
         if before is None:
             return True
-        return not is_ready(before) and node_name(self._view, before.id) == node_name(self._view, node_id)
+        return not is_ready(before) and self._view.node_name(before.id) == self._view.node_name(node_id)
 
     def recovered(self) -> list[VolumeSet]:
         """Sets that only a node remembers: after `shoal restore`, or after it has left and joined again."""

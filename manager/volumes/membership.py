@@ -16,7 +16,6 @@ from manager.labels.definitions import volume_policy
 from manager.labels.homes import has_present_volume, may_have_written, predates_data
 from manager.labels.volumelabels import moves, volume_names
 from manager.labels.volumesets import binds, find_set
-from manager.labels.volumesets import node_name as node_name
 from manager.store.view import View
 
 

@@ -19,7 +19,7 @@ from manager.spec.checks import key, service_problem
 from manager.store.view import View
 from manager.volumes import backups, standby
 from manager.volumes.locations import needed_directory
-from manager.volumes.membership import node_name, services_of
+from manager.volumes.membership import services_of
 from manager.volumes.targets import is_intact, is_ready
 
 OVERDUE_NS: Final = 3600 * NS
@@ -152,7 +152,7 @@ def _warnings(volume_set: VolumeSet, service: Service, now: int) -> Iterator[Fin
 
 def _other_copies(view: View, volume_set: VolumeSet, service: Service) -> Iterator[Finding]:
     for each in volume_set.other_copies:
-        node = node_name(view, each.node_id)
+        node = view.node_name(each.node_id)
         hint = f"shoal volume adopt {arguments_for(volume_set, service)} {node}"
         if each.name not in volume_set.volumes:
             hint += f" --copy {each.name}"
@@ -170,7 +170,7 @@ def _other_copies(view: View, volume_set: VolumeSet, service: Service) -> Iterat
 
 def _transfer(view: View, volume_set: VolumeSet) -> Iterator[Finding]:
     if volume_set.blocked:
-        what = f"Volume {', '.join(volume_set.volumes)} cannot leave node {node_name(view, volume_set.node_id)}"
+        what = f"Volume {', '.join(volume_set.volumes)} cannot leave node {view.node_name(volume_set.node_id)}"
         yield (
             "volume-move",
             "",
@@ -189,7 +189,7 @@ def _standby(view: View, volume_set: VolumeSet, now: int) -> Iterator[Finding]:
     late = now > max(state.taken_at, state.since) + allowed_ns
     if not is_ready(view.get(Node, volume_set.node_id)):
         if _has_usable_standby(view, volume_set):
-            what = f"Volume {volumes} is on node {node_name(view, volume_set.node_id)}, which is down"
+            what = f"Volume {volumes} is on node {view.node_name(volume_set.node_id)}, which is down"
             yield "volume-home", "", what, age, f"if the node does not come back: {_failover(view, volume_set)}"
     elif state.unwanted_since:
         return
@@ -204,7 +204,7 @@ def _standby(view: View, volume_set: VolumeSet, now: int) -> Iterator[Finding]:
             _refresh_hint(view, volume_set, state),
         )
     elif state.target and not is_ready(view.get(Node, state.target)):
-        what = f"The standby node of {volumes}, {node_name(view, state.target)}, is down"
+        what = f"The standby node of {volumes}, {view.node_name(state.target)}, is down"
         yield "standby", "", what, age, "bring it back; otherwise another node takes over"
     elif late:
         yield "standby", "", f"The standby copy of {volumes} is late", age, "shoal volume ls shows its progress"
@@ -221,7 +221,7 @@ def _refresh_hint(view: View, volume_set: VolumeSet, state: Standby) -> str:
             "provide another node that can run the service: docker node update --availability active NODE ends a "
             "drain, and shoal node add adds a node"
         )
-    nodes = f"{node_name(view, state.target)} and {node_name(view, volume_set.node_id)}"
+    nodes = f"{view.node_name(state.target)} and {view.node_name(volume_set.node_id)}"
     return f"run shoal doctor on {nodes}, and correct what it finds; the copy is retried automatically"
 
 
@@ -250,16 +250,14 @@ def _failover(view: View, volume_set: VolumeSet) -> str:
 def _old_copies(view: View, volume_set: VolumeSet) -> Iterator[Finding]:
     for old in volume_set.old_copies:
         if old.error:
-            what = (
-                f"Node {node_name(view, old.node_id)} cannot rename or remove an old copy of {', '.join(old.volumes)}"
-            )
+            what = f"Node {view.node_name(old.node_id)} cannot rename or remove an old copy of {', '.join(old.volumes)}"
             yield "old-copy", f"{old.node_id}/{old.generation}", what, old.error, "remove the cause"
 
 
 def _replaced_copies(view: View, volume_set: VolumeSet) -> Iterator[Finding]:
     for old in volume_set.old_copies:
         if old.kind is OldCopyKind.REPLACED and old.set_aside and old.volumes and not old.error:
-            node, names = node_name(view, old.node_id), [old_copy_name(name, old.generation) for name in old.volumes]
+            node, names = view.node_name(old.node_id), [old_copy_name(name, old.generation) for name in old.volumes]
             copies = ", ".join(names)
             if old.left_by_move:
                 what = f"Node {node} keeps {copies}, the old copy of a move"

@@ -17,7 +17,7 @@ from manager.labels.volumelabels import moves, volume_names
 from manager.labels.volumesets import ways_back
 from manager.store.view import View
 from manager.volumes import backups, targets, transfers
-from manager.volumes.membership import knows_identities, may_run, node_name
+from manager.volumes.membership import knows_identities, may_run
 
 
 def with_transfer(view: View, request: TransferRequest, now: int, new_id: Callable[[], str]) -> VolumeSet:
@@ -100,7 +100,7 @@ def _move_target(view: View, volume_set: VolumeSet, request: TransferRequest) ->
         target = find_node(view, request.node).id
         if target not in ranked:
             reason = refused.get(target, "they are there already")
-            raise Conflict(f"cannot move the volumes to node {node_name(view, target)}: {reason}")
+            raise Conflict(f"cannot move the volumes to node {view.node_name(target)}: {reason}")
         return target
     if (best := transfers.preferred(volume_set, ranked)) is None:
         raise Conflict(f"cannot move the volumes: {targets.no_target(view, refused)}")
@@ -114,13 +114,13 @@ def _failover_target(view: View, volume_set: VolumeSet, request: TransferRequest
         missing = f"service {name} has no standby copy (label {STANDBY})"
         if targets.is_intact(view, volume_set):
             raise Conflict(
-                f"{missing}, and needs no failover: its data is on node {node_name(view, volume_set.node_id)}, which "
+                f"{missing}, and needs no failover: its data is on node {view.node_name(volume_set.node_id)}, which "
                 "is up. shoal volume move changes the node without a loss"
             )
         raise Conflict(f"{missing}. {ways_back(view, volume_set, name)}")
     if targets.is_intact(view, volume_set) and not request.force:
         raise Conflict(
-            f"node {node_name(view, volume_set.node_id)} with the current copy is up, so shoal volume move loses "
+            f"node {view.node_name(volume_set.node_id)} with the current copy is up, so shoal volume move loses "
             "nothing. Use --force to start from the standby copy anyway"
         )
     _require_usable(view, volume_set, standby.node_id, is_failover=True)
@@ -128,7 +128,7 @@ def _failover_target(view: View, volume_set: VolumeSet, request: TransferRequest
 
 
 def _require_usable(view: View, volume_set: VolumeSet, node_id: str, *, is_failover: bool = False) -> None:
-    name = node_name(view, node_id)
+    name = view.node_name(node_id)
     if not targets.is_ready(view.get(Node, node_id)):
         raise Conflict(f"node {name} is down")
     if any(old.node_id == node_id and not old.set_aside and old.kind is not OldCopyKind.STANDBY
@@ -142,7 +142,7 @@ def _require_usable(view: View, volume_set: VolumeSet, node_id: str, *, is_failo
 
 def _name_conflict(view: View, volume_set: VolumeSet, other: VolumeSet, *, is_failover: bool) -> str:
     """Why the set's volumes cannot go to the node of `other`, and what helps."""
-    node, shared = node_name(view, other.node_id), sorted(set(other.volumes) & set(volume_set.volumes))
+    node, shared = view.node_name(other.node_id), sorted(set(other.volumes) & set(volume_set.volumes))
     # A removed service stays a member, and a hint needs one that exists.
     owner = min(other.members, key=lambda member: view.service_named(member.service) is None)
     exists = view.service_named(owner.service) is not None
@@ -167,7 +167,7 @@ def _restore(view: View, request: TransferRequest, new_id: Callable[[], str]) ->
     target, member = find_node(view, request.node).id, Member(service=request.service, slot=request.slot)
     mounted: list[str] = []
     if request.adopts and not knows_identities(view.get(Node, target)):
-        raise Conflict(f"node {node_name(view, target)} runs a release that cannot adopt volumes. Upgrade it")
+        raise Conflict(f"node {view.node_name(target)} runs a release that cannot adopt volumes. Upgrade it")
     if (service := view.service_named(request.service)) is not None:
         if not volume_policy(service.spec.labels) or not knows_identities(view.get(Node, target)):
             _require_label(service)
@@ -187,13 +187,13 @@ def _restore(view: View, request: TransferRequest, new_id: Callable[[], str]) ->
     if missing and target != volume_set.node_id and targets.is_ready(view.get(Node, volume_set.node_id)):
         raise Conflict(
             f"the backup lacks volume {missing[0]}, which would stay behind. Restore onto node "
-            f"{node_name(view, volume_set.node_id)}, or move the volumes first"
+            f"{view.node_name(volume_set.node_id)}, or move the volumes first"
         )
     volume_set = replace(
         volume_set, volumes=sorted({*volume_set.volumes, *request.restored, *(mounted if request.adopts else ())})
     )
     _require_usable(view, volume_set, target)
-    name = node_name(view, target)
+    name = view.node_name(target)
     if target == volume_set.node_id:
         members = {each.service for each in volume_set.members}
         for other, volume in targets.other_users(view, volume_set, members):

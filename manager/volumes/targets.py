@@ -20,7 +20,7 @@ from manager.scheduler.decide import rank_nodes
 from manager.spec.peers import has_peer_channel
 from manager.store.view import View
 from manager.volumes import locations
-from manager.volumes.membership import may_run, node_name, services_of
+from manager.volumes.membership import may_run, services_of
 
 
 def is_ready(node: Node | None) -> bool:
@@ -70,7 +70,7 @@ def _next_task(view: View, service: Service, slot: int) -> Task:
 
 def refusal(view: View, volume_set: VolumeSet) -> str:
     """Why the volumes cannot leave their node now; empty if they can."""
-    node, name = view.get(Node, volume_set.node_id), node_name(view, volume_set.node_id)
+    node, name = view.get(Node, volume_set.node_id), view.node_name(volume_set.node_id)
     if node is None or not is_ready(node):
         return f"node {name}, which has the volumes, " + ("has left the swarm" if node is None else "is down")
     if not has_peer_channel(node):
@@ -190,7 +190,7 @@ def _occupied(other: VolumeSet, own: bool) -> Iterator[tuple[str, str]]:
 def no_target(view: View, refused: dict[str, str]) -> str:
     by_reason: dict[str, list[str]] = {}
     for node_id, reason in refused.items():
-        by_reason.setdefault(reason, []).append(node_name(view, node_id))
+        by_reason.setdefault(reason, []).append(view.node_name(node_id))
     reasons = sorted(
         f"{', '.join(sorted(names)) if len(names) <= 3 else f'{len(names)} nodes'}: {reason}"
         for reason, names in by_reason.items()

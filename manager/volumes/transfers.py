@@ -22,7 +22,7 @@ from manager.labels import availability, exclusive
 from manager.labels.volumelabels import KEEP_OLD, duration_of
 from manager.store.view import View
 from manager.volumes import targets
-from manager.volumes.membership import node_name, services_of, tasks_on_source
+from manager.volumes.membership import services_of, tasks_on_source
 
 RETRY_NS: Final = 30 * NS
 """A node on which a move failed is not chosen again for this long. The time doubles with each further failure."""
@@ -51,7 +51,7 @@ def advance(view: View, volume_set: VolumeSet, now: int, new_id: Callable[[], st
             return Step(_with(volume_set, waiting=waiting), wake_at=now + WAITS_NS if waiting else None)
         volume_set = _with(volume_set, phase=Phase.STOPPING)
     if transfer.phase is Phase.FINISHING:
-        down = f"node {node_name(view, transfer.target)} is down"
+        down = f"node {view.node_name(transfer.target)} is down"
         if not targets.is_ready(view.get(Node, transfer.target)):
             return Step(_with(volume_set, waiting=down))
         return Step(_with(volume_set, waiting="") if transfer.waiting == down else volume_set)
@@ -105,7 +105,7 @@ def _recent_failures(volume_set: VolumeSet, now: int) -> dict[str, str]:
 
 
 def _reason_to_cancel(view: View, volume_set: VolumeSet, transfer: Transfer) -> str:
-    target, name = view.get(Node, transfer.target), node_name(view, transfer.target)
+    target, name = view.get(Node, transfer.target), view.node_name(transfer.target)
     if target is None:
         return f"node {name} has left the swarm"
     if transfer.kind is not TransferKind.MOVE and transfer.phase is Phase.FINISHING:
@@ -168,7 +168,7 @@ def _stop_tasks(view: View, volume_set: VolumeSet, now: int) -> Step:
     if source is not None and source.status.state is not NodeState.DOWN and tasks:
         return Step(_with(volume_set, waiting=""), stop)
     if any(is_exclusive(task.labels) and not exclusive.is_fenced(task, source, now) for task in tasks):
-        waiting = f"node {node_name(view, volume_set.node_id)} may still run the task ({EXCLUSIVE})"
+        waiting = f"node {view.node_name(volume_set.node_id)} may still run the task ({EXCLUSIVE})"
         return Step(_with(volume_set, waiting=waiting), stop, now + WAITS_NS)
     return Step(_with(volume_set, phase=Phase.FINISHING, waiting=""), stop)
 

@@ -81,8 +81,7 @@ def _should_run(task: Task) -> bool:
 
 def _last_known(task: Task, nodes: Nodes) -> Row:
     """The docker CLI shows no warnings for a list, so a task of an unreachable node carries one as its status."""
-    node = nodes.view.get(Node, task.node_id)
-    name = node.shown_name if node is not None else task.node_id
+    name = nodes.view.node_name(task.node_id)
     return {
         "Id": task.status.container_id,
         "Names": [f"/{task.name}"],

@@ -70,7 +70,7 @@ def _of_task(view: View, task: Task) -> Iterator[TimelineEntry]:
     if not task.service_id or not (failed or (status.state is TaskState.COMPLETE and _is_restarted(task))):
         return
     node = view.get(Node, task.node_id)
-    node_name = node.shown_name if node is not None else task.node_id
+    node_name = view.node_name(task.node_id)
     where = f" on {node_name}" if node_name else ""
     verb = {TaskState.FAILED: "failed", TaskState.COMPLETE: "exited"}.get(status.state, f"was {status.state.label}")
     slot = f".{task.shown_slot}" if task.shown_slot else ""

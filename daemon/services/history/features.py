@@ -7,7 +7,6 @@ from typing import Final
 
 from api.types.alerts import AlertReceiver, AlertSettings, Mailbox
 from api.types.history import ALERT, EVENT, TimelineEntry
-from api.types.objects import Node
 from api.types.stacks import Result, StackRevision
 from api.types.volumesets import VolumeSet
 from base.clock import NS, rfc3339nano
@@ -74,10 +73,6 @@ def _of_revision(revision: StackRevision) -> TimelineEntry:
 
 
 def _of_move(view: View, old: VolumeSet, new: VolumeSet) -> Iterator[TimelineEntry]:
-    def name(node_id: str) -> str:
-        node = view.get(Node, node_id)
-        return node.shown_name if node is not None else node_id
-
     for member in dict.fromkeys(member.service for member in new.members):
         if (service := view.service_named(member)) is not None:
             yield TimelineEntry(
@@ -88,7 +83,7 @@ def _of_move(view: View, old: VolumeSet, new: VolumeSet) -> Iterator[TimelineEnt
                 id=service.id,
                 name=member,
                 action="move",
-                text=f"has its data on {name(new.node_id)} instead of {name(old.node_id)}",
+                text=f"has its data on {view.node_name(new.node_id)} instead of {view.node_name(old.node_id)}",
                 reason=f"volume {', '.join(new.volumes)}",
                 node_id=new.node_id,
             )

@@ -43,7 +43,6 @@ from manager.spec.peers import address_of, has_peer_channel
 from manager.store.view import View
 from manager.volumes import backups
 from manager.volumes.locations import directories_left_behind
-from manager.volumes.membership import node_name
 from manager.volumes.requests import chosen_slot, is_scaled_away
 from manager.volumes.targets import is_ready, serving_nodes
 from worker.engine.volumes.options import check_name
@@ -77,9 +76,9 @@ class VolumeApi:
             return await self._node.answer(query)
         node = view.get(Node, node_id)
         if node is None or not is_ready(node):
-            raise Unavailable(f"node {node_name(view, node_id)} is down")
+            raise Unavailable(f"node {view.node_name(node_id)} is down")
         if not has_peer_channel(node) or (query.paths and node.description and node.description.level < HISTORY_LEVEL):
-            raise Unavailable(f"node {node_name(view, node_id)} runs an older release")
+            raise Unavailable(f"node {view.node_name(node_id)} runs an older release")
         async with self._member.peers.connect(address_of(node), QUERY) as stream:
             await stream.send(query)
             return await stream.receive(QueryResult)
@@ -113,7 +112,7 @@ class VolumeApi:
             SwarmVolume(
                 name=directory.name,
                 node_id=node_id,
-                node=node_name(view, node_id),
+                node=view.node_name(node_id),
                 driver=directory.driver,
                 path=directory.path,
             )
@@ -132,7 +131,7 @@ class VolumeApi:
                 async with turns, asyncio.timeout(LIST_S):
                     inventories[node_id] = (await self._ask(view, node_id, query)).volumes
             except (ShoalError, TimeoutError) as error:
-                warnings.append(f"the list lacks volumes of node {node_name(view, node_id)}: {str(error) or 'timeout'}")
+                warnings.append(f"the list lacks volumes of node {view.node_name(node_id)}: {str(error) or 'timeout'}")
 
         await asyncio.gather(*map(ask, node_ids))
         return inventories, sorted(warnings)
@@ -201,7 +200,7 @@ class VolumeApi:
         service, node = find_service(view, body.service), find_node(view, body.node)
         slot = chosen_slot(service, service.slots or [1], body.slot)
         present = (await self._ask(view, node.id, Query())).volumes
-        restored = adoption.replacements(volume_names(service, slot), body.copies, present, node_name(view, node.id))
+        restored = adoption.replacements(volume_names(service, slot), body.copies, present, view.node_name(node.id))
         request = replace(request, service=service.spec.name, slot=slot, restored=restored, adopts=True)
         return await self._start(request, dry_run=body.dry_run, allow_empty=body.allow_empty_volumes)
 
@@ -313,7 +312,7 @@ class VolumeApi:
         node_id = self._chosen_node(view, body)
         if view is not None and body.replace and not body.node:
             node_id = await self._node_with_directories(view, body, node_id)
-        node = node_name(view, node_id) if view is not None else socket.gethostname()
+        node = view.node_name(node_id) if view is not None else socket.gethostname()
         snapshots = await self._snapshots(view, node_id, body)
         owner = _own_swarm(view, snapshots)
         snapshot = _chosen_snapshot(snapshots, body, owner, node, _of_removed_slots(view, body, snapshots))

@@ -7,7 +7,6 @@ from collections.abc import Mapping, Sequence
 from api.errors import Conflict
 from api.types.volumepeers import VolumeInfo
 from manager.store.view import View
-from manager.volumes.membership import node_name
 
 
 def require_files(
@@ -20,11 +19,11 @@ def require_files(
         is_known_empty = origin in paths and path not in paths[origin]
         if path in paths.get(target, ()) or is_known_empty:
             continue
-        name = node_name(view, target)
-        others = sorted(node_name(view, node_id) for node_id, found in paths.items() if path in found)
+        name = view.node_name(target)
+        others = sorted(view.node_name(node_id) for node_id, found in paths.items() if path in found)
         elsewhere = f" (it has files on {', '.join(others)})" if others else ""
         raise Conflict(
-            f"service {service} had the directory {path} on node {node_name(view, origin)}, and would start without "
+            f"service {service} had the directory {path} on node {view.node_name(origin)}, and would start without "
             f"its files on node {name}. Copy the directory to the same path on {name}{elsewhere}. To go on without "
             "that data, pass --allow-empty-volumes"
         )

@@ -17,7 +17,7 @@ from base.clock import NS, rfc3339nano
 from manager.labels.volumelabels import bind_sources, volume_names
 from manager.store.view import View
 from manager.volumes.locations import constrained_with
-from manager.volumes.membership import may_run, node_name
+from manager.volumes.membership import may_run
 
 UNCHECKED = "release 0.2.0 made or served this copy, so no checksums confirm it"
 
@@ -32,7 +32,7 @@ def listed(view: View, inventories: Mapping[str, Sequence[VolumeInfo]]) -> list[
         (node_id, volume.name): SwarmVolume(
             name=volume.name,
             node_id=node_id,
-            node=node_name(view, node_id),
+            node=view.node_name(node_id),
             driver=volume.driver,
             size=volume.size,
             empty=volume.empty,
@@ -45,7 +45,7 @@ def listed(view: View, inventories: Mapping[str, Sequence[VolumeInfo]]) -> list[
     }
 
     def row(node_id: str, name: str) -> SwarmVolume:
-        unknown = SwarmVolume(name=name, node_id=node_id, node=node_name(view, node_id))
+        unknown = SwarmVolume(name=name, node_id=node_id, node=view.node_name(node_id))
         return (
             rows.get((node_id, name), unknown) if node_id in inventories else rows.setdefault((node_id, name), unknown)
         )
@@ -163,7 +163,7 @@ def _standby(view: View, standby: Standby, volume: str) -> StandbyView:
         standby = replace(standby, taken_at=0, freeze_ns=0)
     node_id = standby.node_id or standby.target
     return StandbyView(
-        node=node_name(view, node_id) if node_id else "",
+        node=view.node_name(node_id) if node_id else "",
         time=time_text(standby.taken_at),
         freeze_seconds=standby.freeze_ns / NS,
         error=standby.error,
@@ -178,9 +178,9 @@ def transfer_view(view: View, volume_set: VolumeSet) -> TransferView:
         id=transfer.id,
         kind=transfer.kind.value,
         state=transfer.phase.value,
-        source=node_name(view, volume_set.node_id),
+        source=view.node_name(volume_set.node_id),
         source_has_left=view.get(Node, volume_set.node_id) is None,
-        target=node_name(view, transfer.target),
+        target=view.node_name(transfer.target),
         volumes=volume_set.volumes,
         slots=_names(volume_set),
         progress=_progress(transfer.progress),
@@ -224,7 +224,7 @@ def find_transfer(view: View, transfer_id: str) -> TransferView | None:
                     id=outcome.id,
                     kind=outcome.kind.value,
                     state="failed" if outcome.error else "done",
-                    target=node_name(view, outcome.target),
+                    target=view.node_name(outcome.target),
                     volumes=volume_set.volumes,
                     message=outcome.error,
                 )
