@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from typing import Final
 
 from api.errors import InvalidArgument
+from api.types.labels import STANDBY
 from api.types.objects import Node, Service
 from api.types.overview import Problem
 from api.types.volumesets import OldCopyKind, Standby, VolumeSet
@@ -212,10 +213,7 @@ def _standby(view: View, volume_set: VolumeSet, now: int) -> Iterator[Finding]:
 
 def _refresh_hint(view: View, volume_set: VolumeSet, state: Standby) -> str:
     if not state.target and needed_directory(view, volume_set):
-        return (
-            "a standby copy has only volumes: keep the directory's files in a volume, or remove the label "
-            f"{labels.STANDBY}"
-        )
+        return f"a standby copy has only volumes: keep the directory's files in a volume, or remove the label {STANDBY}"
     if not state.target:
         return (
             "provide another node that can run the service: docker node update --availability active NODE ends a "
