@@ -49,7 +49,7 @@ def main(words: Sequence[str]) -> str:
     given = parser.parse(words)
     with connect(given, changes=False) as client:
         name = _chosen_name(client, given)
-        stack = {each.id for each in services_of_stack(client, name)} if name is not None else set()
+        stack = {service.id for service in services_of_stack(client, name)} if name is not None else set()
         if not given.json:
             _warn_about_deployments(client, name)
         content = client.request("GET", "/swarm/status", service=None if stack else name)
@@ -59,7 +59,7 @@ def main(words: Sequence[str]) -> str:
     if stack:
         if given.name is None and len(reports) > len(stack):
             output.note(f"this is the stack {name}. {output.program} status --all also shows the other services")
-        reports = [each for each in reports if each.id in stack]
+        reports = [report for report in reports if report.id in stack]
     if given.json:
         return output.as_json(reports if stack else content)
     return table(reports) if stack or name is None else details(reports[0])
@@ -233,9 +233,9 @@ def _scaling(report: ServiceReport) -> Iterator[str]:
 def route_lines(route: RouteReport | None) -> Iterator[str]:
     if route is not None:
         yield _route(route)
-        yield from (f"route {each.name}: {_route(each)}" for each in route.named_routes)
-        for each in route.certificates:
-            yield f"certificate of {each.host} ({each.tls or route.tls}): {_certificate(each)}"
+        yield from (f"route {named.name}: {_route(named)}" for named in route.named_routes)
+        for certificate in route.certificates:
+            yield f"certificate of {certificate.host} ({certificate.tls or route.tls}): {_certificate(certificate)}"
         yield f"{route.requests} requests, {route.errors} with status 5xx"
         if route.unavailable:
             yield f"requests get a 503: {route.unavailable}"
@@ -270,26 +270,26 @@ def _home(home: HomeReport) -> str:
     return f"slot {home.slot}: {home.node}" + (f" ({', '.join(notes)})" if notes else "")
 
 
-def _task(each: WaitReport) -> str:
-    return " on ".join(filter(None, (f"slot {each.slot}" if each.slot or not each.node else "task", each.node)))
+def _task(task: WaitReport) -> str:
+    return " on ".join(filter(None, (f"slot {task.slot}" if task.slot or not task.node else "task", task.node)))
 
 
 def _waiting(report: ServiceReport) -> Iterator[str]:
-    for each in report.waiting:
-        yield f"{_task(each)}, since {moment(each.since)}: {each.reason}" + (
-            f". Hint: {each.hint}" if each.hint else ""
+    for task in report.waiting:
+        yield f"{_task(task)}, since {moment(task.since)}: {task.reason}" + (
+            f". Hint: {task.hint}" if task.hint else ""
         )
 
 
 def _leaving(report: ServiceReport) -> Iterator[str]:
-    for each in report.leaving:
-        deadline = f"; stops by {moment(each.deadline)}" if each.deadline else ""
-        yield f"{_task(each)} ({_LEAVES.get(each.cause, each.cause)}): {each.reason}{deadline}"
+    for task in report.leaving:
+        deadline = f"; stops by {moment(task.deadline)}" if task.deadline else ""
+        yield f"{_task(task)} ({_LEAVES.get(task.cause, task.cause)}): {task.reason}{deadline}"
 
 
 def _problems(report: ServiceReport) -> Iterator[str]:
-    for each in report.problems:
-        yield each.what + (f". Hint: {each.hint}" if each.hint else "")
+    for problem in report.problems:
+        yield problem.what + (f". Hint: {problem.hint}" if problem.hint else "")
 
 
 SECTIONS: Final[Sequence[tuple[str, Callable[[ServiceReport], Iterator[str]]]]] = (

@@ -43,7 +43,7 @@ def services_with_data(view: View, node_id: str) -> list[str]:
     for task in view.tasks_on_node(node_id):
         if _can_move(task) and local_volumes(task):
             slot = view.tasks_of_slot(task.service_id, task.slot, task.node_id)
-            newest = max(slot, key=lambda each: each.meta.created_at)
+            newest = max(slot, key=lambda candidate: candidate.meta.created_at)
             if not _takes_volumes_along(newest) or newest.home in ("", node_id):
                 found.add(task.service_name)
     return sorted(found)

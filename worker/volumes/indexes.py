@@ -161,7 +161,7 @@ async def _helper(
                 descriptors[name] = file.reopen()
                 stack.callback(os.close, descriptors[name])
         words = [f"{name}={int(value)}" for name, value in {**descriptors, **options}.items()]
-        capabilities = (*sandbox.READ, *(sandbox.WRITE if "writable" in more else ()))
+        capabilities = (*sandbox.READ, *sandbox.WRITE) if "writable" in more else sandbox.READ
         argv = [*sandbox.PYTHON, "-c", _START, command, *words]
         async with sandbox.running(argv, capabilities, pass_fds=[*descriptors.values()], **more) as child:
             yield child

@@ -213,7 +213,7 @@ class Database:
         found: dict[int, Usage] = {}
         for time, subject, seconds, *totals in rows:
             measured_s = found[time].seconds if time in found else seconds
-            found[time] = Usage(measured_s, *(totals if subject == query.service_id else ()))
+            found[time] = Usage(measured_s, *totals) if subject == query.service_id else Usage(measured_s)
         return found
 
     def _entries(self, statement: str, *values: object) -> list[TimelineEntry]:

@@ -459,7 +459,9 @@ def _swarm_id(view: View | None) -> str:
 def _own_swarm(view: View | None, snapshots: Sequence[Snapshot]) -> str:
     """Until a restored site has snapshots of its own, those of the swarm from which it was restored count as such."""
     site = view.site_backup() if view is not None else None
-    lineage = [_swarm_id(view), *(site.ancestors if site is not None else ())]
+    lineage = [_swarm_id(view)]
+    if site is not None:
+        lineage += site.ancestors
     owners = {snapshot.owner for snapshot in snapshots}
     return next((swarm for swarm in lineage if swarm in owners), lineage[0])
 

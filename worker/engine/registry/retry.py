@@ -8,6 +8,7 @@ from collections.abc import Awaitable, Callable
 from typing import TypeVar
 
 from api.errors import Upstream
+from base.backoff import backoff
 from worker.engine.registry.config import RegistryConfig
 from worker.engine.registry.responses import RegistryError
 
@@ -21,7 +22,6 @@ _TRANSIENT = (408, 429, 500, 502, 503, 504)
 
 async def patiently(work: Callable[[], Awaitable[T]], config: RegistryConfig, answered: Callable[[], bool]) -> T:
     """Run `work` until success, a lasting failure, or the last attempt. `answered`: whether the server ever did."""
-    delay = config.retry_delay_s
     attempt = 1
     while True:
         try:
@@ -36,6 +36,5 @@ async def patiently(work: Callable[[], Awaitable[T]], config: RegistryConfig, an
             if attempt == config.attempts or not answered():
                 raise
             asked_s = 0
+        await asyncio.sleep(max(asked_s, backoff(attempt, config.retry_delay_s, _RETRY_DELAY_MAX_S)))
         attempt += 1
-        await asyncio.sleep(max(asked_s, min(delay, _RETRY_DELAY_MAX_S)))
-        delay *= 2

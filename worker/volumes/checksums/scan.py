@@ -122,5 +122,6 @@ def _numbers_with_data(descriptor: int, size: int) -> Iterator[int]:
                 return
             raise
         following = -(-stop // BLOCK_BYTES)
-        yield from range(start // BLOCK_BYTES, following) if start < size else ()
+        if start < size:
+            yield from range(start // BLOCK_BYTES, following)
         number = max(following, start // BLOCK_BYTES + 1)
