@@ -15,6 +15,7 @@ from daemon.services.history.entries import of_changes
 from daemon.services.history.merge import merged
 from daemon.services.history.problems import ProblemTracker
 from manager.store.memory import Change
+from manager.store.view import View
 from tests.unit.manager import make
 
 WEB = make.service(2)
@@ -22,6 +23,8 @@ NEXT = make.service(2, task=TaskSpec(container_spec=ContainerSpec(image="web:2",
 
 
 class OneNode:
+    node_name = View.node_name
+
     def get(self, kind, node_id):
         return make.node(node_id, away_until=1300 * NS if node_id == "rebooting" else 0)
 
