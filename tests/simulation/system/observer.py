@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import itertools
 import logging
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from tests.simulation.system.containers import ROWS
 
@@ -17,6 +17,8 @@ INTERNAL_ERROR = "no internal error"
 @dataclass
 class Dataset:
     last_row: str = ""
+    names: set[str] = field(default_factory=set)
+    """Of the services and volumes that have had it."""
     is_being_replaced: bool = False
     """A failover or a restore is running."""
     may_be_stale: bool = False
@@ -73,6 +75,7 @@ class Observer(logging.Handler):
         name = container.env["DATASET"]
         row = f"{name} {next(self._rows)}"
         dataset = self.datasets.setdefault(name, Dataset())
+        dataset.names |= {container.service, container.data_volume}
         if container.slot == "1" and (not container.stopping or dataset.last_row in self._rows_of(container)):
             dataset.last_row = row
             if not container.stopping:

@@ -55,6 +55,9 @@ FOUND_BY_SEARCH = {
     "a renamed service and volume, with a new build and a new variable": (
         "--seed 9111 --steps rename_service_and_volume:1038856380 rollback:508674259 change_variable:807647876"
     ),
+    "a database is removed, and returns as a new one": (
+        "--seed 17 --steps rename_service_and_volume:1 add_or_remove_service:12 add_or_remove_service:1"
+    ),
     "a rollback while docker's own is under way": "--seed 7007",
     "a site that crashes without a quorum": "--seed 4099",
 }
