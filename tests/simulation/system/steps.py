@@ -295,7 +295,7 @@ def _is_new_database(world, service):
     dataset = world.observer.datasets.get(service.dataset)
     if dataset is None or service.volume == ANONYMOUS or service.volume.startswith(EXTERNAL):
         return False
-    if any(container.env.get("DATASET") == service.dataset for container in world.containers()):
+    if any(found.env.get("DATASET") == service.dataset and not found.stopping for found in world.containers()):
         return False
     return dataset.names.isdisjoint({service.full_name, f"{STACK}_{service.volume}"})
 
