@@ -101,9 +101,13 @@ def is_unrecorded(services: Sequence[ServiceSpec], revisions: Sequence[StackRevi
     last = revisions[-1]
     if not last.result.is_good:
         return False
-    recorded = [_unscaled(spec) for spec in last.services]
-    current = [_unscaled(spec) for spec in services]
-    return bool(changed(recorded, current))
+    return not is_same_release(last.services, services)
+
+
+def is_same_release(before: Sequence[ServiceSpec], after: Sequence[ServiceSpec]) -> bool:
+    """Whether they differ at most by restarts, scheduled runs and the swarm's own scaling. A rollback undoes none of
+    these, so a revision for them would make it do nothing."""
+    return not changed([_unscaled(spec) for spec in before], [_unscaled(spec) for spec in after])
 
 
 def _unscaled(spec: ServiceSpec) -> ServiceSpec:

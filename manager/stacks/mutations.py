@@ -102,7 +102,7 @@ def _finish(operation: ops.FinishRevision, batch: Batch) -> int:
     if operation.result.is_good:
         revision = history.with_services(revision, history.present(batch.view, operation.stack))
         revision = replace(revision, unpromoted=history.waiting_canaries(batch.view, operation.stack))
-        if earlier and earlier[-1].result.is_good and earlier[-1].services == revision.services:
+        if earlier and earlier[-1].result.is_good and history.is_same_release(earlier[-1].services, revision.services):
             batch.delete(revision)  # the deployment has changed nothing
             return 0
     _store(batch, [revision])

@@ -100,6 +100,17 @@ async def test_a_lock_from_a_wrong_clock_does_not_block_the_stack(swarm: Swarm) 
     assert [bool(locks.live(view, "shop", now + s * NS)) for s in (-86400, 0, LOCK_S + 1)] == [False, True, False]
 
 
+async def test_a_restart_or_a_scheduled_run_makes_no_revision_of_an_unchanged_deployment(swarm: Swarm) -> None:
+    assert await deploy(swarm, 1) == 1
+    restarted = replace(web(1), task_template=replace(web(1).task_template, force_update=1))
+    await submit(swarm, restarted)
+    api = stacks(swarm.first)
+    await api.lock("shop", LockBody(token="t", holder="ann"))
+    await api.begin("shop", RevisionBody(token="t", services=[restarted]))
+    assert await api.finish("shop", ResultBody(token="t", result="succeeded")) == 0
+    assert await results(swarm) == {1: "succeeded"}
+
+
 async def test_revisions_record_results_and_changes_by_other_commands(swarm: Swarm) -> None:
     await submit(swarm, web(1))
     assert await deploy(swarm, 2) == 2
