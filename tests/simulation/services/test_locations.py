@@ -286,6 +286,18 @@ def test_a_directory_keeps_the_volumes_of_its_service(swarm):
         swarm.request("move")
 
 
+@pytest.mark.parametrize(("mount", "name"), [(LOCAL, "data"), (DIRECTORY, "/srv/app")], ids=["volume", "directory"])
+def test_a_location_does_not_tie_a_service_that_has_lost_its_mounts(swarm, mount, name):
+    locate(swarm, "n3", name)
+    labels = STACK | {LOCATION_LABEL: name}
+    swarm.create(spec_of(STAY | labels, mount=mount), wait_s=30)
+    swarm.deploy(spec_of(labels, constraint="node.id==n1"), wait_s=60)
+    assert swarm.nodes() == ["n1"]
+    swarm.roll_back()
+    swarm.wait(60)
+    assert (swarm.nodes(), located(swarm)) == (["n3"], ["n3"])
+
+
 def test_a_location_takes_the_place_of_a_constraint_without_a_restart(swarm):
     swarm.create(spec_of(STAY | STACK, mount=LOCAL, constraint="node.id==n3"))
     before = swarm.ids()
