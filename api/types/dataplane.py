@@ -76,6 +76,8 @@ class Overlay(Record, frozen=True, kw_only=True):
     """Of the ingress network, if this node runs the HTTP proxy."""
     stale_addresses: dict[str, list[str]] = {}
     """By the underlay address of another node: the addresses that it may take for those of earlier containers."""
+    checks_gateway: bool = False
+    """As `SwarmNetwork.checks_gateway`."""
 
 
 class OverlayTask(Record, frozen=True, kw_only=True):

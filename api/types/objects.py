@@ -601,6 +601,9 @@ class SwarmNetwork(Record, frozen=True, kw_only=True):
     """The IPv4 subnets with their gateways, as allocated."""
     pool6: IPAMPool | None = None
     """The same for IPv6; None without IPv6."""
+    checks_gateway: bool = False
+    """Nodes reject its containers if its subnet hides their docker_gwbridge. Not for a network from before 0.4.0:
+    its tasks may serve published ports despite that, and have to start again after the upgrade."""
 
     @property
     def allocated(self) -> bool:

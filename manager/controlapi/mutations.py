@@ -142,7 +142,7 @@ class Mutations:
 
         def change(batch: Batch) -> str:
             networks.check_new(batch.view, spec)
-            network = SwarmNetwork(id=swarm_id(), spec=spec)
+            network = SwarmNetwork(id=swarm_id(), spec=spec, checks_gateway=True)
             batch.put(network)
             return network.id
 

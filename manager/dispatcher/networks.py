@@ -469,6 +469,7 @@ def overlay(
         options=options,
         labels=network.spec.labels,
         created_ns=network.meta.created_at,
+        checks_gateway=network.checks_gateway,
         port=port,
         pool6=OverlayPool(subnet=six.subnet, gateway=six.gateway, range=six.range) if six is not None else None,
     )

@@ -50,7 +50,7 @@ def groups(old: View, new: View, successors: Successors, now: int) -> Iterator[l
     for network in old.all(SwarmNetwork):
         if not network.spec.ingress:
             # The allocator chooses again, because an automatic subnet has to avoid the routes of the new hosts.
-            yield [SwarmNetwork(id=network.id, spec=network.spec)]
+            yield [SwarmNetwork(id=network.id, spec=network.spec, checks_gateway=network.checks_gateway)]
     for config in old.all(HttpConfig):
         yield [replace(config, constraints=successors.constraints(config.constraints))]
     for location in old.all(DataLocation):

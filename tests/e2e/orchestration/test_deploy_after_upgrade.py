@@ -105,3 +105,19 @@ def check_a_changed_service_keeps_data_and_failover(api: Api, project: Project) 
     before = state(api)
     project.deploy("s")
     assert state(api) == before
+
+
+def test_tasks_start_again_on_an_earlier_network_with_the_subnet_of_the_gateway_bridge(tmp_path: Path) -> None:
+    program = unpack(V0_3_1, tmp_path)
+    with running(f"{RUN}-subnet", managers=1, workers=0, registry=False) as lab:
+        MixedSwarm(lab, V0_3_1, tmp_path, program).install_release("m1")
+        swarm.form(lab)
+        api = Api(lab.socket("m1")).at("1.44")
+        lab.docker("m1", "network", "create", "-d", "overlay", "--subnet=172.18.0.0/16", "net")
+        lab.docker("m1", "service", "create", "--name=web", "--network=net", "busybox", "sleep", "3600")
+        first = until(lambda: lab.docker("m1", "ps", "-q").strip() or None, what="the task")
+        assert api.ok("GET", "/networks/docker_gwbridge")["IPAM"]["Config"][0]["Subnet"] == "172.18.0.0/16"
+        lab.stop("m1")
+        lab.start("m1", program=[])
+        lab.docker("m1", "kill", first)
+        until(lambda: lab.docker("m1", "ps", "-q").strip() not in ("", first), what="the next task")

@@ -83,6 +83,8 @@ class NetworkRecord(Record, kw_only=True, frozen=True):
     labels: dict[str, str] = {}
     pools: tuple[tuple[str, str], ...] = ()
     """(subnet, gateway) of an overlay. The managers give the addresses."""
+    checks_gateway: bool = False
+    """Of an overlay: as `SwarmNetwork.checks_gateway`."""
     ipv6: bool = False
     """Containers get IPv6 addresses, too."""
     pool6: PoolRecord | None = None

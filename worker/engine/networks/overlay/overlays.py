@@ -543,6 +543,7 @@ def record_of(overlay: Overlay) -> NetworkRecord:
         options=overlay.options | {OPTION_MTU: str(overlay.mtu)},
         labels=overlay.labels,
         pools=tuple((pool.subnet, pool.gateway) for pool in overlay.pools),
+        checks_gateway=overlay.checks_gateway,
         ipv6=six is not None,
         pool6=model.PoolRecord(subnet=six.subnet, gateway=six.gateway, ip_range=six.range) if six is not None else None,
     )

@@ -200,7 +200,7 @@ def _check_gateway(network: NetworkRecord, catalog: NetworkStore) -> None:
     """With the gateway's address in an overlay's subnet, a container reaches neither its peers nor other hosts. A
     larger subnet does no harm, because the bridge's route is more specific. Raises Conflict."""
     bridge = catalog.named(GATEWAY_NETWORK)
-    if bridge is None or not bridge.gateway or network.internal or network.ingress:
+    if not network.checks_gateway or bridge is None or not bridge.gateway or network.internal or network.ingress:
         return
     for subnet in (ip_network(text) for text, _ in network.pools):
         if ip_address(bridge.gateway) in subnet and subnet.prefixlen >= ip_network(bridge.subnet).prefixlen:
