@@ -233,6 +233,7 @@ def test_the_http_proxy_survives_a_restart_and_ends_with_uninstall(vm: VirtualMa
     assert vm.run(fetch) == task
     vm.run("systemctl start shoald")
     vm.run(f"systemctl restart shoald & for _ in $(seq 20); do {fetch}; done; wait $!")
+    until(lambda: vm.ask("docker node ls").returncode == 0, timeout_s=300)  # the API is up before the manager
     vm.run("docker service update -q --label-add shoal.http.host=shop.test,new.test shop")
     until(lambda: vm.ask(fetch.replace("shop.test", "new.test")).returncode == 0, timeout_s=300)
     assert (vm.run(fetch), vm.run(proxy)) == (task, pid), "the new daemon has adopted the process"
