@@ -43,6 +43,15 @@ def each_block(path: Path, kind: str) -> list[bytes]:
     return [match[0] for match in _BLOCK.finditer(read(path, kind))]
 
 
+def contents(path: Path, kind: str) -> list[bytes]:
+    """The DER data of each block of a kind, also under a longer label, such as `X509 CERTIFICATE`. Raises as `read`."""
+    found = []
+    for match in _BLOCK.finditer(read(path, kind)):
+        lines = [line for line in match[2].split(b"\n") if b":" not in line]  # a colon marks a header
+        found.append(base64.b64decode(b"".join(lines)))
+    return found
+
+
 def read(path: Path, kind: str) -> bytes:
     """The blocks of a kind in a file. Raises OSError, ValueError naming the file."""
     try:

@@ -37,3 +37,12 @@ def test_a_truncated_list_in_der_form_is_an_error(files):
     path.write_bytes(path.read_bytes() + revocations[:-20])
     with pytest.raises(ValueError, match="a revocation list is damaged"):
         Authorities(path)
+
+
+def test_the_other_labels_that_openssl_knows_are_accepted(files):
+    path, chain, _ = files
+    usual = path.read_text()
+    trusted = usual.replace("CERTIFICATE", "TRUSTED CERTIFICATE")
+    for content in (usual.replace("CERTIFICATE", "X509 CERTIFICATE"), usual + trusted):
+        path.write_text(content)
+        assert Authorities(path).refusal(chain) == ""
