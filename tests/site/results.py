@@ -11,6 +11,8 @@ INTERVAL_S = 0.2
 """Time between two requests of the client."""
 GAP_S = 3.0
 """Failures that are at most this far apart belong to one outage."""
+SLOW_ERRORS = ("TimeoutError", "HTTP 503", "HTTP 504")
+"""The client's time limit, the app's for its database, and the proxy's for the app."""
 
 
 @dataclass(frozen=True)
@@ -46,6 +48,12 @@ class Impact:
     @property
     def summary(self) -> str:
         return ", ".join(f"{count} {error}" for error, count in self.errors.most_common())
+
+    def wrong_responses(self, limit: Limit) -> list[str]:
+        """Where a fault may fail no request: the errors that a slow machine does not explain."""
+        if limit.failed != 0:
+            return []
+        return [error for error in self.errors if not error.startswith(SLOW_ERRORS)]
 
     def exceeded(self, limit: Limit) -> list[str]:
         problems = []

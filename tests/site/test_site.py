@@ -73,6 +73,8 @@ def run_site(proxy: str, faults: Sequence[Fault], capsys: pytest.CaptureFixture[
         for node in NODES:
             _, found, rest = lab.log(node).read_text(errors="replace").partition("Traceback (most recent call last)")
             assert not found, f"the log of {node} has a traceback{rest[:4000]}"
+        for fault, _, cost in costs:
+            assert not cost.wrong_responses(fault.limit), f"{fault.name}: {cost.summary}"
         # Last, because only this failure gets a second try.
         exceeded = [f"{fault.name}: {problem}" for fault, _, cost in costs for problem in cost.exceeded(fault.limit)]
         if exceeded:

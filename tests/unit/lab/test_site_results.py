@@ -41,3 +41,10 @@ def test_containers_must_not_overlap():
     old, new = Run("old", 0, 10), Run("new", 10, math.inf)
     assert overlaps([new, old]) == []
     assert overlaps([Run("new", 9, math.inf), old]) == ["new started while old was still running"]
+
+
+def test_only_errors_of_a_slow_machine_are_no_wrong_responses() -> None:
+    errors = ["TimeoutError", "HTTP 503 (timeout expired)", "HTTP 502 (Bad Gateway)", "ConnectionResetError"]
+    cost = impact([Request(row, row, error) for row, error in enumerate(errors)], 0, 10)
+    assert cost.wrong_responses(Limit(failed=0)) == errors[2:]
+    assert cost.wrong_responses(Limit(outage_s=20)) == []
