@@ -187,7 +187,10 @@ def _is_same_build(spec: ServiceSpec, other: ServiceSpec) -> bool:
         return True
     # The deployment that renames a service may also change a value, or add a variable.
     names, other_names = _variable_names(one.env), _variable_names(two.env)
-    return len(names & other_names) > max(len(names), len(other_names)) / 2
+    shared = names & other_names
+    if shared and shared in (names, other_names):
+        return True
+    return len(shared) > max(len(names), len(other_names)) / 2
 
 
 def _variable_names(variables: Iterable[str]) -> set[str]:

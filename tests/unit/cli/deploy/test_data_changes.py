@@ -60,6 +60,7 @@ def test_a_build_is_the_same_program_if_its_image_is(image_id, is_refused) -> No
     [
         ({"environment": {"DB": "a", "USER": "b"}}, {"environment": {"DB": "a", "USER": "c"}}, True),
         ({"environment": {"DB": "a", "USER": "b"}}, {"environment": {"DB": "a", "USER": "b", "TZ": "UTC"}}, True),
+        ({"environment": {"DB": "a"}}, {"environment": {"DB": "a", "TZ": "UTC"}}, True),
         ({"command": ["serve"]}, {"command": ["serve"], "environment": {"TZ": "UTC"}}, True),
         ({"environment": {"DB": "a", "TZ": "UTC"}}, {"environment": {"QUEUE": "a", "TZ": "UTC"}}, False),
         ({"command": ["serve"], "environment": {"DB": "a"}}, {"command": ["work"], "environment": {"DB": "a"}}, False),
