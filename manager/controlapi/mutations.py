@@ -28,6 +28,7 @@ from manager.controlapi.names import random_name
 from manager.controlapi.rootca import check_external, rotated
 from manager.httpproxy.checks import check_service as check_routes
 from manager.labels import revisions, volumelabels
+from manager.labels.homes import is_upgraded
 from manager.store.store import SPEC_BYTES_MAX, Batch, Store
 from manager.store.tables import encode
 from manager.store.transitions import Component
@@ -142,7 +143,8 @@ class Mutations:
 
         def change(batch: Batch) -> str:
             networks.check_new(batch.view, spec)
-            network = SwarmNetwork(id=swarm_id(), spec=spec, checks_gateway=True)
+            # A node of 0.3.1 would start its tasks, and reject them after its upgrade.
+            network = SwarmNetwork(id=swarm_id(), spec=spec, checks_gateway=is_upgraded(batch.view.all(Node)))
             batch.put(network)
             return network.id
 
