@@ -90,7 +90,7 @@ def limit_of(view: View, task: Task) -> NodeLimit | None:
             return NodeLimit(only=task.home, excluded=apart.excluded, reason=apart.reason)
         return None
     if not task.spec.container_spec.mounts:
-        return apart  # `docker service update --mount-rm` leaves the label
+        return apart  # the label of the location outlasts `docker service update --mount-rm`
     location = location_of_slot(view, task.labels, task.slot) or _lost_directory(view, task)
     only = _at_location(view, task, location) if location is not None else None
     if only is not None and apart is not None:

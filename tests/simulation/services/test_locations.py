@@ -287,7 +287,7 @@ def test_a_directory_keeps_the_volumes_of_its_service(swarm):
 
 
 @pytest.mark.parametrize(("mount", "name"), [(LOCAL, "data"), (DIRECTORY, "/srv/app")], ids=["volume", "directory"])
-def test_a_location_does_not_tie_a_service_that_has_lost_its_mounts(swarm, mount, name):
+def test_a_location_does_not_tie_a_service_without_mounts_and_volume_policy(swarm, mount, name):
     locate(swarm, "n3", name)
     labels = STACK | {LOCATION_LABEL: name}
     swarm.create(spec_of(STAY | labels, mount=mount), wait_s=30)
