@@ -118,3 +118,5 @@ class StackHistory(Api, kw_only=True):
     """The oldest first."""
     present: list[ServiceSpec] = []
     """The stack's services now, in the form of a revision. Only on request."""
+    promoted: list[ServiceSpec] = []
+    """As `present`, for the services whose canary waits: the specs of their other tasks."""

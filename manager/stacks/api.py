@@ -76,7 +76,8 @@ class StackApi:
     async def history(self, stack: str, *, specs: bool) -> StackHistory:
         await self._leader.read_barrier()
         view, found = self._store.view(), StackHistory()
-        found.present = history.present(view, stack) if specs else []
+        if specs:
+            found.present, found.promoted = history.present(view, stack), history.promoted(view, stack)
         if (lock := locks.live(view, stack, self._store.clock.now_ns())) is not None:
             found.lock = LockView(
                 holder=lock.holder, since=rfc3339nano(lock.since), expires_at=rfc3339nano(lock.expires_at)

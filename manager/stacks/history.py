@@ -44,6 +44,12 @@ def present(view: View, stack: str) -> list[ServiceSpec]:
     return [_with_network_names(view, spec) for spec in specs if ONE_OFF_LABEL not in spec.labels]
 
 
+def promoted(view: View, stack: str) -> list[ServiceSpec]:
+    """As `present`, but the last promoted specs of the services whose canary waits."""
+    specs = (canary.promoted_spec(service) for service in services_of(view, stack))
+    return [_with_network_names(view, spec) for spec in specs if spec is not None]
+
+
 def waiting_canaries(view: View, stack: str) -> list[str]:
     return sorted(service.spec.name for service in services_of(view, stack) if canary.promoted_spec(service))
 

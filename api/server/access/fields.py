@@ -219,7 +219,7 @@ FIELDS: Final[dict[str, Fields]] = {
     "servicestatus.WaitReport": Fields("TaskID Slot Node Since Deadline", Reason=error, Hint=own_text, Cause=error),
     "stacks.LockView": Fields("Holder Since ExpiresAt"),
     "stacks.RevisionView": Fields("Number Time User Commit RollbackTo Result Changed Unpromoted Services"),
-    "stacks.StackHistory": Fields("Lock Revisions Present"),
+    "stacks.StackHistory": Fields("Lock Revisions Present Promoted"),
     "swarm.AppArmorOptions": Fields("Mode"),
     "swarm.BindOptions": Fields(
         "Propagation NonRecursive CreateMountpoint ReadOnlyNonRecursive ReadOnlyForceRecursive"

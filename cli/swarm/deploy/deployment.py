@@ -12,7 +12,7 @@ from typing import Final
 from api.client.client import Client
 from api.errors import Cancelled, Conflict, InvalidArgument, NotInSwarm, NotSupported, ShoalError
 from api.types.labels import CANARY
-from api.types.stacks import Result, RevisionBody
+from api.types.stacks import Result, RevisionBody, StackHistory
 from api.types.swarm import PinnedImage, ServiceSpec
 from api.types.swarm_views import TaskView
 from api.types.system import SystemInfo
@@ -33,7 +33,7 @@ from cli.swarm.deploy.model import IMAGE_ID, Stack
 from cli.swarm.deploy.notes import grouped
 from cli.swarm.deploy.placement.placer import Placer
 from cli.swarm.deploy.readback import changes_by_others
-from cli.swarm.deploy.revert import Present, Revert, is_migration, with_present_protection
+from cli.swarm.deploy.revert import Present, Revert, before_deployment, is_migration, with_present_protection
 from cli.swarm.deploy.rollout import CONTINUES, Rollout
 from cli.swarm.deploy.selection import with_dependencies
 from cli.swarm.deploy.sources import Cluster
@@ -211,7 +211,7 @@ class Deployment:
         if reasons:
             raise refusal("", reasons, "Check the image's name. If its registry needs a login, run docker login")
 
-    def _undo_handovers(self, failed: Changes, before: Sequence[ServiceSpec]) -> list[str]:
+    def _undo_handovers(self, failed: Changes, before: StackHistory) -> list[str]:
         """After a failure: a service that was removed for successors returns, unless one of them is ready or has
         started on its data: a database may have upgraded its files. All others stay as they are. Returns a report."""
         current = services_of(self._client, self._name)
@@ -232,7 +232,7 @@ class Deployment:
         listed = ", ".join(sorted(returning))
         output.note(f"the deployment failed: restoring {listed}")
         self._lock.confirm()
-        specs = [spec for spec in before if spec.name in returning | unstarted]
+        specs = [spec for spec in self._specs_of(before, returning) if spec.name in returning | unstarted]
         self._roll_out(self._plan_return(specs, current, (), current.keys() - unstarted, is_restore=True))
         return [*(f"{name} was restored, because its successor is not ready" for name in sorted(returning)), *report]
 
@@ -321,11 +321,11 @@ class Deployment:
         """Returns the last line for the user. Raises ShoalError if the deployment fails."""
         if self._given.dry_run:
             return "dry run: nothing was deployed" if changes.lines else "nothing would change"
-        before = history_of(self._client, self._name).present if atomic else None
+        before = history_of(self._client, self._name) if atomic else None
         before_handover = None
         if self._successions and not atomic:
             with contextlib.suppress(NotSupported):
-                before_handover = history_of(self._client, self._name).present
+                before_handover = history_of(self._client, self._name)
         self._wait_for_jobs(changes)
         revision.services, revision.removed = changes.changed_specs(), changes.removed_names
         self._lock.begin(revision)
@@ -362,8 +362,8 @@ class Deployment:
         self,
         error: ShoalError,
         failed: Changes,
-        before: Sequence[ServiceSpec] | None,
-        before_handover: Sequence[ServiceSpec] | None,
+        before: StackHistory | None,
+        before_handover: StackHistory | None,
     ) -> ShoalError:
         """Restores `before`, or the removed services of `before_handover`, and records the result. Returns the error
         for the user."""
@@ -395,7 +395,7 @@ class Deployment:
         self._clean_up()
         return InvalidArgument(message)
 
-    def _restore(self, failed: Changes, before: Sequence[ServiceSpec]) -> list[str]:
+    def _restore(self, failed: Changes, before: StackHistory) -> list[str]:
         """Undoes only the deployment's own changes. A service that another command has changed too stays as it is,
         because its earlier spec could remove a protection. Returns a report on those that keep the new version."""
         self._lock.confirm()
@@ -417,10 +417,18 @@ class Deployment:
         for name in sorted((needed & current.keys()) - failed.current.keys() - kept):
             kept.add(name)
             report.append(f"{name}: was not removed, because a service that was not restored depends on it")
-        restore = self._plan_return(before, current, scaled, kept, is_restore=True)
+        specs = self._specs_of(before, failed.current.keys() - kept)
+        restore = self._plan_return(specs, current, scaled, kept, is_restore=True)
         self._wait_for_jobs(restore)
         self._roll_out(restore)
         return report
+
+    def _specs_of(self, before: StackHistory, restored: Collection[str]) -> list[ServiceSpec]:
+        specs, ended = before_deployment(before, history_of(self._client, self._name).present)
+        for name in ended:
+            if name in restored:
+                output.note(f"{name}: returns to its promoted version, without the canary that was waiting")
+        return specs
 
     def _wait_for_jobs(self, changes: Changes) -> None:
         """The lock does not cover a migration whose client has detached or gone."""

@@ -45,9 +45,43 @@ def target_of(stack: str, revisions: Sequence[RevisionView], number: int | None)
     while (found := numbered.get(present)) and found.result.is_good and 0 < found.rollback_to < present:
         present = found.rollback_to
     earlier = [revision for revision in revisions if revision.number < present and revision.result.is_good]
+    # After a failure, the last good revision is the target even if the stack is back at it.
+    if found is not None and found.result.is_good:
+        while earlier and _is_same_release(earlier[-1], found):
+            earlier.pop()
     if not earlier:
         raise NotFound(f"{stack} has no earlier revision that succeeded: choose one of shoal history {stack}")
     return earlier[-1]
+
+
+def _is_same_release(earlier: RevisionView, later: RevisionView) -> bool:
+    """Whether they differ only by restarts, or by the location that the first deployment after an upgrade has put in
+    place of a constraint. A rollback undoes neither, so it would change nothing, however often it is repeated."""
+    specs = {spec.name: spec for spec in earlier.services}
+    if specs.keys() != {spec.name for spec in later.services}:
+        return False
+    for now in later.services:
+        spec = specs[now.name]
+        if (LOCATION_LABEL in spec.labels) != (LOCATION_LABEL in now.labels):
+            spec = _with_present_data(spec, now)
+        if _template(spec) != _template(now) or replace(spec, task_template=now.task_template) != now:
+            return False
+    return True
+
+
+def before_deployment(before: StackHistory, present: Sequence[ServiceSpec]) -> tuple[list[ServiceSpec], list[str]]:
+    """The specs that undo a failed deployment, and the services whose waiting canary does not return. A restored spec
+    gets all tasks, so a canary that the deployment has replaced gives way to the promoted version."""
+    templates = {spec.name: _template(spec) for spec in present}
+    promoted = {spec.name: spec for spec in before.promoted}
+    specs, ended = [], []
+    for spec in before.present:
+        if spec.name in promoted and templates.get(spec.name) != _template(spec):
+            specs.append(replace(promoted[spec.name], mode=spec.mode))
+            ended.append(spec.name)
+        else:
+            specs.append(spec)
+    return specs, ended
 
 
 def without_canaries(stack: str, history: StackHistory, target: RevisionView) -> tuple[list[ServiceSpec], list[str]]:

@@ -87,6 +87,9 @@ def test_an_unchanged_file_restarts_nothing(tmp_path: Path, release: Release) ->
         until(lambda: not project.shoald("deploy", "--dry-run", "s").returncode, what="the manager")
         output = project.deploy("s")
         assert state(api) == before, output
+        # That deployment was no new release, so a rollback must not claim to have undone it.
+        rollback = project.shoald("rollback", "s", "--dry-run")
+        assert b"no earlier revision" in rollback.stderr or release == V0_2_0, rollback.stdout
         if release == V0_2_0:
             assert "s_api: keeps its failover" in output
             check_a_changed_service_keeps_data_and_failover(api, project)

@@ -55,6 +55,19 @@ async def canaries_that_were_not_promoted(user):
     assert _builds(user, WEB) == [1, 1, 1]
 
 
+async def a_failed_atomic_deployment_while_a_canary_waits(user):
+    world, worker = user.world, Service("mail", "worker", replicas=1)
+    await _begin(user, WEB, worker)
+    await _deploy(user, WEB, build=2)
+    waiting = world.project
+    for service, builds in ((worker, [1, 1, 2]), (WEB, [1, 1, 1])):
+        world.project = waiting.with_changed(waiting.named(service.name), build=3, broken=True)
+        command = await world.shoal("deploy", "--atomic", TIMEOUT)
+        await world.until_quiet()
+        assert (command.status, _builds(user, WEB)) == (1, builds), command.output
+    assert "returns to its promoted version" in command.output
+
+
 async def a_canary_that_was_promoted(user):
     await _begin(user, WEB)
     for build in (2, 3):
@@ -198,6 +211,7 @@ CASES = {
     case.__name__: case
     for case in (
         canaries_that_were_not_promoted,
+        a_failed_atomic_deployment_while_a_canary_waits,
         a_canary_that_was_promoted,
         a_restart_with_the_canary_label,
         maintenance_before_the_deployment,

@@ -53,7 +53,13 @@ def deployed(found: Revert) -> list[str]:
 )
 def test_the_default_is_the_good_revision_before_the_present_one(history: str, expected: int) -> None:
     revisions = [
-        RevisionView(number=number, time="", result=Result(result), rollback_to=int(target or 0))
+        RevisionView(
+            number=number,
+            time="",
+            result=Result(result),
+            rollback_to=int(target or 0),
+            services=[spec("web", f"release-{target or number}")],
+        )
         for number, (result, _, target) in enumerate((each.partition(":") for each in history.split()), 1)
     ]
     assert target_of("s", revisions, None).number == expected
@@ -61,6 +67,17 @@ def test_the_default_is_the_good_revision_before_the_present_one(history: str, e
         target_of("s", revisions, 9)
     with pytest.raises(NotFound, match="no earlier revision"):
         target_of("s", revisions[:1], None)
+
+
+def test_the_default_skips_revisions_that_a_rollback_could_not_change() -> None:
+    runs = [spec("web", "old"), spec("web", "new"), spec("web", "new", task={"ForceUpdate": 1})]
+    revisions = [
+        RevisionView(number=number, time="", result=Result.SUCCEEDED, services=[service])
+        for number, service in enumerate(runs, 1)
+    ]
+    assert target_of("s", revisions, None).number == 1
+    failed = RevisionView(number=4, time="", result=Result.FAILED, services=runs[-1:])
+    assert target_of("s", [*revisions, failed], None).number == 3
 
 
 def test_only_changed_services_are_deployed_in_order_with_their_image() -> None:
