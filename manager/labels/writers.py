@@ -65,6 +65,9 @@ def exclusive_rivals(view: View, service: Service, task: Task) -> list[tuple[Tas
     known = {earlier.node_id for earlier in view.tasks_of_slot(service.id, task.slot) if earlier.status.ran_at}
     if known:
         known.add(task.home)  # its volumes may have moved, together with those of their other users
+    slot = service.slots.get(task.slot)
+    if slot is not None and slot.home and not slot.upgraded:
+        known.add(slot.home)  # release 0.3.1 has run it there, and scaling down has removed its tasks
     rivals = []
     for other_service in view.all(Service):
         if other_service.id != service.id and not _is_other_name(view, service, other_service):

@@ -15,7 +15,7 @@ from manager.problems.rules import Observations, judge
 from tests.simulation.services import test_volume_identity
 from tests.simulation.services.scenarios import spec_of
 from tests.simulation.services.specs import LOCAL, STACK, with_replicas
-from tests.simulation.services.test_locations import DIRECTORY, locate, reasons, with_label
+from tests.simulation.services.test_locations import DIRECTORY, as_of_an_earlier_release, locate, reasons, with_label
 from tests.simulation.services.test_volumes import BACKUP, MOVE, STANDBY, problems
 
 swarm = test_volume_identity.swarm
@@ -117,6 +117,21 @@ def test_a_renamed_exclusive_service_waits_until_the_old_one_is_removed(swarm, l
     swarm.run(swarm.control.remove_service("db"))
     swarm.wait(60)
     assert swarm.nodes() == ["n1"]
+
+
+@pytest.mark.parametrize(("is_from_earlier_release", "nodes"), [(True, ["n1"]), (False, [])])
+def test_exclusive_services_that_an_earlier_release_ran_together_return_after_scaling(
+    swarm, is_from_earlier_release, nodes
+):
+    for name in ("db", "web"):
+        swarm.create(spec_of(name=name, mount=LOCAL, constraint=ON_N1), wait_s=30)
+    for name in ("db", "web"):
+        swarm.update(with_label, "shoal.exclusive=true", name=name, wait_s=60)
+    if is_from_earlier_release:
+        as_of_an_earlier_release(swarm)
+    swarm.update(with_replicas, 0, wait_s=60)
+    swarm.update(with_replicas, 1, wait_s=60)
+    assert swarm.nodes() == nodes
 
 
 def test_a_failover_without_a_standby_copy_names_what_helps(swarm):
