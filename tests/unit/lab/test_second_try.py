@@ -32,7 +32,13 @@ def test_fails_once(odd):
         seen.touch()
         raise LimitExceeded
 """
-LOSES_DATA_ONCE = FAILS_ONCE.replace("raise LimitExceeded", "assert not 'a lost row'")
+LOSES_DATA_ONCE = """
+import pathlib
+
+def test_loses_data_once():
+    seen = pathlib.Path(__file__).with_name("lost")
+    assert seen.exists() or seen.touch()
+"""
 TEARS_DOWN_ONCE = """
 import pathlib
 import pytest
