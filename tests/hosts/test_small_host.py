@@ -61,7 +61,10 @@ def test_the_database_and_the_daemon_stay_and_the_alert_names_the_culprit(vm, dr
 
 def test_with_the_systemd_cgroup_driver_tasks_and_builds_are_within_the_reserve(vm):
     vm.write("/etc/shoal/daemon.json", '{"exec-opts": ["native.cgroupdriver=systemd"]}')
-    vm.run("systemctl restart shoald; docker node ls || docker swarm init --advertise-addr 127.0.0.1")
+    vm.run("docker node ls || docker swarm init --advertise-addr 127.0.0.1")
+    vm.run("systemctl restart shoald")
+    # The API is up before the manager.
+    until(lambda: vm.ask("docker node ls").returncode == 0, timeout_s=300, what="the manager")
     vm.run("docker service create -q --name scoped --stop-signal KILL busybox sleep 1d")
     pid = vm.run("docker inspect -f '{{.State.Pid}}' $(docker ps -q -f name=scoped)")
     assert vm.run(f"cat /proc/{pid}/cgroup").startswith("0::/shoal.slice/docker-")
