@@ -55,13 +55,15 @@ def target_of(stack: str, revisions: Sequence[RevisionView], number: int | None)
 
 
 def _is_same_release(earlier: RevisionView, later: RevisionView) -> bool:
-    """Whether they differ only by restarts, or by the location that the first deployment after an upgrade has put in
-    place of a constraint. A rollback undoes neither, so it would change nothing, however often it is repeated."""
+    """Whether they differ only by restarts, by the swarm's own scaling, or by the location that the first deployment
+    after an upgrade has put in place of a constraint. A rollback undoes none of these, so it would change nothing."""
     specs = {spec.name: spec for spec in earlier.services}
     if specs.keys() != {spec.name for spec in later.services}:
         return False
     for now in later.services:
         spec = specs[now.name]
+        if _COUNTED_BY_THE_SWARM & spec.labels.keys() and spec.mode.name == now.mode.name:
+            spec = replace(spec, mode=now.mode)
         if (LOCATION_LABEL in spec.labels) != (LOCATION_LABEL in now.labels):
             spec = _with_present_data(spec, now)
         if _template(spec) != _template(now) or replace(spec, task_template=now.task_template) != now:

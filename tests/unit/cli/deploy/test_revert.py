@@ -80,6 +80,15 @@ def test_the_default_skips_revisions_that_a_rollback_could_not_change() -> None:
     assert target_of("s", [*revisions, failed], None).number == 3
 
 
+@pytest.mark.parametrize(("labels", "expected"), [({"shoal.scale": "2-9 cpu=60%"}, 1), ({}, 2)])
+def test_the_default_skips_a_revision_that_only_the_autoscaler_has_changed(labels, expected) -> None:
+    revisions = []
+    for number, (image, replicas) in enumerate([("old", 2), ("new", 2), ("new", 5)], 1):
+        web = spec("web", image, Labels=labels, Mode={"Replicated": {"Replicas": replicas}})
+        revisions.append(RevisionView(number=number, time="", result=Result.SUCCEEDED, services=[web]))
+    assert target_of("s", revisions, None).number == expected
+
+
 def test_only_changed_services_are_deployed_in_order_with_their_image() -> None:
     web = spec("web", task={"PinnedImage": {"ID": "sha256:1"}}, Labels={"shoal.after": "api,db"})
     found = revert([web, spec("api"), spec("db")], [spec("web", "new"), spec("api", "new"), spec("db")])
