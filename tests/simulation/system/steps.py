@@ -282,22 +282,10 @@ async def add_or_remove_service(user, rng):
         user.removed.append(service)
     else:
         service = user.removed.pop() if user.removed else _database(rng, f"db{rng.randrange(1000)}")
-        if _is_new_database(user.world, service):
-            service = replace(service, dataset=service.name)
         services, text = (*project.services, service), "add"
     user.world.project = replace(project, services=services)
     user.world.note(f"# edit the file: {text} {service.name}")
     await _usually_deploy(user, rng)
-
-
-def _is_new_database(world, service):
-    """A database that was removed, and returns with a name and a volume that it never had, has no data of its own."""
-    dataset = world.observer.datasets.get(service.dataset)
-    if dataset is None or service.volume == ANONYMOUS or service.volume.startswith(EXTERNAL):
-        return False
-    if any(found.env.get("DATASET") == service.dataset and not found.stopping for found in world.containers()):
-        return False
-    return dataset.names.isdisjoint({service.full_name, f"{STACK}_{service.volume}"})
 
 
 # --- commands ---------------------------------------------------------------------------------------------------------

@@ -8,7 +8,7 @@ from collections import Counter
 from dataclasses import replace
 
 from tests.simulation.system.observer import Dataset, route_for
-from tests.simulation.system.project import STACK
+from tests.simulation.system.project import ANONYMOUS, EXTERNAL, STACK
 
 IMAGE_ID_LABEL = "com.docker.compose.image"
 _SETS_REPLICAS = "docker service (scale|rollback)|shoal scale"
@@ -78,6 +78,9 @@ class User:
     # --- deployments ------------------------------------------------------------------------------------------------
 
     async def deploy(self, *options, host=None, accident=None):
+        for service in self.world.project.with_role("db"):
+            if await self._is_new_database(service):
+                self.world.project = self.world.project.with_changed(service, dataset=service.name)
         project = self.world.project
         self._projects[project.commit] = project
         unchanged = self.deployed is not None and not self.scaled and _for_tasks(self.deployed) == _for_tasks(project)
@@ -100,6 +103,20 @@ class User:
             # A second client may have scaled a service after the deployment has set its count.
             self._check_deployed(command, project, was_calm, sets_replicas=self.second_client is None)
         return command
+
+    async def _is_new_database(self, service):
+        """A database that a deployment or a rollback has removed, and that returns with a name and a volume that it
+        never had, has no data of its own. One that still exists keeps its data, even without a container."""
+        dataset = self.world.observer.datasets.get(service.dataset)
+        if dataset is None or service.volume == ANONYMOUS or service.volume.startswith(EXTERNAL):
+            return False
+        if not dataset.names.isdisjoint({service.full_name, f"{STACK}_{service.volume}"}):
+            return False
+        containers = [found for found in self.world.containers() if not found.stopping]
+        if any(found.env.get("DATASET") == service.dataset for found in containers):
+            return False
+        stored = await self.world.inspect("/services")
+        return stored is not None and not any(_has_dataset(other, service.dataset) for other in stored)
 
     async def rollback(self, *, host=None, accident=None):
         async with self.spreading():
@@ -299,7 +316,7 @@ class User:
             dataset = observer.datasets[name]
             if not observer.volumes_with_last_row(dataset):
                 services = await self.world.inspect("/services") or ()
-                in_use = any(f"DATASET={name}" in container_spec(service)["Env"] for service in services)
+                in_use = any(_has_dataset(service, name) for service in services)
                 dataset.may_be_gone |= not in_use
 
     async def check_runs(self, command, service, node):
@@ -331,6 +348,10 @@ class User:
 
 def container_spec(service):
     return service["Spec"]["TaskTemplate"]["ContainerSpec"]
+
+
+def _has_dataset(service, name):
+    return f"DATASET={name}" in container_spec(service)["Env"]
 
 
 def is_as_planned(container, service):
