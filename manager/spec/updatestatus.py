@@ -31,6 +31,12 @@ def under_way(service: Service) -> bool:
     return service.update_status is not None and service.update_status.state in UNDER_WAY
 
 
+def has_turned_back(service: Service, since: int) -> bool:
+    """Whether a rollback of the service has begun at or after that time."""
+    status = service.update_status
+    return status is not None and status.state in _BACK and status.started_at >= since
+
+
 def rules(service: Service) -> UpdateConfig:
     """The rules of the update, or of the rollback once there is one."""
     back = service.update_status is not None and service.update_status.state in _BACK

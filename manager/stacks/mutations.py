@@ -99,7 +99,13 @@ def _finish(operation: ops.FinishRevision, batch: Batch) -> int:
         return 0  # a repeated request, after the first one has deleted the revision below
     *earlier, revision = revisions
     revision = replace(revision, result=operation.result)
-    if operation.result.is_good:
+    if operation.result is Result.SUBMITTED:
+        # An update can fail before a client that does not wait has reported. The swarm then has the earlier spec again,
+        # which must not be recorded as that of this commit.
+        services = history.services_of(batch.view, operation.stack)
+        if any(updatestatus.has_turned_back(service, revision.time) for service in services):
+            revision = replace(revision, result=Result.FAILED)
+    if revision.result.is_good:
         revision = history.with_services(revision, history.present(batch.view, operation.stack))
         revision = replace(revision, unpromoted=history.waiting_canaries(batch.view, operation.stack))
         if earlier and earlier[-1].result.is_good and history.is_same_release(earlier[-1].services, revision.services):
