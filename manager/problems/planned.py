@@ -5,6 +5,7 @@ from __future__ import annotations
 from api.types.nodelabels import RESTORE_AVAILABILITY_LABEL
 from api.types.objects import Node, NodeState, Service, TaskState
 from api.types.volumesets import VolumeSet
+from manager.labels.volumelabels import moves
 from manager.orchestrator.slots import meets
 from manager.store.view import View
 
@@ -16,6 +17,15 @@ def ends_by_itself(view: View, service: Service, now: int) -> bool:
 def _volume_moves(view: View, service: Service) -> bool:
     moving = [volume_set for volume_set in view.all(VolumeSet) if volume_set.transfer is not None]
     return any(member.service == service.spec.name for volume_set in moving for member in volume_set.members)
+
+
+def awaits_move_from(view: View, node: Node) -> bool:
+    """Whether a service needs this node to move its volumes away, so a drain of the node has not finished."""
+    for service in view.all(Service):
+        homes = {slot.home for slot in service.slots.values() if not slot.removed_at}
+        if node.id in homes and moves(service.spec.labels):
+            return True
+    return False
 
 
 def _task_starts(view: View, service: Service) -> bool:

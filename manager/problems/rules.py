@@ -39,7 +39,7 @@ from manager.problems.ignoredlabels import HINT, label_problems
 from manager.problems.interrupted import deployment_problems
 from manager.problems.leaderless import Contacts, leaderless_problems
 from manager.problems.localvolumes import left_behind, moves, services_with_data
-from manager.problems.planned import awaits_reboot
+from manager.problems.planned import awaits_move_from, awaits_reboot
 from manager.problems.publishedports import port_problems
 from manager.problems.secondwriters import writer_problems
 from manager.site.report import SUSPENDED_CHECKS, site_problems
@@ -208,7 +208,7 @@ def _nodes(view: View, observations: Observations, now: int) -> Iterator[Problem
 
 
 def _absent(view: View, node: Node, observations: Observations, now: int) -> Problem:
-    """A fault, unless the node announced its stop or was drained."""
+    """A fault, unless the node announced its stop or its drain has finished."""
     name, manager = node.shown_name, node.manager_status is not None
     if ready := node.status.state is NodeState.READY:
         asker = "the leader" if observations.leader else view.node_name(observations.contacts.own)
@@ -219,6 +219,8 @@ def _absent(view: View, node: Node, observations: Observations, now: int) -> Pro
         hint = _hint_for_lost(view, node)
     absent_ns = now - observations.since.get(key("node-down", node.id), now)
     drained = node.spec.availability == "drain" and (not manager or absent_ns < DRAINED_MANAGER_NS)
+    # The user expects that service on another node, and it stays down until this one returns or a failover.
+    drained = drained and not awaits_move_from(view, node)
     if now < node.away_until:
         why = [f"it was stopped, and is expected back within {span(node.away_until - now)}"]
     elif drained:

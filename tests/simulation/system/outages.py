@@ -6,7 +6,7 @@ import asyncio
 import re
 from dataclasses import dataclass
 
-from tests.simulation.system.project import PERIOD_S, SITE
+from tests.simulation.system.project import PERIOD_S, SITE, STACK
 from tests.simulation.system.world import MANAGERS
 
 GUARANTEE = "outages are sent"
@@ -54,7 +54,7 @@ class Monitor:
         world = self._world
         # Only a leader follows the workers. Without one, each manager names the managers that it cannot reach.
         watched = [host for host in world.hosts.values() if host.name in MANAGERS or world.leader()]
-        down = {f"node {host.name}": rf"\b{host.name}\b" for host in watched if not host.powered}
+        down = {f"node {host.name}": rf"\b{host.name}\b" for host in watched if self._is_missed(host)}
         if not world.site_hangs and any(found.role == "web" and found.serving for found in world.containers()):
             self._site_has_served = True
         elif self._site_has_served:
@@ -78,6 +78,24 @@ class Monitor:
             if world.now_s - max(last_s or 0, self._expected_since[name] + PERIOD_S) > 2 * PERIOD_S + RUN_S:
                 down[name] = re.escape(name.rpartition(" ")[2])
         return down
+
+    def _is_missed(self, host):
+        """A drained worker may be switched off, unless a database that should have moved away is down with it."""
+        if host.powered:
+            return False
+        if host.name in MANAGERS or host.name != self._user.drained:
+            return True
+        if self._user.deployed is None or self._user.scaled:
+            return False  # which databases should run is not known
+        observer = self._world.observer
+        for service in self._user.deployed.with_role("db"):
+            dataset = observer.datasets.get(service.dataset)
+            if dataset is None or dataset.may_be_stale or not service.moves or service.replicas == 0:
+                continue
+            has_data = (host.name, f"{STACK}_{service.volume}") in observer.volumes_with_last_row(dataset)
+            if has_data and not self._world.containers(service.full_name):
+                return True
+        return False
 
     def _check(self, receiver, name, outage):
         planned = self._user.drained and name.startswith(("the schedule", "the backup"))

@@ -11,7 +11,7 @@ import pytest
 
 from lab.paths import ROOT
 from tests.releases import V0_3_1, unpack
-from tests.simulation.system import dataloss, directories
+from tests.simulation.system import dataloss, directories, drains
 
 SEEDS = (1, 2, 3, 4, 5, 7, 8, 9, 10, 11, 3005, 3016)
 """The last two also draw the steps with `since=3000`."""
@@ -58,6 +58,12 @@ FOUND_BY_SEARCH = {
     "a database is removed, and returns as a new one": (
         "--seed 17 --steps rename_service_and_volume:1 add_or_remove_service:12 add_or_remove_service:1"
     ),
+    "a database is removed by a rollback, and returns as a new one": "--seed 10286",
+    "an update fails before its deployment with --detach has ended": (
+        "--seed 10276 --steps change_during_bad_update:397785230 toggle_admin_page:937861524 "
+        "toggle_admin_page:2622632 rollback:132304554"
+    ),
+    "a worker is lost during its drain, and its database fails over": "--seed 10304",
     "a rollback while docker's own is under way": "--seed 7007",
     "a site that crashes without a quorum": "--seed 4099",
 }
@@ -134,6 +140,12 @@ def test_the_checker_finds_a_start_after_rows_were_deleted(case):
 @pytest.mark.parametrize("case", directories.CASES)
 def test_a_service_stays_with_its_directory(case):
     done = play(directories, case)
+    assert done.returncode == 0, done.stdout + done.stderr
+
+
+@pytest.mark.parametrize("case", drains.CASES)
+def test_a_drained_worker_is_reported_only_while_a_database_needs_it(case):
+    done = play(drains, case)
     assert done.returncode == 0, done.stdout + done.stderr
 
 
