@@ -7,15 +7,16 @@ every service with local volumes, so that the label also works when it is added 
 from __future__ import annotations
 
 import re
-from collections.abc import Collection, Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from itertools import count
 from typing import Final
 
 from msgspec.structs import replace
 
-from api.types.mountsharing import is_adopted, is_local_volume
+from api.types.lease import is_exclusive
+from api.types.mountsharing import is_adopted, is_local_volume, written_directories
 from api.types.objects import Node, Service, SlotStatus, Task, TaskState
-from api.types.swarm import Placement
+from api.types.swarm import Placement, TaskSpec
 from api.types.volumelocations import LOCATION_LABEL, DataLocation
 from api.wire import constraints
 from manager.labels.definitions import is_pinned, volume_policy
@@ -53,7 +54,14 @@ def is_tracked(service: Service) -> bool:
     if spec.mode.on_each_node:
         return False
     mounts = spec.task_template.container_spec.mounts
-    return bool(service.slots) or bool(volume_policy(spec.labels)) or any(map(is_local_volume, mounts))
+    if service.slots or volume_policy(spec.labels) or any(map(is_local_volume, mounts)):
+        return True
+    return _has_exclusive_directory(spec.labels, spec.task_template)
+
+
+def _has_exclusive_directory(labels: Mapping[str, str], template: TaskSpec) -> bool:
+    """Whether such a task may join another writer depends on where its slot has run (`writers.exclusive_rivals`)."""
+    return is_exclusive(labels) and bool(written_directories(template.container_spec.mounts))
 
 
 def home_of(service: Service, number: int, default: str = "") -> str:
@@ -202,7 +210,10 @@ def recorded(service: Service, tasks: Sequence[Task], now: int, nodes: Collectio
     for number, task in newest.items():
         slot = slots.get(number)
         if slot is None:
-            slot = SlotStatus(created_at=now, home=task.home, hostname=task.hostname, upgraded=is_upgraded(nodes))
+            # This release records such a slot before its task runs.
+            is_from_earlier_release = bool(task.status.ran_at) and _has_exclusive_directory(task.labels, task.spec)
+            upgraded = is_upgraded(nodes) and not is_from_earlier_release
+            slot = SlotStatus(created_at=now, home=task.home, hostname=task.hostname, upgraded=upgraded)
             slot = replace(slot, always_pinned=slot.upgraded and is_pinned(task.labels))
         if slot.always_pinned and not is_pinned(service.spec.labels):
             slot = replace(slot, always_pinned=False)

@@ -81,9 +81,18 @@ def exclusive_rivals(view: View, service: Service, task: Task) -> list[tuple[Tas
             if uses & theirs and (other.service_id == service.id or not have_own_data(uses, theirs)):
                 rivals.append((other, min(uses & theirs)))
     replicas = {(other.node_id, other.slot) for other, _ in rivals if other.service_id == service.id}
-    if len({node_id for node_id, _ in replicas}) < len(replicas):  # its replicas share their data already
+    shares_already = len({node_id for node_id, _ in replicas}) < len(replicas)
+    if shares_already or _has_shared_its_node(service, task.slot):
         return [(other, use) for other, use in rivals if other.service_id != service.id]
     return rivals
+
+
+def _has_shared_its_node(service: Service, number: int) -> bool:
+    """Whether the slot has run on the node of one that was created with it. No task shows that after scaling down."""
+    own = service.slots.get(number)
+    if own is None or not own.home:
+        return False
+    return sum(slot.created_at == own.created_at and slot.home == own.home for slot in service.slots.values()) > 1
 
 
 def _is_other_name(view: View, service: Service, other: Service) -> bool:

@@ -134,6 +134,30 @@ def test_exclusive_services_that_an_earlier_release_ran_together_return_after_sc
     assert swarm.nodes() == nodes
 
 
+def test_exclusive_replicas_that_shared_a_directory_return_after_scaling(swarm):
+    swarm.create(spec_of(EXCLUSIVE, mount=DIRECTORY, replicas=2, constraint=ON_N1))
+    swarm.update(with_replicas, 1, wait_s=60)
+    swarm.update(with_replicas, 2, wait_s=60)
+    assert swarm.nodes() == ["n1"] * 2
+
+
+@pytest.mark.parametrize(("is_from_earlier_release", "nodes"), [(True, ["n1"]), (False, [])])
+def test_exclusive_services_that_an_earlier_release_ran_in_one_directory_return_after_scaling(
+    swarm, is_from_earlier_release, nodes
+):
+    for name in ("db", "web"):
+        swarm.create(spec_of(name=name, mount=DIRECTORY, constraint=ON_N1), wait_s=30)
+    for name in ("db", "web"):
+        swarm.update(with_label, "shoal.exclusive=true", name=name, wait_s=60)
+    if is_from_earlier_release:  # which stored no slots for a directory
+        service = swarm.service("web")
+        swarm.write(lambda batch: batch.put(replace(service, slots={})))
+        swarm.wait(10)
+    swarm.update(with_replicas, 0, wait_s=60)
+    swarm.update(with_replicas, 1, wait_s=60)
+    assert swarm.nodes() == nodes
+
+
 def test_a_failover_without_a_standby_copy_names_what_helps(swarm):
     swarm.create(spec_of(MOVE, mount=replace(LOCAL, source="other"), name="side"), wait_s=30)
     swarm.create(spec_of(BACKUP, mount=LOCAL), wait_s=30)
