@@ -4,13 +4,16 @@ from __future__ import annotations
 
 import os
 import shutil
-import subprocess
+from typing import Final
 
 from api.client.client import Client
 from api.client.target import resolve
 from api.errors import Conflict, NotFound, Upstream
 from api.types.swarm_views import SwarmView
+from base.programs import ProgramError, run_program
 from cli import output
+
+DOCKER_S: Final = 60
 
 
 def check(name: str, url: str) -> None:
@@ -44,6 +47,7 @@ def _host_of(name: str) -> str:
 
 
 def _docker(*words: str) -> None:
-    done = subprocess.run(["docker", "context", *words], capture_output=True, text=True, check=False)
-    if done.returncode:
-        raise Upstream(f"docker context {words[0]} failed: {done.stderr.strip()}")
+    try:
+        run_program(["docker", "context", *words], timeout_s=DOCKER_S)
+    except ProgramError as error:
+        raise Upstream(f"docker context {words[0]} failed: {error}") from None
