@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Collection, Iterable, Iterator
 from typing import Final
 
 from api.types.labels import BACKUP
@@ -12,6 +12,7 @@ from api.types.overview import Problem
 from api.types.site import SiteReport
 from base.clock import NS, rfc3339nano
 from manager.controlapi.pendingreasons import span
+from manager.labels.unprotected import written_volumes
 from manager.labels.volumelabels import volume_names
 from manager.site import contents
 from manager.site.schedule import DAY_NS
@@ -26,7 +27,8 @@ SUSPENDED_CHECKS: Final = frozenset({"backup", "no-backup", "backup-check", "run
 def report(view: View) -> SiteReport:
     services, restore, backup = contents.lasting_services(view), view.site_restore(), view.site_backup()
     held = restore.held if restore is not None else []
-    unprotected = [service for service in services if _is_unprotected(service)]
+    backed_up = _volumes_with_snapshots(services)
+    unprotected = [service for service in services if _is_unprotected(service, backed_up)]
     result = SiteReport(
         rehearsal=view.is_rehearsal,
         services=len(services),
@@ -47,14 +49,31 @@ def time_text(time_ns: int) -> str:
     return rfc3339nano(time_ns) if time_ns else ""
 
 
-def _is_unprotected(service: Service) -> bool:
+def _volumes_with_snapshots(services: Iterable[Service]) -> set[tuple[str, str]]:
+    """Pairs of a node's ID and a volume's name."""
+    found = set()
+    for service in services:
+        for number, slot in contents.kept_slots(service).items():
+            if BACKUP in service.spec.labels and not _lacks_snapshot(service, number, slot):
+                found |= {(slot.home, name) for name in written_volumes(service, number)}
+    return found
+
+
+def _is_unprotected(service: Service, backed_up: Collection[tuple[str, str]]) -> bool:
     """Global services and jobs cannot have backups, so a warning about them could never be ended."""
     if service.spec.mode.on_each_node or service.spec.mode.is_job:
         return False
     if BACKUP in service.spec.labels:
         return any(_lacks_snapshot(service, number, slot) for number, slot in contents.kept_slots(service).items())
     mounts = service.spec.task_template.container_spec.mounts
-    return bool(writable_local_volumes(mounts) or written_directories(mounts))
+    if written_directories(mounts):
+        return True
+    slots = contents.kept_slots(service)
+    if not slots:
+        return bool(writable_local_volumes(mounts))
+    # A restore brings a volume back for all its users, so one service's backup is enough.
+    volumes = [(slot.home, name) for number, slot in slots.items() for name in written_volumes(service, number)]
+    return any(volume not in backed_up for volume in volumes)
 
 
 def _lacks_snapshot(service: Service, number: int, slot: SlotStatus) -> bool:

@@ -103,6 +103,14 @@ def test_a_service_that_has_the_label_is_not_told_to_add_it():
     ]
 
 
+@pytest.mark.parametrize(("home", "more", "unprotected"), [("a", [], []), ("b", [], ["web"]), ("a", ["own"], ["web"])])
+def test_a_volume_that_another_service_backs_up_is_protected(home, more, unprotected):
+    slot = SlotStatus(home="a", backup=BackupStatus(snapshot="s", volumes=["data"]))
+    mounts = [Mount(type="volume", source=name, target=f"/{name}") for name in ("data", *more)]
+    services = replace(database(), slots={1: slot}), named("web", mounts=mounts, home=home)
+    assert report(view_of(FRESH, *services)).unprotected == unprotected
+
+
 def test_scheduled_runs_cause_no_backups_and_a_new_image_does():
     service = named("report", {"shoal.schedule": "* * * * *"})
     template = service.spec.task_template
