@@ -23,10 +23,9 @@ def test_the_cgroup_parent() -> None:
 def test_cdi_hooks_run_and_devices_belong_to_the_user(tmp_path: Path) -> None:
     """The hooks read their input: crun 1.8 dies of SIGPIPE if a hook exits before it has written the state."""
     stages = ["createRuntime", "poststart", "poststop"]
-    hooks = [
-        {"hookName": name, "path": "/bin/sh", "args": ["sh", "-c", f"cat >/dev/null; echo {name} >>{tmp_path}/ran"]}
-        for name in stages
-    ]
+    scripts = {name: f"cat >/dev/null; echo {name} >>{tmp_path}/ran" for name in stages}
+    scripts["poststart"] = f"sleep 0.5; {scripts['poststart']}"  # it outlasts the container
+    hooks = [{"hookName": name, "path": "/bin/sh", "args": ["sh", "-c", scripts[name]]} for name in stages]
     nodes = [
         {"path": "/dev/mine", "hostPath": "/dev/zero", "fileMode": 0o600},
         {"path": "/dev/roots", "hostPath": "/dev/zero", "uid": 0, "gid": 0},

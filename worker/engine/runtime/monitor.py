@@ -28,6 +28,7 @@ from worker.engine.runtime.stdio import RETRY_SECONDS, Stdio
 
 DRAIN_SECONDS = 1.0
 """Time for more output after the end of the process, while another process still holds its pipes."""
+HOOK_SECONDS = 10.0
 LEAVE_SECONDS = 10.0
 PR_SET_CHILD_SUBREAPER = 36
 _OOM_SCORE = "/proc/self/oom_score_adj"
@@ -128,6 +129,7 @@ class Monitor:
         self._failure = ""
         self._exit: dict[str, Any] | None = None
         self._drain_until = 0.0
+        self._starting = False
         self._oom: Oom | None = None
         self._oom_unreported = False
         """A process was killed while no daemon was connected."""
@@ -241,11 +243,13 @@ class Monitor:
             return
 
         def started(status: int) -> None:
+            self._starting = False
             message = "" if status == 0 else runtime_error(self._directory, status)
             self._peers.send(connection, frames.STARTED, message.encode())
 
         try:
             self._reactor.spawn_silent(self._plan["start"], started)
+            self._starting = True
         except OSError as error:
             message = f"{self._plan['start'][0]}: {error.strerror}"
             self._peers.send(connection, frames.STARTED, message.encode())
@@ -332,6 +336,9 @@ class Monitor:
     def _finished(self) -> bool:
         """The process has ended, and all output is read, or other holders of its pipes have been silent long enough."""
         if self._exit is None:
+            return False
+        # The runtime's poststart hooks must end before its poststop hooks begin, unless they hang.
+        if self._starting and time.monotonic() < self._drain_until + HOOK_SECONDS:
             return False
         return not self._stdio.open or time.monotonic() > self._drain_until
 
