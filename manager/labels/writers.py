@@ -19,7 +19,7 @@ from api.types.mountsharing import (
     written_data,
     written_directories,
 )
-from api.types.objects import Service, Task, TaskState
+from api.types.objects import Service, SlotStatus, Task, TaskState
 from api.types.stacks import Result, StackRevision
 from api.types.swarm import ServiceSpec
 from api.types.volumelocations import SHARE_LABEL
@@ -65,9 +65,6 @@ def exclusive_rivals(view: View, service: Service, task: Task) -> list[tuple[Tas
     known = {earlier.node_id for earlier in view.tasks_of_slot(service.id, task.slot) if earlier.status.ran_at}
     if known:
         known.add(task.home)  # its volumes may have moved, together with those of their other users
-    slot = service.slots.get(task.slot)
-    if slot is not None and slot.home and not slot.upgraded:
-        known.add(slot.home)  # release 0.3.1 has run it there, and scaling down has removed its tasks
     rivals = []
     for other_service in view.all(Service):
         if other_service.id != service.id and not _is_other_name(view, service, other_service):
@@ -76,6 +73,10 @@ def exclusive_rivals(view: View, service: Service, task: Task) -> list[tuple[Tas
             is_predecessor = (other.service_id, other.slot) == (task.service_id, task.slot)
             # Tasks that were created together, and got no node yet, may share one as in Docker.
             if is_predecessor or not other.node_id or other.node_id in known or other.desired_state > TaskState.RUNNING:
+                continue
+            if _ran_there_before_upgrade(
+                other.node_id, service.slots.get(task.slot), other_service.slots.get(other.slot)
+            ):
                 continue
             theirs = uses_of(other)
             if uses & theirs and (other.service_id == service.id or not have_own_data(uses, theirs)):
@@ -87,12 +88,18 @@ def exclusive_rivals(view: View, service: Service, task: Task) -> list[tuple[Tas
     return rivals
 
 
+def _ran_there_before_upgrade(node_id: str, *slots: SlotStatus | None) -> bool:
+    """Release 0.3.1 let such tasks share their data, and no task shows that after scaling down."""
+    return all(slot is not None and slot.home == node_id and not slot.upgraded for slot in slots)
+
+
 def _has_shared_its_node(service: Service, number: int) -> bool:
-    """Whether the slot has run on the node of one that was created with it. No task shows that after scaling down."""
+    """Whether the slot has come to its node together with another one. The same node alone does not show that they
+    have met, because a slot that was scaled away keeps its home."""
     own = service.slots.get(number)
     if own is None or not own.home:
         return False
-    return sum(slot.created_at == own.created_at and slot.home == own.home for slot in service.slots.values()) > 1
+    return sum(slot.home == own.home and slot.home_since == own.home_since for slot in service.slots.values()) > 1
 
 
 def _is_other_name(view: View, service: Service, other: Service) -> bool:

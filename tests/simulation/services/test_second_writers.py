@@ -128,7 +128,8 @@ def test_exclusive_services_that_an_earlier_release_ran_together_return_after_sc
     for name in ("db", "web"):
         swarm.update(with_label, "shoal.exclusive=true", name=name, wait_s=60)
     if is_from_earlier_release:
-        as_of_an_earlier_release(swarm)
+        for name in ("db", "web"):
+            as_of_an_earlier_release(swarm, name)
     swarm.update(with_replicas, 0, wait_s=60)
     swarm.update(with_replicas, 1, wait_s=60)
     assert swarm.nodes() == nodes
@@ -150,12 +151,33 @@ def test_exclusive_services_that_an_earlier_release_ran_in_one_directory_return_
     for name in ("db", "web"):
         swarm.update(with_label, "shoal.exclusive=true", name=name, wait_s=60)
     if is_from_earlier_release:  # which stored no slots for a directory
-        service = swarm.service("web")
-        swarm.write(lambda batch: batch.put(replace(service, slots={})))
+        for service in map(swarm.service, ("db", "web")):
+            swarm.write(lambda batch, service=service: batch.put(replace(service, slots={})))
         swarm.wait(10)
     swarm.update(with_replicas, 0, wait_s=60)
     swarm.update(with_replicas, 1, wait_s=60)
     assert swarm.nodes() == nodes
+
+
+@pytest.mark.parametrize("mount", [DIRECTORY, LOCAL], ids=["directory", "volume"])
+def test_an_exclusive_replica_does_not_join_one_that_has_come_to_its_node_since(swarm, mount):
+    swarm.update_node("n3", availability="drain")
+    swarm.create(spec_of(EXCLUSIVE, mount=mount, replicas=2), wait_s=30)
+    assert sorted(swarm.nodes()) == ["n1", "n2"]
+    swarm.update(with_replicas, 1, wait_s=60)
+    swarm.update_node(swarm.nodes()[0], availability="drain")
+    swarm.wait(120)
+    swarm.update(with_replicas, 2, wait_s=60)
+    assert len(swarm.nodes()) == 1
+
+
+def test_an_exclusive_service_of_an_earlier_release_does_not_join_its_successor(swarm):
+    swarm.create(spec_of(EXCLUSIVE, mount=LOCAL, constraint=ON_N1), wait_s=30)
+    as_of_an_earlier_release(swarm)
+    swarm.update(with_replicas, 0, wait_s=60)
+    swarm.create(spec_of(EXCLUSIVE, name="db", mount=LOCAL, constraint=ON_N1), wait_s=30)
+    swarm.update(with_replicas, 1, wait_s=60)
+    assert swarm.nodes() == []
 
 
 def test_a_failover_without_a_standby_copy_names_what_helps(swarm):
