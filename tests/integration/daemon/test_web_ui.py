@@ -215,8 +215,8 @@ async def test_scaling_and_canaries_tell_their_reasons(page_api: Api, browser: B
         now["Spec"]["TaskTemplate"]["ContainerSpec"]["Env"] = ["V=2"]
         page_api.ok("POST", f"/services/{now['ID']}/update", now["Spec"], version=now["Version"]["Index"])
         await tab.until_text("The new version is on 1 task. Promote it")
+        await unharmed(tab)  # before the removal, after which the open page gets a 404
         page_api.ok("DELETE", "/services/busy")
-        await unharmed(tab)
 
 
 @pytest.mark.thorough

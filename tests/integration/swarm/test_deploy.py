@@ -230,6 +230,9 @@ def test_a_failed_update_is_explained_and_rolled_back(project: Project) -> None:
     project.write(SHOP)
     project.deploy("bad")
     project.write({"web/Dockerfile": "FROM busybox\nCMD echo cannot parse the config; exit 9\n"})
+    # On a busy machine the exit can come after a short monitor period, and then the swarm does not roll back.
+    patient = "    deploy: {update_config: {monitor: 60s}, rollback_config: {monitor: 300ms}}\n    build: web\n"
+    project.write({"compose.yaml": SHOP["compose.yaml"].replace("    build: web\n", patient)})
     output = project.deploy("bad", status=1)
     assert "bad_web: failed, rolled back" in output
     assert "non-zero exit (9)" in output
