@@ -45,9 +45,10 @@ def present(view: View, stack: str) -> list[ServiceSpec]:
 
 
 def promoted(view: View, stack: str) -> list[ServiceSpec]:
-    """As `present`, but the last promoted specs of the services whose canary waits."""
-    specs = (canary.promoted_spec(service) for service in services_of(view, stack))
-    return [_with_network_names(view, spec) for spec in specs if spec is not None]
+    """As `present`, for the services whose canary waits: the specs that their other tasks have. Ports and most
+    labels apply to a whole service at once, so these are the present ones."""
+    waiting = [service for service in services_of(view, stack) if canary.promoted_spec(service) is not None]
+    return [_with_network_names(view, canary.as_promoted(service).spec) for service in waiting]
 
 
 def waiting_canaries(view: View, stack: str) -> list[str]:

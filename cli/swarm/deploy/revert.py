@@ -55,14 +55,16 @@ def target_of(stack: str, revisions: Sequence[RevisionView], number: int | None)
 
 
 def _is_same_release(earlier: RevisionView, later: RevisionView) -> bool:
-    """Whether they differ only by restarts, by the swarm's own scaling, or by the location that the first deployment
-    after an upgrade has put in place of a constraint. A rollback undoes none of these, so it would change nothing."""
+    """Whether they differ only by restarts, by scaling outside a deployment, or by the location that the first
+    deployment after an upgrade has put in place of a constraint. A rollback undoes none of these."""
     specs = {spec.name: spec for spec in earlier.services}
     if specs.keys() != {spec.name for spec in later.services}:
         return False
     for now in later.services:
         spec = specs[now.name]
-        if _COUNTED_BY_THE_SWARM & spec.labels.keys() and spec.mode.name == now.mode.name:
+        # A revision that a deployment has found has the counts that a user has set, and a rollback keeps them.
+        keeps_count = later.result == Result.FOUND or _COUNTED_BY_THE_SWARM & spec.labels.keys()
+        if keeps_count and spec.mode.name == now.mode.name:
             spec = replace(spec, mode=now.mode)
         if (LOCATION_LABEL in spec.labels) != (LOCATION_LABEL in now.labels):
             spec = _with_present_data(spec, now)
@@ -79,7 +81,7 @@ def before_deployment(before: StackHistory, present: Sequence[ServiceSpec]) -> t
     specs, ended = [], []
     for spec in before.present:
         if spec.name in promoted and templates.get(spec.name) != _template(spec):
-            specs.append(replace(promoted[spec.name], mode=spec.mode))
+            specs.append(promoted[spec.name])
             ended.append(spec.name)
         else:
             specs.append(spec)

@@ -200,7 +200,9 @@ class Rollout:
         view = retried(partial(self._view, identifier))
         if service.build and sent:
             _check_build(view)
-        if self._changes.stack.is_rollback and CANARY in spec.labels:
+        # A rollback that changes only labels or the count must not promote a canary that was waiting before it.
+        has_new_template = current is None or view.spec["TaskTemplate"] != before.spec["TaskTemplate"]
+        if self._changes.stack.is_rollback and CANARY in spec.labels and has_new_template:
             with contextlib.suppress(Conflict):  # no canary waits
                 retried(partial(self._client.request, "POST", f"/services/{identifier}/promote"))
         monitor = (spec.update_config and spec.update_config.monitor) or MONITOR_NS

@@ -68,6 +68,47 @@ async def a_failed_atomic_deployment_while_a_canary_waits(user):
     assert "returns to its promoted version" in command.output
 
 
+async def _fail_atomically(user, **changes):
+    """The worker fails, and the web service has these changes."""
+    world, before = user.world, user.world.project
+    changed = before.with_changed(before.named("web"), **changes)
+    world.project = changed.with_changed(changed.named("mail"), build=3, broken=True)
+    command = await world.shoal("deploy", "--atomic", TIMEOUT)
+    assert command.status == 1, command.output
+    await world.until_quiet()
+    world.project = before
+
+
+async def a_restore_that_changes_no_task_of_a_canary(user):
+    await _begin(user, WEB, Service("mail", "worker", replicas=1))
+    await _deploy(user, WEB, build=2)
+    for changes in ({"note": 5}, {"replicas": 4}):
+        await _fail_atomically(user, **changes)
+        assert _builds(user, WEB) == [1, 1, 2]
+
+
+async def a_restore_keeps_what_was_deployed_during_a_canary(user):
+    await _begin(user, WEB, Service("mail", "worker", replicas=1))
+    await _deploy(user, WEB, build=2)
+    await _deploy(user, WEB, port=8080, note=7)
+    before = (await user.world.inspect(f"/services/{WEB.full_name}"))["Spec"]
+    await _fail_atomically(user, build=4)
+    after = (await user.world.inspect(f"/services/{WEB.full_name}"))["Spec"]
+    assert _builds(user, WEB) == [1, 1, 1]
+    assert after["Labels"].items() >= before["Labels"].items()
+    assert after["EndpointSpec"] == before["EndpointSpec"]
+
+
+async def an_unchanged_deployment_after_scaling(user):
+    web = Service("web", "web")
+    await _begin(user, web)
+    await _deploy(user, web, build=2)
+    await _succeed(user, "scale", f"{web.full_name}=3")
+    await _succeed(user, "deploy", TIMEOUT)
+    await _succeed(user, "rollback", STACK, TIMEOUT)
+    assert _builds(user, web) == [1, 1, 1]
+
+
 async def a_canary_that_was_promoted(user):
     await _begin(user, WEB)
     for build in (2, 3):
@@ -212,6 +253,9 @@ CASES = {
     for case in (
         canaries_that_were_not_promoted,
         a_failed_atomic_deployment_while_a_canary_waits,
+        a_restore_that_changes_no_task_of_a_canary,
+        a_restore_keeps_what_was_deployed_during_a_canary,
+        an_unchanged_deployment_after_scaling,
         a_canary_that_was_promoted,
         a_restart_with_the_canary_label,
         maintenance_before_the_deployment,
