@@ -119,17 +119,25 @@ def test_a_renamed_exclusive_service_waits_until_the_old_one_is_removed(swarm, l
     assert swarm.nodes() == ["n1"]
 
 
+def without_slots(swarm, name):
+    """As release 0.3.1 stores a service that has only a directory."""
+    service = swarm.service(name)
+    swarm.write(lambda batch: batch.put(replace(service, slots={})))
+    swarm.wait(10)
+
+
+@pytest.mark.parametrize(("mount", "make_old"), [(LOCAL, as_of_an_earlier_release), (DIRECTORY, without_slots)])
 @pytest.mark.parametrize(("is_from_earlier_release", "nodes"), [(True, ["n1"]), (False, [])])
 def test_exclusive_services_that_an_earlier_release_ran_together_return_after_scaling(
-    swarm, is_from_earlier_release, nodes
+    swarm, mount, make_old, is_from_earlier_release, nodes
 ):
     for name in ("db", "web"):
-        swarm.create(spec_of(name=name, mount=LOCAL, constraint=ON_N1), wait_s=30)
+        swarm.create(spec_of(name=name, mount=mount, constraint=ON_N1), wait_s=30)
     for name in ("db", "web"):
         swarm.update(with_label, "shoal.exclusive=true", name=name, wait_s=60)
     if is_from_earlier_release:
         for name in ("db", "web"):
-            as_of_an_earlier_release(swarm, name)
+            make_old(swarm, name)
     swarm.update(with_replicas, 0, wait_s=60)
     swarm.update(with_replicas, 1, wait_s=60)
     assert swarm.nodes() == nodes
@@ -140,23 +148,6 @@ def test_exclusive_replicas_that_shared_a_directory_return_after_scaling(swarm):
     swarm.update(with_replicas, 1, wait_s=60)
     swarm.update(with_replicas, 2, wait_s=60)
     assert swarm.nodes() == ["n1"] * 2
-
-
-@pytest.mark.parametrize(("is_from_earlier_release", "nodes"), [(True, ["n1"]), (False, [])])
-def test_exclusive_services_that_an_earlier_release_ran_in_one_directory_return_after_scaling(
-    swarm, is_from_earlier_release, nodes
-):
-    for name in ("db", "web"):
-        swarm.create(spec_of(name=name, mount=DIRECTORY, constraint=ON_N1), wait_s=30)
-    for name in ("db", "web"):
-        swarm.update(with_label, "shoal.exclusive=true", name=name, wait_s=60)
-    if is_from_earlier_release:  # which stored no slots for a directory
-        for service in map(swarm.service, ("db", "web")):
-            swarm.write(lambda batch, service=service: batch.put(replace(service, slots={})))
-        swarm.wait(10)
-    swarm.update(with_replicas, 0, wait_s=60)
-    swarm.update(with_replicas, 1, wait_s=60)
-    assert swarm.nodes() == nodes
 
 
 @pytest.mark.parametrize("mount", [DIRECTORY, LOCAL], ids=["directory", "volume"])
