@@ -62,7 +62,7 @@ class StackRevision(Record, frozen=True, kw_only=True):
     size: int = 0
     """Of `services`, in bytes."""
     unpromoted: list[str] = []
-    """The services whose spec ran only as a canary, as far as the next revision found. See `history.unpromoted_of`."""
+    """The services whose spec ran only as a canary, as far as the next revision found (`unpromoted_by_revision`)."""
 
 
 class LockBody(Api, kw_only=True):

@@ -83,6 +83,7 @@ class StackApi:
                 holder=lock.holder, since=rfc3339nano(lock.since), expires_at=rfc3339nano(lock.expires_at)
             )
         before: list[ServiceSpec] = []
+        unpromoted = history.unpromoted_by_revision(view, stack)
         for revision in history.of_stack(view, stack):
             # A deployment that no longer holds the lock will never report its result.
             left = revision.result is Result.RUNNING and (lock is None or lock.revision != revision.number)
@@ -95,7 +96,7 @@ class StackApi:
                     rollback_to=revision.rollback_to,
                     result=Result.INTERRUPTED if left else revision.result,
                     changed=history.changed(before, revision.services),
-                    unpromoted=history.unpromoted_of(view, revision),
+                    unpromoted=unpromoted[revision.number],
                     services=revision.services if specs else [],
                 )
             )

@@ -55,22 +55,51 @@ def waiting_canaries(view: View, stack: str) -> list[str]:
     return sorted(service.spec.name for service in services_of(view, stack) if canary.promoted_spec(service))
 
 
-def unpromoted_of(view: View, revision: StackRevision) -> list[str]:
-    """The services whose spec in this revision has run only as a canary. A promotion is no deployment, so it changes
+def unpromoted_by_revision(view: View, stack: str) -> dict[int, list[str]]:
+    """For each revision, the services whose spec has run only as a canary. A promotion is no deployment, so it changes
     no revision: the services themselves show it, until the next revision begins and stores that."""
-    names = []
-    for spec in revision.services:
-        if spec.name in revision.unpromoted and not _is_promoted(view, spec):
-            names.append(spec.name)
-    return names
+    revisions = of_stack(view, stack)
+    names: dict[int, set[str]] = {revision.number: set() for revision in revisions}
+    for revision in revisions:
+        for spec in revision.services:
+            if spec.name in revision.unpromoted and not _is_promoted(view, spec):
+                names[revision.number].add(spec.name)
+    for service in services_of(view, stack):
+        for number in _unmarked_canaries(view, service, revisions):
+            names[number].add(service.spec.name)
+    return {number: sorted(found) for number, found in names.items()}
+
+
+def _unmarked_canaries(view: View, service: Service, revisions: Sequence[StackRevision]) -> list[int]:
+    """Release 0.3.1 recorded canaries without a mark. If it has recorded the one that waits, then the service has had
+    only canaries since the revision with its promoted version."""
+    if canary.promoted_spec(service) is None:
+        return []
+    name = service.spec.name
+    numbers: list[int] = []
+    for revision in reversed(revisions):
+        if not revision.result.is_good:
+            continue
+        recorded = next((spec for spec in revision.services if spec.name == name), None)
+        if recorded is None or _is_promoted(view, recorded):
+            break
+        is_last = not numbers
+        if is_last and (name in revision.unpromoted or not _has_template_of(view, recorded, service.spec)):
+            break
+        numbers.append(revision.number)
+    return numbers
 
 
 def _is_promoted(view: View, recorded: ServiceSpec) -> bool:
     service = view.service_named(recorded.name)
     if service is None:
         return False
-    promoted = _with_network_names(view, canary.promoted_spec(service) or service.spec)
-    return specs_equal(_unscaled(promoted).task_template, _unscaled(recorded).task_template)
+    return _has_template_of(view, recorded, canary.promoted_spec(service) or service.spec)
+
+
+def _has_template_of(view: View, recorded: ServiceSpec, stored: ServiceSpec) -> bool:
+    named = _with_network_names(view, stored)
+    return specs_equal(_unscaled(named).task_template, _unscaled(recorded).task_template)
 
 
 def _with_network_names(view: View, spec: ServiceSpec) -> ServiceSpec:

@@ -79,10 +79,10 @@ def _begin(operation: ops.BeginRevision, batch: Batch) -> int:
     # After this deployment, the services no longer show which earlier canaries were promoted. A revision that does not
     # fit into the transaction stays marked, so a rollback goes back too far rather than to a version that nobody chose.
     room = 2 * history.REVISION_BYTES_MAX - sum(written.size for written in added)
+    unpromoted = history.unpromoted_by_revision(batch.view, stack)
     for earlier in reversed(revisions):
-        unpromoted = history.unpromoted_of(batch.view, earlier)
-        if unpromoted != earlier.unpromoted and earlier.size <= room:
-            added.append(replace(earlier, unpromoted=unpromoted))
+        if unpromoted[earlier.number] != earlier.unpromoted and earlier.size <= room:
+            added.append(replace(earlier, unpromoted=unpromoted[earlier.number]))
             room -= earlier.size
     batch.put(replace(lock, revision=number))
     _store(batch, added)

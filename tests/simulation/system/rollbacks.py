@@ -7,6 +7,10 @@ import re
 import sys
 from dataclasses import replace
 
+from msgspec import structs
+
+from api.types.stacks import StackRevision
+from manager.store.transitions import Component
 from tests.simulation.system.cases import play_case
 from tests.simulation.system.project import STACK, Project, Service
 from tests.simulation.system.user import TIMEOUT
@@ -53,6 +57,34 @@ async def canaries_that_were_not_promoted(user):
     await _succeed(user, "promote", WEB.full_name)
     await _succeed(user, "rollback", STACK, TIMEOUT)
     assert _builds(user, WEB) == [1, 1, 1]
+
+
+async def _remove_marks_of_canaries(user):
+    """Leaves the history as release 0.3.1 writes it."""
+
+    def change(batch):
+        for revision in batch.view.all(StackRevision):
+            batch.put(structs.replace(revision, unpromoted=[]))
+
+    await user.world.leader().swarm.manager().store.update(Component.CONTROL_API, change)
+
+
+async def canaries_that_an_earlier_release_has_recorded(user):
+    await _begin(user, WEB)
+    await _deploy(user, WEB, build=2)
+    await _succeed(user, "promote", WEB.full_name)
+    await _deploy(user, WEB, build=3)
+    await _deploy(user, WEB, build=4)
+    await _remove_marks_of_canaries(user)
+    await _succeed(user, "rollback", STACK, TIMEOUT)
+    assert _builds(user, WEB) == [2, 2, 2]
+    # Also after a deployment, when the services no longer show it.
+    await _deploy(user, WEB, build=5)
+    await _remove_marks_of_canaries(user)
+    await _deploy(user, WEB, build=6)
+    await _succeed(user, "promote", WEB.full_name)
+    await _succeed(user, "rollback", STACK, TIMEOUT)
+    assert _builds(user, WEB) == [2, 2, 2]
 
 
 async def a_failed_atomic_deployment_while_a_canary_waits(user):
@@ -252,6 +284,7 @@ CASES = {
     case.__name__: case
     for case in (
         canaries_that_were_not_promoted,
+        canaries_that_an_earlier_release_has_recorded,
         a_failed_atomic_deployment_while_a_canary_waits,
         a_restore_that_changes_no_task_of_a_canary,
         a_restore_keeps_what_was_deployed_during_a_canary,
