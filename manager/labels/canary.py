@@ -15,7 +15,7 @@ from api.errors import InvalidArgument
 from api.types.labels import CANARY, VOLUMES
 from api.types.objects import CanaryStatus, Service, Task, TaskState
 from api.types.swarm import ServiceSpec, UpdateConfig
-from api.wire import httplabels, runoptions
+from api.wire import httplabels, runoptions, secretenv
 from base.text import whole
 from manager.cron import schedule as cron
 from manager.spec import updatestatus
@@ -57,13 +57,14 @@ def specs_in_use(service: Service) -> list[ServiceSpec]:
 
 
 def as_promoted(service: Service) -> Service:
-    """The service as its tasks outside the canary see it: with the promoted template, `shoal.run.*` options and
-    HTTP ports."""
+    """The service as its tasks outside the canary see it: with the promoted template, `shoal.run.*` options,
+    secret variables and HTTP ports."""
     status = service.canary
     if status is None or status.promoted_spec is None:
         return service
-    labels = {name: value for name, value in service.spec.labels.items() if not name.startswith(runoptions.PREFIX)}
-    labels |= {name: value for name, value in status.promoted_spec.labels.items() if name.startswith(runoptions.PREFIX)}
+    of_tasks = (runoptions.PREFIX, secretenv.PREFIX)
+    labels = {name: value for name, value in service.spec.labels.items() if not name.startswith(of_tasks)}
+    labels |= {name: value for name, value in status.promoted_spec.labels.items() if name.startswith(of_tasks)}
     labels = httplabels.with_backends(labels, status.promoted_spec.labels)
     spec = replace(service.spec, task_template=status.promoted_spec.task_template, labels=labels)
     return replace(service, spec=spec, spec_version=status.promoted_version)

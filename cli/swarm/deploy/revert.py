@@ -20,7 +20,7 @@ from api.types.secret import DependencySpec
 from api.types.stacks import Result, RevisionView, StackHistory
 from api.types.swarm import NODE_NETWORKS, PinnedImage, ServiceSpec
 from api.types.volumelocations import LOCATION_LABEL, NODE_IS
-from api.wire import accesscontrol, httplabels
+from api.wire import accesscontrol, httplabels, secretenv
 from api.wire.specform import normal_task
 from cli.swarm.deploy.locations import constraints_of, with_constraints
 from cli.swarm.deploy.model import IMAGE_ID, File, Stack, StackService, holds_data
@@ -48,7 +48,9 @@ def target_of(stack: str, revisions: Sequence[RevisionView], number: int | None)
     # After a failure, the last good revision is the target even if the stack is back at it.
     if found is not None and found.result.is_good:
         while earlier and _is_same_release(earlier[-1], found):
-            earlier.pop()
+            skipped = earlier.pop()
+            if skipped.rollback_to:  # what that rollback has undone is no target either
+                earlier = [revision for revision in earlier if revision.number <= skipped.rollback_to]
     if not earlier:
         raise NotFound(f"{stack} has no earlier revision that succeeded: choose one of shoal history {stack}")
     return earlier[-1]
@@ -76,11 +78,11 @@ def _is_same_release(earlier: RevisionView, later: RevisionView) -> bool:
 def before_deployment(before: StackHistory, present: Sequence[ServiceSpec]) -> tuple[list[ServiceSpec], list[str]]:
     """The specs that undo a failed deployment, and the services whose waiting canary does not return. A restored spec
     gets all tasks, so a canary that the deployment has replaced gives way to the promoted version."""
-    templates = {spec.name: _template(spec) for spec in present}
+    versions = {spec.name: _task_version(spec) for spec in present}
     promoted = {spec.name: spec for spec in before.promoted}
     specs, ended = [], []
     for spec in before.present:
-        if spec.name in promoted and templates.get(spec.name) != _template(spec):
+        if spec.name in promoted and versions.get(spec.name) != _task_version(spec):
             specs.append(promoted[spec.name])
             ended.append(spec.name)
         else:
@@ -419,6 +421,11 @@ def _after(spec: ServiceSpec) -> list[str]:
 def _template(spec: ServiceSpec) -> object:
     """In the normal form, because the docker CLI sends an unchanged template back in another one."""
     return replace(normal_task(spec.task_template), force_update=0)
+
+
+def _task_version(spec: ServiceSpec) -> object:
+    """The history keeps the secret variables of the tasks only as labels."""
+    return _template(spec), {name: value for name, value in spec.labels.items() if name.startswith(secretenv.PREFIX)}
 
 
 def _entrances(spec: ServiceSpec) -> set[object]:

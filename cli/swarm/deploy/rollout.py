@@ -201,7 +201,7 @@ class Rollout:
         if service.build and sent:
             _check_build(view)
         # A rollback that changes only labels or the count must not promote a canary that was waiting before it.
-        has_new_template = current is None or view.spec["TaskTemplate"] != before.spec["TaskTemplate"]
+        has_new_template = current is None or not same_template(view.spec["TaskTemplate"], before.spec["TaskTemplate"])
         if self._changes.stack.is_rollback and CANARY in spec.labels and has_new_template:
             with contextlib.suppress(Conflict):  # no canary waits
                 retried(partial(self._client.request, "POST", f"/services/{identifier}/promote"))

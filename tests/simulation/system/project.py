@@ -63,6 +63,8 @@ class Service:
     moves: bool = False
     backed_up: bool = False
     has_secret: bool = False
+    key_secret: str = ""
+    """The name of the secret that its variable KEY has."""
     has_admin: bool = False
     """The program serves /admin, and the route asks for a password there."""
     canary: bool = False
@@ -95,6 +97,8 @@ class Service:
         if self.has_admin:
             labels["shoal.http.route.admin.path"] = "/admin"
             labels["shoal.http.route.admin.basic-auth"] = f"secret:{STACK}_admins"
+        if self.key_secret:
+            labels["shoal.env.KEY"] = self.key_secret
         if self.canary:
             labels["shoal.canary"] = "1"
         if self.role == "job":

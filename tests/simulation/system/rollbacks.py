@@ -117,6 +117,35 @@ async def a_restore_that_changes_no_task_of_a_canary(user):
     for changes in ({"note": 5}, {"replicas": 4}):
         await _fail_atomically(user, **changes)
         assert _builds(user, WEB) == [1, 1, 2]
+    # The docker CLI sends the template back in another form.
+    await user.world.docker("service", "scale", "--detach", f"{WEB.full_name}=4")
+    await user.world.until_quiet()
+    await _fail_atomically(user, note=6)
+    assert _builds(user, WEB) == [1, 1, 1, 2]
+
+
+async def _secrets_of_variable(user):
+    service = await user.world.inspect(f"/services/{WEB.full_name}")
+    tasks = [task for task in await user.world.inspect("/tasks") if task["ServiceID"] == service["ID"]]
+    running = [task["Spec"]["ContainerSpec"] for task in tasks if task["DesiredState"] == "running"]
+    return sorted(container["SecretEnv"]["KEY"] for container in running)
+
+
+async def a_restore_ends_the_secret_variables_of_a_canary(user):
+    world = user.world
+    for name in ("old", "new", "newer"):
+        await world.docker("secret", "create", name, "-", stdin=name)
+    await _begin(user, Service("web", "web", replicas=3), Service("mail", "worker", replicas=1))
+    for changes in ({"key_secret": "old"}, {"canary": True}):
+        world.project = world.project.with_changed(world.project.named("web"), **changes)
+        await _succeed(user, "deploy", TIMEOUT)
+    promoted = world.project
+    for canary, failing in (({"build": 2}, {"build": 4}), ({}, {"key_secret": "newer"})):
+        world.project = promoted.with_changed(promoted.named("web"), key_secret="new", **canary)
+        await _succeed(user, "deploy", TIMEOUT)
+        assert await _secrets_of_variable(user) == ["new", "old", "old"]
+        await _fail_atomically(user, **failing)
+        assert await _secrets_of_variable(user) == ["old"] * 3
 
 
 async def a_restore_keeps_what_was_deployed_during_a_canary(user):
@@ -139,6 +168,19 @@ async def an_unchanged_deployment_after_scaling(user):
     await _succeed(user, "deploy", TIMEOUT)
     await _succeed(user, "rollback", STACK, TIMEOUT)
     assert _builds(user, web) == [1, 1, 1]
+
+
+async def a_release_that_was_rolled_back_does_not_return(user):
+    web = Service("web", "web")
+    await _begin(user, web)
+    await _deploy(user, web, build=2)
+    await _deploy(user, web, build=3)
+    await _succeed(user, "rollback", STACK, TIMEOUT)
+    await _succeed(user, "scale", f"{web.full_name}=2")
+    await _deploy(user, web, build=4)
+    for _ in range(2):
+        await _succeed(user, "rollback", STACK, TIMEOUT)
+    assert _builds(user, web) == [1, 1]
 
 
 async def a_canary_that_was_promoted(user):
@@ -289,6 +331,8 @@ CASES = {
         a_restore_that_changes_no_task_of_a_canary,
         a_restore_keeps_what_was_deployed_during_a_canary,
         an_unchanged_deployment_after_scaling,
+        a_restore_ends_the_secret_variables_of_a_canary,
+        a_release_that_was_rolled_back_does_not_return,
         a_canary_that_was_promoted,
         a_restart_with_the_canary_label,
         maintenance_before_the_deployment,
