@@ -334,6 +334,8 @@ class SlotStatus(Record, frozen=True, kw_only=True):
     """By unprotected volume: the other nodes that have data which the slot's home lacks, the oldest first."""
     always_pinned: bool = False
     """Whether the slot has had a label that keeps it with its volumes since its creation."""
+    has_shared_node: bool = False
+    """Whether the slot has had a task on the node of another one, although `shoal.exclusive` was in force."""
 
 
 class ScheduledRun(Record, frozen=True, kw_only=True):

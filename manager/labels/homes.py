@@ -22,6 +22,7 @@ from api.wire import constraints
 from manager.labels.definitions import is_pinned, volume_policy
 from manager.labels.unprotected import with_left_volumes
 from manager.labels.volumelabels import moves, volume_names
+from manager.labels.writers import may_share, slots_that_share_a_node
 
 SLOTS_MAX: Final = 1000
 """Slots with higher numbers are not recorded, which bounds the size of a service. Their tasks pass the home on."""
@@ -229,7 +230,21 @@ def recorded(service: Service, tasks: Sequence[Task], now: int, nodes: Collectio
     for number, slot in slots.items():
         if (number in present) == bool(slot.removed_at):
             slots[number] = replace(slot, removed_at=0 if slot.removed_at else now)
+    slots = _with_sharing(service, slots, tasks)
     return service if slots == service.slots else replace(service, slots=slots)
+
+
+def _with_sharing(service: Service, slots: dict[int, SlotStatus], tasks: Sequence[Task]) -> dict[int, SlotStatus]:
+    """Exclusive replicas that share a node may do so again after scaling or a drain. Sharing at other times is not
+    recorded: a user may have added `shoal.exclusive` after a second writer, to prevent the next one."""
+    is_in_force = is_exclusive(service.spec.labels) and not may_share(service)
+    sharing = slots_that_share_a_node(tasks) if is_in_force else set()
+    changed = {}
+    for number, slot in slots.items():
+        has_shared = is_in_force and (slot.has_shared_node or number in sharing)
+        if has_shared != slot.has_shared_node:
+            changed[number] = replace(slot, has_shared_node=has_shared)
+    return slots | changed
 
 
 def removal_order(service: Service, numbers: Iterable[int]) -> list[int]:

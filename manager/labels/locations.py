@@ -27,6 +27,8 @@ class NodeLimit(msgspec.Struct, frozen=True):
     """The one node that may get the task."""
     excluded: frozenset[str] = frozenset()
     """The nodes on which another replica has its volume."""
+    alone: bool = False
+    """Whether it also must not get the node of a replica that is scheduled together with it."""
     reason: str = ""
     """For a task that gets no node."""
 
@@ -82,19 +84,20 @@ def limit_of(view: View, task: Task) -> NodeLimit | None:
         return None
     service = view.get(Service, task.service_id)
     apart = _apart_from_replicas(view, service, task) if service is not None and is_tied else None
-    if service is not None and apart is None and is_exclusive(task.labels):
-        apart = _apart_from_writers(view, service, task)
+    writers = _apart_from_writers(view, service, task) if service is not None else None
+    if writers is not None:
+        apart = writers if apart is None else replace(apart, excluded=apart.excluded | writers.excluded)
     if is_pinned(task.labels) and view.get(Node, task.home) is not None:
         # The scheduler keeps the slot at home. A new slot may have got it from another service that uses the volume.
         if apart is not None and task.home in apart.excluded:
-            return NodeLimit(only=task.home, excluded=apart.excluded, reason=apart.reason)
-        return None
+            return replace(apart, only=task.home)
+        return NodeLimit(alone=True) if writers is not None and writers.alone else None
     if not task.spec.container_spec.mounts:
         return apart  # the label of the location outlasts `docker service update --mount-rm`
     location = location_of_slot(view, task.labels, task.slot) or _lost_directory(view, task)
     only = _at_location(view, task, location) if location is not None else None
     if only is not None and apart is not None:
-        return NodeLimit(only=only.only, excluded=apart.excluded, reason=apart.reason)
+        return replace(apart, only=only.only, reason=apart.reason or only.reason)
     return only or apart
 
 
@@ -163,6 +166,7 @@ def _apart_from_replicas(view: View, service: Service, task: Task) -> NodeLimit 
         )
     return NodeLimit(
         excluded=taken,
+        alone=True,
         reason=f"another replica has its data in volume {(adopted or mounts)[0].source} on {names}, and two writers "
         f"can corrupt it. {hint}",
     )
@@ -173,6 +177,10 @@ def _apart_from_writers(view: View, service: Service, task: Task) -> NodeLimit |
     rivals = exclusive_rivals(view, service, task)
     if not rivals:
         return None
+    alone = any(other.service_id == service.id for other, _ in rivals)
+    rivals = [(other, use) for other, use in rivals if other.node_id]
+    if not rivals:
+        return NodeLimit(alone=alone)
     rival, use = rivals[0]
     if rival.service_id == service.id:
         hint = "For data per replica, put {{.Task.Slot}} into its name"
@@ -180,6 +188,7 @@ def _apart_from_writers(view: View, service: Service, task: Task) -> NodeLimit |
         hint = f"After a rename, run docker service rm {rival.service_name}"
     return NodeLimit(
         excluded=frozenset(other.node_id for other, _ in rivals),
+        alone=alone,
         reason=f"{rival.service_name}.{rival.slot} writes to {use.shown}, and {EXCLUSIVE} allows no second writer. "
         f"{hint}. To share it, run docker service update --label-add {SHARE_LABEL}=true {service.spec.name}",
     )

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import contextlib
 import posixpath
-from typing import NamedTuple
+from collections.abc import Iterable, Iterator
+from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
@@ -24,7 +25,11 @@ from api.types.stacks import Result, StackRevision
 from api.types.swarm import ServiceSpec
 from api.types.volumelocations import SHARE_LABEL
 from api.wire import templates
+from base.clock import NS
 from manager.store.view import View
+
+_FIRST_TASK_NS: Final = NS
+"""A slot and its first task are created within this time."""
 
 
 class Use(NamedTuple):
@@ -58,48 +63,65 @@ def may_share(service: Service) -> bool:
 
 def exclusive_rivals(view: View, service: Service, task: Task) -> list[tuple[Task, Use]]:
     """For a pending task with `shoal.exclusive`: the tasks beside which it would be a second writer. They are the other
-    replicas, and the same server under another name. A slot may return to a node on which it has run."""
+    replicas, also those that have no node yet, and the same server under another name."""
     uses = uses_of(task)
     if not uses or not is_exclusive(task.labels) or may_share(service):
         return []
-    known = {earlier.node_id for earlier in view.tasks_of_slot(service.id, task.slot) if earlier.status.ran_at}
-    if known:
-        known.add(task.home)  # its volumes may have moved, together with those of their other users
     rivals = []
-    for other_service in view.all(Service):
-        if other_service.id != service.id and not _is_other_name(view, service, other_service):
-            continue
-        for other in view.tasks_of_service(other_service.id):
-            is_predecessor = (other.service_id, other.slot) == (task.service_id, task.slot)
-            # Tasks that were created together, and got no node yet, may share one as in Docker.
-            if is_predecessor or not other.node_id or other.node_id in known or other.desired_state > TaskState.RUNNING:
-                continue
-            if _ran_there_before_upgrade(
-                other.node_id, service.slots.get(task.slot), other_service.slots.get(other.slot)
-            ):
-                continue
-            theirs = uses_of(other)
-            if uses & theirs and (other.service_id == service.id or not have_own_data(uses, theirs)):
-                rivals.append((other, min(uses & theirs)))
-    replicas = {(other.node_id, other.slot) for other, _ in rivals if other.service_id == service.id}
-    shares_already = len({node_id for node_id, _ in replicas}) < len(replicas)
-    if shares_already or _has_shared_its_node(service, task.slot):
-        return [(other, use) for other, use in rivals if other.service_id != service.id]
+    for other in [*_rival_replicas(view, service, task), *_tasks_under_other_names(view, service, task)]:
+        theirs = uses_of(other)
+        if uses & theirs and (other.service_id == service.id or not have_own_data(uses, theirs)):
+            rivals.append((other, min(uses & theirs)))
     return rivals
 
 
-def _ran_there_before_upgrade(node_id: str, *slots: SlotStatus | None) -> bool:
-    """Release 0.3.1 let such tasks share their data, and no task shows that after scaling down."""
-    return all(slot is not None and slot.home == node_id and not slot.upgraded for slot in slots)
+def slots_that_share_a_node(tasks: Iterable[Task]) -> set[int]:
+    """Of the tasks of one service."""
+    slots_by_node: dict[str, set[int]] = {}
+    for task in tasks:
+        if task.wanted and task.node_id:
+            slots_by_node.setdefault(task.node_id, set()).add(task.slot)
+    return {number for numbers in slots_by_node.values() if len(numbers) > 1 for number in numbers}
 
 
-def _has_shared_its_node(service: Service, number: int) -> bool:
-    """Whether the slot has come to its node together with another one. The same node alone does not show that they
-    have met, because a slot that was scaled away keeps its home."""
-    own = service.slots.get(number)
-    if own is None or not own.home:
+def _rival_replicas(view: View, service: Service, task: Task) -> Iterator[Task]:
+    tasks, slots = view.tasks_of_service(service.id), service.slots
+    if slots_that_share_a_node(tasks) or any(slot.has_shared_node for slot in slots.values()):
+        return  # the service depends on sharing
+    has_data = any(slot.home for slot in slots.values())
+    for other in tasks:
+        if other.slot == task.slot or other.desired_state > TaskState.RUNNING:
+            continue
+        if not other.node_id and not has_data:
+            continue  # the first replicas of a service may share a node, as in Docker
+        if not _shared_before_upgrade(slots.get(task.slot), slots.get(other.slot), other.node_id):
+            yield other
+
+
+def _tasks_under_other_names(view: View, service: Service, task: Task) -> Iterator[Task]:
+    """A task that restarts may return to its home, so that two services which run together stay available."""
+    own = service.slots.get(task.slot)
+    homes = set()
+    if any(earlier.status.ran_at for earlier in view.tasks_of_slot(service.id, task.slot)):
+        # They differ if its volumes have moved, together with those of their other users.
+        homes = {task.home, own.home if own is not None else ""}
+    for other_service in view.all(Service):
+        if other_service.id == service.id or not _is_other_name(view, service, other_service):
+            continue
+        for other in view.tasks_of_service(other_service.id):
+            # Services that were created together, and got no node yet, may share one as in Docker.
+            if other.desired_state > TaskState.RUNNING or not other.node_id or other.node_id in homes:
+                continue
+            if not _shared_before_upgrade(own, other_service.slots.get(other.slot), other.node_id):
+                yield other
+
+
+def _shared_before_upgrade(own: SlotStatus | None, theirs: SlotStatus | None, their_node: str) -> bool:
+    """Release 0.3.1 let such tasks share their data, and no task shows that after scaling down. Equal homes show it,
+    unless a slot has moved: it may have come to the node while the other one was scaled away."""
+    if own is None or theirs is None or not own.home or own.home != theirs.home or their_node not in ("", own.home):
         return False
-    return sum(slot.home == own.home and slot.home_since == own.home_since for slot in service.slots.values()) > 1
+    return all(not slot.upgraded and slot.home_since < slot.created_at + _FIRST_TASK_NS for slot in (own, theirs))
 
 
 def _is_other_name(view: View, service: Service, other: Service) -> bool:

@@ -170,7 +170,7 @@ def _place(
 
     def fits(info: NodeInfo) -> bool:
         # New replicas must not share a volume with each other either.
-        if limit.excluded and (info.node.id in limit.excluded or info.service_tasks.get(first.service_id)):
+        if info.node.id in limit.excluded or (limit.alone and info.service_tasks.get(first.service_id)):
             return False
         return checks.passed(info)
 

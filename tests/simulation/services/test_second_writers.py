@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import random
 import re
 
 import pytest
@@ -22,6 +23,8 @@ swarm = test_volume_identity.swarm
 IN_DIRECTORY = STACK | {LOCATION_LABEL: DIRECTORY.source}
 EXCLUSIVE = {"shoal.exclusive": "true"}
 ON_N1 = "node.id==n1"
+NODES = ["n1", "n2", "n3"]
+SEEDS = 4
 
 
 def faults(swarm):
@@ -151,15 +154,84 @@ def test_exclusive_replicas_that_shared_a_directory_return_after_scaling(swarm):
 
 
 @pytest.mark.parametrize("mount", [DIRECTORY, LOCAL], ids=["directory", "volume"])
-def test_an_exclusive_replica_does_not_join_one_that_has_come_to_its_node_since(swarm, mount):
+@pytest.mark.parametrize("is_from_earlier_release", [False, True])
+def test_an_exclusive_replica_does_not_join_one_that_has_come_to_its_node_since(swarm, mount, is_from_earlier_release):
     swarm.update_node("n3", availability="drain")
     swarm.create(spec_of(EXCLUSIVE, mount=mount, replicas=2), wait_s=30)
     assert sorted(swarm.nodes()) == ["n1", "n2"]
+    if is_from_earlier_release:
+        make_old = as_of_an_earlier_release if mount is LOCAL else without_slots
+        make_old(swarm, "web")
     swarm.update(with_replicas, 1, wait_s=60)
     swarm.update_node(swarm.nodes()[0], availability="drain")
     swarm.wait(120)
     swarm.update(with_replicas, 2, wait_s=60)
     assert len(swarm.nodes()) == 1
+
+
+def ordinary_command(swarm, rng):
+    """Scales, drains, activates, or crashes a task. The next command may come before this one has taken effect."""
+    kind = rng.choice(["scale", "scale", "drain", "activate", "crash"])
+    if kind == "scale":
+        swarm.update(with_replicas, rng.randrange(4), wait_s=0)
+    elif kind != "crash":
+        swarm.update_node(rng.choice(NODES), availability="drain" if kind == "drain" else "active")
+    elif swarm.running():
+        swarm.crash(rng.choice(swarm.running()))
+    swarm.wait(rng.choice([0.1, 5, 60]))
+
+
+EXCLUSIVE_DATA = pytest.mark.parametrize(
+    ("labels", "mount"),
+    [({}, DIRECTORY), ({}, LOCAL), ({"shoal.volumes": "prefer"}, LOCAL), ({"shoal.volumes": "stay"}, LOCAL)],
+    ids=["directory", "volume", "prefer", "stay"],
+)
+
+
+@EXCLUSIVE_DATA
+@pytest.mark.parametrize("seed", range(SEEDS))
+def test_exclusive_replicas_that_began_apart_never_share_a_node(swarm, labels, mount, seed):
+    rng = random.Random(seed)
+    swarm.create(spec_of(EXCLUSIVE | labels, mount=mount, replicas=rng.choice([1, 2, 3])), wait_s=30)
+    for _ in range(30):
+        ordinary_command(swarm, rng)
+        assert len(set(swarm.nodes())) == len(swarm.nodes())
+
+
+@EXCLUSIVE_DATA
+@pytest.mark.parametrize("seed", range(SEEDS))
+def test_exclusive_replicas_that_began_together_all_return(swarm, labels, mount, seed):
+    rng = random.Random(seed)
+    swarm.drain("n2", "n3")
+    swarm.create(spec_of(EXCLUSIVE | labels, mount=mount, replicas=3), wait_s=30)
+    for _ in range(15):
+        ordinary_command(swarm, rng)
+    swarm.update_node("n1", availability="active")
+    swarm.drain("n2", "n3")
+    swarm.update(with_replicas, 3, wait_s=300)
+    assert swarm.nodes() == ["n1"] * 3
+
+
+@pytest.mark.parametrize("mount", [DIRECTORY, LOCAL], ids=["directory", "volume"])
+def test_a_drain_does_not_return_an_exclusive_replica_to_a_node_that_another_one_has_now(swarm, mount):
+    swarm.create(spec_of(EXCLUSIVE, mount=mount, replicas=2), wait_s=30)
+    first, second = swarm.nodes()
+    (third,) = set(NODES) - {first, second}
+    swarm.drain(first, wait_s=90)
+    swarm.update_node(first, availability="active")
+    swarm.drain(second, wait_s=90)
+    swarm.drain(third, wait_s=90)
+    assert swarm.nodes() == [first]
+
+
+@pytest.mark.parametrize("mount", [DIRECTORY, LOCAL], ids=["directory", "volume"])
+@pytest.mark.parametrize(("replicas_then", "running"), [(2, 2), (1, 1)])
+def test_the_exclusive_label_keeps_only_the_sharing_that_it_finds(swarm, mount, replicas_then, running):
+    swarm.create(spec_of(mount=mount, replicas=2, constraint=ON_N1), wait_s=30)
+    swarm.update(with_replicas, replicas_then, wait_s=60)
+    swarm.update(with_label, "shoal.exclusive=true", wait_s=120)
+    swarm.update(with_replicas, 2, wait_s=60)
+    assert swarm.nodes() == ["n1"] * running
 
 
 def test_an_exclusive_service_of_an_earlier_release_does_not_join_its_successor(swarm):
