@@ -238,13 +238,21 @@ def _with_sharing(service: Service, slots: dict[int, SlotStatus], tasks: Sequenc
     """Exclusive replicas that share a node may do so again after scaling or a drain. Sharing at other times is not
     recorded: a user may have added `shoal.exclusive` after a second writer, to prevent the next one."""
     is_in_force = is_exclusive(service.spec.labels) and not may_share(service)
-    sharing = slots_that_share_a_node(tasks) if is_in_force else set()
+    sharing = slots_that_share_a_node(tasks) if is_in_force and not _is_scaling_down(service, tasks) else set()
     changed = {}
     for number, slot in slots.items():
         has_shared = is_in_force and (slot.has_shared_node or number in sharing)
         if has_shared != slot.has_shared_node:
             changed[number] = replace(slot, has_shared_node=has_shared)
     return slots | changed
+
+
+def _is_scaling_down(service: Service, tasks: Sequence[Task]) -> bool:
+    """One update may add `shoal.exclusive` and remove the second writer."""
+    replicated = service.spec.mode.replicated
+    if replicated is None or replicated.replicas is None:
+        return False
+    return len({task.slot for task in tasks if task.wanted}) > replicated.replicas
 
 
 def removal_order(service: Service, numbers: Iterable[int]) -> list[int]:

@@ -70,7 +70,9 @@ def exclusive_rivals(view: View, service: Service, task: Task) -> list[tuple[Tas
     rivals = []
     for other in [*_rival_replicas(view, service, task), *_tasks_under_other_names(view, service, task)]:
         theirs = uses_of(other)
-        if uses & theirs and (other.service_id == service.id or not have_own_data(uses, theirs)):
+        # A replica that has a home follows its own volumes, also to a node where it shares a further directory.
+        is_free_replica = other.service_id == service.id and not task.home
+        if uses & theirs and (is_free_replica or not have_own_data(uses, theirs)):
             rivals.append((other, min(uses & theirs)))
     return rivals
 
@@ -92,10 +94,22 @@ def _rival_replicas(view: View, service: Service, task: Task) -> Iterator[Task]:
     for other in tasks:
         if other.slot == task.slot or other.desired_state > TaskState.RUNNING:
             continue
-        if not other.node_id and not has_data:
+        own, theirs = slots.get(task.slot), slots.get(other.slot)
+        if not other.node_id and (not has_data or _began_at_one_home(own, theirs)):
             continue  # the first replicas of a service may share a node, as in Docker
-        if not _shared_before_upgrade(slots.get(task.slot), slots.get(other.slot), other.node_id):
+        if not _shared_before_upgrade(own, theirs, other.node_id):
             yield other
+
+
+def _began_at_one_home(own: SlotStatus | None, theirs: SlotStatus | None) -> bool:
+    """The slots of a service that was renamed or created again get their home from the existing volume."""
+    if own is None or theirs is None or not own.home or not _is_at_first_home(own):
+        return False
+    return (own.created_at, own.home, own.home_since) == (theirs.created_at, theirs.home, theirs.home_since)
+
+
+def _is_at_first_home(slot: SlotStatus) -> bool:
+    return slot.home_since < slot.created_at + _FIRST_TASK_NS
 
 
 def _tasks_under_other_names(view: View, service: Service, task: Task) -> Iterator[Task]:
@@ -118,10 +132,12 @@ def _tasks_under_other_names(view: View, service: Service, task: Task) -> Iterat
 
 def _shared_before_upgrade(own: SlotStatus | None, theirs: SlotStatus | None, their_node: str) -> bool:
     """Release 0.3.1 let such tasks share their data, and no task shows that after scaling down. Equal homes show it,
-    unless a slot has moved: it may have come to the node while the other one was scaled away."""
+    unless a slot has moved alone: it may have come to the node while the other one was scaled away."""
     if own is None or theirs is None or not own.home or own.home != theirs.home or their_node not in ("", own.home):
         return False
-    return all(not slot.upgraded and slot.home_since < slot.created_at + _FIRST_TASK_NS for slot in (own, theirs))
+    if own.upgraded or theirs.upgraded:
+        return False
+    return own.home_since == theirs.home_since or (_is_at_first_home(own) and _is_at_first_home(theirs))
 
 
 def _is_other_name(view: View, service: Service, other: Service) -> bool:

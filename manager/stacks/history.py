@@ -81,13 +81,15 @@ def _unmarked_canaries(view: View, service: Service, revisions: Sequence[StackRe
         if not revision.result.is_good:
             continue
         recorded = next((spec for spec in revision.services if spec.name == name), None)
-        if recorded is None or _is_promoted(view, recorded):
+        if recorded is None:
             break
+        if _is_promoted(view, recorded):
+            return numbers
         is_last = not numbers
         if is_last and (name in revision.unpromoted or not _has_template_of(view, recorded, service.spec)):
             break
         numbers.append(revision.number)
-    return numbers
+    return []  # a user may have promoted a version that no deployment has recorded
 
 
 def _is_promoted(view: View, recorded: ServiceSpec) -> bool:

@@ -193,7 +193,7 @@ def test_replicas_that_share_a_volume_may_become_more(swarm):
 
 def as_of_an_earlier_release(swarm, name="web"):
     service = swarm.service(name)
-    slots = {number: replace(slot, upgraded=False) for number, slot in service.slots.items()}
+    slots = {number: replace(slot, upgraded=False, has_shared_node=False) for number, slot in service.slots.items()}
     swarm.write(lambda batch: batch.put(replace(service, slots=slots)))
 
 

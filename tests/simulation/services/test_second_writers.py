@@ -234,6 +234,46 @@ def test_the_exclusive_label_keeps_only_the_sharing_that_it_finds(swarm, mount, 
     assert swarm.nodes() == ["n1"] * running
 
 
+@pytest.mark.parametrize("labels", [{}, EXCLUSIVE | {"shoal.share-volumes": "true"}], ids=["plain", "shared"])
+def test_one_update_removes_a_second_writer_and_prevents_the_next(swarm, labels):
+    swarm.create(spec_of(labels, mount=LOCAL, constraint=ON_N1), wait_s=30)
+    swarm.update(with_replicas, 2, wait_s=60)
+    swarm.update(lambda spec: replace(with_replicas(spec, 1), labels=EXCLUSIVE), wait_s=120)
+    swarm.update(with_replicas, 2, wait_s=60)
+    assert swarm.nodes() == ["n1"]
+
+
+def test_an_exclusive_replica_follows_its_own_volume_to_the_node_of_another(swarm):
+    spec = spec_of(EXCLUSIVE | MOVE, replicas=2)
+    mounts = [replace(LOCAL, source="data-{{.Task.Slot}}"), replace(DIRECTORY, target="/logs")]
+    container = replace(spec.task_template.container_spec, mounts=mounts)
+    swarm.drain("n3")
+    swarm.create(replace(spec, task_template=replace(spec.task_template, container_spec=container)), wait_s=60)
+    swarm.drain("n1", wait_s=400)
+    assert swarm.nodes() == ["n2"] * 2
+
+
+@pytest.mark.parametrize("name", ["web", "db"], ids=["created again", "renamed"])
+def test_exclusive_replicas_that_share_a_volume_all_start_in_a_new_service(swarm, name):
+    spec = spec_of(EXCLUSIVE | MOVE, mount=LOCAL, replicas=2, constraint=ON_N1)
+    swarm.create(replace(spec, name=name), wait_s=30)
+    swarm.run(swarm.control.remove_service(name))
+    swarm.wait(60)
+    swarm.create(spec, wait_s=60)
+    assert swarm.nodes() == ["n1"] * 2
+
+
+def test_exclusive_replicas_that_moved_together_before_the_upgrade_return(swarm):
+    swarm.drain("n2", "n3")
+    swarm.create(spec_of(EXCLUSIVE, mount=LOCAL, replicas=2), wait_s=30)
+    swarm.update_node("n2", availability="active")
+    swarm.drain("n1", wait_s=120)
+    swarm.update(with_replicas, 1, wait_s=60)
+    as_of_an_earlier_release(swarm)
+    swarm.update(with_replicas, 2, wait_s=120)
+    assert swarm.nodes() == ["n2"] * 2
+
+
 def test_an_exclusive_service_of_an_earlier_release_does_not_join_its_successor(swarm):
     swarm.create(spec_of(EXCLUSIVE, mount=LOCAL, constraint=ON_N1), wait_s=30)
     as_of_an_earlier_release(swarm)
