@@ -171,6 +171,7 @@ def keys(value: Any, path: str = "") -> set[str]:
     return {found for each in value for found in keys(each, path)} if isinstance(value, list) else set()
 
 
+@pytest.mark.timeout(1800)  # every route at every version, so its duration grows with the load of the machine
 def test_no_response_has_a_planted_value_or_loses_a_field_at_any_api_version(site: Site) -> None:
     planted_in = set()
     for route, path, query in list(requests(site)):

@@ -406,6 +406,7 @@ async def test_a_paused_container_stands_still_and_can_be_killed(bench: Bench) -
     await bench.runtime.resume(cid)  # whoever wakes the container may come too late
 
 
+@pytest.mark.timed  # after the exit, the monitor keeps the output of the stalled attacher for only 10 s
 @pytest.mark.parametrize("size", [8_000_000, *([30_000_000] if os.environ.get("SHOAL_LONG") else [])])
 async def test_several_attachers_see_the_same_and_a_stalled_one_holds_nobody(bench: Bench, size: int) -> None:
     cid, process = await bench.create(["sh", "-c", f"yes {'0123456789' * 200} | head -c {size}; echo done"])
