@@ -93,7 +93,7 @@ def test_status_and_completion_know_the_stack(laptop):
     done = laptop.run("status", "shop", "--json")
     assert ([each["Name"] for each in json.loads(done.stdout)], done.stderr) == (["shop_db", "shop_web"], b"")
     # Completion prints nothing if the daemon takes more than 3 s to answer.
-    completed = until(lambda: laptop.text("__complete", "logs", "sh").split())
+    completed = until(lambda: laptop.text("__complete", "logs", "sh").split() or None)
     assert completed == ["shop", "shop_db", "shop_web"]
     assert b"Did you mean shop_web?" in laptop.run("logs", "shop_wbe", status=1).stderr
 
