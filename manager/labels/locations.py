@@ -178,7 +178,8 @@ def _apart_from_writers(view: View, service: Service, task: Task) -> NodeLimit |
     if not rivals:
         return None
     alone = any(other.service_id == service.id for other, _ in rivals)
-    rivals = [(other, use) for other, use in rivals if other.node_id]
+    nodes = {other.id: other.node_id or _reserved_home(service, task, other) for other, _ in rivals}
+    rivals = [(other, use) for other, use in rivals if nodes[other.id]]
     if not rivals:
         return NodeLimit(alone=alone)
     rival, use = rivals[0]
@@ -187,11 +188,19 @@ def _apart_from_writers(view: View, service: Service, task: Task) -> NodeLimit |
     else:
         hint = f"After a rename, run docker service rm {rival.service_name}"
     return NodeLimit(
-        excluded=frozenset(other.node_id for other, _ in rivals),
+        excluded=frozenset(nodes[other.id] for other, _ in rivals),
         alone=alone,
         reason=f"{rival.service_name}.{rival.slot} writes to {use.shown}, and {EXCLUSIVE} allows no second writer. "
         f"{hint}. To share it, run docker service update --label-add {SHARE_LABEL}=true {service.spec.name}",
     )
+
+
+def _reserved_home(service: Service, task: Task, restarting: Task) -> str:
+    """A replica that has never run must not take the node of one that restarts, and leave that one without its data."""
+    own, theirs = service.slots.get(task.slot), service.slots.get(restarting.slot)
+    if theirs is None or (own is not None and own.home):
+        return ""
+    return theirs.home
 
 
 def _replicas_may_share(service: Service) -> bool:

@@ -68,27 +68,32 @@ def exclusive_rivals(view: View, service: Service, task: Task) -> list[tuple[Tas
     if not uses or not is_exclusive(task.labels) or may_share(service):
         return []
     rivals = []
-    for other in [*_rival_replicas(view, service, task), *_tasks_under_other_names(view, service, task)]:
+    # Replicas are one server, even if an update changes the target. A further volume per replica does not show that the
+    # shared data is harmless, because `shoal deploy` makes one for each `VOLUME` of the image.
+    for other in _rival_replicas(view, service, task):
+        places = {(use.place, use.subpath) for use in uses_of(other)}
+        if shared := [use for use in uses if (use.place, use.subpath) in places]:
+            rivals.append((other, min(shared)))
+    for other in _tasks_under_other_names(view, service, task):
         theirs = uses_of(other)
-        # A replica that has a home follows its own volumes, also to a node where it shares a further directory.
-        is_free_replica = other.service_id == service.id and not task.home
-        if uses & theirs and (is_free_replica or not have_own_data(uses, theirs)):
+        if uses & theirs and not have_own_data(uses, theirs):
             rivals.append((other, min(uses & theirs)))
     return rivals
 
 
-def slots_that_share_a_node(tasks: Iterable[Task]) -> set[int]:
+def slots_that_share_data(tasks: Iterable[Task]) -> set[int]:
     """Of the tasks of one service."""
-    slots_by_node: dict[str, set[int]] = {}
+    writers: dict[tuple[str, Use], set[int]] = {}
     for task in tasks:
         if task.wanted and task.node_id:
-            slots_by_node.setdefault(task.node_id, set()).add(task.slot)
-    return {number for numbers in slots_by_node.values() if len(numbers) > 1 for number in numbers}
+            for use in uses_of(task):
+                writers.setdefault((task.node_id, use), set()).add(task.slot)
+    return {number for numbers in writers.values() if len(numbers) > 1 for number in numbers}
 
 
 def _rival_replicas(view: View, service: Service, task: Task) -> Iterator[Task]:
     tasks, slots = view.tasks_of_service(service.id), service.slots
-    if slots_that_share_a_node(tasks) or any(slot.has_shared_node for slot in slots.values()):
+    if slots_that_share_data(tasks) or any(slot.has_shared_node for slot in slots.values()):
         return  # the service depends on sharing
     has_data = any(slot.home for slot in slots.values())
     for other in tasks:
@@ -132,12 +137,12 @@ def _tasks_under_other_names(view: View, service: Service, task: Task) -> Iterat
 
 def _shared_before_upgrade(own: SlotStatus | None, theirs: SlotStatus | None, their_node: str) -> bool:
     """Release 0.3.1 let such tasks share their data, and no task shows that after scaling down. Equal homes show it,
-    unless a slot has moved alone: it may have come to the node while the other one was scaled away."""
+    unless a slot has moved: it may have come to the node while the other one was waiting or scaled away."""
     if own is None or theirs is None or not own.home or own.home != theirs.home or their_node not in ("", own.home):
         return False
     if own.upgraded or theirs.upgraded:
         return False
-    return own.home_since == theirs.home_since or (_is_at_first_home(own) and _is_at_first_home(theirs))
+    return _is_at_first_home(own) and _is_at_first_home(theirs)
 
 
 def _is_other_name(view: View, service: Service, other: Service) -> bool:

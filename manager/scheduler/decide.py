@@ -152,6 +152,12 @@ def _groups(pending: Sequence[Task], limits: Mapping[str, NodeLimit]) -> list[li
     return list(groups.values())
 
 
+def _can_return(task: Task, home: NodeInfo, limit: NodeLimit) -> bool:
+    """For a task that only prefers its home. It does not wait for a node that another replica has taken."""
+    is_taken = limit.alone and home.node.id in limit.excluded and bool(home.service_tasks.get(task.service_id))
+    return not is_taken and _Checks(task).passed(home)
+
+
 def _place(
     group: list[Task], infos: dict[str, NodeInfo], failures: Failures, limit: NodeLimit, *, on_full_disks: bool = False
 ) -> list[Decision]:
@@ -163,7 +169,7 @@ def _place(
         candidates = [infos[first.node_id]] if first.node_id in infos else []
     elif limit.only:
         candidates = [infos[limit.only]] if limit.only in infos else []
-    elif (home := infos.get(first.home)) is not None and (_stays(first) or _Checks(first).passed(home)):
+    elif (home := infos.get(first.home)) is not None and (_stays(first) or _can_return(first, home, limit)):
         candidates = [home]
         pinned = _pinned_reason(first, home.node) if _stays(first) else ""
     checks = _Checks(first, on_full_disks=on_full_disks)

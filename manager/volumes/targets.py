@@ -8,6 +8,7 @@ from collections.abc import Collection, Iterator
 from msgspec.structs import replace
 
 from api.types.labels import VOLUMES
+from api.types.lease import EXCLUSIVE
 from api.types.objects import EvictionCause, Node, NodeState, Service, Task, TaskState
 from api.types.volumesets import OldCopyKind, VolumeSet
 from api.wire.constraints import parse, satisfied
@@ -15,6 +16,7 @@ from manager.labels import canary
 from manager.labels.definitions import MOVE, volume_policy
 from manager.labels.volumelabels import moves, volume_names
 from manager.labels.volumesets import loss
+from manager.labels.writers import exclusive_rivals
 from manager.orchestrator.slots import meets
 from manager.scheduler.decide import rank_nodes
 from manager.spec.peers import has_peer_channel
@@ -113,8 +115,20 @@ def candidates(view: View, volume_set: VolumeSet, *, recovery: bool = False) -> 
         if shared := sorted(set(other.volumes) & set(volume_set.volumes)):
             for node_id, reason in _occupied(other, other.id == volume_set.id):
                 refused.setdefault(node_id, reason.format(shared[0]))
+    if not recovery:  # a standby copy is worth having even where its task would wait
+        for node_id, reason in _nodes_of_other_writers(view, volume_set):
+            refused.setdefault(node_id, reason)
     refused.pop(volume_set.node_id, None)
     return [node_id for node_id in ranked if node_id not in refused], refused
+
+
+def _nodes_of_other_writers(view: View, volume_set: VolumeSet) -> Iterator[tuple[str, str]]:
+    """After a move to one of these, a task with `shoal.exclusive` would wait there, and could not return."""
+    for service, slot in services_of(view, volume_set):
+        for rival, use in exclusive_rivals(view, service, _next_task(view, service, slot)):
+            if rival.node_id:
+                writer = f"{rival.service_name}.{rival.slot}"
+                yield rival.node_id, f"{writer} writes to {use.shown} there, and {EXCLUSIVE} allows no second writer"
 
 
 def other_set_on(view: View, volume_set: VolumeSet, node_id: str) -> VolumeSet | None:

@@ -15,7 +15,7 @@ from api.types.volumelocations import LOCATION_LABEL
 from manager.problems.rules import Observations, judge
 from tests.simulation.services import test_volume_identity
 from tests.simulation.services.scenarios import spec_of
-from tests.simulation.services.specs import LOCAL, STACK, with_replicas
+from tests.simulation.services.specs import LOCAL, STACK, with_image, with_replicas
 from tests.simulation.services.test_locations import DIRECTORY, as_of_an_earlier_release, locate, reasons, with_label
 from tests.simulation.services.test_volumes import BACKUP, MOVE, STANDBY, problems
 
@@ -25,6 +25,7 @@ EXCLUSIVE = {"shoal.exclusive": "true"}
 ON_N1 = "node.id==n1"
 NODES = ["n1", "n2", "n3"]
 SEEDS = 4
+OWN_VOLUME = replace(LOCAL, source="own-{{.Task.Slot}}", target="/own")
 
 
 def faults(swarm):
@@ -36,6 +37,11 @@ def record_deployment(swarm, *names):
     specs = [swarm.service(name).spec for name in names]
     revision = StackRevision(id="app.1", stack="app", number=1, result=Result.SUCCEEDED, services=specs)
     swarm.write(lambda batch: batch.put(revision))
+
+
+def with_mounts(spec, *mounts):
+    container = replace(spec.task_template.container_spec, mounts=list(mounts))
+    return replace(spec, task_template=replace(spec.task_template, container_spec=container))
 
 
 def follow_hint(swarm, text):
@@ -170,10 +176,12 @@ def test_an_exclusive_replica_does_not_join_one_that_has_come_to_its_node_since(
 
 
 def ordinary_command(swarm, rng):
-    """Scales, drains, activates, or crashes a task. The next command may come before this one has taken effect."""
-    kind = rng.choice(["scale", "scale", "drain", "activate", "crash"])
+    """Scales, updates, drains, activates, or crashes a task. The next command may come before this one takes effect."""
+    kind = rng.choice(["scale", "scale", "update", "drain", "activate", "crash"])
     if kind == "scale":
         swarm.update(with_replicas, rng.randrange(4), wait_s=0)
+    elif kind == "update":
+        swarm.update(with_image, f"v{rng.randrange(3)}", wait_s=0)
     elif kind != "crash":
         swarm.update_node(rng.choice(NODES), availability="drain" if kind == "drain" else "active")
     elif swarm.running():
@@ -182,28 +190,41 @@ def ordinary_command(swarm, rng):
 
 
 EXCLUSIVE_DATA = pytest.mark.parametrize(
-    ("labels", "mount"),
-    [({}, DIRECTORY), ({}, LOCAL), ({"shoal.volumes": "prefer"}, LOCAL), ({"shoal.volumes": "stay"}, LOCAL)],
-    ids=["directory", "volume", "prefer", "stay"],
+    ("labels", "mounts"),
+    [
+        pytest.param({}, [DIRECTORY], id="directory"),
+        pytest.param({}, [LOCAL], id="volume"),
+        pytest.param({"shoal.volumes": "prefer"}, [LOCAL], id="prefer"),
+        pytest.param({"shoal.volumes": "stay"}, [LOCAL], id="stay"),
+        # `shoal deploy` turns each anonymous volume into a volume per replica.
+        pytest.param({"shoal.volumes": "prefer"}, [LOCAL, OWN_VOLUME], id="prefer, with a volume per replica"),
+        pytest.param({"shoal.volumes": "stay"}, [DIRECTORY, OWN_VOLUME], id="stay, with a volume per replica"),
+    ],
 )
 
 
 @EXCLUSIVE_DATA
 @pytest.mark.parametrize("seed", range(SEEDS))
-def test_exclusive_replicas_that_began_apart_never_share_a_node(swarm, labels, mount, seed):
+def test_exclusive_replicas_that_began_apart_never_share_a_node(swarm, labels, mounts, seed):
     rng = random.Random(seed)
-    swarm.create(spec_of(EXCLUSIVE | labels, mount=mount, replicas=rng.choice([1, 2, 3])), wait_s=30)
+    swarm.create(with_mounts(spec_of(EXCLUSIVE | labels, replicas=rng.choice([1, 2, 3])), *mounts), wait_s=30)
     for _ in range(30):
         ordinary_command(swarm, rng)
         assert len(set(swarm.nodes())) == len(swarm.nodes())
+    for node in NODES:
+        swarm.update_node(node, availability="active")
+    swarm.update(with_replicas, 3, wait_s=300)
+    # Two replicas that must stay with their volumes may have got the same home, one after the other.
+    must_wait = labels.get("shoal.volumes") == "stay" and "allows no second writer" in reasons(swarm)
+    assert sorted(swarm.nodes()) == NODES or (swarm.nodes() and must_wait)
 
 
 @EXCLUSIVE_DATA
 @pytest.mark.parametrize("seed", range(SEEDS))
-def test_exclusive_replicas_that_began_together_all_return(swarm, labels, mount, seed):
+def test_exclusive_replicas_that_began_together_all_return(swarm, labels, mounts, seed):
     rng = random.Random(seed)
     swarm.drain("n2", "n3")
-    swarm.create(spec_of(EXCLUSIVE | labels, mount=mount, replicas=3), wait_s=30)
+    swarm.create(with_mounts(spec_of(EXCLUSIVE | labels, replicas=3), *mounts), wait_s=30)
     for _ in range(15):
         ordinary_command(swarm, rng)
     swarm.update_node("n1", availability="active")
@@ -243,14 +264,48 @@ def test_one_update_removes_a_second_writer_and_prevents_the_next(swarm, labels)
     assert swarm.nodes() == ["n1"]
 
 
-def test_an_exclusive_replica_follows_its_own_volume_to_the_node_of_another(swarm):
-    spec = spec_of(EXCLUSIVE | MOVE, replicas=2)
-    mounts = [replace(LOCAL, source="data-{{.Task.Slot}}"), replace(DIRECTORY, target="/logs")]
-    container = replace(spec.task_template.container_spec, mounts=mounts)
+def test_one_update_adds_the_label_and_leaves_two_replicas_that_share(swarm):
+    swarm.create(spec_of(mount=LOCAL, replicas=3, constraint=ON_N1), wait_s=30)
+    swarm.update(lambda spec: replace(with_replicas(spec, 2), labels=EXCLUSIVE), wait_s=200)
+    assert swarm.nodes() == ["n1"] * 2
+
+
+@pytest.mark.parametrize("policy", ["stay", "move"])
+def test_a_volume_per_replica_does_not_allow_a_second_writer_in_a_directory(swarm, policy):
+    spec = spec_of(EXCLUSIVE | {"shoal.volumes": policy}, constraint=ON_N1)
+    swarm.create(with_mounts(spec, DIRECTORY, OWN_VOLUME), wait_s=30)
+    swarm.update(with_replicas, 2, wait_s=30)
+    swarm.crash(swarm.running()[0])
+    swarm.wait(90)
+    # The waiting replica must not take the node, because its own volume is empty.
+    assert [task.slot for task in swarm.running()] == [1]
+
+
+def test_an_update_that_changes_the_target_does_not_start_a_waiting_exclusive_replica(swarm):
+    swarm.create(spec_of(EXCLUSIVE, mount=LOCAL, constraint=ON_N1), wait_s=30)
+    swarm.update(with_replicas, 2, wait_s=30)
+    swarm.update(with_mounts, replace(LOCAL, target="/other"), wait_s=120)
+    assert swarm.nodes() == ["n1"]
+
+
+def test_a_volume_does_not_move_to_a_node_where_its_exclusive_replica_cannot_start(swarm):
     swarm.drain("n3")
-    swarm.create(replace(spec, task_template=replace(spec.task_template, container_spec=container)), wait_s=60)
+    swarm.create(with_mounts(spec_of(EXCLUSIVE | MOVE, replicas=2), DIRECTORY, OWN_VOLUME), wait_s=60)
     swarm.drain("n1", wait_s=400)
-    assert swarm.nodes() == ["n2"] * 2
+    assert sorted(volume_set.node_id for volume_set in swarm.sets()) == ["n1", "n2"]
+    assert sorted(swarm.nodes()) == ["n1", "n2"]
+    assert "writes to directory /srv/app there" in problems(swarm)
+    swarm.update_node("n3", availability="active")
+    swarm.wait(400)
+    assert sorted(swarm.nodes()) == ["n2", "n3"]
+
+
+def test_exclusive_replicas_that_shared_only_a_node_do_not_share_a_later_volume(swarm):
+    swarm.create(spec_of(EXCLUSIVE, mount=OWN_VOLUME, replicas=2, constraint=ON_N1), wait_s=30)
+    swarm.update(with_replicas, 1, wait_s=30)
+    swarm.update(with_mounts, LOCAL, wait_s=60)
+    swarm.update(with_replicas, 2, wait_s=60)
+    assert swarm.nodes() == ["n1"]
 
 
 @pytest.mark.parametrize("name", ["web", "db"], ids=["created again", "renamed"])
@@ -263,15 +318,19 @@ def test_exclusive_replicas_that_share_a_volume_all_start_in_a_new_service(swarm
     assert swarm.nodes() == ["n1"] * 2
 
 
-def test_exclusive_replicas_that_moved_together_before_the_upgrade_return(swarm):
-    swarm.drain("n2", "n3")
+def test_exclusive_replicas_of_an_earlier_release_that_take_turns_on_a_node_do_not_share_it(swarm):
+    swarm.drain("n3")
     swarm.create(spec_of(EXCLUSIVE, mount=LOCAL, replicas=2), wait_s=30)
-    swarm.update_node("n2", availability="active")
-    swarm.drain("n1", wait_s=120)
-    swarm.update(with_replicas, 1, wait_s=60)
     as_of_an_earlier_release(swarm)
-    swarm.update(with_replicas, 2, wait_s=120)
-    assert swarm.nodes() == ["n2"] * 2
+    swarm.update(with_replicas, 0, wait_s=30)
+    swarm.update_node("n3", availability="active")
+    swarm.drain("n1", "n2")
+    swarm.update(with_replicas, 2, wait_s=60)
+    swarm.crash(swarm.running()[0])
+    swarm.wait(90)
+    assert swarm.nodes() == ["n3"]
+    follow_hint(swarm, reasons(swarm))
+    assert swarm.nodes() == ["n3"] * 2
 
 
 def test_an_exclusive_service_of_an_earlier_release_does_not_join_its_successor(swarm):
@@ -320,10 +379,8 @@ def test_the_old_copy_of_a_move_is_not_called_newer_after_a_failover(swarm):
 
 
 def with_own_volume(name, labels):
-    spec = spec_of(labels, name=name, mount=DIRECTORY, constraint=ON_N1)
-    container = spec.task_template.container_spec
-    container = replace(container, mounts=[*container.mounts, replace(LOCAL, source=f"{name}-data", target="/own")])
-    return replace(spec, task_template=replace(spec.task_template, container_spec=container))
+    spec = spec_of(labels, name=name, constraint=ON_N1)
+    return with_mounts(spec, DIRECTORY, replace(OWN_VOLUME, source=f"{name}-data"))
 
 
 def test_two_servers_with_their_own_data_may_share_a_directory(swarm):
