@@ -335,7 +335,7 @@ class SlotStatus(Record, frozen=True, kw_only=True):
     always_pinned: bool = False
     """Whether the slot has had a label that keeps it with its volumes since its creation."""
     has_shared_node: bool = False
-    """Whether the slot has shared data with another one on its node, although `shoal.exclusive` was in force."""
+    """Whether the slot has had a task on the node of another one, although `shoal.exclusive` was in force."""
 
 
 class ScheduledRun(Record, frozen=True, kw_only=True):

@@ -22,7 +22,7 @@ from api.wire import constraints
 from manager.labels.definitions import is_pinned, volume_policy
 from manager.labels.unprotected import with_left_volumes
 from manager.labels.volumelabels import moves, volume_names
-from manager.labels.writers import may_share, slots_that_share_data
+from manager.labels.writers import may_share, slots_that_share_a_node
 
 SLOTS_MAX: Final = 1000
 """Slots with higher numbers are not recorded, which bounds the size of a service. Their tasks pass the home on."""
@@ -235,10 +235,10 @@ def recorded(service: Service, tasks: Sequence[Task], now: int, nodes: Collectio
 
 
 def _with_sharing(service: Service, slots: dict[int, SlotStatus], tasks: Sequence[Task]) -> dict[int, SlotStatus]:
-    """Exclusive replicas that share their data may do so again after scaling or a drain. Sharing at other times is not
+    """Exclusive replicas that share a node may do so again after scaling or a drain. Sharing at other times is not
     recorded: a user may have added `shoal.exclusive` after a second writer, to prevent the next one."""
     is_in_force = is_exclusive(service.spec.labels) and not may_share(service)
-    sharing = slots_that_share_data(tasks) if is_in_force and not _may_end_sharing(service, tasks) else set()
+    sharing = slots_that_share_a_node(tasks) if is_in_force and not _may_end_sharing(service, tasks) else set()
     changed = {}
     for number, slot in slots.items():
         has_shared = is_in_force and (slot.has_shared_node or number in sharing)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 
 import msgspec
 from msgspec.structs import replace
@@ -141,10 +141,29 @@ def forbidden_nodes(view: View, service: Service, number: int) -> frozenset[str]
     # Replicas that were created together may share a node, as in Docker.
     others = {other: slot for other, slot in service.slots.items() if slot.created_at != own.created_at and slot.home}
     # Right after a move or a failover, only the set shows where a replica is about to start.
-    members = {Member(service=service.spec.name, slot=other) for other in others}
-    nodes = {volume_set.node_id for volume_set in view.all(VolumeSet) if not members.isdisjoint(volume_set.members)}
+    nodes = _nodes_of_sets(view, service, others)
     nodes.update(slot.home for slot in others.values())
     return frozenset(node_id for node_id in nodes if view.get(Node, node_id) is not None)
+
+
+def _nodes_of_sets(view: View, service: Service, numbers: Iterable[int]) -> set[str]:
+    """The nodes that have the volumes of these slots, or to which the volumes are moving."""
+    members = {Member(service=service.spec.name, slot=number) for number in numbers}
+    nodes = set()
+    for volume_set in view.all(VolumeSet):
+        if not members.isdisjoint(volume_set.members):
+            nodes.add(volume_set.node_id)
+            if volume_set.transfer is not None:
+                nodes.add(volume_set.transfer.target)
+    return nodes
+
+
+def _nodes_with_data(view: View, service: Service, number: int) -> set[str]:
+    """A slot's home follows a move only when its next task starts, so its volume sets come first."""
+    if nodes := _nodes_of_sets(view, service, [number]):
+        return nodes
+    slot = service.slots.get(number)
+    return {slot.home} if slot is not None and slot.home else set()
 
 
 def _apart_from_replicas(view: View, service: Service, task: Task) -> NodeLimit | None:
@@ -178,7 +197,13 @@ def _apart_from_writers(view: View, service: Service, task: Task) -> NodeLimit |
     if not rivals:
         return None
     alone = any(other.service_id == service.id for other, _ in rivals)
-    nodes = {other.id: other.node_id or _reserved_home(service, task, other) for other, _ in rivals}
+    own_nodes = _nodes_with_data(view, service, task.slot)
+    nodes: dict[str, set[str]] = {}
+    for other, _ in rivals:
+        nodes[other.id] = {other.node_id} if other.node_id else set()
+        if other.service_id == service.id:
+            # A replica that restarts or moves needs the node with its data. If both have data there, the first gets it.
+            nodes[other.id] |= _nodes_with_data(view, service, other.slot) - own_nodes
     rivals = [(other, use) for other, use in rivals if nodes[other.id]]
     if not rivals:
         return NodeLimit(alone=alone)
@@ -188,19 +213,11 @@ def _apart_from_writers(view: View, service: Service, task: Task) -> NodeLimit |
     else:
         hint = f"After a rename, run docker service rm {rival.service_name}"
     return NodeLimit(
-        excluded=frozenset(nodes[other.id] for other, _ in rivals),
+        excluded=frozenset().union(*nodes.values()),
         alone=alone,
         reason=f"{rival.service_name}.{rival.slot} writes to {use.shown}, and {EXCLUSIVE} allows no second writer. "
         f"{hint}. To share it, run docker service update --label-add {SHARE_LABEL}=true {service.spec.name}",
     )
-
-
-def _reserved_home(service: Service, task: Task, restarting: Task) -> str:
-    """A replica that has never run must not take the node of one that restarts, and leave that one without its data."""
-    own, theirs = service.slots.get(task.slot), service.slots.get(restarting.slot)
-    if theirs is None or (own is not None and own.home):
-        return ""
-    return theirs.home
 
 
 def _replicas_may_share(service: Service) -> bool:

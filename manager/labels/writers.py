@@ -81,19 +81,18 @@ def exclusive_rivals(view: View, service: Service, task: Task) -> list[tuple[Tas
     return rivals
 
 
-def slots_that_share_data(tasks: Iterable[Task]) -> set[int]:
-    """Of the tasks of one service."""
-    writers: dict[tuple[str, Use], set[int]] = {}
+def slots_that_share_a_node(tasks: Iterable[Task]) -> set[int]:
+    """Of the tasks of one service. They need not share data yet: an update that adds a mount must not stop one."""
+    slots_by_node: dict[str, set[int]] = {}
     for task in tasks:
         if task.wanted and task.node_id:
-            for use in uses_of(task):
-                writers.setdefault((task.node_id, use), set()).add(task.slot)
-    return {number for numbers in writers.values() if len(numbers) > 1 for number in numbers}
+            slots_by_node.setdefault(task.node_id, set()).add(task.slot)
+    return {number for numbers in slots_by_node.values() if len(numbers) > 1 for number in numbers}
 
 
 def _rival_replicas(view: View, service: Service, task: Task) -> Iterator[Task]:
     tasks, slots = view.tasks_of_service(service.id), service.slots
-    if slots_that_share_data(tasks) or any(slot.has_shared_node for slot in slots.values()):
+    if slots_that_share_a_node(tasks) or any(slot.has_shared_node for slot in slots.values()):
         return  # the service depends on sharing
     has_data = any(slot.home for slot in slots.values())
     for other in tasks:

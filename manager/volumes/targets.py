@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import shlex
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterable, Iterator
 
 from msgspec.structs import replace
 
 from api.types.labels import VOLUMES
 from api.types.lease import EXCLUSIVE
 from api.types.objects import EvictionCause, Node, NodeState, Service, Task, TaskState
+from api.types.volumelocations import SHARE_LABEL
 from api.types.volumesets import OldCopyKind, VolumeSet
 from api.wire.constraints import parse, satisfied
 from manager.labels import canary
@@ -116,19 +117,24 @@ def candidates(view: View, volume_set: VolumeSet, *, recovery: bool = False) -> 
             for node_id, reason in _occupied(other, other.id == volume_set.id):
                 refused.setdefault(node_id, reason.format(shared[0]))
     if not recovery:  # a standby copy is worth having even where its task would wait
-        for node_id, reason in _nodes_of_other_writers(view, volume_set):
-            refused.setdefault(node_id, reason)
+        refused = _nodes_of_other_writers(view, _next_tasks(view, volume_set, recovery=False)) | refused
     refused.pop(volume_set.node_id, None)
     return [node_id for node_id in ranked if node_id not in refused], refused
 
 
-def _nodes_of_other_writers(view: View, volume_set: VolumeSet) -> Iterator[tuple[str, str]]:
-    """After a move to one of these, a task with `shoal.exclusive` would wait there, and could not return."""
-    for service, slot in services_of(view, volume_set):
-        for rival, use in exclusive_rivals(view, service, _next_task(view, service, slot)):
+def _nodes_of_other_writers(view: View, tasks: Iterable[Task]) -> dict[str, str]:
+    """With its volumes on one of these nodes, a task with `shoal.exclusive` would wait there. Each has its reason."""
+    refused = {}
+    for task in tasks:
+        service = view.get(Service, task.service_id)
+        assert service is not None
+        for rival, use in exclusive_rivals(view, service, task):
             if rival.node_id:
-                writer = f"{rival.service_name}.{rival.slot}"
-                yield rival.node_id, f"{writer} writes to {use.shown} there, and {EXCLUSIVE} allows no second writer"
+                refused[rival.node_id] = (
+                    f"{rival.service_name}.{rival.slot} writes to {use.shown} there, and {EXCLUSIVE} allows no second "
+                    f"writer. To share it, run docker service update --label-add {SHARE_LABEL}=true {service.spec.name}"
+                )
+    return refused
 
 
 def other_set_on(view: View, volume_set: VolumeSet, node_id: str) -> VolumeSet | None:
@@ -179,6 +185,7 @@ def serving_nodes(view: View, volume_set: VolumeSet) -> tuple[list[str], dict[st
     others = [task for task in view.all(Task) if (task.service_id, task.slot) not in slots]
     wanted = [task for task in tasks if not _is_scaled_away(services[task.service_id], task.slot)]
     ranked, refused = rank_nodes(wanted, view.all(Node), others)
+    refused = _nodes_of_other_writers(view, wanted) | refused
     # Once the node is lost, a user may have copied the directory.
     # `daemon.services.volumes.directories` asks the target.
     directory = locations.needed_directory(view, volume_set)

@@ -12,6 +12,7 @@ from api.errors import Conflict
 from api.types.overview import FAULT
 from api.types.stacks import Result, StackRevision
 from api.types.volumelocations import LOCATION_LABEL
+from api.types.volumesets import Phase
 from manager.problems.rules import Observations, judge
 from tests.simulation.services import test_volume_identity
 from tests.simulation.services.scenarios import spec_of
@@ -300,12 +301,66 @@ def test_a_volume_does_not_move_to_a_node_where_its_exclusive_replica_cannot_sta
     assert sorted(swarm.nodes()) == ["n2", "n3"]
 
 
-def test_exclusive_replicas_that_shared_only_a_node_do_not_share_a_later_volume(swarm):
+def test_exclusive_replicas_on_one_node_keep_running_when_they_get_a_directory(swarm):
     swarm.create(spec_of(EXCLUSIVE, mount=OWN_VOLUME, replicas=2, constraint=ON_N1), wait_s=30)
-    swarm.update(with_replicas, 1, wait_s=30)
-    swarm.update(with_mounts, LOCAL, wait_s=60)
+    swarm.update(with_mounts, OWN_VOLUME, DIRECTORY, wait_s=200)
+    assert swarm.nodes() == ["n1"] * 2
+
+
+def nodes_by_slot(swarm):
+    return {task.slot: task.node_id for task in swarm.running()}
+
+
+@pytest.mark.parametrize("mounts", [[LOCAL], [DIRECTORY, OWN_VOLUME]], ids=["volume", "directory"])
+def test_a_displaced_exclusive_replica_does_not_take_the_home_of_one_that_restarts(swarm, mounts):
+    swarm.drain("n3")
+    swarm.create(with_mounts(spec_of(EXCLUSIVE | {"shoal.volumes": "prefer"}, replicas=2), *mounts), wait_s=40)
+    homes = nodes_by_slot(swarm)
+    swarm.drain(homes[1], wait_s=40)
+    swarm.crash(swarm.running()[0])
+    swarm.wait(40)
+    assert nodes_by_slot(swarm) == {2: homes[2]}
+    swarm.update_node(homes[1], availability="active")
+    swarm.wait(60)
+    assert nodes_by_slot(swarm) == homes
+
+
+@pytest.mark.parametrize(
+    ("labels", "mounts"),
+    [({}, [LOCAL]), (EXCLUSIVE, [LOCAL]), (EXCLUSIVE, [DIRECTORY, OWN_VOLUME])],
+    ids=["volume", "exclusive volume", "exclusive directory"],
+)
+def test_a_new_replica_does_not_take_the_target_of_a_move_in_its_final_pass(swarm, labels, mounts):
+    swarm.drain("n3")
+    swarm.create(with_mounts(spec_of(labels | MOVE), *mounts), wait_s=40)
+    (source,) = swarm.nodes()
+    swarm.request("move")
+    while (transfer := swarm.sets()[0].transfer).phase is Phase.COPYING:
+        swarm.wait(0.1)
+    swarm.update(with_replicas, 2, wait_s=200)
+    assert nodes_by_slot(swarm) == {1: transfer.target, 2: source}
+
+
+def test_exclusive_replicas_start_after_their_volumes_have_changed_places(swarm):
+    swarm.create(with_mounts(spec_of(EXCLUSIVE | MOVE, replicas=2), DIRECTORY, OWN_VOLUME), wait_s=40)
+    homes = nodes_by_slot(swarm)
+    swarm.update(with_replicas, 0, wait_s=40)
+    for slot, node in [(1, homes[2]), (2, homes[1])]:
+        swarm.request("move", slot=slot, node=node)
+        swarm.wait(120)
     swarm.update(with_replicas, 2, wait_s=60)
-    assert swarm.nodes() == ["n1"]
+    assert nodes_by_slot(swarm) == {1: homes[2], 2: homes[1]}
+
+
+def test_a_failover_to_the_node_of_another_exclusive_replica_names_what_helps(swarm):
+    swarm.create(with_mounts(spec_of(EXCLUSIVE | STANDBY, replicas=3), DIRECTORY, OWN_VOLUME), wait_s=200)
+    swarm.lose_node(nodes_by_slot(swarm)[1], power=True)
+    with pytest.raises(Conflict, match="allows no second writer") as refusal:
+        swarm.request("failover", slot=1)
+    follow_hint(swarm, str(refusal.value))
+    swarm.request("failover", slot=1)
+    swarm.wait(120)
+    assert len(swarm.nodes()) == 3
 
 
 @pytest.mark.parametrize("name", ["web", "db"], ids=["created again", "renamed"])
