@@ -159,7 +159,7 @@ def _nodes_of_sets(view: View, service: Service, numbers: Iterable[int]) -> set[
 
 
 def _nodes_with_data(view: View, service: Service, number: int) -> set[str]:
-    """A slot's home follows a move only when its next task starts, so its volume sets come first."""
+    """A slot's home lags behind a move and does not show its target, so its volume sets come first."""
     if nodes := _nodes_of_sets(view, service, [number]):
         return nodes
     slot = service.slots.get(number)

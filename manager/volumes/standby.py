@@ -50,7 +50,12 @@ def planned(view: View, volume_set: VolumeSet, now: int, new_id: Callable[[], st
     if not ranked:
         return replace(volume_set, standby=replace(standby, target="", error=targets.no_target(view, refused)))
     load = Counter(each.standby.target for each in view.all(VolumeSet) if each.standby is not None)
-    target = min(ranked, key=lambda node_id: (node_id == standby.target, node_id != standby.node_id, load[node_id]))
+    blocked = targets.nodes_that_block_a_failover(view, volume_set)
+
+    def rank(node_id: str) -> tuple[bool, bool, bool, int]:
+        return node_id == standby.target, node_id in blocked, node_id != standby.node_id, load[node_id]
+
+    target = min(ranked, key=rank)
     return replace(volume_set, standby=replace(standby, target=target, since=now, error="", progress=Progress()))
 
 
@@ -102,6 +107,9 @@ def _keeps_target(view: View, volume_set: VolumeSet, standby: Standby, now: int)
     # A failover is refused where another replica has a volume of the same name. Until a better node exists, a fresh
     # copy there is worth more than none.
     if targets.other_set_on(view, volume_set, node.id) is not None and _free_nodes(view, volume_set)[0]:
+        return False
+    blocked = targets.nodes_that_block_a_failover(view, volume_set)
+    if node.id in blocked and set(_free_nodes(view, volume_set)[0]) - blocked:
         return False
     return node.spec.availability == "pause" or targets.meets_constraints(view, volume_set, node, recovery=True)
 

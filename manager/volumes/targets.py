@@ -67,7 +67,8 @@ def _next_task(view: View, service: Service, slot: int) -> Task:
     if (promoted := canary.promoted_spec(service)) is not None:
         leaves = any(task.eviction and task.eviction.cause is EvictionCause.CONSTRAINT for task in live)
         template = template if leaves else live[-1].spec if live else promoted.task_template
-    task = live[-1] if live else Task(id="", service_id=service.id, slot=slot, endpoint=service.endpoint)
+    new = Task(id="", service_id=service.id, service_name=service.spec.name, slot=slot, endpoint=service.endpoint)
+    task = live[-1] if live else new
     return replace(task, spec=template, labels=service.spec.labels, desired_state=TaskState.RUNNING, node_id="")
 
 
@@ -129,12 +130,22 @@ def _nodes_of_other_writers(view: View, tasks: Iterable[Task]) -> dict[str, str]
         service = view.get(Service, task.service_id)
         assert service is not None
         for rival, use in exclusive_rivals(view, service, task):
-            if rival.node_id:
-                refused[rival.node_id] = (
-                    f"{rival.service_name}.{rival.slot} writes to {use.shown} there, and {EXCLUSIVE} allows no second "
-                    f"writer. To share it, run docker service update --label-add {SHARE_LABEL}=true {service.spec.name}"
-                )
+            if not rival.node_id:
+                continue
+            if rival.service_id == service.id:
+                hint = f"Move replica {rival.slot} to another node, or scale down"
+            else:
+                hint = f"After a rename, run docker service rm {rival.service_name}"
+            refused[rival.node_id] = (
+                f"{rival.service_name}.{rival.slot} writes to {use.shown} there, and {EXCLUSIVE} allows no second "
+                f"writer. {hint}. To share it, run docker service update --label-add {SHARE_LABEL}=true "
+                f"{service.spec.name}"
+            )
     return refused
+
+
+def nodes_that_block_a_failover(view: View, volume_set: VolumeSet) -> set[str]:
+    return set(_nodes_of_other_writers(view, _next_tasks(view, volume_set, recovery=True)))
 
 
 def other_set_on(view: View, volume_set: VolumeSet, node_id: str) -> VolumeSet | None:

@@ -352,6 +352,20 @@ def test_exclusive_replicas_start_after_their_volumes_have_changed_places(swarm)
     assert nodes_by_slot(swarm) == {1: homes[2], 2: homes[1]}
 
 
+def test_standby_copies_avoid_the_nodes_of_other_exclusive_replicas(swarm):
+    swarm.create(with_mounts(spec_of(EXCLUSIVE | STANDBY, replicas=2), DIRECTORY, OWN_VOLUME), wait_s=200)
+    (free,) = set(NODES) - set(swarm.nodes())
+    assert [volume_set.standby.node_id for volume_set in swarm.sets()] == [free] * 2
+
+
+def test_a_restore_during_a_rename_suggests_removing_the_old_service_first(swarm):
+    swarm.create(spec_of(EXCLUSIVE | MOVE, name="db", mount=LOCAL, constraint=ON_N1), wait_s=30)
+    swarm.create(spec_of(EXCLUSIVE | MOVE, mount=LOCAL, constraint=ON_N1), wait_s=30)
+    swarm.disks["n1"].volumes["restored"] = swarm.disks["n1"].volumes["data"].copy(0)
+    with pytest.raises(Conflict, match=r"no second writer\. After a rename, run docker service rm db"):
+        swarm.request("restore", service="db", slot=1, node="n1", restored={"data": "restored"})
+
+
 def test_a_failover_to_the_node_of_another_exclusive_replica_names_what_helps(swarm):
     swarm.create(with_mounts(spec_of(EXCLUSIVE | STANDBY, replicas=3), DIRECTORY, OWN_VOLUME), wait_s=200)
     swarm.lose_node(nodes_by_slot(swarm)[1], power=True)
