@@ -16,7 +16,7 @@ from pathlib import Path
 from lab import cgroups
 from lab.paths import ROOT, LabError, base_environment, disk_dir, make_directory, run_dir
 from lab.state import Host, Process, alive, born
-from lab.wait import until
+from lab.wait import DEADLINE_S, until
 
 NAMESPACES = ("--mount", "--uts", "--ipc", "--net", "--pid", "--cgroup")
 FIRST_ID, IDS = 100_000, 65_536
@@ -151,7 +151,7 @@ def _find(lab: str, host: str, pid_file: Path) -> Process:
         tail = host_log(lab, host).read_text(errors="replace")[-2000:]
         raise LabError(f"on {host}: the program exited immediately:\n{tail}")
 
-    return until(look, timeout_s=60, what=f"the program on {host} to start")
+    return until(look, timeout_s=DEADLINE_S, what=f"the program on {host} to start")
 
 
 def _entering(directories: Sequence[Path], argv: Sequence[str]) -> list[str]:

@@ -33,7 +33,7 @@ from lab.paths import (
     run_dir,
 )
 from lab.state import Distance, Engine, Host, Process, State, alive
-from lab.wait import until
+from lab.wait import DEADLINE_S, until
 
 HOST_BIN = "/run/lab/bin"
 """First on the engine's PATH."""
@@ -63,7 +63,7 @@ class Lab:
         engine: Engine = "shoald",
         registry: bool = True,
         daemon_args: Sequence[str] = (),
-        timeout_s: float = 60.0,
+        timeout_s: float = DEADLINE_S,
         unprivileged: bool = False,
         behind_nat: Sequence[str] = (),
         start_engines: bool = True,
@@ -183,7 +183,7 @@ class Lab:
         """The log file of the host's engine."""
         return hosts.host_log(self.name, self.host(host).name)
 
-    def wait_ping(self, host: str, *, timeout_s: float = 60.0) -> None:
+    def wait_ping(self, host: str, *, timeout_s: float = DEADLINE_S) -> None:
         """Until the host's engine answers /_ping; LabError at the deadline or when the engine ended."""
         path = self.socket(host)
 
@@ -218,7 +218,7 @@ class Lab:
 
         self._change(off)
 
-    def shut_down(self, host: str, *, timeout_s: float = 60.0) -> None:
+    def shut_down(self, host: str, *, timeout_s: float = DEADLINE_S) -> None:
         """An orderly shutdown: the engine is stopped as by systemd when the host goes down, then the power goes."""
         stopping = (
             f"mkdir -p /run/systemd/system {HOST_BIN} && cd {HOST_BIN} && "
@@ -237,7 +237,12 @@ class Lab:
         until(lambda: not alive(daemon), timeout_s=timeout_s, what=f"the engine of {host} to stop")
 
     def start(
-        self, host: str, *, program: Sequence[str] = (), env: dict[str, str] | None = None, timeout_s: float = 60.0
+        self,
+        host: str,
+        *,
+        program: Sequence[str] = (),
+        env: dict[str, str] | None = None,
+        timeout_s: float = DEADLINE_S,
     ) -> None:
         """Start the host and its engine, whichever is not running; returns when the engine answers.
 
@@ -356,7 +361,7 @@ def running(
     engine: Engine = "shoald",
     registry: bool = True,
     daemon_args: Sequence[str] = (),
-    timeout_s: float = 60.0,
+    timeout_s: float = DEADLINE_S,
     unprivileged: bool = False,
     behind_nat: Sequence[str] = (),
 ) -> Iterator[Lab]:

@@ -8,10 +8,10 @@ from typing import Any
 from lab.lab import Lab
 from lab.paths import LabError
 from lab.unixhttp import ask
-from lab.wait import until
+from lab.wait import DEADLINE_S, until
 
 
-def form(lab: Lab, *, members: Sequence[str] = (), timeout_s: float = 60.0) -> None:
+def form(lab: Lab, *, members: Sequence[str] = (), timeout_s: float = DEADLINE_S) -> None:
     """`swarm init` on the first of `members` (all hosts), `swarm join` on the rest; returns when all are Ready."""
     state = lab.state()
     names = list(members or state.hosts)
@@ -26,7 +26,7 @@ def form(lab: Lab, *, members: Sequence[str] = (), timeout_s: float = 60.0) -> N
     wait_ready(lab, len(names), via=first, timeout_s=timeout_s)
 
 
-def wait_ready(lab: Lab, count: int, *, via: str = "m1", timeout_s: float = 60.0) -> None:
+def wait_ready(lab: Lab, count: int, *, via: str = "m1", timeout_s: float = DEADLINE_S) -> None:
     """Wait until the swarm has `count` nodes, all Ready, and one leader. LabError contains the last `node ls`."""
 
     def look() -> bool:

@@ -35,9 +35,10 @@ def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo[None]) ->
     """A failure shows the end of the engines' logs."""
     report = yield
     if report.failed:  # type: ignore[attr-defined]
-        for lab in {id(each): each for each in getattr(item, "funcargs", {}).values()}.values():
-            if isinstance(lab, Lab):
-                report.sections += _logs(lab)  # type: ignore[attr-defined]
+        # Some fixtures have their lab as an attribute.
+        labs = [getattr(value, "lab", value) for value in getattr(item, "funcargs", {}).values()]
+        for lab in {id(lab): lab for lab in labs if isinstance(lab, Lab)}.values():
+            report.sections += _logs(lab)  # type: ignore[attr-defined]
     return report
 
 

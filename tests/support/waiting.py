@@ -14,7 +14,7 @@ from lab import wait
 
 T = TypeVar("T")
 
-DEADLINE_S = 120
+DEADLINE_S = wait.DEADLINE_S
 
 
 def until(
