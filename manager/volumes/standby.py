@@ -46,6 +46,8 @@ def planned(view: View, volume_set: VolumeSet, now: int, new_id: Callable[[], st
         standby = replace(standby, node_id="", taken_at=0, freeze_ns=0)
     if not targets.is_intact(view, volume_set) or _keeps_target(view, volume_set, standby, now):
         return replace(volume_set, standby=standby)
+    if _returns_to_last_copy(view, volume_set, standby):
+        return replace(volume_set, standby=_with_target(standby, standby.node_id, now))
     ranked, refused = _free_nodes(view, volume_set)
     if not ranked:
         return replace(volume_set, standby=replace(standby, target="", error=targets.no_target(view, refused)))
@@ -55,8 +57,22 @@ def planned(view: View, volume_set: VolumeSet, now: int, new_id: Callable[[], st
     def rank(node_id: str) -> tuple[bool, bool, bool, int]:
         return node_id == standby.target, node_id in blocked, node_id != standby.node_id, load[node_id]
 
-    target = min(ranked, key=rank)
-    return replace(volume_set, standby=replace(standby, target=target, since=now, error="", progress=Progress()))
+    return replace(volume_set, standby=_with_target(standby, min(ranked, key=rank), now))
+
+
+def _with_target(standby: Standby, node_id: str, now: int) -> Standby:
+    return replace(standby, target=node_id, since=now, error="", progress=Progress())
+
+
+def _returns_to_last_copy(view: View, volume_set: VolumeSet, standby: Standby) -> bool:
+    """Whether the node with the last complete copy refreshes it again, after its successor has been given up.
+
+    It does so even if a failover is refused there. Otherwise the copy would age for as long as the other nodes fail.
+    """
+    node = view.get(Node, standby.node_id)
+    if node is None or not standby.target or node.id == standby.target:
+        return False
+    return targets.is_ready(node) and node.spec.availability != "drain" and _is_allowed(view, volume_set, node)
 
 
 def only_blocks_a_failover(view: View, volume_set: VolumeSet) -> bool:
@@ -104,13 +120,25 @@ def _keeps_target(view: View, volume_set: VolumeSet, standby: Standby, now: int)
         return now < node.meta.updated_at + PATIENCE_NS
     if standby.error and now > max(standby.since, standby.taken_at + interval_ns(view, volume_set)) + PATIENCE_NS:
         return False
-    # A failover is refused where another replica has a volume of the same name. Until a better node exists, a fresh
-    # copy there is worth more than none.
-    if targets.other_set_on(view, volume_set, node.id) is not None and _free_nodes(view, volume_set)[0]:
+    # The better node may fail each time, so the target completes one copy before that node is tried.
+    has_made_a_copy = standby.node_id == node.id and standby.taken_at >= standby.since
+    if has_made_a_copy and _has_better_node(view, volume_set, node.id):
         return False
+    return _is_allowed(view, volume_set, node)
+
+
+def _has_better_node(view: View, volume_set: VolumeSet, node_id: str) -> bool:
+    """A failover is refused where another replica has a volume of the same name, or where an exclusive task would wait.
+
+    Until a better node exists, a fresh copy there is worth more than none.
+    """
+    if targets.other_set_on(view, volume_set, node_id) is not None:
+        return bool(_free_nodes(view, volume_set)[0])
     blocked = targets.nodes_that_block_a_failover(view, volume_set)
-    if node.id in blocked and set(_free_nodes(view, volume_set)[0]) - blocked:
-        return False
+    return node_id in blocked and not blocked.issuperset(_free_nodes(view, volume_set)[0])
+
+
+def _is_allowed(view: View, volume_set: VolumeSet, node: Node) -> bool:
     return node.spec.availability == "pause" or targets.meets_constraints(view, volume_set, node, recovery=True)
 
 

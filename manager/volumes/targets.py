@@ -133,7 +133,7 @@ def _nodes_of_other_writers(view: View, tasks: Iterable[Task]) -> dict[str, str]
             if not rival.node_id:
                 continue
             if rival.service_id == service.id:
-                hint = f"Move replica {rival.slot} to another node, or scale down"
+                hint = f"Move replica {rival.slot} to a node without a replica; add a node if there is none"
             else:
                 hint = f"After a rename, run docker service rm {rival.service_name}"
             refused[rival.node_id] = (

@@ -178,6 +178,9 @@ class VolumeWorld(Scenario):
         for order in disk.orders.standbys:
             serve = order.source and self._serves(order.source.node_id, order.set_id, name)
             if serve and self.loop.time() >= disk.standbys.get(order.set_id, (-1e9,))[0] + order.interval_ns / NS:
+                if disk.full:
+                    yield VolumeReport(id=order.set_id, error="the disk is full")
+                    continue
                 source = self.disks[order.source.node_id].volumes
                 copy = {each: source[each].copy(0) for each in serve.volumes if each in source}
                 disk.standbys[order.set_id] = self.loop.time(), copy
