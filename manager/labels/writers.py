@@ -64,21 +64,25 @@ def may_share(service: Service) -> bool:
 def exclusive_rivals(view: View, service: Service, task: Task) -> list[tuple[Task, Use]]:
     """For a pending task with `shoal.exclusive`: the tasks beside which it would be a second writer. They are the other
     replicas, also those that have no node yet, and the same server under another name."""
-    uses = uses_of(task)
-    if not uses or not is_exclusive(task.labels) or may_share(service):
+    if not is_exclusive(task.labels) or may_share(service) or not uses_of(task):
         return []
     rivals = []
     # Replicas are one server, even if an update changes the target. A further volume per replica does not show that the
     # shared data is harmless, because `shoal deploy` makes one for each `VOLUME` of the image.
     for other in _rival_replicas(view, service, task):
         places = {(use.place, use.subpath) for use in uses_of(other)}
-        if shared := [use for use in uses if (use.place, use.subpath) in places]:
+        if shared := [use for use in _uses_beside(task, other) if (use.place, use.subpath) in places]:
             rivals.append((other, min(shared)))
     for other in _tasks_under_other_names(view, service, task):
-        theirs = uses_of(other)
+        uses, theirs = _uses_beside(task, other), uses_of(other)
         if uses & theirs and not have_own_data(uses, theirs):
             rivals.append((other, min(uses & theirs)))
     return rivals
+
+
+def _uses_beside(task: Task, other: Task) -> set[Use]:
+    """What it would write to on the other task's node, because a volume's name can contain the node's ID."""
+    return uses_of(replace(task, node_id=other.node_id))
 
 
 def slots_that_share_a_node(tasks: Iterable[Task]) -> set[int]:

@@ -27,6 +27,7 @@ ON_N1 = "node.id==n1"
 NODES = ["n1", "n2", "n3"]
 SEEDS = 4
 OWN_VOLUME = replace(LOCAL, source="own-{{.Task.Slot}}", target="/own")
+NODE_VOLUME = replace(LOCAL, source="data-{{.Node.ID}}")
 
 
 def faults(swarm):
@@ -82,7 +83,9 @@ def test_replicas_of_the_file_are_no_fault(swarm):
     assert (swarm.nodes(), faults(swarm)) == (["n2"] * 3, [])
 
 
-@pytest.mark.parametrize(("labels", "mount"), [(IN_DIRECTORY, DIRECTORY), ({}, DIRECTORY), ({}, LOCAL)])
+@pytest.mark.parametrize(
+    ("labels", "mount"), [(IN_DIRECTORY, DIRECTORY), ({}, DIRECTORY), ({}, LOCAL), ({}, NODE_VOLUME)]
+)
 def test_an_exclusive_service_gets_no_second_writer_by_scaling(swarm, labels, mount):
     locate(swarm, "n1", DIRECTORY.source, shared=True)
     swarm.create(spec_of(labels | EXCLUSIVE, mount=mount, constraint="" if labels else ON_N1))
@@ -118,10 +121,14 @@ def test_services_of_one_file_and_other_programs_share_without_a_fault(swarm):
     assert not faults(swarm)
 
 
-@pytest.mark.parametrize("labels", [MOVE | EXCLUSIVE, EXCLUSIVE], ids=["move", "plain"])
-def test_a_renamed_exclusive_service_waits_until_the_old_one_is_removed(swarm, labels):
-    swarm.create(spec_of(labels, name="db", mount=LOCAL, constraint=ON_N1), wait_s=30)
-    swarm.create(spec_of(labels, mount=LOCAL, constraint=ON_N1), wait_s=30)
+@pytest.mark.parametrize(
+    ("labels", "mount"),
+    [(MOVE | EXCLUSIVE, LOCAL), (EXCLUSIVE, LOCAL), (EXCLUSIVE, NODE_VOLUME)],
+    ids=["move", "plain", "named after the node"],
+)
+def test_a_renamed_exclusive_service_waits_until_the_old_one_is_removed(swarm, labels, mount):
+    swarm.create(spec_of(labels, name="db", mount=mount, constraint=ON_N1), wait_s=30)
+    swarm.create(spec_of(labels, mount=mount, constraint=ON_N1), wait_s=30)
     assert swarm.nodes() == []
     assert "docker service rm db" in reasons(swarm)
     swarm.run(swarm.control.remove_service("db"))
