@@ -88,6 +88,8 @@ class Standby(Record, frozen=True, kw_only=True):
     """Release 0.2.0 took part in making the copy, so no checksums confirm it."""
     volumes: list[str] = []
     """The set's volumes when the copy was made. Empty for a copy of an earlier release."""
+    failed_at: dict[str, int] = {}
+    """By node: when it was given up as the target because its copies failed."""
 
 
 class OldCopyKind(enum.StrEnum):

@@ -24,6 +24,8 @@ from manager.volumes.membership import knows_identities, services_of
 
 PATIENCE_NS: Final = 5 * 60 * NS
 """How long a standby node may be down, or fail to make its first copy, before another node takes over."""
+RETRY_NS: Final = 60 * 60 * NS
+"""How long a node whose copies have failed is the last choice. Each attempt delays the refresh of the present copy."""
 
 
 def interval_ns(view: View, volume_set: VolumeSet) -> int:
@@ -46,33 +48,52 @@ def planned(view: View, volume_set: VolumeSet, now: int, new_id: Callable[[], st
         standby = replace(standby, node_id="", taken_at=0, freeze_ns=0)
     if not targets.is_intact(view, volume_set) or _keeps_target(view, volume_set, standby, now):
         return replace(volume_set, standby=standby)
-    if _returns_to_last_copy(view, volume_set, standby):
-        return replace(volume_set, standby=_with_target(standby, standby.node_id, now))
-    ranked, refused = _free_nodes(view, volume_set)
-    if not ranked:
-        return replace(volume_set, standby=replace(standby, target="", error=targets.no_target(view, refused)))
+    return replace(volume_set, standby=_with_next_target(view, volume_set, standby, now))
+
+
+def _with_next_target(view: View, volume_set: VolumeSet, standby: Standby, now: int) -> Standby:
+    failed_at = _recent_failures(standby, now)
+    if standby.target and _has_failed(view, volume_set, standby, now):
+        failed_at[standby.target] = now
+    free, refused = _free_nodes(view, volume_set)
+    choices = list(free)
+    if _can_refresh_beside_other_set(view, volume_set, standby.node_id):
+        choices.append(standby.node_id)
+    if not choices:
+        return replace(standby, target="", error=targets.no_target(view, refused))
     load = Counter(each.standby.target for each in view.all(VolumeSet) if each.standby is not None)
     blocked = targets.nodes_that_block_a_failover(view, volume_set)
 
-    def rank(node_id: str) -> tuple[bool, bool, bool, int]:
-        return node_id == standby.target, node_id in blocked, node_id != standby.node_id, load[node_id]
+    def rank(node_id: str) -> tuple[int, ...]:
+        return (
+            failed_at.get(node_id, 0),  # nodes that fail come last, and take turns
+            node_id == standby.target,
+            node_id not in free,
+            node_id in blocked,
+            node_id != standby.node_id,  # the node with the last copy needs only the changes
+            load[node_id],
+        )
 
-    return replace(volume_set, standby=_with_target(standby, min(ranked, key=rank), now))
+    target = min(choices, key=rank)
+    return replace(standby, target=target, since=now, error="", progress=Progress(), failed_at=failed_at)
 
 
-def _with_target(standby: Standby, node_id: str, now: int) -> Standby:
-    return replace(standby, target=node_id, since=now, error="", progress=Progress())
+def _recent_failures(standby: Standby, now: int) -> dict[str, int]:
+    return {node_id: time for node_id, time in standby.failed_at.items() if now < time + RETRY_NS}
 
 
-def _returns_to_last_copy(view: View, volume_set: VolumeSet, standby: Standby) -> bool:
-    """Whether the node with the last complete copy refreshes it again, after its successor has been given up.
+def _has_failed(view: View, volume_set: VolumeSet, standby: Standby, now: int) -> bool:
+    due_at = max(standby.since, standby.taken_at + interval_ns(view, volume_set))
+    return bool(standby.error) and now > due_at + PATIENCE_NS
 
-    It does so even if a failover is refused there. Otherwise the copy would age for as long as the other nodes fail.
-    """
-    node = view.get(Node, standby.node_id)
-    if node is None or not standby.target or node.id == standby.target:
+
+def _can_refresh_beside_other_set(view: View, volume_set: VolumeSet, node_id: str) -> bool:
+    """Such a node gets no new copy, but it refreshes the one that it has if no other node can take over."""
+    node = view.get(Node, node_id)
+    if node is None or targets.other_set_on(view, volume_set, node_id) is None:
         return False
-    return targets.is_ready(node) and node.spec.availability != "drain" and _is_allowed(view, volume_set, node)
+    is_active = targets.is_ready(node) and node.spec.availability == "active"
+    return is_active and targets.meets_constraints(view, volume_set, node, recovery=True)
 
 
 def only_blocks_a_failover(view: View, volume_set: VolumeSet) -> bool:
@@ -118,28 +139,24 @@ def _keeps_target(view: View, volume_set: VolumeSet, standby: Standby, now: int)
         return False
     if not targets.is_ready(node):
         return now < node.meta.updated_at + PATIENCE_NS
-    if standby.error and now > max(standby.since, standby.taken_at + interval_ns(view, volume_set)) + PATIENCE_NS:
+    if _has_failed(view, volume_set, standby, now) or _has_better_node(view, volume_set, standby, now):
         return False
-    # The better node may fail each time, so the target completes one copy before that node is tried.
-    has_made_a_copy = standby.node_id == node.id and standby.taken_at >= standby.since
-    if has_made_a_copy and _has_better_node(view, volume_set, node.id):
-        return False
-    return _is_allowed(view, volume_set, node)
+    return node.spec.availability == "pause" or targets.meets_constraints(view, volume_set, node, recovery=True)
 
 
-def _has_better_node(view: View, volume_set: VolumeSet, node_id: str) -> bool:
+def _has_better_node(view: View, volume_set: VolumeSet, standby: Standby, now: int) -> bool:
     """A failover is refused where another replica has a volume of the same name, or where an exclusive task would wait.
 
-    Until a better node exists, a fresh copy there is worth more than none.
+    Until a better node exists and works, a fresh copy there is worth more than none.
     """
-    if targets.other_set_on(view, volume_set, node_id) is not None:
-        return bool(_free_nodes(view, volume_set)[0])
-    blocked = targets.nodes_that_block_a_failover(view, volume_set)
-    return node_id in blocked and not blocked.issuperset(_free_nodes(view, volume_set)[0])
-
-
-def _is_allowed(view: View, volume_set: VolumeSet, node: Node) -> bool:
-    return node.spec.availability == "pause" or targets.meets_constraints(view, volume_set, node, recovery=True)
+    unsuitable = set(_recent_failures(standby, now))
+    if targets.other_set_on(view, volume_set, standby.target) is None:
+        blocked = targets.nodes_that_block_a_failover(view, volume_set)
+        if standby.target not in blocked:
+            return False
+        unsuitable |= blocked
+    free, _ = _free_nodes(view, volume_set)
+    return any(node_id not in unsuitable for node_id in free)
 
 
 def _discards(volume_set: VolumeSet, node_id: str) -> bool:
@@ -173,5 +190,6 @@ def reported(volume_set: VolumeSet, report: VolumeReport, new_id: Callable[[], s
         unwanted_since=standby.unwanted_since,
         unchecked=not report.checked,
         volumes=volume_set.volumes,
+        failed_at={node_id: time for node_id, time in standby.failed_at.items() if node_id != standby.target},
     )
     return replace(volume_set, standby=fresh)

@@ -5,28 +5,35 @@ from __future__ import annotations
 import pytest
 
 from base.clock import NS
-from manager.volumes.standby import PATIENCE_NS
-from tests.simulation.services import test_volume_identity
+from manager.volumes.standby import PATIENCE_NS, RETRY_NS
 from tests.simulation.services.scenarios import spec_of
-from tests.simulation.services.test_locations import DIRECTORY, scale_onto_the_standby_node, with_constraint
+from tests.simulation.services.specs import LOCAL, with_replicas
+from tests.simulation.services.test_locations import DIRECTORY
 from tests.simulation.services.test_second_writers import EXCLUSIVE, OWN_VOLUME, with_mounts
 from tests.simulation.services.test_volumes import STANDBY
+from tests.simulation.services.volumeworld import VolumeWorld
 
-swarm = test_volume_identity.swarm
 PATIENCE_S = PATIENCE_NS // NS
 
 
+@pytest.fixture
+def swarm():
+    """Of four nodes. n3 and n4 are drained, and the disk of n3 is full."""
+    world = VolumeWorld(4)
+    world.drain("n3", "n4")
+    world.disks["n3"].full = True
+    yield world
+    world.close()
+
+
 def beside_an_exclusive_replica(swarm):
-    swarm.drain("n3")
     swarm.create(with_mounts(spec_of(EXCLUSIVE | STANDBY, replicas=2), DIRECTORY, OWN_VOLUME), wait_s=40)
-    swarm.disks["n3"].full = True
-    swarm.update_node("n3", availability="active")
 
 
 def beside_a_volume_of_the_same_name(swarm):
-    scale_onto_the_standby_node(swarm)
-    swarm.disks["n3"].full = True
-    swarm.update(with_constraint, "")
+    swarm.create(spec_of(STANDBY, mount=LOCAL), wait_s=40)
+    swarm.update(with_replicas, 2, wait_s=30)
+    swarm.update(with_replicas, 1, wait_s=30)
 
 
 def standby_of_n1(swarm):
@@ -34,15 +41,59 @@ def standby_of_n1(swarm):
     return volume_set.standby
 
 
-@pytest.mark.parametrize("place_copy", [beside_an_exclusive_replica, beside_a_volume_of_the_same_name])
-def test_the_old_copy_is_refreshed_while_the_better_node_fails(swarm, place_copy):
+def assert_is_fresh_on(swarm, node_id):
+    standby = standby_of_n1(swarm)
+    assert standby.node_id == node_id
+    assert swarm.clock.now_ns() - standby.taken_at < 60 * NS
+
+
+def try_the_full_node(swarm):
+    swarm.update_node("n3", availability="active")
+    swarm.wait(10)
+    assert standby_of_n1(swarm).target == "n3"
+
+
+places = pytest.mark.parametrize("place_copy", [beside_an_exclusive_replica, beside_a_volume_of_the_same_name])
+
+
+@places
+def test_the_old_copy_is_refreshed_until_the_better_node_is_tried_again(swarm, place_copy):
     place_copy(swarm)
-    for _ in range(3):
-        swarm.wait(PATIENCE_S)
-        standby = standby_of_n1(swarm)
-        assert standby.node_id == "n2"
-        assert (swarm.clock.now_ns() - standby.taken_at) / NS < PATIENCE_S + 60
+    try_the_full_node(swarm)
+    for _ in range(2):
+        swarm.wait(PATIENCE_S + 30)
+        assert_is_fresh_on(swarm, "n2")
 
     swarm.disks["n3"].full = False
-    swarm.wait(60)
-    assert standby_of_n1(swarm).node_id == "n3"
+    swarm.wait(RETRY_NS // NS)
+    assert_is_fresh_on(swarm, "n3")
+
+
+@places
+def test_a_node_that_works_takes_over_from_one_that_fails(swarm, place_copy):
+    place_copy(swarm)
+    try_the_full_node(swarm)
+    swarm.update_node("n4", availability="active")
+    swarm.wait(PATIENCE_S + 30)
+    assert_is_fresh_on(swarm, "n4")
+
+
+@places
+def test_the_old_copy_is_refreshed_if_all_better_nodes_fail(swarm, place_copy):
+    place_copy(swarm)
+    try_the_full_node(swarm)
+    swarm.disks["n4"].full = True
+    swarm.update_node("n4", availability="active")
+    swarm.wait(2 * PATIENCE_S + 30)
+    assert_is_fresh_on(swarm, "n2")
+
+
+def test_a_copy_passes_two_nodes_that_fail(swarm):
+    swarm.create(spec_of(STANDBY, mount=LOCAL), wait_s=40)
+    swarm.update_node("n3", availability="active")
+    swarm.update_node("n4", availability="active")
+    swarm.disks["n2"].full = True
+    swarm.wait(PATIENCE_S + 30)
+    assert standby_of_n1(swarm).target == "n3"
+    swarm.wait(PATIENCE_S + 30)
+    assert_is_fresh_on(swarm, "n4")
