@@ -57,8 +57,10 @@ def _with_next_target(view: View, volume_set: VolumeSet, standby: Standby, now: 
         failed_at[standby.target] = now
     free, refused = _free_nodes(view, volume_set)
     choices = list(free)
-    if _can_refresh_beside_other_set(view, volume_set, standby.node_id):
-        choices.append(standby.node_id)
+    # A node that would get no new copy still refreshes the one that it has, if no other node can take over.
+    present = view.get(Node, standby.node_id)
+    if present is not None and targets.is_ready(present) and _may_keep_copy(view, volume_set, present):
+        choices.append(present.id)
     if not choices:
         return replace(standby, target="", error=targets.no_target(view, refused))
     load = Counter(each.standby.target for each in view.all(VolumeSet) if each.standby is not None)
@@ -79,7 +81,8 @@ def _with_next_target(view: View, volume_set: VolumeSet, standby: Standby, now: 
 
 
 def _recent_failures(standby: Standby, now: int) -> dict[str, int]:
-    return {node_id: time for node_id, time in standby.failed_at.items() if now < time + RETRY_NS}
+    """A time in the future is from a clock that was wrong, and would keep its node last for as long as the error."""
+    return {node_id: time for node_id, time in standby.failed_at.items() if time <= now < time + RETRY_NS}
 
 
 def _has_failed(view: View, volume_set: VolumeSet, standby: Standby, now: int) -> bool:
@@ -87,13 +90,10 @@ def _has_failed(view: View, volume_set: VolumeSet, standby: Standby, now: int) -
     return bool(standby.error) and now > due_at + PATIENCE_NS
 
 
-def _can_refresh_beside_other_set(view: View, volume_set: VolumeSet, node_id: str) -> bool:
-    """Such a node gets no new copy, but it refreshes the one that it has if no other node can take over."""
-    node = view.get(Node, node_id)
-    if node is None or targets.other_set_on(view, volume_set, node_id) is None:
+def _may_keep_copy(view: View, volume_set: VolumeSet, node: Node) -> bool:
+    if node.spec.availability == "drain":
         return False
-    is_active = targets.is_ready(node) and node.spec.availability == "active"
-    return is_active and targets.meets_constraints(view, volume_set, node, recovery=True)
+    return node.spec.availability == "pause" or targets.meets_constraints(view, volume_set, node, recovery=True)
 
 
 def only_blocks_a_failover(view: View, volume_set: VolumeSet) -> bool:
@@ -141,7 +141,7 @@ def _keeps_target(view: View, volume_set: VolumeSet, standby: Standby, now: int)
         return now < node.meta.updated_at + PATIENCE_NS
     if _has_failed(view, volume_set, standby, now) or _has_better_node(view, volume_set, standby, now):
         return False
-    return node.spec.availability == "pause" or targets.meets_constraints(view, volume_set, node, recovery=True)
+    return _may_keep_copy(view, volume_set, node)
 
 
 def _has_better_node(view: View, volume_set: VolumeSet, standby: Standby, now: int) -> bool:

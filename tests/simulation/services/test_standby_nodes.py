@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import pytest
+from msgspec.structs import replace
 
 from base.clock import NS
 from manager.volumes.standby import PATIENCE_NS, RETRY_NS
@@ -36,6 +37,11 @@ def beside_a_volume_of_the_same_name(swarm):
     swarm.update(with_replicas, 1, wait_s=30)
 
 
+def on_a_paused_node(swarm):
+    beside_an_exclusive_replica(swarm)
+    swarm.update_node("n2", availability="pause")
+
+
 def standby_of_n1(swarm):
     (volume_set,) = [volume_set for volume_set in swarm.sets() if volume_set.node_id == "n1"]
     return volume_set.standby
@@ -53,7 +59,9 @@ def try_the_full_node(swarm):
     assert standby_of_n1(swarm).target == "n3"
 
 
-places = pytest.mark.parametrize("place_copy", [beside_an_exclusive_replica, beside_a_volume_of_the_same_name])
+places = pytest.mark.parametrize(
+    "place_copy", [beside_an_exclusive_replica, beside_a_volume_of_the_same_name, on_a_paused_node]
+)
 
 
 @places
@@ -96,4 +104,15 @@ def test_a_copy_passes_two_nodes_that_fail(swarm):
     swarm.wait(PATIENCE_S + 30)
     assert standby_of_n1(swarm).target == "n3"
     swarm.wait(PATIENCE_S + 30)
+    assert_is_fresh_on(swarm, "n4")
+
+
+def test_a_failure_that_a_wrong_clock_has_recorded_does_not_count(swarm):
+    beside_an_exclusive_replica(swarm)
+    tomorrow = swarm.clock.now_ns() + 24 * 3600 * NS
+    for volume_set in swarm.sets():
+        changed = replace(volume_set, standby=replace(volume_set.standby, failed_at={"n4": tomorrow}))
+        swarm.write(lambda batch, changed=changed: batch.put(changed))
+    swarm.update_node("n4", availability="active")
+    swarm.wait(30)
     assert_is_fresh_on(swarm, "n4")
