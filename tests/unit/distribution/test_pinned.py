@@ -26,7 +26,7 @@ from base.supervise import alongside
 from tests.support.waiting import DEADLINE_S
 from tests.unit.distribution.cluster import Cluster, Member
 from tests.unit.images.archives import TestImage, digest_of, files
-from worker.distribution import client
+from worker.distribution import client, server
 from worker.distribution.local import local_build
 from worker.distribution.replication import SYNC_S
 from worker.distribution.server import ImageServer
@@ -72,12 +72,17 @@ async def test_only_missing_layers_travel_and_a_rollback_gets_the_old_build(
     assert local_build(w1.store.index, "app", "w1") is None, "a fetched image is not the node's own build"
 
 
-async def test_many_nodes_fetch_from_each_other(cluster: Cluster, sent: list[tuple[str, str]]) -> None:
+async def test_many_nodes_fetch_from_each_other(
+    cluster: Cluster, sent: list[tuple[str, str]], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    # A node goes to the builder if its predecessor is slow. Here one pause of the process would make all of them slow.
+    monkeypatch.setattr(client, "STAGGER_S", DEADLINE_S)
+    monkeypatch.setattr(server, "DESCRIPTION_S", DEADLINE_S)
     m1, *workers = await cluster.add("m1", *(f"w{number}" for number in range(7)))
     pin = await m1.build("app", V1)
     cluster.deploy("app", pin, *workers)
     assert set(await asyncio.gather(*(each.source.pinned("app", pin) for each in workers))) == {V1.id}
-    assert len({sender for sender, _ in sent}) > 2
+    assert len(set(sent)) == len(sent) == len(workers) * len(V1.layers), "each node sends a layer only once"
 
 
 @pytest.mark.parametrize("rest", [BASE[2 << 20 :], bytes(len(BASE) - (2 << 20)), b""], ids=["right", "corrupt", "cut"])
