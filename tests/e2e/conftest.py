@@ -149,3 +149,15 @@ def swarm_lab(_swarm: Lab) -> Iterator[Lab]:
     left = _swarm.docker("m1", "service", "ls", "-q").split()
     if left:
         _swarm.docker("m1", "service", "rm", *left)
+
+
+@pytest.fixture
+def long_heartbeat(swarm_lab: Lab) -> Iterator[None]:
+    """For tests that restart an engine and expect its tasks to stay: a node is down after 90 s instead of 15 s.
+
+    Beside other labs a restart can take 30 s, and the leader is right to replace the tasks of a node that is down.
+    """
+    swarm_lab.docker("m1", "swarm", "update", "--dispatcher-heartbeat", "30s")
+    yield
+    manager = next(name for name in ("m1", "m2", "m3") if alive(swarm_lab.host(name).daemon))
+    swarm_lab.docker(manager, "swarm", "update", "--dispatcher-heartbeat", "5s")

@@ -33,6 +33,7 @@ def brisk(swarm_lab: Lab) -> Iterator[Lab]:
     docker.ok("swarm", "update", "--dispatcher-heartbeat", "5s")
 
 
+@pytest.mark.timed
 def test_a_worker_paused_for_less_than_its_grace_loses_nothing(brisk: Lab) -> None:
     api = Swarm(brisk)
     api.create(spec("still", **replicas(5)))
@@ -63,6 +64,7 @@ def test_a_worker_paused_for_longer_loses_its_tasks_and_has_no_duplicates_after(
     assert containers(brisk, "moved", ("w1",))["w1"] == []
 
 
+@pytest.mark.usefixtures("long_heartbeat")
 def test_the_leader_killed_in_the_middle_of_an_update_a_scale_and_a_removal(swarm_lab: Lab) -> None:
     api = Swarm(swarm_lab)
     config = {"UpdateConfig": {"Parallelism": 1}}
