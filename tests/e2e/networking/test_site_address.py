@@ -34,6 +34,15 @@ def start(lab, host, *argv):
     return subprocess.Popen(lab.command(host, list(map(str, argv))), env=lab.environment(), **quiet)
 
 
+@pytest.fixture
+def processes():
+    """Waits for them also after a failure, or their ResourceWarning would fail a later test."""
+    started = []
+    yield started
+    for process in started:
+        process.wait(30)
+
+
 def post(address):
     """The status, or the error. No proxy repeats a POST."""
     try:
@@ -91,14 +100,14 @@ def test_a_shutdown_and_leaving_the_swarm_fail_the_health_path_while_the_site_is
 
 
 @pytest.mark.thorough
-def test_clients_of_both_recipes_are_served_throughout(tmp_path):
+def test_clients_of_both_recipes_are_served_throughout(tmp_path, processes):
     (tmp_path / "haproxy.cfg").write_text(LOAD_BALANCER.replace("192.0.2.", "10.99.0."))
     (tmp_path / "keepalived.conf").write_text(FLOATING_ADDRESS.replace("192.0.2.10", FLOATING))
     keepalived = (KEEPALIVED, "--dont-fork", "--vrrp", "--use-file", tmp_path / "keepalived.conf")
     with running(f"{RUN}-address", managers=3, workers=0) as lab:
         swarm.form(lab)
         app(lab, "shop", *labels("shop.test", tls="off"), replicas=3)
-        processes = [start(lab, OUTSIDE, HTTP_TOOLS / "haproxy", "-f", tmp_path / "haproxy.cfg")]
+        processes.append(start(lab, OUTSIDE, HTTP_TOOLS / "haproxy", "-f", tmp_path / "haproxy.cfg"))
         for node in NODES:
             wait_served(lab, node, "shop.test")
             processes.append(start(lab, node, *keepalived))
@@ -110,7 +119,8 @@ def test_clients_of_both_recipes_are_served_throughout(tmp_path):
             for node in sorted(NODES, key=lambda name: name != holder()):
                 lab.shut_down(node)
                 lab.start(node)
-                swarm.wait_ready(lab, len(NODES))
+                # Ask this node: the others can still list it as Ready before its manager is back.
+                swarm.wait_ready(lab, len(NODES), via=node)
                 wait_running(lab, "shop", 3)
                 wait_served(lab, node, "shop.test")
                 processes.append(start(lab, node, *keepalived))
@@ -124,8 +134,6 @@ def test_clients_of_both_recipes_are_served_throughout(tmp_path):
             assert holder() != leaving
             count = len(balanced)
             until(lambda: len(balanced) > count + 20, what="requests after the departure")
-    for process in processes:
-        process.wait(30)
 
     assert [result for result in [*balanced, *floating] if result != 200] == []
     print(f"load balancer: {len(balanced)} requests; floating address: {len(floating)}")

@@ -16,6 +16,7 @@ from lab.cluster.cluster import Done, docker, wait_answers
 from lab.cluster.drivers import COMPOSE_TEST, VagrantCluster
 from lab.paths import ROOT, TOOLS
 from tests.integration.systemd import PROGRAM, Machine
+from tests.support.waiting import until
 
 PACKAGES = TOOLS / "compose/debs"
 WHEELS = "/srv/wheels"
@@ -100,4 +101,6 @@ def test_a_provisioned_machine_is_a_node_that_scenarios_can_break(machine: Machi
     machine.power_off()
     machine.power_on()
     wait_answers(cluster, "m1")
-    assert docker(cluster, "m1", "info", "--format", "{{.Swarm.LocalNodeState}}") == "active\n"
+    # The API is up before the manager, and the state is "pending" until then.
+    state = ("info", "--format", "{{.Swarm.LocalNodeState}}")
+    until(lambda: docker(cluster, "m1", *state) == "active\n", what="the node to be in its swarm again")
