@@ -148,7 +148,7 @@ class Lab:
             "PATH": f"{base['PATH']}:{TOOLS / 'bin'}:{HTTP_TOOLS}:{VENV_BIN}",  # the machine's own programs come first
         }
 
-    def run(self, host: str, *argv: str, timeout_s: float = 60.0) -> subprocess.CompletedProcess[str]:
+    def run(self, host: str, *argv: str, timeout_s: float = DEADLINE_S) -> subprocess.CompletedProcess[str]:
         """Run a command inside a host and collect its output."""
         return subprocess.run(
             self.command(host, argv),
@@ -164,7 +164,7 @@ class Lab:
         """The host's API socket, usable from the machine."""
         return engines.socket_outside(hosts.host_run(self.name, host), self.state().engine)
 
-    def docker(self, host: str, *args: str, timeout_s: float = 60.0) -> str:
+    def docker(self, host: str, *args: str, timeout_s: float = DEADLINE_S) -> str:
         """Run the docker CLI against a host and return its output. Raises LabError with the CLI's message."""
         done = subprocess.run(
             [str(program("docker")), "-H", f"unix://{self.socket(host)}", *args],
@@ -205,7 +205,7 @@ class Lab:
             raise LabError(f"the engine of {host} is not running")
         os.kill(daemon.pid, number)
         if number == signal.SIGKILL:
-            until(lambda: not alive(daemon), timeout_s=10, what=f"the engine of {host} to exit")
+            until(lambda: not alive(daemon), timeout_s=DEADLINE_S, what=f"the engine of {host} to exit")
 
     def power_off(self, host: str) -> None:
         """Power loss: engine and containers end at once, links and mounts are gone, the disk stays."""
@@ -228,7 +228,7 @@ class Lab:
         self.stop(host, timeout_s=timeout_s)
         self.power_off(host)
 
-    def stop(self, host: str, *, timeout_s: float = 20.0) -> None:
+    def stop(self, host: str, *, timeout_s: float = DEADLINE_S) -> None:
         """Stop the host's engine in good order (SIGTERM). Containers of shoald run on."""
         daemon = self.host(host).daemon
         if not alive(daemon):

@@ -22,6 +22,7 @@ from typing import Any
 import aiohttp
 
 from lab.paths import ROOT, TOOLS
+from tests.support.waiting import DEADLINE_S
 from worker.engine.syscalls import netns
 
 CHROMIUM = TOOLS / "chromium/chromium"
@@ -268,5 +269,5 @@ def shown(path: Path, *flags: str) -> Iterator[str]:
         finally:
             process.send_signal(signal.SIGINT)  # as Ctrl-C
             log = process.stderr.read()
-        assert process.wait(10) == 0, log
+        assert process.wait(DEADLINE_S) == 0, log
         assert "Traceback" not in log, log

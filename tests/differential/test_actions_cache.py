@@ -19,6 +19,7 @@ from tests.differential.conftest import RUN
 from tests.integration.cli import Cli
 from tests.integration.shoald import Api
 from tests.support.build_caches import BELOW, DOCKERFILE, build, forget
+from tests.support.waiting import DEADLINE_S
 
 pytestmark = pytest.mark.thorough
 PORT = 5001
@@ -34,11 +35,11 @@ def service(lab: Lab) -> Iterator[None]:
     )
     asked = lab.command("m1", [sys.executable, "-c", _ASK, f"http://{REGISTRY}:{PORT}/"])
     try:
-        until(lambda: subprocess.run(asked, check=False).returncode == 0, timeout_s=30, what="the cache service")
+        until(lambda: subprocess.run(asked, check=False).returncode == 0, what="the cache service")
         yield
     finally:
         serving.terminate()
-        serving.wait(10)
+        serving.wait(DEADLINE_S)
 
 
 _ASK = """

@@ -47,6 +47,7 @@ def engine(path: str, body: Any = None) -> Any:
 def fetch(place: str, path: str = "/", method: str = "GET", body: bytes = b"", host: str = "x") -> str:
     """From `HOST:PORT`."""
     name, _, port = place.rpartition(":")
+    # duration: one attempt of the program in the container
     link = socket.create_connection((name, int(port)), timeout=5)
     return exchange(link, method, path, body, host)[1].decode()
 

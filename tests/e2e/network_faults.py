@@ -17,10 +17,11 @@ from lab import cgroups
 from lab.lab import Lab
 from tests.failures import LimitExceeded
 from tests.support.swarm_cli import cli
-from tests.support.waiting import until
+from tests.support.waiting import DEADLINE_S, until
 
 VXLAN, CONTROL = "udp dport 4789", "tcp dport 2377"
 WAYS = ("vip", "dnsrr", "mesh")
+# duration: promised, but too long a test to run alone; it raises LimitExceeded
 RECOVERY_S = 5.0
 STREAK = 10
 """With one bad backend of two, so many successes in a row have a chance of 0.1 %."""
@@ -214,6 +215,6 @@ class Client:
         assert self._process.stdin is not None
         assert self._process.stdout is not None
         self._process.stdin.close()
-        self._process.wait(30)
+        self._process.wait(DEADLINE_S)
         self._reader.join()
         self._process.stdout.close()

@@ -17,6 +17,7 @@ from typing import Any
 
 from lab.lab import Lab
 from tests.support.swarm_cli import HOSTS, cli, wait_running
+from tests.support.waiting import DEADLINE_S
 
 PYTHON_MOUNTS = [f"--mount=type=bind,source={path},target={path},readonly" for path in ("/lib", "/lib64", "/usr")]
 """In the order in which the docker CLI writes them back: any update would replace the tasks else."""
@@ -163,7 +164,7 @@ class Load:
 
     def result(self) -> dict[str, Any]:
         """`good`: how many were answered; `bad`: a line for each that was not; `per_s`; `slowest_s`."""
-        out, _ = self._process.communicate(timeout=30)  # with its input at an end it stops
+        out, _ = self._process.communicate(timeout=DEADLINE_S)  # with its input at an end it stops
         return dict(json.loads(out))
 
     def clean(self, at_least: int) -> dict[str, Any]:

@@ -14,6 +14,7 @@ from lab.lab import Lab
 from lab.network import REGISTRY
 from tests.e2e.client import Docker
 from tests.plugin_archive import archive
+from tests.support.waiting import DEADLINE_S
 
 NAME = f"{REGISTRY}:5000/acme/vols"
 FULL = f"{NAME}:latest"
@@ -103,7 +104,7 @@ def differences(lab: Lab, docker: Docker) -> list[str]:
 
 def check(lab: Lab, docker: Docker) -> None:
     """What is told becomes true, soon."""
-    deadline = time.monotonic() + 20
+    deadline = time.monotonic() + DEADLINE_S
     while found := differences(lab, docker):
         assert time.monotonic() < deadline, found
         time.sleep(0.1)

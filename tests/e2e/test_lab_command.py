@@ -12,7 +12,7 @@ from lab.lab import Lab
 from lab.paths import ROOT
 from tests.e2e.client import Done
 from tests.e2e.conftest import RUN
-from tests.support.waiting import until
+from tests.support.waiting import DEADLINE_S, until
 
 pytestmark = pytest.mark.thorough
 
@@ -26,7 +26,7 @@ def script(*args: str, name: str = NAME) -> Done:
         stdin=subprocess.DEVNULL,
         capture_output=True,
         text=True,
-        timeout=100,
+        timeout=DEADLINE_S,
         check=False,
     )
     return Done(done.returncode, done.stdout, done.stderr)

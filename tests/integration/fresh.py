@@ -20,6 +20,7 @@ from urllib.parse import urlsplit
 
 from lab.paths import ROOT, TOOLS
 from tests.integration.systemd import Machine
+from tests.support.waiting import DEADLINE_S
 
 PLACE = TOOLS / "fresh"
 KEYS = "/usr/share/keyrings/debian-archive-keyring.gpg"
@@ -117,7 +118,7 @@ class _Relay(BaseHTTPRequestHandler):
         asked = urlsplit(self.path)
         if asked.hostname is None or asked.hostname != urlsplit(mirror()).hostname:
             return self.send_error(403)
-        far = HTTPConnection(asked.hostname, asked.port or 80, timeout=60)
+        far = HTTPConnection(asked.hostname, asked.port or 80, timeout=DEADLINE_S)
         passed = {name: value for name, value in self.headers.items() if name in ("Host", "Range", "If-Modified-Since")}
         far.request("GET", asked.path, headers=passed)
         answer = far.getresponse()

@@ -16,6 +16,7 @@ from pathlib import Path
 from pyroute2 import IPRoute
 
 from api.types.endpoint import PortBinding
+from tests.support.waiting import DEADLINE_S
 from worker.engine.database.records import Records
 from worker.engine.interfaces import NetworkRequest, Sandbox
 from worker.engine.networks.config import NetworkConfig
@@ -123,7 +124,7 @@ def echo(
         thread.join()
 
 
-def ask(address: str, port: int, kind: socket.SocketKind = socket.SOCK_STREAM, timeout: float = 10) -> str:
+def ask(address: str, port: int, kind: socket.SocketKind = socket.SOCK_STREAM, timeout: float = DEADLINE_S) -> str:
     """Say hello from the calling thread's namespace; what came back."""
     family, _, _, _, target = socket.getaddrinfo(address, port, type=kind, flags=socket.AI_NUMERICHOST)[0]
     with socket.socket(family, kind) as client:
@@ -133,7 +134,7 @@ def ask(address: str, port: int, kind: socket.SocketKind = socket.SOCK_STREAM, t
         return client.recv(100).decode()
 
 
-async def ask_from(sandbox: Sandbox, address: str, port: int, timeout: float = 10) -> str:
+async def ask_from(sandbox: Sandbox, address: str, port: int, timeout: float = DEADLINE_S) -> str:
     assert sandbox.netns is not None
     return await asyncio.to_thread(netns.call, sandbox.netns, lambda: ask(address, port, timeout=timeout))
 

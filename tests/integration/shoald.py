@@ -20,6 +20,7 @@ from typing import Any
 
 from api.wire import versions
 from lab.unixhttp import Answer, ask
+from tests.support.waiting import DEADLINE_S
 from worker.engine.files.tree import remove_tree
 
 APART = ("unshare", "--net", "--mount", "--propagation", "slave", "--pid", "--fork", "--kill-child", "--mount-proc")
@@ -228,7 +229,7 @@ def _remove_cgroups(containers: Iterable[str]) -> None:
 
 def _remove(directory: Path) -> None:
     """Mounts go with the namespace, a moment after its last process."""
-    deadline = time.monotonic() + 10
+    deadline = time.monotonic() + DEADLINE_S
     while True:
         try:
             remove_tree(directory)  # whatever lies there: also what is too deep for a recursion

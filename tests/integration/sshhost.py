@@ -10,10 +10,10 @@ from pathlib import Path
 
 from lab.paths import TOOLS, base_environment, newer, tool_environment
 from tests.integration.shoald import Api
+from tests.support.waiting import DEADLINE_S
 
 SSHD = TOOLS / "root/usr/sbin/sshd"
 PORT = 2222
-START_S = 30.0
 
 # Its own user, its directory and root's entry are those of a host on which the package is installed. The
 # machine's .bashrc may take locks, which a login that is killed would leave behind.
@@ -40,7 +40,7 @@ class SshHost:
         self._enter = ["nsenter", "-t", str(api.pid), "--net"]
         for name in ("host", "user"):
             command = ["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", str(directory / name)]
-            subprocess.run(command, check=True, timeout=30)
+            subprocess.run(command, check=True, timeout=DEADLINE_S)
         key = " ".join((directory / "host.pub").read_text().split()[:2])
         (directory / "known").write_text(f"[localhost]:{PORT} {key}\n")
         remote = {"PATH": f"{newer('docker').parent}:/usr/bin:/bin", "DOCKER_HOST": f"unix://{api.path}"}
@@ -73,7 +73,7 @@ class SshHost:
         with log.open("wb") as told:
             server = subprocess.Popen(command, stdin=subprocess.DEVNULL, stderr=told, env=tool_environment())
         try:
-            deadline = time.monotonic() + START_S
+            deadline = time.monotonic() + DEADLINE_S
             while "Server listening" not in log.read_text():
                 assert server.poll() is None, log.read_text()
                 assert time.monotonic() < deadline, log.read_text()
@@ -93,4 +93,6 @@ class SshHost:
         environment["PATH"] = f"{self._directory / 'bin'}:{environment['PATH']}"
         environment.pop("DOCKER_API_VERSION", None)
         command = [*self._enter, str(newer("docker")), "-H", f"ssh://root@localhost:{PORT}{path}", *args]
-        return subprocess.run(command, input=data, capture_output=True, env=environment, timeout=60, check=False)
+        return subprocess.run(
+            command, input=data, capture_output=True, env=environment, timeout=DEADLINE_S, check=False
+        )

@@ -10,9 +10,9 @@ from pathlib import Path
 
 from lab import cgroups
 from lab.paths import ROOT, TOOLS
+from tests.support.waiting import DEADLINE_S
 
 PROGRAM = Path("/lib/systemd/systemd")
-BOOT_S = 60.0
 SPACES = ("--mount", "--pid", "--net", "--uts", "--ipc", "--cgroup")
 UNITS_OFF = ("sysctl", "modules-load", "udevd", "udev-trigger", "binfmt", "random-seed")
 """They would set up the kernel, which is this machine's."""
@@ -84,7 +84,7 @@ class Machine:
                 start_new_session=True,
             )
         self._starter = starter
-        deadline = time.monotonic() + BOOT_S
+        deadline = time.monotonic() + DEADLINE_S
         while not self._is_up():
             assert starter.poll() is None, self.console()
             assert time.monotonic() < deadline, self.console()
@@ -107,7 +107,7 @@ class Machine:
     def console(self) -> str:
         return (self._disk / "console").read_text(errors="replace")[-4000:]
 
-    def ask(self, *command: str, timeout_s: float = 60) -> subprocess.CompletedProcess[str]:
+    def ask(self, *command: str, timeout_s: float = DEADLINE_S) -> subprocess.CompletedProcess[str]:
         """Run a command on the machine."""
         entering = ["nsenter", "--target", str(self.first), "--all"]
         tools = f"{TOOLS / 'bin'}:" if self._system == Path("/") else ""
@@ -121,7 +121,7 @@ class Machine:
             check=False,
         )
 
-    def run(self, *command: str, timeout_s: float = 60) -> str:
+    def run(self, *command: str, timeout_s: float = DEADLINE_S) -> str:
         """Its output; it has to succeed."""
         done = self.ask(*command, timeout_s=timeout_s)
         assert done.returncode == 0, f"{command}: {done.returncode}\n{done.stdout}{done.stderr}\n{self.console()}"
@@ -130,7 +130,7 @@ class Machine:
     def write(self, path: str, text: str) -> None:
         self.run("sh", "-c", 'mkdir -p "$(dirname "$0")" && printf %s "$1" >"$0"', path, text)
 
-    def shut_down(self, *command: str, timeout_s: float = 60) -> None:
+    def shut_down(self, *command: str, timeout_s: float = DEADLINE_S) -> None:
         """In good order: `systemctl poweroff`, or another command that ends the machine."""
         self.ask(*(command or ("systemctl", "poweroff")))
         self._starter.wait(timeout_s)

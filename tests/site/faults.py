@@ -201,6 +201,7 @@ def _reboot(site: Site, node: str) -> None:
 def _kill_daemon(site: Site, node: str) -> None:
     site.avoid(node)
     site.lab.kill(node)
+    # duration: the length of the fault
     restart_at = time.monotonic() + DAEMON_DOWN_S
     site.wait_down(node)
     time.sleep(max(0.0, restart_at - time.monotonic()))

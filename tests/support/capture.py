@@ -7,6 +7,8 @@ import subprocess
 import sys
 from collections.abc import Iterator, Mapping, Sequence
 
+from tests.support.waiting import DEADLINE_S
+
 _SNIFF = """
 import select, socket, sys
 sniffer = socket.socket(socket.AF_PACKET, socket.SOCK_RAW, 0)
@@ -24,4 +26,4 @@ def captured(enter: Sequence[str], link: str, env: Mapping[str, str] | None = No
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, env=env, pipesize=1 << 20) as sniffer:
         sniffer.stdout.readline()
         yield packets
-        packets += sniffer.communicate(timeout=30)[0]
+        packets += sniffer.communicate(timeout=DEADLINE_S)[0]

@@ -139,6 +139,6 @@ class User:
 def settled(lab: Lab, docker: Docker) -> None:
     """Records and reality are the same, after a moment: the kernel drops namespaces and cgroups in the background."""
     try:
-        until(lambda: not differences(lab, docker), timeout_s=8, what="records and reality to agree", interval_s=0.2)
+        until(lambda: not differences(lab, docker), what="records and reality to agree", interval_s=0.2)
     except LabError:
         assert differences(lab, docker) == []

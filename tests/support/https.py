@@ -40,6 +40,7 @@ def outside(lab: Lab, work: Callable[[], T]) -> T:
     return netns.call(Path(f"/proc/{lab.host(OUTSIDE).init.pid}/ns/net"), work)
 
 
+# duration: one request, which may go to a lost node and is then counted as failed
 def connect(address: str, port: int, host: str, roots: str, timeout_s: float = 10) -> HTTPConnection:
     """With TLS if there are `roots`."""
     connection = HTTPConnection(host)

@@ -9,6 +9,7 @@ import dns.query
 import dns.rcode
 import dns.rrset
 
+from tests.support.waiting import DEADLINE_S
 from worker.engine.interfaces import Sandbox
 from worker.engine.syscalls import netns
 
@@ -18,7 +19,7 @@ async def resolve(sandbox: Sandbox, name: str, kind: str = "A", *, tcp: bool = F
     assert sandbox.netns is not None
     question = dns.message.make_query(name, kind)
     send = dns.query.tcp if tcp else dns.query.udp
-    return await asyncio.to_thread(netns.call, sandbox.netns, lambda: send(question, "127.0.0.11", timeout=3))
+    return await asyncio.to_thread(netns.call, sandbox.netns, lambda: send(question, "127.0.0.11", timeout=DEADLINE_S))
 
 
 async def addresses(sandbox: Sandbox, name: str, *, tcp: bool = False) -> set[str]:

@@ -8,7 +8,7 @@ from lab import hosts
 from lab.paths import VENV_BIN, tool_environment
 from tests.integration.sshhost import SSHD
 from tests.support.laptop import Laptop
-from tests.support.waiting import until
+from tests.support.waiting import DEADLINE_S, until
 
 _SSHD = """
 set -e
@@ -33,6 +33,6 @@ def laptop_for(lab, directory):
     for name in lab.state().hosts:
         lab.provide_wireguard(name)
         command = lab.command(name, ["unshare", "--mount", "sh", "-c", _SSHD, str(SSHD), laptop.public_key, path])
-        subprocess.run(command, env=tool_environment(), stdin=subprocess.DEVNULL, check=True, timeout=60)
+        subprocess.run(command, env=tool_environment(), stdin=subprocess.DEVNULL, check=True, timeout=DEADLINE_S)
         until((hosts.host_run(lab.name, name) / "sshd.pid").exists, what=f"sshd on {name}")
     return laptop

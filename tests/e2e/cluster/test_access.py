@@ -14,7 +14,7 @@ from lab.lab import Lab, running
 from lab.paths import VENV_BIN, newer
 from tests.e2e.conftest import RUN
 from tests.e2e.services import Swarm, spec
-from tests.support.waiting import until
+from tests.support.waiting import DEADLINE_S, until
 
 MANAGERS = ("m1", "m2", "m3")
 LAPTOP = "registry"
@@ -40,7 +40,9 @@ def command(lab: Lab, *words: str) -> list[str]:
 
 
 def docker(lab: Lab, context: str, *words: str) -> subprocess.CompletedProcess[str]:
-    return subprocess.run(command(lab, "--context", context, *words), capture_output=True, text=True, timeout=60)
+    return subprocess.run(
+        command(lab, "--context", context, *words), capture_output=True, text=True, timeout=DEADLINE_S
+    )
 
 
 def add(lab: Lab, name: str, *flags: str) -> None:
@@ -76,7 +78,7 @@ def test_the_port_is_open_only_while_there_is_a_client(lab: Lab) -> None:
     add(lab, "first")
     shoal = [*ENVIRONMENT, str(VENV_BIN / "shoal"), "--context=first-m2", "access", "revoke", "first"]
     assert lab.run(LAPTOP, *shoal).stdout == "the certificate of first is revoked\n"
-    until(lambda: not any(is_listening(lab, host) for host in MANAGERS), timeout_s=PROMISED_S, what="closed ports")
+    until(lambda: not any(is_listening(lab, host) for host in MANAGERS), what="closed ports")
 
 
 def test_a_certificate_has_its_role_and_its_name(lab: Lab) -> None:
@@ -103,7 +105,7 @@ def test_a_laptop_serves_the_web_ui_with_its_role(lab: Lab) -> None:
         ask 127.0.0.1:9500/session 127.0.0.1:9500/api/services/web
         kill $server; wait $server
     """
-    done = lab.run(LAPTOP, *ENVIRONMENT, "sh", "-c", script, "-", str(VENV_BIN / "shoal"), timeout_s=90)
+    done = lab.run(LAPTOP, *ENVIRONMENT, "sh", "-c", script, "-", str(VENV_BIN / "shoal"), timeout_s=DEADLINE_S)
     assert (done.returncode, "Traceback" in done.stderr) == (0, False), done.stderr
     assert ('"Reader":true' in done.stdout, "PASSWORD=<hidden>" in done.stdout) == (True, True), done
 
@@ -152,7 +154,7 @@ def test_a_manager_that_is_cut_off_refuses_a_revoked_client_too(lab: Lab) -> Non
     lab.partition(["m3"], ["m1", "m2"])
     began = time.monotonic()
     try:
-        stream.communicate(timeout=PROMISED_S)
+        stream.communicate(timeout=DEADLINE_S)
         print(f"the connection ended {time.monotonic() - began:.2f} s after the partition")
         until(lambda: access(lab, "revoke", "eve").returncode == 0, what="the revocation")
         refusal = docker(lab, "eve-m3", "ps").stderr

@@ -391,7 +391,7 @@ async def expect_old_state(socket: Path, picture: Path) -> None:
             await tab.until_text("0/1")
             await tab.overview(picture, whole=True)
             await tab.click("nav a", "Alerts")
-            await tab.until("/Sent to hook.*shop.test is down/s.test(document.body.innerText)", 30)
+            await tab.until("/Sent to hook.*shop.test is down/s.test(document.body.innerText)")
 
 
 @pytest.mark.thorough

@@ -16,7 +16,7 @@ from lab.lab import Lab, running
 from lab.paths import VENV_BIN, newer
 from tests.e2e.conftest import RUN
 from tests.e2e.services import Swarm, spec
-from tests.support.waiting import until
+from tests.support.waiting import DEADLINE_S, until
 
 PLANTED = "planted-77d0e3"
 ANN, BOB = 64001, 64002
@@ -64,7 +64,7 @@ def docker(lab: Lab, host: str, uid: int, *words: str, socket: str = "swarm.sock
         ],
     )
     try:
-        return subprocess.run(command, pass_fds=[program], capture_output=True, text=True, timeout=60)
+        return subprocess.run(command, pass_fds=[program], capture_output=True, text=True, timeout=DEADLINE_S)
     finally:
         os.close(program)
 

@@ -122,11 +122,11 @@ async def test_a_canary_is_promoted_and_a_failed_one_is_explained(lab: Lab, tab:
     await tab.until_text("changed label shoal.canary")
     await tab.fill("input[type=text]", "busybox:1.35")
     await tab.click("button", "Update")
-    await tab.until("document.querySelectorAll('section[aria-label=Tasks] .badge').length === 1", 60)
+    await tab.until("document.querySelectorAll('section[aria-label=Tasks] .badge').length === 1")
     await tab.click("button", "Promote")
     await tab.click("dialog button", "Promote")
     await tab.until_text("Canary promoted")
-    swarm.until(lambda: swarm.update_state("app") == "completed", "app", "the update", timeout_s=60)
+    swarm.until(lambda: swarm.update_state("app") == "completed", "app", "the update")
     swarm.update("app", spec("app", "sh", "-c", "echo broken; exit 1", Labels={"shoal.canary": "1"}, **two))
     await tab.until_text("The last update was rolled back automatically", 60)
     assert "never updated" not in await tab.run("document.body.innerText")
@@ -143,7 +143,7 @@ async def test_jobs_that_have_ended_are_not_missing_tasks(lab: Lab, tab: Tab) ->
         swarm.create(spec(name, command, task=once))
     for text in ("migrate\tCompleted", "broken\tFailed"):
         await tab.until(
-            f"document.querySelector('.services')?.innerText.replace(/\\s+/g, '\\t').includes({json.dumps(text)})", 60
+            f"document.querySelector('.services')?.innerText.replace(/\\s+/g, '\\t').includes({json.dumps(text)})"
         )
     assert "migrate" not in await tab.run("document.querySelector('.health').innerText")
     for name in ("migrate", "broken"):

@@ -26,7 +26,7 @@ from tests.e2e.client import Docker
 from tests.e2e.conftest import RUN
 from tests.e2e.managers import HELPERS, LONG, MANAGERS, altered, cli, label, leader, mark, until_settled
 from tests.e2e.services import spec
-from tests.support.waiting import until
+from tests.support.waiting import DEADLINE_S, until
 
 KIB = 1024
 
@@ -166,7 +166,7 @@ def failing_fsync(lab: Lab, host: str) -> Iterator[None]:
         yield
     finally:
         tracer.terminate()
-        tracer.wait(10)
+        tracer.wait(DEADLINE_S)
 
 
 def test_the_leaders_fsync_fails(three: Lab) -> None:

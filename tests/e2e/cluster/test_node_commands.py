@@ -16,7 +16,7 @@ from lab.paths import program, tool_environment
 from tests.e2e.conftest import RUN
 from tests.support.laptop import SHOAL
 from tests.support.sshlab import laptop_for
-from tests.support.waiting import until
+from tests.support.waiting import DEADLINE_S, until
 
 
 @pytest.fixture
@@ -200,7 +200,7 @@ def test_neither_a_subnet_nor_a_closed_port_cuts_anybody_off(lab, laptop):
     run(lab, "m1", f"ip route add 10.200.0.0/16 via {lab.host('registry').address}")
     assert "its network 10.200.0.0/16 contains" in add(m1, "--wireguard-subnet=10.200.128.0/17", status=1)
     add(m1, "--no-wireguard")
-    refusal = laptop.shoal("wireguard", "on", "--subnet=192.168.0.0/16", status=1, timeout_s=60)
+    refusal = laptop.shoal("wireguard", "on", "--subnet=192.168.0.0/16", status=1, timeout_s=DEADLINE_S)
     assert "stays off:\n  m1: the host would lose its connection with 192.168.77.5" in refusal
 
     run(lab, "w1", "nft add table inet own", "nft add chain inet own input { type filter hook input priority 0 ; }")
@@ -226,5 +226,5 @@ def test_neither_a_subnet_nor_a_closed_port_cuts_anybody_off(lab, laptop):
     with subprocess.Popen(command, env=laptop.environment, stderr=subprocess.PIPE, start_new_session=True) as process:
         until(lambda: "is off" in lab.run("m1", SHOAL, "wireguard").stdout, what="WireGuard to be off")
         os.killpg(process.pid, signal.SIGINT)
-        assert b"WireGuard is turning on again" in process.communicate(timeout=60)[1]
+        assert b"WireGuard is turning on again" in process.communicate(timeout=DEADLINE_S)[1]
     until(lambda: "WireGuard is on" in laptop.shoal("wireguard"), what="WireGuard to be on")

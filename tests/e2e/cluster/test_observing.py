@@ -21,13 +21,10 @@ from lab.paths import VENV_BIN
 from tests.browser import Browser, shown
 from tests.e2e.conftest import RUN
 from tests.e2e.managers import MANAGERS, cli, leader, settled, sound, until_settled
-from tests.support.waiting import until
+from tests.support.waiting import DEADLINE_S, until
 
-EVENTS_S = 10.0
 METRICS = "127.0.0.1:9323"
 DATA = "/var/lib/shoal"
-TOLD_S = 30.0
-"""From its beginning a problem may take so long to be told."""
 DOCTOR_S = 45.0
 """Detects a check that hangs. The command takes up to 10 s on an idle machine, and over 15 s beside other tests."""
 
@@ -89,7 +86,7 @@ def test_each_manager_tells_of_all_that_changes(three: Lab) -> None:
         return expected <= {(kind, action) for kind, action, _ in told(three, host, since)}
 
     for host in MANAGERS:
-        until(partial(heard, host), timeout_s=EVENTS_S, what=f"all events on {host}")
+        until(partial(heard, host), what=f"all events on {host}")
         updates = [(kind, attributes) for kind, action, attributes in told(three, host, since) if action == "update"]
         assert ("service", {"name": "seen-web", "replicas.old": "0", "replicas.new": "1"}) in updates
         assert ("node", {"name": "w1", "availability.old": "active", "availability.new": "pause"}) in updates
@@ -118,7 +115,7 @@ async def told_alike(lab: Lab, wrong: dict[tuple[str, str], str]) -> None:
     """Page, doctor and metrics name these problems, and no other. `wrong`: how each sentence begins."""
     first, seen = leader(lab, "m1"), set[tuple[str, str]]()
     assert first is not None
-    end = time.monotonic() + TOLD_S
+    end = time.monotonic() + DEADLINE_S
     while (seen := measured(lab, first)) != set(wrong) and time.monotonic() < end:
         await asyncio.sleep(0.5)
     assert seen == set(wrong)
@@ -187,13 +184,13 @@ def test_another_leader_is_reported_by_those_that_are_left(three: Lab) -> None:
         return led.get(first) == "false" and "true" in led.values()
 
     for host in others:
-        until(partial(heard, host), timeout_s=EVENTS_S, what=f"the new leader on {host}")
+        until(partial(heard, host), what=f"the new leader on {host}")
 
     def reached(host: str) -> list[str]:
         changes = [attributes for _, _, attributes in told(three, host, since) if attributes["name"] == first]
         return [each["reachability.new"] for each in changes if "reachability.new" in each]
 
-    until(lambda: [reached(host) for host in others] == [["unreachable"]] * 2, timeout_s=EVENTS_S, what="who is gone")
+    until(lambda: [reached(host) for host in others] == [["unreachable"]] * 2, what="who is gone")
     three.start(first)
     both = ["unreachable", "reachable"]
     until(lambda: [reached(host) for host in others] == [both] * 2, what="who is back")

@@ -13,7 +13,7 @@ from lab.lab import Lab
 from tests.e2e.conftest import SPARE
 from tests.e2e.managers import leader
 from tests.support.swarm_cli import HOSTS, cli, containers, node_is, running_on, wait_running
-from tests.support.waiting import until
+from tests.support.waiting import DEADLINE_S, until
 
 
 def tasks(lab: Lab, service: str, via: str = "m1") -> list[dict[str, str]]:
@@ -212,7 +212,10 @@ def test_a_leader_cut_off_steps_down_and_comes_back(swarm_lab: Lab) -> None:
     managers = [host for host in others if host.startswith("m")]
     swarm_lab.partition([first], others)
     until(lambda: leader(swarm_lab, managers[0]) in managers, what="a leader on the other side")
-    assert cli(swarm_lab, first).run("service", "create", "--name", "lost", "busybox", "true", timeout_s=60).code != 0
+    assert (
+        cli(swarm_lab, first).run("service", "create", "--name", "lost", "busybox", "true", timeout_s=DEADLINE_S).code
+        != 0
+    )
     cli(swarm_lab, managers[1]).ok("service", "create", "--name", "won", "busybox", "sleep", "1d")
     swarm_lab.heal()
     swarm.wait_ready(swarm_lab, 5)

@@ -10,7 +10,7 @@ import pytest
 from lab.lab import Lab
 from lab.paths import VENV_BIN
 from tests.e2e.client import Today
-from tests.support.waiting import until
+from tests.support.waiting import DEADLINE_S, until
 
 POOL = ("--default-addr-pool", "10.77.0.0/16", "--default-addr-pool-mask-length", "26")
 
@@ -119,7 +119,7 @@ def test_the_root_is_replaced_by_the_docker_cli(single: Lab, alone: Today) -> No
     init(single, alone)
     before = alone.ok("swarm", "ca")
     assert before.startswith("-----BEGIN CERTIFICATE-----")
-    shown = alone.ok("swarm", "ca", "--rotate", timeout_s=60)
+    shown = alone.ok("swarm", "ca", "--rotate", timeout_s=DEADLINE_S)
     assert "rotated CA certificates" in shown
     after = alone.ok("swarm", "ca")
     assert after != before

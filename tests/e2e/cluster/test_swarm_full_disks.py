@@ -49,14 +49,14 @@ def test_disks_fail_in_a_swarm(five: Lab) -> None:
     five.start("w2")
 
     Docker(five.socket("m1")).ok("service", "scale", "web=10")
-    services.running("web", 10, timeout_s=60)
+    services.running("web", 10)
     now = {host: containers_of(services, "web", host) for host in before}
     assert {host: set(before[host]) - set(now[host]) for host in now} == {host: set() for host in now}
     assert len(containers_of(services, "web", "w1")) == len(before["w1"]), "a full node gets no more"
     (ended,) = containers_of(services, "web", "w1")[:1]
     Docker(five.socket("w1")).ok("kill", ended)
     until(lambda: ended not in str(services.tasks("web", "running")), what="the end to be known")
-    services.running("web", 10, timeout_s=60)
+    services.running("web", 10)
 
     for host in ("m2", "w1"):
         five.run(host, "rm", f"{DATA}/filler")
@@ -77,11 +77,11 @@ def test_writes_of_records_fail_on_nodes(one_of: int) -> None:
         services, docker = Swarm(lab), Docker(lab.socket("m1"))
         fast = ("--restart-delay", "100ms", "--stop-grace-period", "500ms", "--update-failure-action", "continue")
         docker.ok("service", "create", "--name", "web", "--replicas", "4", *fast, "busybox:latest", "sleep", "99999")
-        services.running("web", 4, timeout_s=60)
+        services.running("web", 4)
         docker.ok("service", "update", "--env-add", "A=1", "--update-parallelism", "0", "web")
         docker.ok("service", "scale", "web=6")
         services.until(
-            lambda: all("A=1" in str(task["Spec"]) for task in services.running("web", 6, timeout_s=60)),
+            lambda: all("A=1" in str(task["Spec"]) for task in services.running("web", 6)),
             *("web", "the update of all tasks"),
         )
         told = {task["Status"]["ContainerStatus"]["ContainerID"] for task in services.running("web", 6)}

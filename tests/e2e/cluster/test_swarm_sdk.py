@@ -11,7 +11,7 @@ from docker.types import ConfigReference, ContainerSpec, SecretReference, Servic
 
 from lab.lab import Lab, running
 from tests.e2e.conftest import RUN
-from tests.support.waiting import until
+from tests.support.waiting import DEADLINE_S, until
 
 GRACE = 10_000_000
 
@@ -23,7 +23,7 @@ def lab() -> Iterator[Lab]:
 
 
 def connected(lab: Lab, host: str) -> sdk.DockerClient:
-    return sdk.DockerClient(base_url=f"unix://{lab.socket(host)}", version="1.44", timeout=60)
+    return sdk.DockerClient(base_url=f"unix://{lab.socket(host)}", version="1.44", timeout=DEADLINE_S)
 
 
 @pytest.fixture

@@ -44,10 +44,10 @@ async def test_a_service_is_scaled_updated_and_rolled_back(swarm_lab: Lab, brows
         await tab.fill("input[type=text]", "busybox:1.35")
         await tab.click("button", "Update")
         await tab.until("document.querySelector('.detail').innerText.includes('TaskTemplate.ContainerSpec.Image')")
-        await tab.until(f"{IMAGE} === 'busybox:1.35'", 60)
+        await tab.until(f"{IMAGE} === 'busybox:1.35'")
         await tab.click("button", "Roll back")
         await tab.click("dialog button", "Roll back")
-        await tab.until(f"{IMAGE} === 'busybox'", 60)
+        await tab.until(f"{IMAGE} === 'busybox'")
         assert swarm.service("web")["Spec"]["TaskTemplate"]["ContainerSpec"]["Image"].startswith("busybox")
         await tab.until_text("note=<img")
         here = node_of(swarm, "m2")
@@ -122,9 +122,9 @@ async def test_tasks_of_a_lost_node_are_seen_to_move(swarm_lab: Lab, browser: Br
         swarm_lab.power_off("w1")
 
         def moved() -> bool:
-            return lost not in [task["NodeID"] for task in swarm.running("web", 10, timeout_s=60)]
+            return lost not in [task["NodeID"] for task in swarm.running("web", 10)]
 
-        swarm.until(moved, "web", "the tasks of w1 to run elsewhere", timeout_s=60)
+        swarm.until(moved, "web", "the tasks of w1 to run elsewhere")
         await tab.until_text("Node w1 is down", SEEN_S)
         assert "down" in await tab.run(f"{tile}?.ariaLabel")
         await tab.until_text("10 tasks running", SEEN_S)

@@ -25,7 +25,7 @@ def _nothing_left(single: Lab, docker: Docker) -> Iterator[None]:
     if left:
         docker.ok("rm", "-f", *left)
     with contextlib.suppress(LabError):  # the kernel takes a network namespace and its links apart in the background
-        until(lambda: _traces(single, docker) == before, timeout_s=10, what="nothing to be left")
+        until(lambda: _traces(single, docker) == before, what="nothing to be left")
     assert _traces(single, docker) == before
 
 

@@ -21,7 +21,7 @@ from lab.lab import Lab, ping, running
 from tests.e2e.client import Docker
 from tests.e2e.conftest import RUN
 from tests.e2e.hoststate import differences
-from tests.support.waiting import until
+from tests.support.waiting import DEADLINE_S, until
 
 CYCLES = int(os.environ.get("SHOAL_CYCLES", "40"))
 PROMPT_S = 3.0
@@ -69,8 +69,8 @@ def connect(lab: Lab) -> socket.socket:
 
 
 def answer_to(link: socket.socket, piece: bytes) -> bytes:
-    """What the other side answers while it is sent the same again and again, until it closes; it has a minute."""
-    answer, deadline = b"", time.monotonic() + 60
+    """What the other side answers while it is sent the same again and again, until it closes."""
+    answer, deadline = b"", time.monotonic() + DEADLINE_S
     with contextlib.suppress(ConnectionError):
         while time.monotonic() < deadline:
             readable, writable, _ = select.select([link], [link], [], 1)

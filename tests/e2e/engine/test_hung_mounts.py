@@ -14,11 +14,12 @@ from lab.lab import running
 from tests.e2e.client import Docker
 from tests.e2e.conftest import RUN
 from tests.e2e.services import Swarm, spec
-from tests.support.waiting import until
+from tests.support.waiting import DEADLINE_S, until
 
 pytestmark = pytest.mark.skipif(not Path("/dev/fuse").exists(), reason="the kernel has no FUSE")
 
 NAS = "/run/nas"
+# duration: a longer wait would also pass if the calls had been blocked
 PROMPT_S = 20
 """Less than the deadline for a path, after which blocked calls would free a shared pool."""
 
@@ -87,6 +88,6 @@ def test_a_start_on_a_hung_mount_fails_with_the_path(host):
     with hung_mount(host), docker.start("run", "--rm", "-v", "remote:/n", "busybox", "true") as with_volume:
         error = docker.bad("run", "--rm", "-v", f"{NAS}/sub:/n", "busybox", "true").err
         assert f"the file system at {NAS}/sub has not responded for 30 s" in error
-        assert f"{NAS}/remote (volume remote) has not responded" in with_volume.communicate(timeout=60)[1]
+        assert f"{NAS}/remote (volume remote) has not responded" in with_volume.communicate(timeout=DEADLINE_S)[1]
         until(lambda: not docker.ok("ps", "-aq"), what="both containers to be removed")
         assert "a mount of the volume is still in progress" in docker.bad("volume", "rm", "remote").err

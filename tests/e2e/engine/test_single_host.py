@@ -265,5 +265,5 @@ def test_many_at_once_leave_nothing(single: Lab, docker: Docker) -> None:
         done = list(pool.map(lambda n: docker.run("run", "--rm", "busybox", "echo", str(n)), range(40)))
     assert [(d.code, d.out) for d in done] == [(0, f"{n}\n") for n in range(40)]
     with contextlib.suppress(LabError):
-        until(lambda: kernel() == before, timeout_s=15, what="nothing to be left")
+        until(lambda: kernel() == before, what="nothing to be left")
     assert kernel() == before

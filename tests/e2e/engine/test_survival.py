@@ -6,7 +6,7 @@ import pytest
 
 from lab.lab import Lab
 from tests.e2e.client import Docker, fetch
-from tests.support.waiting import until
+from tests.support.waiting import DEADLINE_S, until
 
 COUNT = "n=0; while true; do n=$((n+1)); echo $n; sleep 0.05; done"
 
@@ -46,7 +46,7 @@ def test_containers_outlive_their_daemon(single: Lab, docker: Docker, counter: s
     assert fetch(single, "m1", "http://127.0.0.1:8090/passwd").startswith("root:")
     with docker.start("wait", counter) as waiting:
         docker.ok("stop", "-t", "1", counter)
-        assert waiting.communicate(timeout=15)[0].strip() == "137"
+        assert waiting.communicate(timeout=DEADLINE_S)[0].strip() == "137"
 
 
 def test_an_exit_while_the_daemon_is_down_is_not_lost(single: Lab, docker: Docker) -> None:
@@ -143,7 +143,7 @@ def test_killed_again_and_again_the_daemon_comes_back(single: Lab, docker: Docke
     for attempt in range(5):
         with docker.start("run", "-d", "--name", f"mid{attempt}", "busybox", "sleep", "1000") as client:
             single.kill("m1")
-            client.communicate(timeout=15)
+            client.communicate(timeout=DEADLINE_S)
         single.start("m1")
         for row in docker.rows("ps", "-a"):
             state = docker.state(row["ID"])

@@ -12,6 +12,7 @@ from lab.lab import Lab
 from lab.paths import TOOLS, tool_environment
 from tests.e2e.builds import build, context, run
 from tests.e2e.client import Docker
+from tests.support.waiting import DEADLINE_S
 
 SKOPEO = TOOLS / "bin/skopeo"
 pytestmark = pytest.mark.skipif(not SKOPEO.exists(), reason="skopeo is not unpacked: script/bootstrap --test")
@@ -26,7 +27,7 @@ def skopeo(tmp_path: Path) -> list[str]:
 
 
 def call(*argv: str, cwd: Path) -> str:
-    done = subprocess.run(argv, cwd=cwd, env=tool_environment(), capture_output=True, text=True, timeout=60)
+    done = subprocess.run(argv, cwd=cwd, env=tool_environment(), capture_output=True, text=True, timeout=DEADLINE_S)
     assert done.returncode == 0, done.stderr
     return done.stdout
 

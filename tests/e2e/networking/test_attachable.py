@@ -51,7 +51,7 @@ def test_containers_of_all_hosts_meet_on_an_attachable_overlay(swarm_lab: Lab) -
 
     swarm_lab.power_off("w1")  # its containers end with it, and come back to the network by their policy
     swarm_lab.start("w1")
-    late.wait_for("db", 40)
+    late.wait_for("db")
     assert "in use" in m1.bad("network", "rm", "shared").err
     w2.ok("network", "disconnect", "shared", "late")
     assert not late.reaches("db")

@@ -153,7 +153,7 @@ def test_an_orderly_shutdown_fails_no_request(lab: Lab) -> None:
         lab.start("w2")
         wait_state(lab, "m1", "w2", "responds")
         wait_running(lab, "app", 2)
-        wait_backends(lab, "m1", container, "app", timeout_s=30)
+        wait_backends(lab, "m1", container, "app")
         for load in started:
             load.clean(at_least=50)
 
@@ -187,7 +187,7 @@ def test_stop_delay_keeps_a_task_running_after_it_has_left_discovery(lab: Lab) -
     cli(lab).ok("service", "scale", "web=1")
     wait_backends(lab, "m1", container, "web")
     (leaving,) = both - set(addresses(lab, "web").values())
-    until(lambda: not get(lab, "m1", container, f"http://{leaving}/cgi-bin/who"), timeout_s=30, what="it to stop")
+    until(lambda: not get(lab, "m1", container, f"http://{leaving}/cgi-bin/who"), what="it to stop")
     assert time.monotonic() - began > 4
 
 
@@ -208,7 +208,7 @@ def test_tasks_find_each_other_by_host_name_before_they_are_healthy(lab: Lab) ->
         },
     }
     assert cli(lab).http("POST", "/v1.44/services/create", body).status == 201
-    wait_running(lab, "cluster", 2, timeout_s=30)
+    wait_running(lab, "cluster", 2)
 
 
 SENDER = """

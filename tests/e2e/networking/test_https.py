@@ -255,7 +255,7 @@ async def test_the_web_ui_shows_routes_and_certificates(lab: Lab) -> None:
             cli(lab).ok("service", "update", "--label-add=shoal.http.tls=internal", "shop")
             wait_served(lab, "w1", "shop.test", shoald(lab, "http", "ca"))
             section = "document.querySelector('section[aria-label=HTTP]').innerText"
-            await tab.until(f"/[1-9]\\d*, of which[^]*shop.test\\s+valid/.test({section})", 30)
+            await tab.until(f"/[1-9]\\d*, of which[^]*shop.test\\s+valid/.test({section})")
             assert not tab.complaints
 
 

@@ -85,7 +85,7 @@ def test_names_stay_within_their_networks(swarm_lab: Lab, net: str) -> None:
         assert "default" not in routes, "an internal network leads nowhere else"
     finally:
         remove_services(swarm_lab)
-        until(lambda: docker.run("network", "rm", "inner").code == 0, timeout_s=40, what="inner to be unused")
+        until(lambda: docker.run("network", "rm", "inner").code == 0, what="inner to be unused")
 
 
 @pytest.mark.promise(

@@ -19,7 +19,7 @@ from lab.lab import Lab, ping, running
 from lab.paths import tool_environment
 from tests.e2e.client import Docker
 from tests.e2e.conftest import RUN
-from tests.support.waiting import until
+from tests.support.waiting import DEADLINE_S, until
 
 BACK_S = 1
 """From a disturbance until everything goes through again."""
@@ -56,12 +56,12 @@ class Both:
         assert done.returncode == 0, done.stderr
         return done.stdout
 
-    def reaches_out(self, address: str, within_s: int = 10) -> bool:
+    def reaches_out(self, address: str, within_s: int = DEADLINE_S) -> bool:
         """Whether a container of ours gets a response from there."""
         asked = self.ours.run("exec", "web", "timeout", str(within_s), "wget", "-qO-", f"http://{address}/hostname")
         return asked.code == 0
 
-    def is_reached(self, port: int = 8080, within_s: float = 10) -> bool:
+    def is_reached(self, port: int = 8080, within_s: float = DEADLINE_S) -> bool:
         """Whether the other host gets a response from a container of ours."""
         address = self.lab.host("m1").address
         knock = self.lab.run("m2", sys.executable, "-I", "-S", "-c", KNOCK, address, str(port), str(within_s))
@@ -156,7 +156,7 @@ def test_overlays_and_the_mesh_work_beside_a_dockerd(both: Both) -> None:
             *("--constraint", f"node.hostname=={host}", "busybox", "httpd", "-f", "-h", "/etc"),
         )
     for port in (8091, 8092):
-        assert both.is_reached(port, within_s=30)
+        assert both.is_reached(port, within_s=DEADLINE_S)
     task = both.ours.ok("ps", "-q", "--filter", "label=com.docker.swarm.service.name=on-m1")
     for address in ("on-m2", outside(both)):
         both.ours.ok("exec", task, "timeout", "5", "wget", "-qO-", f"http://{address}/hostname")

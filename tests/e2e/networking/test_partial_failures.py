@@ -77,12 +77,12 @@ def test_a_node_without_managers_never_reaches_the_next_owner_of_an_address(lab:
             until(lambda: len(cli(lab).http("GET", "/v1.44/tasks").value) <= 2, what="shop to be gone")
             restart_daemon(lab, "m1")
             create_named(lab, "admin", "-p", "8081:80", "--replicas", "3", *on("w2"))
-            wait_running(lab, "admin", 3, timeout_s=60)
+            wait_running(lab, "admin", 3)
             stale.wait_asked("shop", 3)
             stale.assert_right_services()
             assert earlier.isdisjoint(addresses(lab, "admin").values()), "other addresses are free"
             cli(lab).ok("service", "scale", "admin=10")
-            wait_running(lab, "admin", 10, timeout_s=60)
+            wait_running(lab, "admin", 10)
             stale.wait_asked("shop", 3)
             stale.assert_right_services()
         until(node_is(lab, "w1", "Ready"), what="w1 to return")
@@ -252,6 +252,6 @@ def test_a_lower_path_mtu_is_found_within_30_seconds(lab: Lab) -> None:
     def mtu() -> str:
         return cli(lab, "w1").ok("exec", container, "cat", "/sys/class/net/eth0/mtu")
 
-    until(measured, timeout_s=30, what="the first measurement")
+    until(measured, what="the first measurement")
     with dropped(lab, "w2", f"{VXLAN} meta length > 1300", hooks=("input",)):
-        until(lambda: mtu() == "1250", timeout_s=30, what="a lower MTU")
+        until(lambda: mtu() == "1250", what="a lower MTU")

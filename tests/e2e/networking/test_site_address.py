@@ -18,7 +18,7 @@ from tests.e2e.conftest import RUN
 from tests.e2e.network_load import app
 from tests.support.https import OUTSIDE, connect, labels, outside, send, wait_served
 from tests.support.swarm_cli import wait_running
-from tests.support.waiting import until
+from tests.support.waiting import DEADLINE_S, until
 
 pytestmark = pytest.mark.timeout(600)
 NODES = ("m1", "m2", "m3")
@@ -40,7 +40,7 @@ def processes():
     started = []
     yield started
     for process in started:
-        process.wait(30)
+        process.wait(DEADLINE_S)
 
 
 def post(address):

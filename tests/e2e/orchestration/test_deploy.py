@@ -18,7 +18,7 @@ from tests.e2e.network_load import SERVER
 from tests.support.deploy import SHOALD
 from tests.support.https import no_failed_request, wait_served
 from tests.support.swarm_cli import wait_running
-from tests.support.waiting import until
+from tests.support.waiting import DEADLINE_S, until
 
 ON_THE_WORKER = """
 services:
@@ -48,7 +48,7 @@ def on_the_manager(lab: Lab, project: Path, *words: str, status: int = 0) -> str
     (project.parent / "config.json").write_text(json.dumps(plugins))
     prologue = f"cd {project}; unset DOCKER_API_VERSION; export DOCKER_CONFIG={project.parent}"
     command = f"{prologue}; PATH={newer('docker').parent}:$PATH {shlex.join([SHOALD, *words])} </dev/null"
-    done = lab.run("m1", "bash", "-ec", command, timeout_s=100)
+    done = lab.run("m1", "bash", "-ec", command, timeout_s=DEADLINE_S)
     assert done.returncode == status, done.stdout + done.stderr
     return done.stderr if status else done.stdout
 

@@ -31,7 +31,7 @@ def images(api: Swarm, service: str) -> list[str]:
 
 
 def runs(api: Swarm, service: str, image: str, count: int) -> None:
-    api.until(lambda: images(api, service) == [image] * count, service, f"{count} tasks of {image}", 60)
+    api.until(lambda: images(api, service) == [image] * count, service, f"{count} tasks of {image}")
 
 
 def holders(lab: Lab, image: str, *hosts: str) -> list[str]:
@@ -160,4 +160,4 @@ def test_a_swarm_with_nodes_that_cannot_distribute_images(tmp_path: Path) -> Non
         until(lambda: len(set(docker.run(*version).out.split())) == 1 or None, what="the upgrade")
         spread = ("--constraint-rm", "node.hostname==m2", "--replicas-max-per-node", "1", "--replicas", "3")
         assert "cannot be sent to w1" in docker.run("service", "update", "-d", *spread, "mixed").err
-        api.until(lambda: sorted(images(api, "mixed")) == sorted([image, image, own]), "mixed", "a task on each", 60)
+        api.until(lambda: sorted(images(api, "mixed")) == sorted([image, image, own]), "mixed", "a task on each")

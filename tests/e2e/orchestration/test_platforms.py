@@ -17,7 +17,7 @@ from lab.paths import NEWER, newer
 from tests.e2e.conftest import RUN
 from tests.integration.shoald import Api
 from tests.support.image_api import tar
-from tests.support.waiting import until
+from tests.support.waiting import DEADLINE_S, until
 
 pytestmark = pytest.mark.thorough
 HOSTS = ("m1", "w1", "w2")
@@ -44,7 +44,7 @@ class Shell:
         prologue = (
             f"cd {where}; unset DOCKER_API_VERSION; export DOCKER_CONFIG={where} PATH={newer('docker').parent}:$PATH"
         )
-        done = self._lab.run("m1", "bash", "-eo", "pipefail", "-c", f"{prologue}\n{script}", timeout_s=100)
+        done = self._lab.run("m1", "bash", "-eo", "pipefail", "-c", f"{prologue}\n{script}", timeout_s=DEADLINE_S)
         assert done.returncode == 0, f"{script}\n{done.stdout}{done.stderr}"
         return done.stdout
 

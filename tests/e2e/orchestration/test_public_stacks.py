@@ -16,12 +16,11 @@ from tests.e2e.client import Today, fetch
 from tests.e2e.managers import leader
 from tests.support.public_stacks import settled
 from tests.support.swarm_cli import HOSTS
-from tests.support.waiting import until
+from tests.support.waiting import DEADLINE_S, until
 
 STACKS = Path(__file__).parents[1] / "stacks"
 NAMES = sorted(path.stem for path in STACKS.glob("*.yaml"))
 PASSWORD = (STACKS / "password.txt").read_text()
-READY_S = 90
 
 
 @pytest.fixture
@@ -42,7 +41,7 @@ def deploy(client: Today, name: str, file: Path | None = None) -> None:
 def wait(client: Today, *names: str) -> None:
     for name in names:
         try:
-            until(lambda name=name: settled(client, name), timeout_s=READY_S, what=f"stack {name} to run")  # type: ignore[misc]
+            until(lambda name=name: settled(client, name), what=f"stack {name} to run")  # type: ignore[misc]
         except LabError as error:
             raise AssertionError(f"{error}\n{client.run('stack', 'ps', '--no-trunc', name).out}") from None
 
@@ -60,7 +59,7 @@ def shoald_plan(lab: Lab, file: Path, stack: str, status: int = 0) -> list[str]:
     environment = {name: value for name, value in os.environ.items() if name != "DOCKER_API_VERSION"}
     environment["PATH"] = f"{newer('docker').parent}:{os.environ['PATH']}"
     argv = [VENV_BIN / "shoald", "plan", "-H", f"unix://{lab.socket('m2')}", "-c", file, stack]
-    done = subprocess.run(argv, env=environment, capture_output=True, text=True, timeout=60, check=False)
+    done = subprocess.run(argv, env=environment, capture_output=True, text=True, timeout=DEADLINE_S, check=False)
     assert done.returncode == status, done.stderr
     return done.stdout.splitlines()
 
@@ -106,7 +105,7 @@ def test_a_stack_is_whole_though_the_leader_dies_while_it_is_deployed(today: Tod
         until(lambda: today.run("service", "inspect", "shop_cache").code == 0, what="its first service")
         lost = leader(swarm_lab, "m2") or "m1"
         swarm_lab.kill(lost)
-        deploying.communicate(timeout=60)
+        deploying.communicate(timeout=DEADLINE_S)
     swarm_lab.start(lost)
     until(lambda: today.run(*argv).code == 0, what="the same command to go through")
     wait(today, "shop")

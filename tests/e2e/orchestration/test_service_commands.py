@@ -16,7 +16,7 @@ from lab.lab import Lab
 from lab.paths import VENV_BIN, newer
 from tests.e2e.client import Today, fetch
 from tests.e2e.network_load import Load
-from tests.support.waiting import until
+from tests.support.waiting import DEADLINE_S, until
 
 SLEEPER = {"image": "busybox", "command": ["sleep", "1000"], "stop_grace_period": "100ms"}
 
@@ -45,7 +45,7 @@ class Stack:
         environment = {name: value for name, value in os.environ.items() if name != "DOCKER_API_VERSION"} | variables
         environment["PATH"] = f"{newer('docker').parent}:{os.environ['PATH']}"
         argv = [str(VENV_BIN / "shoald"), command, "-H", f"unix://{self.socket}", *words]
-        return subprocess.run(argv, env=environment, capture_output=True, text=True, timeout=60, check=False)
+        return subprocess.run(argv, env=environment, capture_output=True, text=True, timeout=DEADLINE_S, check=False)
 
     def plan(self, **variables: str) -> subprocess.CompletedProcess[str]:
         return self.shoald("plan", "-c", str(self.file), "s", **variables)

@@ -282,7 +282,7 @@ def test_updates(one: Swarm) -> None:
     one.update("careful", broken)
     one.update("bold", changed("bold", "2", "false", Parallelism=1, FailureAction="continue"))
     for name, wanted in [("atonce", "completed"), ("careful", "paused"), ("steps", "completed")]:
-        one.until(lambda: state(name) == wanted, name, f"the update to be {wanted}", 40)  # noqa: B023
+        one.until(lambda: state(name) == wanted, name, f"the update to be {wanted}")  # noqa: B023
     begun = [
         seconds(task["CreatedAt"]) for task in one.tasks("steps") if task["Spec"]["ContainerSpec"]["Env"] == ["A=2"]
     ]
@@ -302,7 +302,7 @@ def test_updates(one: Swarm) -> None:
     def all_tried() -> bool:
         return {task["Slot"] for task in one.tasks("bold", "failed")} == {1, 2, 3}
 
-    one.until(all_tried, "bold", "the update to go on through failures", 40)
+    one.until(all_tried, "bold", "the update to go on through failures")
 
 
 @pytest.mark.promise("services.create.b14", "services.update.b15", "services.create.b15", "services.update.b16",
@@ -331,7 +331,7 @@ def test_a_task_that_no_node_can_take_says_why_and_runs_when_one_can(one: Swarm)
     path = f"/nodes/{node['ID']}/update?version={node['Version']['Index']}"
     assert one.call("POST", path, node["Spec"] | {"Labels": {"zone": "a"}}).status == 200
     one.until(lambda: one.tasks("zoned", "assigned", "accepted", "preparing", "ready", "starting", "running"), "zoned",
-              "the task to be placed", 1)  # fmt: skip
+              "the task to be placed")  # fmt: skip
     one.running("zoned")
     one.update("elsewhere", spec("elsewhere", task=placed("node.role == manager")))
     one.update("large", spec("large", task={"Resources": {"Reservations": {"NanoCPUs": NS // 100}}}))

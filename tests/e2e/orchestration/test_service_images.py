@@ -154,7 +154,7 @@ def test_a_service_removed_and_created_again_at_once_fifty_times(api: Swarm) -> 
         api.remove("again")
         api.create(body)
     until_exact(api.lab, "again", 3)
-    api.until(lambda: len(api.get("/tasks")) == 3, "again", "the tasks of those before to be forgotten", 60)
+    api.until(lambda: len(api.get("/tasks")) == 3, "again", "the tasks of those before to be forgotten")
 
 
 @pytest.mark.skipif(not os.environ.get("SHOAL_LONG"), reason="a minute of silence: set SHOAL_LONG=1")

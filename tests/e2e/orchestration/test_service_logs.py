@@ -121,17 +121,17 @@ def test_who_follows_hears_all_at_once_whoever_leads(swarm_lab: Lab, tmp_path: P
 
     with follow(today, tmp_path / "out", "-t", "web") as seen:
         say("first", 2)
-        seen.until("first", 2)
+        seen.until("first", count=2)
         today.ok("service", "scale", "--detach", "web=4")
         say("scaled", 4)
-        seen.until("scaled", 4)
+        seen.until("scaled", count=4)
         assert led is not None
         swarm_lab.kill(led)
         until(lambda: leader(swarm_lab, via) not in (None, led), what="the next leader")
         swarm_lab.start(led)
         swarm.docker = Docker(swarm_lab.socket(via))
         say("led", 4)
-        seen.until("led", 4)
+        seen.until("led", count=4)
         words = [line.rpartition(" ")[2] for line in seen.lines()]
         assert sorted(words) == sorted(["first"] * 2 + ["scaled"] * 4 + ["led"] * 4), "none twice"
         assert open_logs(swarm_lab) >= 4

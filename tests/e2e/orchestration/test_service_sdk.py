@@ -22,7 +22,7 @@ from docker.types import (
 from lab import swarm
 from lab.lab import Lab, running
 from tests.e2e.conftest import RUN
-from tests.support.waiting import until
+from tests.support.waiting import DEADLINE_S, until
 
 SLEEP = ["sleep", "1d"]
 GRACE = 500_000_000
@@ -37,7 +37,7 @@ def _lab() -> Iterator[Lab]:
 
 @pytest.fixture
 def client(_lab: Lab) -> Iterator[sdk.DockerClient]:
-    made = sdk.DockerClient(base_url=f"unix://{_lab.socket('m1')}", version="1.24", timeout=30)
+    made = sdk.DockerClient(base_url=f"unix://{_lab.socket('m1')}", version="1.24", timeout=DEADLINE_S)
     try:
         yield made
         for service in made.services.list():

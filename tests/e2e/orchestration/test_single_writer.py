@@ -33,11 +33,11 @@ def test_a_new_task_starts_after_the_old_container_has_exited(cluster, monkeypat
     (first,) = manager.running("db")
 
     cluster.kill("w1")
-    manager.until(lambda: manager.tasks("db", "pending"), "db", "the node to count as down", timeout_s=60)
+    manager.until(lambda: manager.tasks("db", "pending"), "db", "the node to count as down")
     for replicas in (0, 1):  # the node gets the order to stop the task together with its successor
         manager.docker.ok("service", "scale", "--detach", f"db={replicas}")
     cluster.start("w1")
-    (second,) = manager.running("db", timeout_s=60)
+    (second,) = manager.running("db")
 
     manager.remove("db")
     manager.create(body)

@@ -27,10 +27,10 @@ def test_a_rollback_ends_though_a_worker_is_lost_in_the_middle(today: Today, swa
     today.ok("service", "create", "--detach", "--name", "web", *rules, *where, "busybox", *SLEEP)
     wait_running(swarm_lab, "web", 6)
     today.ok("service", "update", "--detach", "--update-parallelism", "3", "--args", "false", "web")
-    swarm.until(lambda: "rollback" in swarm.update_state("web"), "web", "the rollback to begin", 40)
+    swarm.until(lambda: "rollback" in swarm.update_state("web"), "web", "the rollback to begin")
     swarm_lab.power_off("w1")
     swarm.until(lambda: swarm.update_state("web") == "rollback_completed", "web", "the rollback to end")
-    tasks = swarm.running("web", 6, timeout_s=40)
+    tasks = swarm.running("web", 6)
     assert all(task["Spec"]["ContainerSpec"]["Args"] == list(SLEEP) for task in tasks)
     swarm_lab.start("w1")
 

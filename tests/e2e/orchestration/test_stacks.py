@@ -97,7 +97,7 @@ def test_a_service_rolls_over_and_back_without_a_failed_request(today: Today, sw
 
     def update(*what: str, state: str) -> None:
         today.ok("service", *what, "web")
-        swarm.until(lambda: swarm.update_state("web") == state, "web", f"the update to be {state}", 60)
+        swarm.until(lambda: swarm.update_state("web") == state, "web", f"the update to be {state}")
 
     app(swarm_lab, "web", "-p", "8097:80", replicas=2)
     for host in HOSTS:

@@ -13,7 +13,7 @@ import pytest
 
 from tests.integration.api.test_tls import PORT, Remote
 from tests.integration.shoald import NEWEST, Api, running
-from tests.support.waiting import until
+from tests.support.waiting import DEADLINE_S, until
 from tests.unit.authority import Authority
 
 pytestmark = pytest.mark.root
@@ -54,7 +54,7 @@ class Site:
     def in_ui(self, user: str, path: str) -> str:
         """With an administrator's link."""
         key = self.api.ok("POST", "/ui/keys", {})["Key"]
-        return self.request(user, UI_PORT, path, key).communicate(timeout=60)[0]
+        return self.request(user, UI_PORT, path, key).communicate(timeout=DEADLINE_S)[0]
 
     def warnings(self) -> str:
         return "\n".join(self.api.ok("GET", "/info")["Warnings"] or ())
@@ -90,7 +90,7 @@ def test_a_reload_applies_a_revocation_list_and_ends_connections(site: Site) -> 
             site.trust(site.authority.revocation_list(site.directory / "bob/client.pem"))
             assert "wait for a reload" in site.warnings()
             site.reload()
-            revoked.wait(5)
+            revoked.wait(DEADLINE_S)
             assert b"has been revoked" in site.docker("bob", "ps").stderr
             assert "has been revoked" in site.in_ui("bob", "/api/info")
             assert (site.docker("ann", "ps").returncode, other.poll()) == (0, None)
@@ -103,7 +103,7 @@ def test_a_reload_applies_a_revocation_list_and_ends_connections(site: Site) -> 
 
             Authority.make().write(site.directory / "ca.pem")
             site.reload()
-            other.wait(5)
+            other.wait(DEADLINE_S)
             assert site.docker("ann", "ps").returncode == 1
         finally:
             revoked.kill()

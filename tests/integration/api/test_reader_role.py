@@ -26,7 +26,7 @@ from tests.integration.api.test_tls import PORT, Remote
 from tests.integration.daemon.test_prometheus import ASK, PROMETHEUS, Prometheus
 from tests.integration.shoald import NEWEST, Api, running
 from tests.site.packages import copy_conda_program
-from tests.support.waiting import until
+from tests.support.waiting import DEADLINE_S, until
 from tests.unit.authority import Authority
 
 pytestmark = pytest.mark.root
@@ -59,7 +59,7 @@ class Site:
                 cwd="/",
                 capture_output=True,
                 text=True,
-                timeout=60,
+                timeout=DEADLINE_S,
             )
 
     def leaks(self, text: str) -> list[str]:
@@ -229,7 +229,7 @@ def test_the_docker_cli_works_for_the_group_and_nobody_else(site: Site) -> None:
 def test_shoal_works_and_so_does_the_swarm_wide_socket(site: Site) -> None:
     for command in ("status", "status it", "logs it", "history it", "http show", "volume ls"):
         words = [sys.executable, "-m", "cli", "-H", f"unix://{site.reader.path}", *command.split()]
-        done = subprocess.run(words, capture_output=True, text=True, env=base_environment(), timeout=60)
+        done = subprocess.run(words, capture_output=True, text=True, env=base_environment(), timeout=DEADLINE_S)
         assert ("denied" in done.stderr, bool(done.stdout), site.leaks(done.stdout)) == (False, True, []), done
     wide = Api(site.sockets / "swarm.sock", version=NEWEST)
     listed = wide.ok("GET", "/containers/json")
@@ -310,7 +310,7 @@ def test_the_history_names_the_user_of_a_certificate(site: Site) -> None:
     assert Remote(site.admin, site.certificates / "bob").shoal("status").returncode == 0  # creates the context
     environment = base_environment() | {"DOCKER_CONFIG": str(site.certificates / "bob/config")}
     enter = ["nsenter", "-t", str(site.admin.pid), "-n"]
-    subprocess.run([*enter, sys.executable, "-c", script], env=environment, check=True, timeout=60)
+    subprocess.run([*enter, sys.executable, "-c", script], env=environment, check=True, timeout=DEADLINE_S)
     assert site.admin.ok("GET", "/swarm/stacks/own/revisions")["Lock"]["Holder"] == "bob@laptop"
 
 

@@ -18,7 +18,7 @@ import pytest
 
 from lab.paths import base_environment, newer
 from tests.integration.shoald import NEWEST, Api, running
-from tests.support.waiting import until
+from tests.support.waiting import DEADLINE_S, until
 from tests.unit.authority import Authority
 
 pytestmark = pytest.mark.root
@@ -40,7 +40,7 @@ class Remote:
         create = [newer("docker"), "context", "create", name, "--docker", f"host=tcp://localhost:{PORT},{files}"]
         subprocess.run(create, env=environment, capture_output=True, check=False)
         command = [*self._enter, sys.executable, "-m", "cli", "--context", name, *words]
-        return subprocess.run(command, input=data, capture_output=True, env=environment, timeout=60)
+        return subprocess.run(command, input=data, capture_output=True, env=environment, timeout=DEADLINE_S)
 
     def run(self, *args: str, data: bytes = b"", certified: bool = True) -> subprocess.CompletedProcess[bytes]:
         files = ["--tlscacert", str(self._directory / "ca.pem")]
@@ -48,7 +48,9 @@ class Remote:
             files += ["--tlscert", str(self._directory / "client.pem"), "--tlskey", str(self._directory / "client.key")]
         command = [str(newer("docker")), "-H", f"tcp://localhost:{PORT}", "--tlsverify", *files, *args]
         environment = {k: v for k, v in base_environment().items() if k != "DOCKER_API_VERSION"}
-        return subprocess.run([*self._enter, *command], input=data, capture_output=True, env=environment, timeout=60)
+        return subprocess.run(
+            [*self._enter, *command], input=data, capture_output=True, env=environment, timeout=DEADLINE_S
+        )
 
 
 @contextmanager

@@ -10,6 +10,7 @@ import pytest
 
 from tests.integration.shoald import Api
 from tests.support.image_api import built, imported, tar
+from tests.support.waiting import DEADLINE_S
 
 pytestmark = pytest.mark.root
 
@@ -187,12 +188,12 @@ def test_the_records_of_the_cache(images: Api) -> None:
 def test_a_build_that_is_cancelled(images: Api) -> None:
     with ThreadPoolExecutor(1) as threads:
         building = threads.submit(built, images, "FROM busybox", "RUN sleep 1000", buildid="mine")
-        deadline = time.monotonic() + 20
+        deadline = time.monotonic() + DEADLINE_S
         while not images.ok("GET", "/containers/json"):
             assert time.monotonic() < deadline
             time.sleep(0.02)
         assert images("POST", "/build/cancel").status == 400
         assert images("POST", "/build/cancel", id="another").status == 200
         assert images("POST", "/build/cancel", id="mine").status == 200
-        assert building.result(20)[-1]["error"] == "build canceled"
+        assert building.result(DEADLINE_S)[-1]["error"] == "build canceled"
     assert images.ok("GET", "/containers/json", all=1) == []

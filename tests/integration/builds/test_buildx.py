@@ -17,7 +17,7 @@ import pytest
 from lab.paths import TOOLS
 from tests.integration.cli import Cli
 from tests.integration.shoald import Api
-from tests.support.waiting import until
+from tests.support.waiting import DEADLINE_S, until
 from tests.unit.images.archives import files
 from worker.engine.containers.model import BUILD_LABEL
 
@@ -338,7 +338,7 @@ def test_neighbours_of_a_build_see_nothing_of_its_steps(images: Api, docker: Cli
         info = images.ok("GET", "/info")
         assert [info[key] - before[key] for key in ("Containers", "ContainersRunning", "Images")] == [0, 0, 0]
         images.ok("POST", f"/containers/{step}/kill")
-        assert building.wait(20) == 1
+        assert building.wait(DEADLINE_S) == 1
     finally:
         building.kill()
     until(lambda: images("GET", f"/containers/{step}/json").status == 404)

@@ -10,6 +10,7 @@ import pytest
 
 from lab.paths import TOOLS
 from tests.integration.shoald import Api
+from tests.support.waiting import DEADLINE_S
 
 pytestmark = [pytest.mark.root, pytest.mark.thorough]
 BUILDX = TOOLS / "newest/usr/libexec/docker/cli-plugins/docker-buildx"
@@ -21,7 +22,7 @@ def test_what_was_built(images: Api, tmp_path: Path) -> None:
 
     def buildx(*argv: str, code: int = 0) -> str:
         done = subprocess.run(
-            [str(BUILDX), *argv], cwd=tmp_path, env=environment, capture_output=True, text=True, timeout=60
+            [str(BUILDX), *argv], cwd=tmp_path, env=environment, capture_output=True, text=True, timeout=DEADLINE_S
         )
         assert done.returncode == code, done.stderr
         return done.stdout + done.stderr

@@ -13,6 +13,7 @@ import pytest
 
 from tests.integration.shoald import APART, Api
 from tests.support.dockerfile_language import context
+from tests.support.waiting import DEADLINE_S
 
 pytestmark = pytest.mark.root
 
@@ -192,7 +193,7 @@ def test_what_needs_a_session_is_refused(images: Api) -> None:
 def test_a_client_that_is_asked() -> None:
     with tempfile.TemporaryDirectory(prefix="solved-") as place:  # short: sockets lie in it
         argv = [*APART, sys.executable, "-m", "tests.integration.solved_builds", place]
-        done = subprocess.run(argv, capture_output=True, text=True, timeout=100)
+        done = subprocess.run(argv, capture_output=True, text=True, timeout=DEADLINE_S)
     assert done.returncode == 0, done.stderr
     seen = json.loads(done.stdout)
     first, again = seen["first"], seen["second"]

@@ -8,6 +8,7 @@ import pytest
 
 from lab.paths import base_environment, program
 from tests.integration.shoald import Api
+from tests.support.waiting import DEADLINE_S
 
 pytestmark = pytest.mark.root
 
@@ -27,6 +28,6 @@ def test_run_rm_never_complains(api: Api) -> None:
         "true",
     ]
     for _ in range(RUNS):
-        done = subprocess.run(command, capture_output=True, text=True, env=base_environment(), timeout=60)
+        done = subprocess.run(command, capture_output=True, text=True, env=base_environment(), timeout=DEADLINE_S)
         assert (done.returncode, done.stdout, done.stderr) == (0, "", "")
     assert api.ok("GET", "/containers/json", all=1) == []

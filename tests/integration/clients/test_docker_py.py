@@ -17,7 +17,7 @@ from docker.types import EndpointConfig, IPAMConfig, IPAMPool
 
 from tests.integration.dockerpy import ENDLESS, connected
 from tests.integration.shoald import NEWEST, Api
-from tests.support.waiting import until
+from tests.support.waiting import DEADLINE_S, until
 
 pytestmark = [
     pytest.mark.api_version("1.44"),
@@ -142,10 +142,11 @@ def test_the_life_of_a_container(client: Any) -> None:
         512,
         "no",
     )
+    # duration: the container's grace period
     box.restart(timeout=5)
     until(lambda: box.logs(tail=2) == b"ready\nready\n")
     box.kill(signal="TERM")
-    assert box.wait(timeout=20)["StatusCode"] in (0, 143)
+    assert box.wait(timeout=DEADLINE_S)["StatusCode"] in (0, 143)
     assert [one.status for one in client.containers.list(all=True, filters={"status": "exited", "name": "crate"})] == [
         "exited"
     ]

@@ -9,6 +9,7 @@ import pytest
 
 from lab.paths import TOOLS
 from tests.integration.shoald import Api
+from tests.support.waiting import DEADLINE_S
 
 pytestmark = [pytest.mark.root, pytest.mark.api_version("1.44")]
 PROGRAM = Path(__file__).parents[1] / "dockerode/use.js"
@@ -20,7 +21,7 @@ def play(api: Api, scene: str) -> None:
         env={"DOCKER_HOST": f"unix://{api.path}"},
         capture_output=True,
         text=True,
-        timeout=60,
+        timeout=DEADLINE_S,
     )
     assert (done.returncode, done.stderr) == (0, ""), done.stderr
 

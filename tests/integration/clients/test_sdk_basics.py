@@ -29,7 +29,7 @@ pytestmark = [
 @pytest.fixture
 def client(api: Api) -> Any:
     """docker-py at the version that is served."""
-    made = docker.DockerClient(base_url=f"unix://{api.path}", version="1.24", timeout=30)
+    made = docker.DockerClient(base_url=f"unix://{api.path}", version="1.24", timeout=DEADLINE_S)
     yield made
     made.close()
     gc.collect()
@@ -87,6 +87,7 @@ def test_docker_py_containers(client: Any, tmp_path: Path) -> None:
     box.rename("crate")
     box.reload()
     assert (box.name, box.status, box.attrs["HostConfig"]["Memory"]) == ("crate", "running", 96 << 20)
+    # duration: the container's grace period
     box.stop(timeout=5)
     assert box.wait()["StatusCode"] in (0, 143)
     box.start()
@@ -148,7 +149,7 @@ def test_docker_py_volumes_networks_events(client: Any) -> None:
     assert [one.name for one in client.volumes.list(filters={"label": "keep=yes"})] == ["data"]
     volume.remove()
     network.remove()
-    listener.join(20)
+    listener.join(DEADLINE_S)
     assert not listener.is_alive()
     assert {("volume", "create"), ("network", "connect"), ("container", "start"), ("volume", "destroy")} <= set(seen)
 

@@ -21,6 +21,7 @@ from testcontainers.core.wait_strategies import (
 )
 
 from tests.integration.shoald import Api
+from tests.support.waiting import DEADLINE_S
 from worker.engine.syscalls import netns
 
 pytestmark = [
@@ -59,7 +60,7 @@ def test_a_web_server(host: Path, tmp_path: Path) -> None:
             PortWaitStrategy(80).wait_until_ready(server)
             HttpWaitStrategy(80, "/page").for_status_code(200).wait_until_ready(server)
             url = f"http://{server.get_container_host_ip()}:{server.get_exposed_port(80)}/page"
-            with urllib.request.urlopen(url, timeout=10) as page:
+            with urllib.request.urlopen(url, timeout=DEADLINE_S) as page:
                 assert page.read() == b"from a volume\n"
             assert server.exec(["sh", "-c", "echo $WORD; cat /copied; touch /data/f; exit 3"]) == (
                 3,

@@ -11,6 +11,7 @@ from typing import Any
 import pytest
 
 from tests.integration.container_phases import ENOUGH
+from tests.support.waiting import DEADLINE_S
 
 pytestmark = pytest.mark.root
 
@@ -27,7 +28,7 @@ def lives(directory: Path) -> list[dict[str, Any]]:
     """What both lives told. A pid namespace takes every process with it, whatever happens."""
     apart = ["unshare", "--net", "--mount", "--propagation", "slave", "--pid", "--fork", "--kill-child", "--mount-proc"]
     done = subprocess.run(
-        [*apart, "sh", "-c", SCRIPT, sys.executable, str(directory)], capture_output=True, text=True, timeout=100
+        [*apart, "sh", "-c", SCRIPT, sys.executable, str(directory)], capture_output=True, text=True, timeout=DEADLINE_S
     )
     assert done.returncode == 0, done.stderr
     return [json.loads(line) for line in (directory / "first").read_text().splitlines() + done.stdout.splitlines()]

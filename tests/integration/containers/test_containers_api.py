@@ -11,13 +11,14 @@ import pytest
 
 from tests.integration.shoald import Api
 from tests.support.streams import ready
+from tests.support.waiting import DEADLINE_S
 
 pytestmark = [pytest.mark.root, pytest.mark.api_version("1.44")]
 BODY = "containers.create.body."
 
 
 def gone(api: Api, container: str) -> bool:
-    deadline = time.monotonic() + 20
+    deadline = time.monotonic() + DEADLINE_S
     while api("GET", f"/containers/{container}/json").status != 404:
         assert time.monotonic() < deadline, "the container is still there"
         time.sleep(0.02)

@@ -12,6 +12,7 @@ from typing import Any
 import pytest
 
 from tests.integration.shoald import Api
+from tests.support.waiting import DEADLINE_S
 
 pytestmark = pytest.mark.root
 
@@ -471,7 +472,7 @@ def test_health(api: Api) -> None:
     api.run("none", Healthcheck={"Test": ["NONE"]})
     wanted = {"well": "healthy", "ill": "unhealthy", "slow": "unhealthy"}
     for name, status in wanted.items():
-        deadline = time.monotonic() + 20
+        deadline = time.monotonic() + DEADLINE_S
         while api.inspect(name)["State"]["Health"]["Status"] != status:
             assert time.monotonic() < deadline, (name, api.inspect(name)["State"]["Health"])
             time.sleep(0.05)
@@ -497,7 +498,7 @@ def test_an_end_during_a_check_is_no_failure_of_the_check(api: Api) -> None:
     api.create("web", "sleep", "1000", Healthcheck={"Test": ["CMD-SHELL", "echo fine"], "Interval": 2 * millisecond})
     for round_ in range(20):
         api.ok("POST", "/containers/web/start")
-        deadline = time.monotonic() + 10
+        deadline = time.monotonic() + DEADLINE_S
         while api.inspect("web")["State"]["Health"]["Status"] != "healthy":
             assert time.monotonic() < deadline
         time.sleep(0.003 * round_)  # another point of the check each time

@@ -7,6 +7,7 @@ import sys
 from pathlib import Path
 
 from tests.integration.shoald import running
+from tests.support.waiting import DEADLINE_S
 
 
 def test_containers_get_the_daemon_s_log_driver() -> None:
@@ -31,7 +32,7 @@ def test_options_that_are_wrong_keep_the_daemon_from_starting(tmp_path: Path) ->
         ["unshare", "--mount", sys.executable, "-m", "daemon.main", *places, *wrong],
         capture_output=True,
         text=True,
-        timeout=60,
+        timeout=DEADLINE_S,
         check=False,
     )
     assert done.returncode == 1

@@ -8,6 +8,8 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.waiting import DEADLINE_S
+
 pytestmark = pytest.mark.root
 
 SCRIPT = """
@@ -60,6 +62,6 @@ asyncio.run(main(Path(sys.argv[1])))
 def test_they_come_and_go(tmp_path: Path) -> None:
     apart = ["unshare", "--mount", "--propagation", "private"]
     done = subprocess.run(
-        [*apart, sys.executable, "-c", SCRIPT, str(tmp_path)], capture_output=True, text=True, timeout=30
+        [*apart, sys.executable, "-c", SCRIPT, str(tmp_path)], capture_output=True, text=True, timeout=DEADLINE_S
     )
     assert done.returncode == 0, done.stderr

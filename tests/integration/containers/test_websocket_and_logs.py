@@ -9,6 +9,7 @@ import aiohttp
 import pytest
 
 from tests.integration.shoald import Api
+from tests.support.waiting import DEADLINE_S
 
 pytestmark = [pytest.mark.root, pytest.mark.api_version("1.44")]
 SCRIPT = "echo ready; read x; echo got $x; echo problem >&2; read y"
@@ -30,7 +31,7 @@ def test_a_websocket_has_the_streams_it_asks_for(api: Api) -> None:
         connector = aiohttp.UnixConnector(str(api.path))
         async with aiohttp.ClientSession(connector=connector) as session, session.ws_connect(url) as socket:
             await socket.send_bytes(b"word\n")
-            message = await socket.receive(timeout=20)
+            message = await socket.receive(timeout=DEADLINE_S)
             assert message.type is aiohttp.WSMsgType.BINARY
             return bytes(message.data)
 

@@ -89,7 +89,7 @@ def test_a_record_is_read_from_its_second_copy(tmp_path: Path) -> None:
         api.ok("POST", "/volumes/create", {"Name": "labelled", "Labels": {"a": "b"}})
         before = api.inspect("web")
         copies = [data / "containers" / web / "container.json", data / "records/volumes/labelled.json"]
-        until(lambda: all(copy.exists() for copy in copies), timeout_s=10, what="the second copies")
+        until(lambda: all(copy.exists() for copy in copies), what="the second copies")
     spoil(data, "containers", web)
     spoil(data, "volumes", "labelled", labels=7)
 

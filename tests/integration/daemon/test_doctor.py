@@ -15,6 +15,7 @@ import pytest
 
 from tests.integration.shoald import Api
 from tests.support.doctor import api, doctor, inside
+from tests.support.waiting import DEADLINE_S
 
 __all__ = ["api"]  # fixtures
 
@@ -62,7 +63,7 @@ def test_who_has_a_port_and_who_refuses_packets_is_named(api: Api) -> None:
 
 def test_a_firewall_that_the_daemon_has_a_way_through_is_no_fault(api: Api) -> None:
     nft(api, "add table ip filter; add chain ip filter FORWARD { type filter hook forward priority 0; policy drop; }")
-    deadline = time.monotonic() + 20
+    deadline = time.monotonic() + DEADLINE_S
     while (found := doctor(api)) != (0, {}):  # it takes a second to make the way
         assert time.monotonic() < deadline, found
 

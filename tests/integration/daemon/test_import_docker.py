@@ -17,6 +17,7 @@ from lab.lab import Lab, running
 from lab.paths import disk_dir
 from tests.integration.cli import Cli
 from tests.integration.shoald import Api
+from tests.support.waiting import DEADLINE_S
 
 pytestmark = pytest.mark.root
 PROJECT = """
@@ -97,7 +98,7 @@ def project(api: Api, home: Path) -> Cli:
 def imported(api: Api, root: Path, *more: str, program: tuple[str, ...] = ("-m", "daemon.main")) -> tuple[int, str]:
     """Exit status and output."""
     command = [sys.executable, *program, "import-docker", "--from", str(root), "-H", f"unix://{api.path}", *more]
-    done = subprocess.run(command, capture_output=True, text=True, timeout=60)
+    done = subprocess.run(command, capture_output=True, text=True, timeout=DEADLINE_S)
     return done.returncode, done.stdout + done.stderr
 
 

@@ -20,6 +20,7 @@ from daemon.version import banner, commit
 from lab.paths import ROOT
 from tests.integration.systemd import PROGRAM, Machine
 from tests.plugin_archive import config
+from tests.support.waiting import DEADLINE_S
 
 pytestmark = [pytest.mark.root, pytest.mark.skipif(not PROGRAM.exists(), reason="this machine has no systemd")]
 
@@ -237,7 +238,7 @@ def test_containers_end_in_their_own_way_with_the_host(machine: Machine) -> None
     machine.shut_down()
     machine.power_on()
     ended = "docker run --rm -v kept:/v busybox cat /v/ended /v/once"
-    deadline = time.monotonic() + 20
+    deadline = time.monotonic() + DEADLINE_S
     while (told := machine.run("sh", "-c", ended)) != "began\nusr1\nwritten\nbegan\nonce\n":
         assert time.monotonic() < deadline, told
         time.sleep(0.2)

@@ -9,6 +9,7 @@ import pytest
 from tests.integration.shoald import Api
 from tests.support.dockerfile_language import context
 from tests.support.metrics import api, metrics
+from tests.support.waiting import DEADLINE_S
 
 __all__ = ["api"]  # fixtures
 
@@ -38,7 +39,7 @@ def test_starts_checks_networks_pulls_and_builds_are_timed(api: Api) -> None:
     assert api("POST", "/images/create", fromImage="127.0.0.1:1/none", tag="1").status >= 400
     dockerfile = context("FROM busybox\nRUN true\n", {})
     assert b"Successfully built" in api("POST", "/build", dockerfile).body
-    deadline = time.monotonic() + 20
+    deadline = time.monotonic() + DEADLINE_S
     while not (now := metrics(api))["engine_daemon_health_checks_failed_total"]:
         assert time.monotonic() < deadline
         time.sleep(0.1)
@@ -69,7 +70,7 @@ def test_a_manager_tells_of_its_swarm(api: Api) -> None:
     def of_this_node() -> list[float]:
         return [value for name, value in metrics(api).items() if name.startswith("shoal_node_")]
 
-    deadline = time.monotonic() + 20
+    deadline = time.monotonic() + DEADLINE_S
     while not (told := of_this_node()):
         assert time.monotonic() < deadline
         time.sleep(0.2)

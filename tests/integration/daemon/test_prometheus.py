@@ -16,6 +16,7 @@ import pytest
 
 from lab.paths import tool
 from tests.integration.shoald import Api, running
+from tests.support.waiting import DEADLINE_S
 
 pytestmark = pytest.mark.root
 METRICS, PROMETHEUS = "127.0.0.1:9323", "127.0.0.1:9090"
@@ -27,7 +28,6 @@ global: {{scrape_interval: 1s, scrape_timeout: 1s}}
 scrape_configs: [{{job_name: shoal, static_configs: [{{targets: ["{METRICS}"]}}]}}]
 """
 ASK = "import sys, urllib.request as u; print(u.urlopen(sys.argv[1], timeout=5).read().decode())"
-READ_S = 30.0
 VARIABLES = {"$instance": ".*", "$__rate_interval": "1m"}
 """Grafana fills them in."""
 
@@ -51,7 +51,7 @@ class Prometheus:
 
     def value(self, expression: str) -> float:
         """Waits until it has read one."""
-        deadline = time.monotonic() + READ_S
+        deadline = time.monotonic() + DEADLINE_S
         while True:
             try:
                 if found := self.ask(expression):

@@ -16,7 +16,7 @@ from lab.cluster.cluster import Done, docker, wait_answers
 from lab.cluster.drivers import COMPOSE_TEST, VagrantCluster
 from lab.paths import ROOT, TOOLS
 from tests.integration.systemd import PROGRAM, Machine
-from tests.support.waiting import until
+from tests.support.waiting import DEADLINE_S, until
 
 PACKAGES = TOOLS / "compose/debs"
 WHEELS = "/srv/wheels"
@@ -39,7 +39,7 @@ class OneMachine(VagrantCluster):
     def __init__(self, machine: Machine) -> None:
         self._machine = machine
 
-    def run(self, host: str, *argv: str, timeout_s: float = 60) -> Done:
+    def run(self, host: str, *argv: str, timeout_s: float = DEADLINE_S) -> Done:
         return self._machine.ask("env", PATH, "DOCKER_HOST=unix:///run/shoal/shoal.sock", *argv, timeout_s=timeout_s)
 
 

@@ -231,10 +231,10 @@ async def test_a_failed_backup_shows_in_the_volumes_and_in_doctor(page_api: Api,
     )
     with shown(page_api.path) as link:
         tab = await browser.open(link)
-        await tab.until_text("The backup of db.1 failed", timeout_s=30)
+        await tab.until_text("The backup of db.1 failed")
         assert any("The backup of db.1 failed" in line for line in doctor(page_api)[1]["volumes"])
         await tab.click("a", "Volumes")
-        await tab.until_text("backup failed: backup directory /<b>absent does not exist", timeout_s=30)
+        await tab.until_text("backup failed: backup directory /<b>absent does not exist")
         await tab.until_text("ledger")
         page_api.ok("DELETE", "/services/db")
         page_api.ok("DELETE", "/secrets/restic")

@@ -62,7 +62,7 @@ async def test_a_job_lists_its_runs(api):
         with shown(api.path) as link:
             tab = await browser.open(link)
             await tab.click("table a", "tick")
-            await tab.until("document.querySelector('section[aria-label=Runs]')?.innerText.includes('completed')", 30)
+            await tab.until("document.querySelector('section[aria-label=Runs]')?.innerText.includes('completed')")
             assert "none of these" not in await tab.run("document.querySelector('section[aria-label=Runs]').innerText")
             await tab.until_text("service.create")
             assert not tab.complaints

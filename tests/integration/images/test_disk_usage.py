@@ -9,6 +9,7 @@ import pytest
 
 from tests.integration.shoald import Api
 from tests.support.image_api import built, imported
+from tests.support.waiting import DEADLINE_S
 
 pytestmark = pytest.mark.root
 MANY = 100
@@ -60,7 +61,7 @@ def test_many_images_and_containers_and_several_who_ask(images: Api) -> None:
         imported(images, f"many{number}")
         images.create(f"c{number}")
     took: list[float] = []
-    deadline = time.monotonic() + 20
+    deadline = time.monotonic() + DEADLINE_S
     while min(took, default=1) >= QUICK_S:  # this machine may have other work
         assert time.monotonic() < deadline, took
         began = time.monotonic()

@@ -16,6 +16,7 @@ from api.types.endpoint import EndpointSettings, PortBinding
 from api.types.network import IPAM, IPAMConfig, NetworkCreate
 from tests.integration.networking import alone, ask, ask_from, controller, echo, request, wire
 from tests.support.host_rules import nft
+from tests.support.waiting import DEADLINE_S
 from worker.engine.networks.config import NetworkConfig
 from worker.engine.networks.controller import NetworkController
 from worker.engine.networks.kernel.sysctls import sysctl
@@ -156,7 +157,7 @@ def test_other_programs_keep_their_ways(tmp_path: Path, places: tuple[Path, Path
             )
             assert reached(outside, ("10.99.0.1",), 9000) == [True]
             nft(FORWARD)
-            async with asyncio.timeout(2):
+            async with asyncio.timeout(DEADLINE_S):
                 while await asyncio.to_thread(reached, outside, BEHIND[:1]) != [True]:
                     await asyncio.sleep(0.02)
 
@@ -191,7 +192,7 @@ def seen_as(family: socket.AddressFamily, container: Path, outside: Path, neighb
     """The address with which a container's connection comes to the neighbour."""
     with (
         netns.call(outside, lambda: socket.create_server(("", PORT), family=family)) as server,
-        netns.call(container, lambda: socket.create_connection((neighbour, PORT), timeout=10)),
+        netns.call(container, lambda: socket.create_connection((neighbour, PORT), timeout=DEADLINE_S)),
     ):
         client, peer = server.accept()
         client.close()

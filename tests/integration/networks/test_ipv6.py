@@ -17,6 +17,7 @@ from api.errors import Conflict, NotSupported
 from api.types.endpoint import EndpointIPAMConfig, EndpointSettings, PortBinding
 from api.types.network import IPAM, IPAMConfig, NetworkCreate
 from tests.integration.networking import alone, ask_from, ask_here, controller, echo, everywhere, links, request, wire
+from tests.support.waiting import DEADLINE_S
 from worker.engine.interfaces import Sandbox
 from worker.engine.networks.kernel.nft import Context
 from worker.engine.networks.ports.allocator import PortInUse
@@ -149,7 +150,7 @@ def test_names_have_both_kinds_of_addresses(tmp_path: Path) -> None:
             await networks.connect(("web" * 64)[:64], "four", EndpointSettings())
 
             def ask(name: str, kind: str) -> list[str]:
-                answer = dns.query.udp(dns.message.make_query(name, kind), "127.0.0.11", timeout=5)
+                answer = dns.query.udp(dns.message.make_query(name, kind), "127.0.0.11", timeout=DEADLINE_S)
                 return [item.to_text() for rrset in answer.answer for item in rrset]
 
             async def answers(name: str, kind: str) -> list[str]:

@@ -18,6 +18,7 @@ from pyroute2 import IPRoute
 
 from api.types.dataplane import Overlay, OverlayChange, OverlayPool, OverlayService, OverlayTask
 from base.offload import Pool
+from tests.support.waiting import DEADLINE_S
 from worker.engine.networks.kernel.linkplans import EndpointPlan
 from worker.engine.networks.kernel.links import Links, make_sandbox
 from worker.engine.networks.kernel.rtnl import RouteSocket
@@ -193,7 +194,7 @@ async def test_a_stale_node_opens_no_connection_to_a_reused_address(
     theirs = OverlayTask(id="t", name="t", address=PLACES[1][0], address6=PLACES[1][1], node=NODES[1])
     service = OverlayService(network_id=network.id, id="s", name="s", tasks=[theirs])
 
-    def arrives(source: int, kind: socket.SocketKind, timeout_s: float = 5) -> bool:
+    def arrives(source: int, kind: socket.SocketKind, timeout_s: float = DEADLINE_S) -> bool:
         ends = (containers[source], containers[1 - source])
         client, server = (netns.call(path, lambda: socket.socket(family, kind)) for path in ends)
         with client, server:
@@ -214,7 +215,7 @@ async def test_a_stale_node_opens_no_connection_to_a_reused_address(
             reused = PLACES[0][0] in stale.get(NODES[1], ())
             assert arrives(0, socket.SOCK_STREAM)
             for kind in (socket.SOCK_STREAM, socket.SOCK_DGRAM):
-                assert arrives(1, kind, 0.3 if reused else 5) != reused
+                assert arrives(1, kind, 0.3 if reused else DEADLINE_S) != reused
     finally:
         pool.close()
 

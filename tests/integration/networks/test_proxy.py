@@ -52,6 +52,7 @@ class Bench:
         return await self.relays.serve({self.port: Entry(self.to, near, far)}, {self.port: self.listener}, HERE)
 
     def client(self) -> socket.socket:
+        # duration: the test of a full buffer waits for this to run out
         return self.stack.enter_context(socket.create_connection(("127.0.0.1", self.port), timeout=5))
 
     def pair(self, server: socket.socket) -> tuple[socket.socket, socket.socket]:
@@ -178,7 +179,7 @@ async def test_one_that_died_while_no_daemon_was_there_is_cleared_away(bench: Be
     pid = bench.pid
     await bench.relays.close()
     os.kill(pid, signal.SIGKILL)
-    await asyncio.to_thread(until, lambda: not _lives(pid), timeout_s=15, what="its end")
+    await asyncio.to_thread(until, lambda: not _lives(pid), what="its end")
     bench.relays = ProxyClient(bench.directory, bench.ended.set)
     assert await bench.relays.find() == {}
     assert list(bench.directory.iterdir()) == []
@@ -263,7 +264,7 @@ async def test_a_silent_proxy_is_killed_and_replaced(bench: Bench, monkeypatch: 
     for _ in range(2):
         with pytest.raises(program.Internal, match="timed out"):
             await (bench.relays.find() if not bench.relays.serving else bench.serve("127.0.0.3"))
-    await asyncio.to_thread(until, lambda: not _lives(stopped), timeout_s=15, what="its end")
+    await asyncio.to_thread(until, lambda: not _lives(stopped), what="its end")
     await bench.relays.find()
     assert await bench.serve("127.0.0.2") == 1
 

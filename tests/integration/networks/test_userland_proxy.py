@@ -16,6 +16,7 @@ from msgspec.structs import replace
 from api.errors import NotSupported
 from api.types.endpoint import PortBinding
 from tests.integration.networking import alone, ask_from, ask_here, controller, echo, relays, request, wire
+from tests.support.waiting import DEADLINE_S
 from worker.engine.networks.config import NetworkConfig
 from worker.engine.networks.ports import proxy
 from worker.engine.syscalls import netns
@@ -34,7 +35,7 @@ def _namespaces(tmp_path: Path) -> Iterator[None]:
 
 
 async def until_none() -> None:
-    end = time.monotonic() + 10
+    end = time.monotonic() + DEADLINE_S
     while relays():
         assert time.monotonic() < end
         await asyncio.sleep(0.01)

@@ -126,6 +126,7 @@ def test_filters_and_states(api: Api) -> None:
     create(api, "acme/on")
     create(api, "acme/off")
     create(api, "acme/authz", Interface={"Types": ["docker.authz/1.0"], "Socket": "a.sock"})
+    # duration: a parameter of the API
     assert api("POST", "/plugins/acme/on/enable", timeout=30).status == 200
     assert names(api, enabled=["true"]) == ["acme/on:latest"]
     assert names(api, enabled=["false"]) == ["acme/authz:latest", "acme/off:latest"]

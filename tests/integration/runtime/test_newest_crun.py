@@ -30,6 +30,7 @@ def test_the_daemon_restarts_after_containers_and_a_plugin_have_run(tmp_path: Pa
         api = started.at(NEWEST)
         container = api.run(host={"PidMode": "host"})
         api.ok("POST", "/plugins/create", archive(), name="acme/volumes")
+        # duration: a parameter of the API
         api.ok("POST", "/plugins/acme/volumes/enable", timeout=30)
         run = api.path.parent / "run"
         for root in (run / "crun", run / "p/crun"):

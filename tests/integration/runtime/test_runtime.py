@@ -255,7 +255,7 @@ async def test_health_checks_share_one_process(bench: Bench) -> None:
     cid, _ = await bench.create(["sleep", "60"])
     await bench.runtime.start(cid)
 
-    async def check(*args: str, timeout_s: float = 30) -> tuple[int | None, bytes]:
+    async def check(*args: str, timeout_s: float = DEADLINE_S) -> tuple[int | None, bytes]:
         process = spec.process(spec.ProcessSettings(args=list(args), env=["PATH=/bin"]), bench.host)
         result = await bench.runtime.run_check(cid, process, CheckLimits(timeout_s, 10, (0, 0)))
         return result.code, result.output
@@ -436,6 +436,7 @@ async def test_a_stalled_attacher_does_not_delay_the_news_of_an_exit(bench: Benc
         stalled.connect(str(bench.directory / "run/m" / cid[:12] / "sock"))
         stalled.sendall(frames.frame(frames.ATTACH))
         await bench.runtime.start(cid)
+        # duration: a longer wait would pass in any case
         async with asyncio.timeout(8):  # for 10 s the monitor waits for attachers before it leaves
             assert (await process.wait()).code == 3
     await bench.runtime.delete(cid)

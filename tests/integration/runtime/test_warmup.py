@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from lab.paths import ROOT
+from tests.support.waiting import DEADLINE_S
 
 SCRIPT = """
 import json, os, signal, sys
@@ -34,7 +35,7 @@ print(json.dumps([len(exits), warmup.ROUNDS]))
 def warm_up(directory: Path, path: str = "/usr/bin:/bin") -> list[int]:
     """(exit files written, rounds)"""
     command = [sys.executable, "-I", "-S", "-c", SCRIPT, str(ROOT), str(directory)]
-    done = subprocess.run(command, env={"PATH": path}, capture_output=True, text=True, timeout=60, check=False)
+    done = subprocess.run(command, env={"PATH": path}, capture_output=True, text=True, timeout=DEADLINE_S, check=False)
     assert (done.returncode, done.stderr) == (0, "")
     assert not directory.exists()
     return list(json.loads(done.stdout))

@@ -23,11 +23,11 @@ from lab.paths import tool
 from tests.integration.shoald import Api, running
 from tests.support.deploy import docker_with_compose
 from tests.support.metrics import metrics
+from tests.support.waiting import DEADLINE_S
 from tests.support.web_ui import VISIT, key_link
 
 pytestmark = pytest.mark.root
 PAGE, METRICS = 9400, 9323
-BACK_S = 30.0
 
 
 @pytest.fixture(scope="module")
@@ -68,7 +68,7 @@ def on_port(api: Api, port: int) -> str:
 
 def waited(find: Callable[[], list[int]], *, other: int = 0) -> int:
     """The process that is found, and is not `other`."""
-    deadline = time.monotonic() + BACK_S
+    deadline = time.monotonic() + DEADLINE_S
     while True:
         if (found := find()) and found != [other]:
             (pid,) = found

@@ -17,7 +17,7 @@ import pytest
 from tests.integration.shoald import Api, running
 from tests.integration.sshhost import PORT, SshHost
 from tests.support.deploy import SHOALD, Project
-from tests.support.waiting import until
+from tests.support.waiting import DEADLINE_S, until
 
 pytestmark = pytest.mark.root
 
@@ -127,7 +127,7 @@ def test_only_the_planned_build_runs(project: Project) -> None:
             project.write({"version": "other"})
             project.docker("build", "-qt", "plan-app", str(project.directory))
             project.docker("exec", "-d", job.strip(), "touch", "/done")
-            assert first.wait(90) == 0
+            assert first.wait(DEADLINE_S) == 0
         finally:
             first.kill()
     assert [project.run(name, "--", "cat", "/version") for name in ("plan_web", "plan_worker")] == ["main"] * 2
@@ -334,7 +334,7 @@ def test_run_with_a_terminal_large_streams_signals_and_errors(api: Api, project:
         assert process.stdout is not None
         assert process.stdout.readline() == b"up\n"
         process.terminate()
-        assert process.wait(30) == 128 + signal.SIGTERM
+        assert process.wait(DEADLINE_S) == 128 + signal.SIGTERM
 
     ours, theirs = pty.openpty()
     termios.tcsetwinsize(ours, (31, 97))
@@ -346,7 +346,7 @@ def test_run_with_a_terminal_large_streams_signals_and_errors(api: Api, project:
         while b"42!" not in seen:
             assert select.select([ours], [], [], 30)[0], seen
             seen += os.read(ours, 1000)
-        assert shell.wait(30) == 5
+        assert shell.wait(DEADLINE_S) == 5
     assert termios.tcgetattr(ours) == before
     os.close(ours)
     os.close(theirs)

@@ -14,7 +14,7 @@ import pytest
 from tests.integration.shoald import Api, running
 from tests.releases import V0_2_0, unpack
 from tests.support.deploy import SHOALD, Project
-from tests.support.waiting import until
+from tests.support.waiting import DEADLINE_S, until
 
 pytestmark = pytest.mark.root
 
@@ -122,15 +122,18 @@ def test_a_second_deployment_ends_no_migration(api: Api, project: Project) -> No
         project.environment["VERSION"] = "2"
         assert "ann@" in project.deploy("--timeout=1", "two", status=1)
         until(
-            lambda: api.ok("GET", "/swarm/stacks/two/revisions")["Lock"] != lock or None, timeout_s=25, what="a renewal"
+            lambda: api.ok("GET", "/swarm/stacks/two/revisions")["Lock"] != lock or None,
+            # duration: a longer wait would take the lock's expiry for a renewal
+            timeout_s=25,
+            what="a renewal",
         )
         first.send_signal(signal.SIGINT)
-        assert "not deployed: two_web" in first.communicate(timeout=60)[0]
+        assert "not deployed: two_web" in first.communicate(timeout=DEADLINE_S)[0]
     with deploying(project, "two") as second:
         assert second.stdout is not None
         assert any("waiting for the job two_migrate" in line for line in second.stdout)
         project.docker("exec", "-d", job, "touch", "/done")
-        output = second.communicate(timeout=90)[0]
+        output = second.communicate(timeout=DEADLINE_S)[0]
         assert second.returncode == 0, output
     assert (migrations(project, "two"), results(project, "two")) == (["1", "2"], ["interrupted", "succeeded"])
 
@@ -151,7 +154,7 @@ def test_a_deployment_notices_that_it_was_superseded(api: Api, project: Project)
     with deploying(project, "old", UNTIL="false") as first:
         job_of(project, "old")
         project.docker("service", "update", "-d", "--force", "--stop-grace-period=0s", "old_migrate")
-        assert "another command has changed it" in first.communicate(timeout=60)[0]
+        assert "another command has changed it" in first.communicate(timeout=DEADLINE_S)[0]
     project.docker("service", "rm", "old_migrate")
     until(lambda: not project.docker("ps", "-qf", "name=old_migr") or None, what="the job to end")
     with deploying(project, "old", UNTIL="[ -e /done ]") as first:
@@ -161,7 +164,7 @@ def test_a_deployment_notices_that_it_was_superseded(api: Api, project: Project)
         project.environment["VERSION"] = "2"
         project.deploy("old")
         first.send_signal(signal.SIGCONT)
-        assert first.wait(60) == 1
+        assert first.wait(DEADLINE_S) == 1
     assert versions(api) == {"api": "2", "web": "2"}
 
 

@@ -6,6 +6,7 @@ import sys
 import pytest
 
 from lab.paths import ROOT
+from tests.support.waiting import DEADLINE_S
 
 pytestmark = pytest.mark.root
 WRITER = """
@@ -36,6 +37,6 @@ def test_it_takes_entries_after_each_restart(tmp_path, block_bytes):
     subprocess.run(["mkfs.ext4", "-q", "-m0", f"-b{block_bytes}", image, "200M"], check=True, capture_output=True)
     script = 'mount -o loop "$1" "$2" && exec "$3" -c "$4" "$2"'
     argv = ["unshare", "--mount", "sh", "-c", script, "sh", image, disk, sys.executable, WRITER]
-    done = subprocess.run(argv, cwd=ROOT, capture_output=True, text=True, timeout=100)
+    done = subprocess.run(argv, cwd=ROOT, capture_output=True, text=True, timeout=DEADLINE_S)
     image.unlink()
     assert (done.returncode, done.stdout.split()) == (0, ["40", "80", "120"]), done.stderr

@@ -18,7 +18,7 @@ from api.errors import ShoalError
 from tests.integration.shoald import running
 from tests.integration.sshhost import PORT, SshHost
 from tests.support.deploy import Project
-from tests.support.waiting import until
+from tests.support.waiting import DEADLINE_S, until
 
 pytestmark = pytest.mark.root
 
@@ -128,7 +128,7 @@ def test_exec_opens_a_shell_on_a_terminal(laptop):
         while b"# " not in seen:
             seen += os.read(screen, 4096)
         os.write(screen, b"test -t 0 && exit 7\n")
-        assert shell.wait(60) == 7
+        assert shell.wait(DEADLINE_S) == 7
     os.close(screen)
     os.close(device)
 
@@ -138,7 +138,7 @@ def test_forward_reaches_unpublished_ports(laptop):
         with laptop.started("forward", service, f"0:{port}") as forward:
             local = forward.stdout.readline().split()[1].decode().split(":")
             command = [*laptop.inside, "busybox", "nc", *local]
-            return subprocess.run(command, input=data, capture_output=True, timeout=60).stdout
+            return subprocess.run(command, input=data, capture_output=True, timeout=DEADLINE_S).stdout
 
     assert exchange("shop_web", 80, b"GET / HTTP/1.0\r\n\r\n").endswith(b"hello\n"), "it listens on loopback only"
     data = os.urandom(1 << 20)
