@@ -12,6 +12,7 @@ import subprocess
 import sys
 import time
 from collections.abc import Callable, Iterator, Sequence
+from http.client import HTTPException
 from pathlib import Path
 
 import msgspec
@@ -33,6 +34,7 @@ from lab.paths import (
     run_dir,
 )
 from lab.state import Distance, Engine, Host, Process, State, alive
+from lab.unixhttp import ask
 from lab.wait import DEADLINE_S, until
 
 HOST_BIN = "/run/lab/bin"
@@ -244,7 +246,8 @@ class Lab:
         env: dict[str, str] | None = None,
         timeout_s: float = DEADLINE_S,
     ) -> None:
-        """Start the host and its engine, whichever is not running; returns when the engine answers.
+        """Start the host and its engine, whichever is not running; returns when the engine answers, and has resumed its
+        role if it is a member of a swarm.
 
         This also starts a registry that was killed, without waiting for its response. `program` replaces the engine's
         program for this start only; `env` is added to its environment.
@@ -260,6 +263,8 @@ class Lab:
             self._power_on(host)
         self._start_engine(host, program, env or {})
         self.wait_ping(host, timeout_s=timeout_s)
+        if self.state().engine == "shoald":  # dockerd stays pending for as long as its swarm has no leader
+            until(lambda: not self._is_rejoining(host), timeout_s=timeout_s, what=f"{host} to rejoin its swarm")
 
     def provide_wireguard(self, host: str) -> None:
         """Give the host `wg`, and wireguard-go if the kernel has no WireGuard, now and after each power loss."""
@@ -290,6 +295,13 @@ class Lab:
         self._cut(lambda state: state.cuts)
 
     # ---- inside ----
+
+    def _is_rejoining(self, host: str) -> bool:
+        """The API responds before the node's manager and agent run. Their start needs no other node."""
+        try:
+            return ask(self.socket(host), "GET", "/_ping").headers.get("swarm") == "pending"
+        except (OSError, HTTPException):
+            return alive(self.host(host).daemon)
 
     def _known(self) -> dict[str, str]:
         state = self.state()

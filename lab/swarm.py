@@ -1,6 +1,7 @@
 """Joins a lab's hosts into one swarm with the docker CLI, as a user would."""
 
 import contextlib
+import os
 from collections.abc import Sequence
 from http.client import HTTPException
 from typing import Any
@@ -12,12 +13,18 @@ from lab.wait import DEADLINE_S, until
 
 
 def form(lab: Lab, *, members: Sequence[str] = (), timeout_s: float = DEADLINE_S) -> None:
-    """`swarm init` on the first of `members` (all hosts), `swarm join` on the rest; returns when all are Ready."""
+    """`swarm init` on the first of `members` (all hosts), `swarm join` on the rest; returns when all are Ready.
+
+    SHOAL_LAB_HEARTBEAT, such as `20s`, replaces the engine's default period of heartbeats.
+    """
     state = lab.state()
     names = list(members or state.hosts)
     first = names[0]
     leader_address = state.hosts[first].address
-    lab.docker(first, "swarm", "init", "--advertise-addr", leader_address, timeout_s=timeout_s)
+    init = ["swarm", "init", "--advertise-addr", leader_address]
+    if heartbeat := os.environ.get("SHOAL_LAB_HEARTBEAT"):
+        init += ["--dispatcher-heartbeat", heartbeat]
+    lab.docker(first, *init, timeout_s=timeout_s)
     for name in names[1:]:
         host = state.hosts[name]
         token = lab.docker(first, "swarm", "join-token", "-q", host.role).strip()

@@ -1,4 +1,4 @@
-"""Labs for the end-to-end tests: one single host for most, one swarm of five (and a spare) for the rest."""
+"""Labs for the end-to-end tests: a single host, and a swarm of five with a spare. Each test file gets new ones."""
 
 from __future__ import annotations
 
@@ -101,7 +101,7 @@ def _logs(lab: Lab) -> list[tuple[str, str]]:
     return found
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="module")
 def _single() -> Iterator[Lab]:
     with running(f"{RUN}-one") as lab:
         yield lab
@@ -130,7 +130,7 @@ def docker(single: Lab) -> Docker:
 SPARE = "w3"
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="module")
 def _swarm() -> Iterator[Lab]:
     with running(f"{RUN}-five", managers=3, workers=3) as lab:
         swarm.form(lab, members=["m1", "m2", "m3", "w1", "w2"])
@@ -149,15 +149,3 @@ def swarm_lab(_swarm: Lab) -> Iterator[Lab]:
     left = _swarm.docker("m1", "service", "ls", "-q").split()
     if left:
         _swarm.docker("m1", "service", "rm", *left)
-
-
-@pytest.fixture
-def long_heartbeat(swarm_lab: Lab) -> Iterator[None]:
-    """For tests that restart an engine and expect its tasks to stay: a node is down after 90 s instead of 15 s.
-
-    Beside other labs a restart can take 30 s, and the leader is right to replace the tasks of a node that is down.
-    """
-    swarm_lab.docker("m1", "swarm", "update", "--dispatcher-heartbeat", "30s")
-    yield
-    manager = next(name for name in ("m1", "m2", "m3") if alive(swarm_lab.host(name).daemon))
-    swarm_lab.docker(manager, "swarm", "update", "--dispatcher-heartbeat", "5s")

@@ -16,6 +16,8 @@ from lab.lab import Lab, running
 from tests.e2e.client import Docker
 from tests.e2e.conftest import RUN
 
+pytestmark = pytest.mark.heartbeat("5s")
+
 LONG = bool(os.environ.get("SHOAL_LONG"))
 QUICK = {"compose": 3, "compose2": 1, "lab": 2}
 """So many scenarios are played on each; all of them with SHOAL_LONG=1 (tests/e2e has the lab's own faults)."""
@@ -44,7 +46,4 @@ def test_scenarios_on_compose(engine: Docker, monkeypatch: pytest.MonkeyPatch, k
 
 
 def test_scenarios_on_the_lab(swarm_lab: Lab) -> None:
-    try:
-        assert play_all(World(LabCluster(swarm_lab)), scenarios(QUICK["lab"])) == []
-    finally:
-        swarm_lab.docker("m1", "swarm", "update", "--dispatcher-heartbeat", "5s")
+    assert play_all(World(LabCluster(swarm_lab)), scenarios(QUICK["lab"])) == []

@@ -30,7 +30,7 @@ from tests.e2e.conftest import RUN
 from tests.support import alertreceiver
 from tests.support.waiting import until
 
-pytestmark = pytest.mark.timeout(900)
+pytestmark = [pytest.mark.heartbeat("5s"), pytest.mark.timeout(900)]
 HOOK = f"http://{REGISTRY}:8099/hook"
 DATA = "/var/lib/shoal"
 SERVE = "echo ok >/tmp/index.html; exec httpd -f -p 80 -h /tmp"

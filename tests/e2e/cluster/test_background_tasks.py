@@ -17,6 +17,8 @@ from tests.e2e.conftest import RUN
 from tests.support.background import background, fail, supervised
 from tests.support.waiting import DEADLINE_S, until
 
+pytestmark = pytest.mark.heartbeat("5s")
+
 METRICS = "127.0.0.1:9323"
 SERVER = ("busybox", "sh", "-c", "echo ok >/tmp/index.html; exec httpd -f -p 80 -h /tmp")
 HEALTH = ("--health-cmd", "test ! -e /tmp/sick", "--health-interval", "200ms", "--health-retries", "1")

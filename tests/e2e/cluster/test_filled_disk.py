@@ -11,6 +11,8 @@ from tests.e2e.conftest import RUN
 from tests.support.smallhosts import DATA_ROOT, Host, shrink_disk
 from tests.support.waiting import until
 
+pytestmark = pytest.mark.heartbeat("5s")
+
 FILL = "echo filling; dd if=/dev/zero of=/tmp/big bs=64k"
 
 

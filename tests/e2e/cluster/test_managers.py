@@ -18,6 +18,8 @@ from tests.e2e.managers import LONG, MANAGERS, altered, cli, label, leader, mark
 from tests.linearizability.run import run
 from tests.support.waiting import until
 
+pytestmark = pytest.mark.heartbeat("5s")
+
 
 @pytest.fixture(scope="module")
 def lab() -> Iterator[Lab]:

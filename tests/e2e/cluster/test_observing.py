@@ -23,6 +23,8 @@ from tests.e2e.conftest import RUN
 from tests.e2e.managers import MANAGERS, cli, leader, settled, sound, until_settled
 from tests.support.waiting import DEADLINE_S, until
 
+pytestmark = pytest.mark.heartbeat("5s")
+
 METRICS = "127.0.0.1:9323"
 DATA = "/var/lib/shoal"
 DOCTOR_S = 45.0

@@ -10,6 +10,8 @@ from tests.e2e.conftest import RUN
 from tests.support.smallhosts import FORK_BOMB, Host, hold_memory, shrink
 from tests.support.waiting import DEADLINE_S, until
 
+pytestmark = pytest.mark.heartbeat("5s")
+
 CONTAINERS_LIMIT = "cat /sys/fs/cgroup/memory/shoal/memory.limit_in_bytes || cat /sys/fs/cgroup/shoal/memory.max"
 
 

@@ -15,6 +15,8 @@ from tests.e2e.managers import leader
 from tests.support.swarm_cli import HOSTS, cli, containers, node_is, running_on, wait_running
 from tests.support.waiting import DEADLINE_S, until
 
+pytestmark = pytest.mark.heartbeat("5s")
+
 
 def tasks(lab: Lab, service: str, via: str = "m1") -> list[dict[str, str]]:
     """Rows of `service ps`."""

@@ -16,6 +16,8 @@ from tests.e2e.managers import settled
 from tests.e2e.services import Swarm
 from tests.support.waiting import until
 
+pytestmark = pytest.mark.heartbeat("5s")
+
 DATA = "/var/lib/shoal"
 
 

@@ -26,6 +26,8 @@ from tests.e2e.conftest import RUN
 from tests.e2e.services import Swarm, spec
 from tests.support.waiting import until
 
+pytestmark = pytest.mark.heartbeat("5s")
+
 ROW = '{{.Names}} {{.Label "shoal.node"}}'
 
 

@@ -11,6 +11,8 @@ from lab.lab import Lab
 from tests.browser import Browser, compute, shown
 from tests.e2e.services import Swarm, spec
 
+pytestmark = pytest.mark.heartbeat("5s")
+
 HARM = "<img src=x onerror='window.harmed = 1'>"
 SEEN_S = 2.0
 """From the change in the store to the picture."""

@@ -12,6 +12,8 @@ from tests.e2e.conftest import RUN
 from tests.e2e.managers import cli
 from tests.support.waiting import until
 
+pytestmark = pytest.mark.heartbeat("5s")
+
 YEAR_S = 365 * 86400
 
 

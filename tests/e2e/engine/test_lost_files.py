@@ -95,7 +95,8 @@ def disagreement(lab: Lab, docker: Docker) -> list[str]:
     """In what records and reality still differ after a while. What an exec leaves is cleared away just after its client
     has heard of the end."""
     with suppress(LabError):
-        until(lambda: not differences(lab, docker), what="records and reality to agree", interval_s=0.2)
+        # duration: after some kinds of harm a difference is expected to stay
+        until(lambda: not differences(lab, docker), timeout_s=8, what="records and reality to agree", interval_s=0.2)
     return differences(lab, docker)
 
 

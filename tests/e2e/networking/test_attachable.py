@@ -10,6 +10,8 @@ from tests.e2e.networks import web
 from tests.support.swarm_cli import cli
 from tests.support.waiting import DEADLINE_S, until
 
+pytestmark = pytest.mark.heartbeat("5s")
+
 SLEEP = ("busybox", "sh", "-c", "trap 'exit 0' TERM; sleep 1d & wait")
 SERVE = ("busybox", "sh", "-c", "echo from-db >/index.html; trap 'exit 0' TERM; httpd -f -p 80 -h / & wait")
 

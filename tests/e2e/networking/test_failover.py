@@ -21,6 +21,8 @@ from tests.e2e.networks import addresses, backends, client, get, overlay, resolv
 from tests.support.swarm_cli import cli, containers, node_is, wait_running
 from tests.support.waiting import until
 
+pytestmark = pytest.mark.heartbeat("5s")
+
 NODES = ("m1", "w1", "w2")
 SLEEPER = ("busybox", "sh", "-c", "trap 'exit 0' TERM; sleep 1d & wait")
 
@@ -40,7 +42,6 @@ def lab(_three: Lab) -> Iterator[Lab]:
         for host in _three.state().hosts.values():
             if not (alive(host.init) and alive(host.daemon)):
                 _three.start(host.name)
-        cli(_three).ok("swarm", "update", "--dispatcher-heartbeat", "5s")
         swarm.wait_ready(_three, len(NODES))
 
 
@@ -80,9 +81,9 @@ def loads(stack: ExitStack, lab: Lab, host: str, pid: int, *names: str, port: in
     return [stack.enter_context(load) for load in found]
 
 
+@pytest.mark.heartbeat("1m")
 @pytest.mark.timed
 def test_a_dead_host_leaves_dns_vip_and_mesh_before_the_managers_notice(lab: Lab) -> None:
-    cli(lab).ok("swarm", "update", "--dispatcher-heartbeat", "1m")
     container, pid = start_site(lab)
     address = vip(lab, "app")
     with ExitStack() as stack:
@@ -109,8 +110,8 @@ def test_a_dead_host_leaves_dns_vip_and_mesh_before_the_managers_notice(lab: Lab
         lab.heal()
 
 
+@pytest.mark.heartbeat("1s")
 def test_a_node_without_its_daemon_keeps_its_traffic_and_its_names(lab: Lab) -> None:
-    cli(lab).ok("swarm", "update", "--dispatcher-heartbeat", "1s")
     app(lab, "db", "--network", "net", "-p", "8080:80", "--constraint", "node.hostname==w1", replicas=1)
     (_, near), (container, far) = start_client(lab, "w1", "near"), start_client(lab, "m1")
     wait_backends(lab, "m1", container, "db")

@@ -26,6 +26,8 @@ from tests.e2e.networks import HEALED_S
 from tests.support.swarm_cli import cli, node_is
 from tests.support.waiting import until
 
+pytestmark = pytest.mark.heartbeat("2s")
+
 MINUTES = float(os.environ.get("SHOAL_MINUTES") or 0)
 SEED = int(os.environ.get("SHOAL_SEED") or (random.randrange(2**32) if MINUTES else 7))
 HOSTS, WORKERS = ("m1", "w1", "w2"), ("w1", "w2")
@@ -162,7 +164,6 @@ def lab() -> Iterator[Lab]:
     """Both networks have 29 addresses, so these are soon reused."""
     with running(f"{RUN}-combined", managers=1, workers=2) as lab:
         swarm.form(lab)
-        cli(lab).ok("swarm", "update", "--dispatcher-heartbeat", "2s")
         assert cli(lab).http("DELETE", "/v1.44/networks/ingress").status == 204
         ingress = {
             "Name": "ingress",

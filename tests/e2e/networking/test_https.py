@@ -27,6 +27,8 @@ from tests.support.swarm_cli import cli, containers, wait_running
 from tests.support.users import BCRYPT
 from tests.support.waiting import until
 
+pytestmark = pytest.mark.heartbeat("5s")
+
 NODES = ("m1", "w1")
 HTTPD = 'mkdir /www; hostname >/www/index.html; trap exit TERM; httpd -p "${PORT:-80}" -h /www; sleep 1d & wait'
 ANN = {"Authorization": "Basic YW5uOnNlY3JldA=="}

@@ -35,6 +35,8 @@ from tests.support.swarm_cli import HOSTS, cli, running_on, wait_running
 from tests.support.waiting import until
 from worker.engine.networks.overlay.esp import probe
 
+pytestmark = pytest.mark.heartbeat("5s")
+
 UDP_ECHO = (
     "import socket; s=socket.socket(socket.AF_INET,socket.SOCK_DGRAM); s.bind(('',5353))\n"
     "while 1: s.sendto(*s.recvfrom(99))"

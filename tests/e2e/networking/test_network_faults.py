@@ -22,7 +22,7 @@ from tests.e2e.networks import HEALED_S, LONG, NET, long_only, overlay, resolve,
 from tests.support.swarm_cli import HOSTS, cli, wait_running
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.timeout(3 * 3600 if LONG else 600), pytest.mark.thorough]
+pytestmark = [pytest.mark.heartbeat("5s"), pytest.mark.timeout(3 * 3600 if LONG else 600), pytest.mark.thorough]
 SEED = int(os.environ.get("SHOAL_SEED") or random.randrange(2**32))
 FOLLOW_S = 5
 """After a task ended or began to run, every table says so within this time."""

@@ -19,6 +19,8 @@ from tests.support.capture import captured
 from tests.support.laptop import SHOAL
 from tests.support.waiting import until
 
+pytestmark = pytest.mark.heartbeat("5s")
+
 TEXT = "content-of-the-site"
 SERVER = f"mkdir /www; echo {TEXT} >/www/index.html; exec httpd -f -h /www"
 SEND = """

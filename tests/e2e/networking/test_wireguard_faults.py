@@ -13,6 +13,8 @@ from tests.e2e.conftest import RUN
 from tests.support.laptop import SHOAL
 from tests.support.waiting import until
 
+pytestmark = pytest.mark.heartbeat("5s")
+
 BLOCK = "table inet provider { chain input { type filter hook input priority 0; udp dport 51820 drop; }; }"
 
 

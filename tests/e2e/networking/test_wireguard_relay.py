@@ -11,6 +11,8 @@ from tests.e2e.conftest import RUN
 from tests.e2e.network_load import Load
 from tests.support.laptop import SHOAL
 
+pytestmark = pytest.mark.heartbeat("5s")
+
 
 @pytest.mark.thorough
 def test_reboots_of_the_relay_fail_no_request_whether_or_not_it_leads():

@@ -16,6 +16,8 @@ from tests.e2e.services import Swarm, spec
 from tests.releases import V0_1_0, unpack
 from tests.support.waiting import until
 
+pytestmark = pytest.mark.heartbeat("5s")
+
 
 def build(docker: Docker, name: str, version: str) -> str:
     dockerfile = f'FROM busybox\nRUN echo {name} {version} >/version\nSTOPSIGNAL KILL\nCMD ["sleep", "1d"]\n'

@@ -24,7 +24,7 @@ from tests.e2e.services import NS, Json, spec
 from tests.support.swarm_cli import HOSTS
 from tests.support.waiting import until
 
-pytestmark = pytest.mark.timeout(3 * 3600 if LONG else 600)
+pytestmark = [pytest.mark.heartbeat("5s"), pytest.mark.timeout(3 * 3600 if LONG else 600)]
 SEED = int(os.environ.get("SHOAL_SEED") or random.randrange(2**32))
 OPERATIONS = 50
 """Between two looks at the engines."""

@@ -47,7 +47,6 @@ def seen(lab: Lab, host: str) -> str:
 
 
 @pytest.mark.thorough
-@pytest.mark.usefixtures("long_heartbeat")
 def test_files_of_a_stack_through_crashes(stack: Today, swarm_lab: Lab, tmp_path: Path) -> None:
     others = {kind: stack.ok(kind, "ls", "-q").split() for kind in ("secret", "config")}  # the swarm is shared
     swarm_lab.kill("w2")

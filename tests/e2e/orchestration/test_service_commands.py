@@ -18,6 +18,8 @@ from tests.e2e.client import Today, fetch
 from tests.e2e.network_load import Load
 from tests.support.waiting import DEADLINE_S, until
 
+pytestmark = pytest.mark.heartbeat("5s")
+
 SLEEPER = {"image": "busybox", "command": ["sleep", "1000"], "stop_grace_period": "100ms"}
 
 

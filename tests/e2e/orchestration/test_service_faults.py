@@ -6,7 +6,6 @@ import json
 import random
 import signal
 import time
-from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -24,47 +23,6 @@ from tests.support.waiting import until
 SEED = random.randrange(2**32)
 
 
-@pytest.fixture
-def brisk(swarm_lab: Lab) -> Iterator[Lab]:
-    """The swarm with a heartbeat of a second: nodes are down after three."""
-    docker = Docker(swarm_lab.socket("m1"))
-    docker.ok("swarm", "update", "--dispatcher-heartbeat", "1s")
-    yield swarm_lab
-    docker.ok("swarm", "update", "--dispatcher-heartbeat", "5s")
-
-
-@pytest.mark.timed
-def test_a_worker_paused_for_less_than_its_grace_loses_nothing(brisk: Lab) -> None:
-    api = Swarm(brisk)
-    api.create(spec("still", **replicas(5)))
-    before = {task["ID"] for task in until_exact(brisk, "still", 5)}
-    brisk.kill("w1", signal.SIGSTOP)
-    try:
-        time.sleep(1.5)
-    finally:
-        brisk.kill("w1", signal.SIGCONT)
-    time.sleep(2)  # a node that was given up would have lost its tasks by now
-    assert {task["ID"] for task in until_exact(brisk, "still", 5)} == before
-
-
-def test_a_worker_paused_for_longer_loses_its_tasks_and_has_no_duplicates_after(brisk: Lab) -> None:
-    api = Swarm(brisk)
-    api.create(spec("moved", **replicas(10)))
-    until_exact(brisk, "moved", 10)
-    assert len(containers(brisk, "moved", ("w1",))["w1"]) == 2
-    brisk.kill("w1", signal.SIGSTOP)
-    try:
-        until(node_is(brisk, "w1", "Down"), what="w1 to be down")
-        others = tuple(host for host in HOSTS if host != "w1")
-        until(lambda: sum(map(len, containers(brisk, "moved", others).values())) == 10, what="ten others")
-    finally:
-        brisk.kill("w1", signal.SIGCONT)
-    until(node_is(brisk, "w1", "Ready"), what="w1 to be ready")
-    until_exact(brisk, "moved", 10)
-    assert containers(brisk, "moved", ("w1",))["w1"] == []
-
-
-@pytest.mark.usefixtures("long_heartbeat")
 def test_the_leader_killed_in_the_middle_of_an_update_a_scale_and_a_removal(swarm_lab: Lab) -> None:
     api = Swarm(swarm_lab)
     config = {"UpdateConfig": {"Parallelism": 1}}
@@ -112,39 +70,6 @@ def test_all_hosts_lose_power_and_come_back_in_any_order(swarm_lab: Lab) -> None
     until_exact(swarm_lab, "everywhere", 5)
 
 
-def test_a_node_removed_while_its_tasks_run(brisk: Lab) -> None:
-    api = Swarm(brisk)
-    api.create(spec("left", **replicas(5)))
-    until_exact(brisk, "left", 5)
-    (row,) = [row for row in swarm.nodes(brisk, "m1") if row["Hostname"] == "w2"]
-    worker = Docker(brisk.socket("w2"))
-    api.docker.ok("node", "rm", "--force", row["ID"])
-    try:
-        until_exact(brisk, "left", 5)
-        until(lambda: containers(brisk, "left", ("w2",)) == {"w2": []}, what="w2 to stop its containers")
-    finally:
-        if worker.ok("info", "--format", "{{.Swarm.LocalNodeState}}") != "inactive":
-            worker.ok("swarm", "leave", "--force")
-        token = api.docker.ok("swarm", "join-token", "-q", "worker")
-        worker.ok("swarm", "join", "--token", token, f"{brisk.host('m1').address}:2377")
-        swarm.wait_ready(brisk, 5)
-
-
-def test_tasks_come_back_to_a_node_that_lost_its_power(brisk: Lab) -> None:
-    """What ended with it counts as no failure there, which would keep the node empty for five minutes."""
-    api = Swarm(brisk)
-    labels = {"Labels": {"shoal.rebalance": "60"}}
-    api.create(spec("light", **replicas(10), **labels))
-    until_exact(brisk, "light", 10)
-    brisk.power_off("w1")
-    until(node_is(brisk, "w1", "Down"), what="w1 to be missed")
-    others = {row["ID"] for row in swarm.nodes(brisk, "m1") if row["Hostname"] != "w1"}
-    # The node is down a moment before the orchestrator replaces its tasks.
-    until(lambda: {task["NodeID"] for task in api.running("light", 10)} == others, what="all tasks on the other nodes")
-    brisk.start("w1")
-    until(lambda: len(containers(brisk, "light", ("w1",))["w1"]) == 2, what="two tasks on w1")
-
-
 def test_tasks_come_back_to_a_node_that_was_away(swarm_lab: Lab) -> None:
     api = Swarm(swarm_lab)
     # The CLI says busybox:latest when it sends a spec back, which would be an update.
@@ -171,11 +96,80 @@ def test_tasks_come_back_to_a_node_that_was_away(swarm_lab: Lab) -> None:
     assert all(len(found) == 2 for found in containers(swarm_lab, "even").values())
 
 
+@pytest.mark.timed
+@pytest.mark.heartbeat("1s")
+def test_a_worker_paused_for_less_than_its_grace_loses_nothing(swarm_lab: Lab) -> None:
+    api = Swarm(swarm_lab)
+    api.create(spec("still", **replicas(5)))
+    before = {task["ID"] for task in until_exact(swarm_lab, "still", 5)}
+    swarm_lab.kill("w1", signal.SIGSTOP)
+    try:
+        time.sleep(1.5)
+    finally:
+        swarm_lab.kill("w1", signal.SIGCONT)
+    time.sleep(2)  # a node that was given up would have lost its tasks by now
+    assert {task["ID"] for task in until_exact(swarm_lab, "still", 5)} == before
+
+
+@pytest.mark.heartbeat("1s")
+def test_a_worker_paused_for_longer_loses_its_tasks_and_has_no_duplicates_after(swarm_lab: Lab) -> None:
+    api = Swarm(swarm_lab)
+    api.create(spec("moved", **replicas(10)))
+    until_exact(swarm_lab, "moved", 10)
+    assert len(containers(swarm_lab, "moved", ("w1",))["w1"]) == 2
+    swarm_lab.kill("w1", signal.SIGSTOP)
+    try:
+        until(node_is(swarm_lab, "w1", "Down"), what="w1 to be down")
+        others = tuple(host for host in HOSTS if host != "w1")
+        until(lambda: sum(map(len, containers(swarm_lab, "moved", others).values())) == 10, what="ten others")
+    finally:
+        swarm_lab.kill("w1", signal.SIGCONT)
+    until(node_is(swarm_lab, "w1", "Ready"), what="w1 to be ready")
+    until_exact(swarm_lab, "moved", 10)
+    assert containers(swarm_lab, "moved", ("w1",))["w1"] == []
+
+
+@pytest.mark.heartbeat("1s")
+def test_a_node_removed_while_its_tasks_run(swarm_lab: Lab) -> None:
+    api = Swarm(swarm_lab)
+    api.create(spec("left", **replicas(5)))
+    until_exact(swarm_lab, "left", 5)
+    (row,) = [row for row in swarm.nodes(swarm_lab, "m1") if row["Hostname"] == "w2"]
+    worker = Docker(swarm_lab.socket("w2"))
+    api.docker.ok("node", "rm", "--force", row["ID"])
+    try:
+        until_exact(swarm_lab, "left", 5)
+        until(lambda: containers(swarm_lab, "left", ("w2",)) == {"w2": []}, what="w2 to stop its containers")
+    finally:
+        if worker.ok("info", "--format", "{{.Swarm.LocalNodeState}}") != "inactive":
+            worker.ok("swarm", "leave", "--force")
+        token = api.docker.ok("swarm", "join-token", "-q", "worker")
+        worker.ok("swarm", "join", "--token", token, f"{swarm_lab.host('m1').address}:2377")
+        swarm.wait_ready(swarm_lab, 5)
+
+
+@pytest.mark.heartbeat("1s")
+def test_tasks_come_back_to_a_node_that_lost_its_power(swarm_lab: Lab) -> None:
+    """What ended with it counts as no failure there, which would keep the node empty for five minutes."""
+    api = Swarm(swarm_lab)
+    labels = {"Labels": {"shoal.rebalance": "60"}}
+    api.create(spec("light", **replicas(10), **labels))
+    until_exact(swarm_lab, "light", 10)
+    swarm_lab.power_off("w1")
+    until(node_is(swarm_lab, "w1", "Down"), what="w1 to be missed")
+    others = {row["ID"] for row in swarm.nodes(swarm_lab, "m1") if row["Hostname"] != "w1"}
+    # The node is down a moment before the orchestrator replaces its tasks.
+    until(lambda: {task["NodeID"] for task in api.running("light", 10)} == others, what="all tasks on the other nodes")
+    swarm_lab.start("w1")
+    until(lambda: len(containers(swarm_lab, "light", ("w1",))["w1"]) == 2, what="two tasks on w1")
+
+
 @pytest.mark.thorough
-def test_a_job_loses_its_leader_and_a_worker_in_the_middle(brisk: Lab) -> None:
-    first = leader(brisk, "m1")
+@pytest.mark.heartbeat("1s")
+def test_a_job_loses_its_leader_and_a_worker_in_the_middle(swarm_lab: Lab) -> None:
+    first = leader(swarm_lab, "m1")
     assert first is not None
-    today = Today(brisk.socket(next(host for host in ("m1", "m2", "m3") if host != first)))
+    today = Today(swarm_lab.socket(next(host for host in ("m1", "m2", "m3") if host != first)))
     today.ok("service", "create", "-d", "--mode", "replicated-job", "--name", "long", "--replicas", "12",
              "--max-concurrent", "6", "busybox", "sleep", "2")  # fmt: skip
 
@@ -183,15 +177,15 @@ def test_a_job_loses_its_leader_and_a_worker_in_the_middle(brisk: Lab) -> None:
         return today.ok("service", "ls", "--format", "{{.Replicas}}", "--filter", "name=long")
 
     until(lambda: "(0/" not in job(), what="the first to be done")
-    brisk.kill("w1", signal.SIGSTOP)
-    brisk.kill(first)
+    swarm_lab.kill("w1", signal.SIGSTOP)
+    swarm_lab.kill(first)
     try:
         until(lambda: today.run("service", "ls").code == 0, what="a new leader")
         until(lambda: job().endswith("(12/12 completed)"), what="the job to end")
     finally:
-        brisk.kill("w1", signal.SIGCONT)
-        brisk.start(first)
-    swarm.wait_ready(brisk, 5)
-    until(lambda: total(brisk, "long") == 0, what="nothing to run any more")
+        swarm_lab.kill("w1", signal.SIGCONT)
+        swarm_lab.start(first)
+    swarm.wait_ready(swarm_lab, 5)
+    until(lambda: total(swarm_lab, "long") == 0, what="nothing to run any more")
     # The nodes tell their managers a moment after the end of a container.
     until(lambda: job() == "0/6 (12/12 completed)", what="the managers to know")

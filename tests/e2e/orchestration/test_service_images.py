@@ -20,6 +20,8 @@ from tests.support.swarm_cli import containers
 from tests.support.waiting import until
 from worker.exec.images import FRESH_S
 
+pytestmark = pytest.mark.heartbeat("5s")
+
 PAUSING = {"UpdateConfig": {"Parallelism": 1, "FailureAction": "pause"}}
 QUICK = {"RestartPolicy": {"Condition": "any", "Delay": NS // 5}}
 

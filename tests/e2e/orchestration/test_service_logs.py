@@ -105,7 +105,6 @@ def open_logs(lab: Lab) -> int:
     return found
 
 
-@pytest.mark.usefixtures("long_heartbeat")
 def test_who_follows_hears_all_at_once_whoever_leads(swarm_lab: Lab, tmp_path: Path) -> None:
     swarm = Swarm(swarm_lab)
     led = leader(swarm_lab, "m1")

@@ -7,6 +7,8 @@ import pytest
 from tests.e2e.conftest import RUN
 from tests.simulation.system.replay import replay, simulate
 
+pytestmark = pytest.mark.heartbeat("5s")
+
 
 @pytest.mark.thorough
 @pytest.mark.timeout(900)

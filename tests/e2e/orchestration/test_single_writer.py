@@ -12,6 +12,8 @@ from tests.e2e.conftest import RUN
 from tests.e2e.services import NS, Swarm, spec
 from tests.support.waiting import until
 
+pytestmark = pytest.mark.heartbeat("1s")
+
 WRITER = ("sh", "-c", "while true; do hostname >> /v/writers; sleep 0.05; done")
 """As process 1 the shell ignores SIGTERM, so it writes for the whole grace period."""
 CONTAINER = {"Mounts": [{"Type": "volume", "Source": "data", "Target": "/v"}], "StopGracePeriod": 2 * NS}
@@ -21,7 +23,6 @@ CONTAINER = {"Mounts": [{"Type": "volume", "Source": "data", "Target": "/v"}], "
 def cluster():
     with running(f"{RUN}-writer", workers=1) as lab:
         swarm.form(lab)
-        lab.docker("m1", "swarm", "update", "--dispatcher-heartbeat", "1s")
         yield lab
 
 

@@ -11,6 +11,8 @@ from tests.e2e.services import Swarm
 from tests.support.swarm_cli import HOSTS, wait_running
 from tests.support.waiting import until
 
+pytestmark = pytest.mark.heartbeat("5s")
+
 SLEEP = ("sh", "-c", "trap 'exit 0' TERM; sleep 1d & wait")
 
 

@@ -16,6 +16,8 @@ from tests.e2e.client import Today
 from tests.e2e.conftest import RUN
 from tests.support.volumes import CREDENTIALS, Writer, copies, docker
 
+pytestmark = pytest.mark.heartbeat("2s")
+
 WORKERS = ("w1", "w2")
 SERVICE, VOLUME = "shop_db", "shop_data"
 MOVE = {"shoal.volumes": "move"}
@@ -41,7 +43,6 @@ class Operator:
         self.snapshots = [""]
         """The last one of each volume that had the name."""
         Today(lab.socket("m1")).ok("secret", "create", "backup", "-", stdin=CREDENTIALS)
-        self.docker("swarm", "update", "--dispatcher-heartbeat", "2s")
         self.deploy()
 
     def docker(self, *words):

@@ -17,7 +17,7 @@ from tests.e2e.conftest import RUN
 from tests.e2e.orchestration.test_deploy import on_the_manager
 from tests.support.volumes import CREDENTIALS, Writer, docker, push_postgres
 
-pytestmark = [pytest.mark.thorough, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.heartbeat("2s"), pytest.mark.thorough, pytest.mark.timeout(900)]
 
 
 class Database:
@@ -66,7 +66,6 @@ class Database:
 def test_postgres_keeps_its_rows_through_a_rename_a_rollback_a_failover_and_a_lost_host(tmp_path):
     with running(f"{RUN}-rename", managers=1, workers=3) as lab:
         swarm.form(lab)
-        docker(lab, "m1", "swarm", "update", "--dispatcher-heartbeat", "2s")
         db, service = Database(lab, tmp_path), Writer(lab, "shop_db")
         db.write_file("db")
         db.shoal("deploy", "shop")

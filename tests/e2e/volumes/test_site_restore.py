@@ -17,7 +17,7 @@ from tests.support.https import Pebble, get, wait_served
 from tests.support.volumes import CREDENTIALS, docker
 from tests.support.waiting import until
 
-pytestmark = pytest.mark.timeout(900)
+pytestmark = [pytest.mark.heartbeat("5s"), pytest.mark.timeout(900)]
 SECRET = "SHOAL-SECRET-site"
 COMPOSE = """
 services:

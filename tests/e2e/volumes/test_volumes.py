@@ -14,6 +14,8 @@ from tests.e2e.services import Swarm, spec
 from tests.support.volumes import CREDENTIALS, WRITER, Writer, copies, docker, volumes_root
 from tests.support.waiting import until
 
+pytestmark = pytest.mark.heartbeat("5s")
+
 MOVE = {"shoal.volumes": "move"}
 
 
