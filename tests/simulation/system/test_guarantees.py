@@ -2,16 +2,15 @@
 
 from __future__ import annotations
 
-import os
 import shutil
-import subprocess
-import sys
+from contextlib import closing
 
 import pytest
 
 from lab.paths import ROOT
 from tests.releases import V0_3_1, unpack
 from tests.simulation.system import dataloss, directories, drains
+from tests.simulation.system.processes import ForkServer, play, simulate
 
 SEEDS = (1, 2, 3, 4, 5, 7, 8, 9, 10, 11, 3005, 3016)
 """The last two also draw the steps with `since=3000`."""
@@ -78,13 +77,6 @@ DISASTERS = {
 }
 
 
-def simulate(*words, tree=ROOT):
-    """In a process of its own, because the simulation replaces parts of the standard library."""
-    command = [sys.executable, "-m", "tests.simulation.system", "--no-shorten", *words]
-    environment = {name: value for name, value in os.environ.items() if name != "PYTHONDONTWRITEBYTECODE"}
-    return subprocess.run(command, cwd=tree, env=environment, capture_output=True, text=True, check=False)
-
-
 @pytest.mark.parametrize("seed", SEEDS)
 def test_random_sequences_keep_every_guarantee(seed):
     done = simulate(f"--seed={seed}", "--output")
@@ -116,18 +108,14 @@ def release_0_3_1(tmp_path_factory):
     unpack(V0_3_1, tree)
     shutil.copytree(ROOT / "tests/simulation/system", tree / "tests/simulation/system")
     (tree / "tests/__init__.py").touch()
-    return tree
+    with closing(ForkServer(tree)) as server:
+        yield server
 
 
 @pytest.mark.parametrize("guarantee", FOUND_IN_0_3_1)
 def test_each_checker_finds_its_fault_in_release_0_3_1(release_0_3_1, guarantee):
-    done = simulate("--until", guarantee, *FOUND_IN_0_3_1[guarantee].split(), tree=release_0_3_1)
+    done = simulate("--until", guarantee, *FOUND_IN_0_3_1[guarantee].split(), server=release_0_3_1)
     assert f": {guarantee}: " in done.stdout, done.stdout + done.stderr
-
-
-def play(module, case):
-    command, environment = [sys.executable, "-m", module.__name__, case], os.environ | {"PYTHONHASHSEED": "0"}
-    return subprocess.run(command, cwd=ROOT, env=environment, capture_output=True, text=True, check=False)
 
 
 @pytest.mark.parametrize("case", dataloss.CASES)
@@ -151,6 +139,8 @@ def test_a_drained_worker_is_reported_only_while_a_database_needs_it(case):
 
 def test_a_seed_gives_the_same_run_each_time():
     words = ["--seed=3", "--verbose", "--steps", "new_build:1", "power_loss:2", "rollback:3"]
-    first, second = simulate(*words), simulate(*words)
+    # Two runs of one server have their objects at the same addresses, which would hide an order that depends on them.
+    with closing(ForkServer()) as other:
+        first, second = simulate(*words), simulate(*words, server=other)
     assert "script/lab kill --host" in first.stderr
     assert first.stderr == second.stderr

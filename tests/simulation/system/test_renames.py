@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from tests.simulation.system import renames
-from tests.simulation.system.test_guarantees import play
+from tests.simulation.system.processes import play
 
 
 @pytest.mark.parametrize("case", renames.CASES)
