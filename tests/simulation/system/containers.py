@@ -289,8 +289,10 @@ class Containers:
 
     def _write_row(self, container):
         if container.role == "db" and container.data_volume and not container.env.get("BROKEN"):
-            with (self._host.volume_path(container.data_volume) / ROWS).open("a") as file:
+            path = self._host.volume_path(container.data_volume) / ROWS
+            with path.open("a") as file:
                 file.write(f"{self._observer.next_row(container)}\n")
+            self._host.disk.sync_file(path)  # as a database does before it acknowledges a row
 
     def end(self, container, exit_code):
         if container.running:

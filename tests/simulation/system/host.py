@@ -44,6 +44,7 @@ from daemon.swarm.images import SwarmImages
 from daemon.swarm.swarm import Swarm
 from daemon.swarm.tunnelapi import TunnelApi
 from tests.simulation.system.containers import Containers, blank
+from tests.simulation.system.disk import Disk
 from tests.simulation.system.loop import Computer, Process, current_process
 from tests.simulation.system.network import Stream
 from tests.simulation.system.networks import Networks
@@ -96,6 +97,7 @@ class Host(Computer):
         self.network = world.network
         self._directory = directory
         self.config = Config(data_root=directory / "data", exec_root=directory / "run")
+        self.disk = Disk(self.config.data_root, directory / "synced")
         self.containers = Containers(self, world)
         self.networks = Networks(self, world)
         self.no_room_for_images = False
@@ -139,6 +141,7 @@ class Host(Computer):
     def power_off(self):
         self.powered = self.kernel.alive = False
         self.containers.lose_power()
+        self.disk.lose_power()
         self.kill_daemon()
         shutil.rmtree(self.config.exec_root)
 

@@ -14,6 +14,7 @@ import signal
 import socket
 import sys
 from functools import partial
+from pathlib import Path
 from types import SimpleNamespace
 
 import aiohttp
@@ -29,8 +30,10 @@ import worker.volumes.rsync
 from api.types.usage import NodeUsage
 from base import diskerrors, taskhealth
 from tests.simulation.system import client, programs, virtual
+from tests.simulation.system.host import Host
 from tests.simulation.system.loop import Thread, current_process
 from tests.simulation.system.network import Stream
+from worker.engine.files import openat2
 from worker.engine.registry.pull import Puller
 from worker.volumes import directories, filesystems, indexes
 from worker.volumes.local import LocalVolumes
@@ -44,6 +47,7 @@ def install(world):
     _randomness(world.seed)
     _order_of_sets()
     _threads(world.loop)
+    _disks()
     _network(world)
     _programs(world)
 
@@ -88,6 +92,16 @@ def _threads(loop):
     cli.swarm.deploy.lock.threading = SimpleNamespace(
         Thread=lambda target, **options: Thread(loop, target), Event=client.Event
     )
+
+
+def _disks():
+    def fsync(descriptor):
+        computer, path = current_process().computer, Path(os.readlink(f"/proc/self/fd/{descriptor}"))
+        if isinstance(computer, Host) and path.is_file():
+            computer.disk.sync_file(path)
+
+    os.fsync = os.fdatasync = fsync
+    _replace_everywhere(openat2.sync_filesystem, lambda descriptor: current_process().computer.disk.sync_all())
 
 
 def _network(world):

@@ -12,6 +12,7 @@ from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from pathlib import Path
 
+from tests.simulation.system.loop import current_process
 from worker.volumes.indexes import Summary
 
 COPY_S = 0.3
@@ -136,6 +137,7 @@ async def output(repository, argv, environment=None, cwd="/"):
             return await repository.run(argv[1:], Path(cwd))
         case "du":
             return 0, b"4096\t.", ""
-        case "sync":
+        case "sync" if "--file-system" in argv:
+            current_process().computer.disk.sync_all()
             return 0, b"", ""
     raise AssertionError(f"the simulation has no program {argv[0]}")
