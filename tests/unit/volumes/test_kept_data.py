@@ -1,0 +1,54 @@
+"""The volumes that a prune, a copy or an order of the leader must leave alone."""
+
+from __future__ import annotations
+
+import pytest
+
+from api.types.volumeidentity import OLD_COPY_LABEL, Claim
+from api.types.volumeorders import SetAsideOrder
+from api.types.volumepeers import VolumeInfo
+from tests.support.volume_store import Heard
+from worker.engine.database.records import Records
+from worker.engine.volumes.model import VolumeRecord
+from worker.engine.volumes.store import VolumeStore
+from worker.volumes.copies import STANDBY, Complete, Copies
+from worker.volumes.jobs import is_old
+
+
+@pytest.fixture
+async def store(tmp_path):
+    records = Records(tmp_path / "engine.db")
+    await records.open()
+    # -1 leaves the owner as it is, which needs no root.
+    store = VolumeStore(records, tmp_path, Heard(), owner=(-1, -1))
+    await store.start_up()
+    yield store
+    await store.close()
+    await records.close()
+
+
+async def test_a_prune_of_all_volumes_keeps_an_old_copy(store):
+    await store.ensure("unused", "", {}, {})
+    await store.ensure("data.old", "", {}, {OLD_COPY_LABEL: "data"})
+    report = await store.prune({"all": ["true"]})
+    assert report.volumes_deleted == ["unused"]
+
+
+async def test_a_standby_copy_that_no_order_names_becomes_a_volume(store):
+    copies, copy_id = Copies(store), f"{STANDBY}set"
+    (directory := copies.side(copy_id) / "data").mkdir(parents=True)
+    (directory / "rows").write_text("the last rows")
+    await copies.mark_complete(copy_id, Complete(side="a", volumes=[VolumeInfo(name="data")]))
+    await copies.give_up(copy_id)
+    assert [(store.data(record.name) / "rows").read_text() for record in store.all()] == ["the last rows"]
+
+
+def test_an_outdated_order_does_not_set_the_current_volume_aside():
+    """Managers that were restored from a backup repeat the orders of that time."""
+
+    def claimed_at(epoch):
+        return VolumeRecord(name="data", generation=1, claim=Claim(set_id="set", members=[], epoch=epoch))
+
+    order = SetAsideOrder(id="order", volumes=["data"], generation=5)
+    assert is_old(claimed_at(4), order)
+    assert not is_old(claimed_at(5), order), "the current volume counts as an old copy"
