@@ -1,0 +1,1 @@
+"""Small changes of the product that would lose data, and the proof that a default test catches each."""

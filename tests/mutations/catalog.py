@@ -1,0 +1,245 @@
+"""The mutations. When you add a rule that protects data, add the change that would undo it."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+
+@dataclass(frozen=True, kw_only=True)
+class Mutation:
+    name: str
+    file: str
+    old: str
+    new: str
+    loses: str
+    test: str
+    """The node ID of one test of the default run, with its parameters."""
+    fails_with: str
+    """A part of the failure's message. Without it, a mutation that only crashes would count as caught."""
+
+    def applied_to(self, source):
+        count = source.count(self.old)
+        assert count == 1, f"{self.file} has {self.old!r} {count} times: update {self.name} in {__file__}"
+        return source.replace(self.old, self.new)
+
+
+MUTATIONS = (
+    # Raft and its storage
+    Mutation(
+        name="raft-commits-an-older-term",
+        file="raft/core/leader.py",
+        old="log.term(index) != self._raft.term or not log.commit_to(index)",
+        new="not log.commit_to(index)",
+        loses="a committed entry, which a later leader overwrites",
+        test="tests/unit/raft/test_paper.py::test_entries_of_older_terms_are_not_committed_by_counting",
+        fails_with="assert 3 < 3",
+    ),
+    Mutation(
+        name="raft-votes-for-a-shorter-log",
+        file="raft/core/raft.py",
+        old="granted = new_enough and free",
+        new="granted = free",
+        loses="the committed entries that the new leader lacks",
+        test="tests/unit/raft/test_paper.py::test_votes_go_to_logs_at_least_as_up_to_date[2-2-False]",
+        fails_with="[True] == [False]",
+    ),
+    Mutation(
+        name="raft-log-is-not-synced",
+        file="raft/storage/sqlite.py",
+        old="PRAGMA synchronous=FULL",
+        new="PRAGMA synchronous=NORMAL",
+        loses="acknowledged entries and votes, at a power loss",
+        test="tests/unit/database/test_synced_commits.py::test_the_raft_log_is_synced",
+        fails_with="commits are not synced",
+    ),
+    Mutation(
+        name="raft-accepts-an-older-log",
+        file="raft/storage/sqlite.py",
+        old="return state.writes < mark.writes",
+        new="return False",
+        loses="the entries that a member has acknowledged and then forgotten",
+        test="tests/unit/raft/test_storage.py::test_a_log_that_was_put_back_to_an_older_state_is_found_out",
+        fails_with=">.went_back",
+    ),
+    # Moves
+    Mutation(
+        name="move-is-not-flushed",
+        file="worker/volumes/jobs.py",
+        old="await replica.run_pass(Mode.FINAL)\n        await replica.flush()",
+        new="await replica.run_pass(Mode.FINAL)",
+        loses="the files of the last pass, if the target loses power",
+        test="tests/simulation/system/test_power_loss.py::test_a_power_loss_costs_no_rows[move-copy.installed]",
+        fails_with="starts on empty volume",
+    ),
+    Mutation(
+        name="old-copy-expires-without-a-current-one",
+        file="manager/volumes/orders.py",
+        old="remove=expired and intact",
+        new="remove=expired",
+        loses="the last copy of a moved volume",
+        test=(
+            "tests/simulation/services/test_volume_identity.py::"
+            "test_no_copy_expires_or_is_refreshed_while_the_current_one_is_missing"
+        ),
+        fails_with="Disk(volumes={}",
+    ),
+    Mutation(
+        name="outdated-order-takes-the-current-volume",
+        file="worker/volumes/jobs.py",
+        old="if record.claim is not None and record.claim.epoch >= order.generation:",
+        new="if False:",
+        loses="the current volume, after the managers were restored from a backup",
+        test="tests/unit/volumes/test_kept_data.py::test_an_outdated_order_does_not_set_the_current_volume_aside",
+        fails_with="the current volume counts as an old copy",
+    ),
+    # Standby copies
+    Mutation(
+        name="refresh-overwrites-the-complete-side",
+        file="worker/volumes/jobs.py",
+        old='side = "b" if last is not None and last.side == "a" else "a"',
+        new='side = "a"',
+        loses="the only standby copy, if the source is lost during a refresh",
+        test="tests/simulation/system/test_power_loss.py::test_a_power_loss_costs_no_rows[refresh-copy.received]",
+        fails_with="has changed since it was made",
+    ),
+    Mutation(
+        name="refresh-is-not-flushed",
+        file="worker/volumes/jobs.py",
+        old="await replica.run_pass(Mode.FROZEN)\n            await replica.flush()",
+        new="await replica.run_pass(Mode.FROZEN)",
+        loses="the standby copy, if its node loses power",
+        test="tests/simulation/system/test_power_loss.py::test_a_power_loss_costs_no_rows[refresh-copy.complete]",
+        fails_with="has changed since it was made",
+    ),
+    Mutation(
+        name="unwanted-standby-is-deleted",
+        file="worker/volumes/copies.py",
+        old="complete = self.complete(copy_id) if copy_id.startswith(STANDBY) else None",
+        new="complete = None",
+        loses="a standby copy that may be the last copy",
+        test="tests/unit/volumes/test_kept_data.py::test_a_standby_copy_that_no_order_names_becomes_a_volume",
+        fails_with="[] == ['the last rows']",
+    ),
+    # Failovers and fencing
+    Mutation(
+        name="failover-ignores-the-lease",
+        file="manager/volumes/transfers.py",
+        old="is_exclusive(task.labels) and not exclusive.is_fenced(task, source, now)",
+        new="False",
+        loses="the writes that the old task accepts after the failover has reported success",
+        test=(
+            "tests/simulation/services/test_fenced_failover.py::"
+            "test_the_standby_copy_becomes_current_only_after_the_old_task_has_stopped"
+        ),
+        fails_with="the failover has finished while the old task writes",
+    ),
+    Mutation(
+        name="down-node-counts-as-fenced",
+        file="manager/labels/exclusive.py",
+        old="node.meta.updated_at + FENCED_AFTER_NS",
+        new="node.meta.updated_at",
+        loses="a database on shared storage, to two writers",
+        test=(
+            "tests/simulation/services/test_volumes.py::"
+            "test_the_successor_of_an_exclusive_task_waits_for_the_end_of_the_lease[nothing]"
+        ),
+        fails_with="an exclusive slot runs twice",
+    ),
+    Mutation(
+        name="fence-does-not-kill",
+        file="worker/engine/runtime/fence.py",
+        old="os.kill(pid, signal.SIGKILL)",
+        new="pass",
+        loses="a database whose old server ignores its stop signal, to two writers",
+        test=(
+            "tests/unit/runtime/test_fence.py::"
+            "test_a_process_that_ignores_its_signal_is_killed_after_the_grace_period[ended]"
+        ),
+        fails_with="TimeoutExpired",
+    ),
+    # Backups and restores
+    Mutation(
+        name="retention-ignores-the-tags",
+        file="worker/volumes/restic.py",
+        old=', f"--tag={_tags(owner, data)}"]',
+        new="]",
+        loses="the snapshots of other swarms and of earlier volumes",
+        test=(
+            "tests/integration/volumes/test_backups.py::"
+            "test_a_backup_restores_the_volume_and_retention_spares_other_swarms"
+        ),
+        fails_with="Extra items in the right set",
+    ),
+    Mutation(
+        name="restore-ignores-the-checksum",
+        file="worker/volumes/restores.py",
+        old="expected = snapshot.digests.get(name)",
+        new="expected = None",
+        loses="files, when a damaged snapshot replaces a volume",
+        test=(
+            "tests/integration/volumes/test_backups.py::"
+            "test_a_snapshot_that_differs_from_the_checked_copy_is_not_restored"
+        ),
+        fails_with="DID NOT RAISE",
+    ),
+    Mutation(
+        name="restore-is-not-flushed",
+        file="worker/volumes/restores.py",
+        old="await flush(directory)",
+        new="pass",
+        loses="the restored files, at a power loss",
+        test="tests/simulation/system/test_power_loss.py::test_a_power_loss_costs_no_rows[restore]",
+        fails_with="the restored volume has lost rows",
+    ),
+    # Pruning
+    Mutation(
+        name="prune-takes-an-old-copy",
+        file="worker/engine/volumes/pruning.py",
+        old=" or OLD_COPY_LABEL in labels",
+        new="",
+        loses="the writes that only a set-aside copy has",
+        test="tests/unit/volumes/test_kept_data.py::test_a_prune_of_all_volumes_keeps_an_old_copy",
+        fails_with="['unused', 'data.old'] == ['unused']",
+    ),
+    # The engine's records
+    Mutation(
+        name="records-are-not-synced",
+        file="worker/engine/database/file.py",
+        old="{'FULL' if synced else 'NORMAL'}",
+        new="NORMAL",
+        loses="the records of new volumes and containers, at a power loss",
+        test="tests/unit/database/test_synced_commits.py::test_a_record_is_synced_also_after_a_fleeting_one",
+        fails_with="commits are not synced",
+    ),
+    Mutation(
+        name="incomplete-records-count-as-whole",
+        file="worker/engine/database/records.py",
+        old="return self.recovery is None or self.recovery.whole",
+        new="return True",
+        loses="the anonymous volumes and the layers of containers whose records are lost",
+        test="tests/unit/database/test_recovery.py::test_when_copies_are_lost_as_well_nothing_counts_as_known",
+        fails_with=">.whole",
+    ),
+    # The data checks of a deployment
+    Mutation(
+        name="deploy-accepts-a-renamed-volume",
+        file="cli/swarm/deploy/datachanges.py",
+        old="found.risks.extend(of_service.risks)",
+        new="found.warnings.extend(of_service.risks)",
+        loses="a database's rows, because it starts on an empty volume",
+        test=(
+            "tests/unit/cli/deploy/test_data_changes.py::"
+            "test_a_renamed_volume_is_refused_whatever_else_changes[/data-db]"
+        ),
+        fails_with="not enough values to unpack (expected 1, got 0)",
+    ),
+    Mutation(
+        name="deploy-accepts-a-second-writer",
+        file="cli/swarm/deploy/writers.py",
+        old="if taken:\n                found.refusals.append(",
+        new="if taken:\n                found.warnings.append(",
+        loses="the database of a renamed service, to two writers",
+        test="tests/unit/cli/deploy/test_writers.py::test_a_service_that_has_left_the_file_must_not_keep_writing[v-v]",
+        fails_with="list index out of range",
+    ),
+)
