@@ -100,8 +100,11 @@ def copy_up(root: Path, path: str, volume: Path) -> None:
     """Fill an empty volume from the image's directory at the mount point (content, owner, mode). A volume with content
     stays as it is, and so does a volume without such a directory in the image. `volume` may be a part of a volume, and
     then a file."""
-    if not volume.is_dir() or any(os.scandir(volume)):
+    if not volume.is_dir():
         return
+    with os.scandir(volume) as entries:
+        if any(entries):
+            return
     top = os.open(root, os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
         source = open_in_root(top, path, _DIRECTORY)
