@@ -118,8 +118,8 @@ def _of_spec(spec: ServiceSpec, nodes: int, image_checks: Mapping[str, HealthChe
         yield HEALTH if spec.task_template.container_spec.healthcheck is not None else IMAGE_HEALTH
         if not check.start_period and check.interval > LATE_CHECK_S * NS:
             yield (
-                f"a new task takes no connections for {check.interval // NS} s, until its first health check. "
-                "With a start_period, that check comes after 5 s"
+                f"a task that fills an empty volume takes no connections for {check.interval // NS} s, until its "
+                "first regular health check. With a start_period, that check comes after 5 s"
             )
     yield from _unreadable_files(spec)
     addresses = publishing.wanted(spec.labels)

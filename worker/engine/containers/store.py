@@ -20,6 +20,7 @@ from base.ids import with_prefix
 from worker.engine.containers.config.links import on_default_bridge, parse_link
 from worker.engine.containers.config.names import random_name
 from worker.engine.containers.model import TABLE, ContainerRecord, stand_in
+from worker.engine.containers.newdata import NewData
 from worker.engine.containers.states import LIVE, WITH_PROCESS, Status, may_follow
 from worker.engine.database.records import Delete, Put, Records
 from worker.engine.interfaces import Fence, Process, Stream
@@ -61,6 +62,9 @@ class Container:
         """Of the next run, kept in no record."""
         self.health: Any = None
         """The state of the health check (`health.Watch`); None without a check."""
+        self.new_data: NewData | None = None
+        """None if the run gets no early health checks. That includes an adopted run: the state of its volumes at the
+        start is unknown, and a new daemon must not check all its tasks at once."""
         self.going = False
         """The container is being removed by force: its removal follows the end of its run."""
         self.damaged = False

@@ -76,6 +76,8 @@ class Draft:
                 found.append((f"--{name}=",))
             elif value := self.filled(drawn):
                 found.append((f"--{name}", value))
+        if ("--health-cmd", "true") in found and ("--health-interval", "100s") in found:
+            found.remove(("--health-interval", "100s"))  # only Shoal checks early, so only its task would run
         return (*found, *_checked(found))
 
 

@@ -1,7 +1,8 @@
 """Health checks: a command runs in the container again and again, and its exit codes determine the container's health
 (v1.24 Healthcheck).
 
-The judgement is pure. The loop belongs to a single run of the container and ends with the run.
+The judgement is pure. The loop belongs to a single run of the container and ends with the run. A starting task
+is also checked between the regular checks (`earlychecks`).
 """
 
 from __future__ import annotations
@@ -24,6 +25,7 @@ from base.clock import NS
 from base.histogram import DurationHistogram
 from base.supervise import OnFailure
 from worker.engine.containers.deps import Deps
+from worker.engine.containers.lifecycle import earlychecks
 from worker.engine.containers.lifecycle.execs import Execs
 from worker.engine.containers.states import Status
 from worker.engine.containers.store import Container
@@ -63,6 +65,10 @@ class Watch(msgspec.Struct):
     """The health of a run."""
 
     status: str = STARTING
+    regular_status: str = STARTING
+    """By the regular checks alone. An early pass does not end the start period, which the program may still need."""
+    last_took_ns: int = 0
+    """The duration of the last check, early or regular."""
     streak: int = 0
     """Failures in a row."""
     log: deque[Probe] = msgspec.field(default_factory=lambda: deque(maxlen=PROBES_KEPT))
@@ -107,7 +113,7 @@ class HealthChecks:
         self._deps = deps
         self._execs = execs
         self.checks = DurationHistogram()
-        """All finished checks; `failed` counts checks with a bad result."""
+        """All logged checks; `failed` counts checks with a bad result."""
 
     def begin(self, container: Container) -> None:
         """Watch a run from its start or adoption, if the container has a health check."""
@@ -137,14 +143,50 @@ class HealthChecks:
     async def _watch(
         self, container: Container, watch: Watch, config: HealthConfig, line: list[str], ended: asyncio.Event
     ) -> None:
+        clock = self._deps.clock
         while not ended.is_set():
-            age = self._deps.clock.now_ns() - container.record.started_ns
-            try:
-                async with asyncio.timeout(pause_ns(config, watch.status, age) / NS):
-                    await ended.wait()
-            except TimeoutError:
-                if container.record.status is Status.RUNNING:
-                    await self._check(container, watch, config, line, ended)
+            age = clock.now_ns() - container.record.started_ns
+            due = clock.monotonic() + pause_ns(config, watch.regular_status, age) / NS
+            await self._check_early(container, watch, config, line, ended, due)
+            if not await _is_set_within(ended, due - clock.monotonic()) and container.record.status is Status.RUNNING:
+                await self._check(container, watch, config, line, ended)
+
+    async def _check_early(
+        self,
+        container: Container,
+        watch: Watch,
+        config: HealthConfig,
+        line: list[str],
+        ended: asyncio.Event,
+        due: float,
+    ) -> None:
+        """Until a check passes, or the regular one is next (at `due`, monotonic seconds). Failures are expected, so
+        they appear neither in the log nor in the metrics."""
+        clock, new_data = self._deps.clock, container.new_data
+        while new_data is not None and watch.status == STARTING:
+            pause = earlychecks.pause_ns(
+                config,
+                age_ns=clock.now_ns() - container.record.started_ns,
+                last_took_ns=watch.last_took_ns,
+                regular_in_ns=int((due - clock.monotonic()) * NS),
+            )
+            if pause is None or await _is_set_within(ended, pause / NS):
+                return
+            # A check that hangs on a half-started program must not delay the regular one.
+            timeout_s = min((config.timeout or TIMEOUT_NS) / NS, due - clock.monotonic())
+            if timeout_s <= 0 or container.record.status is not Status.RUNNING:
+                continue
+            begun = clock.now_ns()
+            code, output = await self._probe(container, line, timeout_s)
+            now = clock.now_ns()
+            watch.last_took_ns = now - begun
+            if code == 0:
+                # Only after the pass: a temporary server has written its data by the time it responds.
+                if not await new_data.has_appeared() and not ended.is_set() and container.running:
+                    self._record(watch, Probe(begun, now, code, output))
+                    watch.streak = 0
+                    self._set_status(container, watch, HEALTHY)
+                return
 
     async def _check(
         self, container: Container, watch: Watch, config: HealthConfig, line: list[str], ended: asyncio.Event
@@ -152,29 +194,35 @@ class HealthChecks:
         begun = self._deps.clock.now_ns()
         code, output = await self._probe(container, line, (config.timeout or TIMEOUT_NS) / NS)
         now = self._deps.clock.now_ns()
+        watch.last_took_ns = now - begun
         if code == KILLED_EXIT_CODE or (code == HUNG_EXIT_CODE and _exiting(container.record.pid)):
             # The kernel ends all processes of a container, and lets no more in, before the engine hears of the end.
-            with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(_END_HEARD_S):
-                    await ended.wait()
+            await _is_set_within(ended, _END_HEARD_S)
         if ended.is_set() or not container.running:
             return  # the check failed because the container ended
         if code != 0 and container.record.status is Status.PAUSED:
             return  # the check was frozen with the container
-        watch.log.append(Probe(begun, now, code, output))
-        self.checks.observe((now - begun) / NS)
-        self.checks.failed += code != 0
+        self._record(watch, Probe(begun, now, code, output))
         if code != 0 and self._was_prevented(container, code, output):
             return
-        before = watch.status
-        watch.status, watch.streak = judge(
-            before,
+        watch.regular_status, watch.streak = judge(
+            watch.regular_status,
             watch.streak,
             passed=code == 0,
             starting=begun - container.record.started_ns < config.start_period,
             retries=config.retries or RETRIES,
         )
-        if watch.status != before:
+        if watch.regular_status != STARTING:
+            self._set_status(container, watch, watch.regular_status)
+
+    def _record(self, watch: Watch, probe: Probe) -> None:
+        watch.log.append(probe)
+        self.checks.observe((probe.end_ns - probe.start_ns) / NS)
+        self.checks.failed += probe.exit_code != 0
+
+    def _set_status(self, container: Container, watch: Watch, status: str) -> None:
+        if watch.status != status:
+            watch.status = status
             watch.changed.set()
             watch.changed = asyncio.Event()
             action = f"health_status: {watch.status}"
@@ -199,6 +247,13 @@ class HealthChecks:
         time = f"{timeout_s:g}s" if timeout_s >= 1 else f"{timeout_s * 1000:g}ms"
         text = f": {_text(result.output)}" if result.output else ""
         return HUNG_EXIT_CODE, f"{_TIMED_OUT} ({time}){text}"
+
+
+async def _is_set_within(event: asyncio.Event, seconds: float) -> bool:
+    with contextlib.suppress(TimeoutError):
+        async with asyncio.timeout(seconds):
+            await event.wait()
+    return event.is_set()
 
 
 def _text(output: bytes) -> str:

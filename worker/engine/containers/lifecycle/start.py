@@ -26,13 +26,14 @@ from worker.engine.containers.config.binds import check_over_proc
 from worker.engine.containers.config.hostconfig import throttled
 from worker.engine.containers.config.security import apparmor_profile
 from worker.engine.containers.deps import Deps, Layout
-from worker.engine.containers.lifecycle import namespaces
+from worker.engine.containers.lifecycle import earlychecks, namespaces
 from worker.engine.containers.lifecycle.logshipper import LogShipper
 from worker.engine.containers.lifecycle.oci import StartInputs, process_io, settings
 from worker.engine.containers.lifecycle.populate import VolumePopulator
 from worker.engine.containers.lifecycle.secretenv import SecretEnv
 from worker.engine.containers.lifecycle.sources import Source, check_propagation, examine, prepare_bind
 from worker.engine.containers.model import ContainerRecord
+from worker.engine.containers.newdata import NewData
 from worker.engine.containers.rootfs.inroot import (
     copy_up,
     make_directories,
@@ -121,7 +122,8 @@ class Starter:
         await self._rootfs.mount(record.id, image.layers, deps.remap_of(record), step=record.hidden)
         undo.push_async_callback(_quietly, "unmount root", self._rootfs.unmount, record.id)
         async with contextlib.AsyncExitStack() as made_for_runtime:
-            sources = await self._sources(record, undo, made_for_runtime)
+            container.new_data = NewData() if earlychecks.is_eligible(record) else None
+            sources = await self._sources(record, container.new_data, undo, made_for_runtime)
             linked = await namespaces.linked(deps, record)
             request = namespaces.network_request(deps, record, linked=linked)
             undo.push_async_callback(_quietly, "detach network", deps.networks.detach, record.id)
@@ -175,7 +177,11 @@ class Starter:
         )
 
     async def _sources(
-        self, record: ContainerRecord, undo: contextlib.AsyncExitStack, made_for_runtime: contextlib.AsyncExitStack
+        self,
+        record: ContainerRecord,
+        new_data: NewData | None,
+        undo: contextlib.AsyncExitStack,
+        made_for_runtime: contextlib.AsyncExitStack,
     ) -> dict[str, Source]:
         """Mount the volumes, make missing bind sources. Returns the source of each destination. `made_for_runtime`
         takes away what nobody needs once the runtime has made the container."""
@@ -188,6 +194,8 @@ class Starter:
                 undo.push_async_callback(_quietly, "unmount volume", deps.volumes.unmount, mount.name, record.id)
                 path = await made_for_runtime.enter_async_context(deps.subpaths.mounted(whole, mount.subpath))
                 sources[mount.destination] = await examine(path, whole)
+                if new_data is not None and mount.rw:
+                    await new_data.note(whole / mount.subpath)
                 if mount.copy_up:
                     await pathcalls.run_long([whole], partial(copy_up, root, mount.destination, path))
             elif mount.type == "image":
@@ -199,6 +207,8 @@ class Starter:
                 if stand_in := await deps.docker_paths.of(mount.source):
                     mount = msgspec.structs.replace(mount, source=str(stand_in))
                 sources[mount.destination] = await prepare_bind(mount, remap, deps.layout.data_root)
+                if new_data is not None and mount.rw:
+                    await new_data.note(Path(mount.source))
         return sources
 
     async def _look_up(

@@ -1,0 +1,182 @@
+"""Early health checks of starting tasks: the engine's loop on virtual time, with a program that the test describes."""
+
+from __future__ import annotations
+
+import asyncio
+import math
+from collections.abc import Callable
+from typing import Any
+
+import pytest
+
+from api.types.container import HealthConfig
+from base.clock import NS
+from tests.unit.containers.conftest import Bench
+from worker.engine.containers.lifecycle.health import HEALTHY, STARTING, UNHEALTHY
+from worker.engine.containers.model import TASK_NAME_LABEL
+from worker.engine.interfaces import CheckLimits, CheckResult
+
+pytestmark = pytest.mark.virtual_time
+NAME = "web.1.task"
+
+
+class Program:
+    """Responds to checks by its age. All times are seconds since its start."""
+
+    def __init__(self, bench: Bench) -> None:
+        self.bench = bench
+        self.passes: Callable[[float], bool] = lambda age: True
+        self.takes: Callable[[float], float] = lambda age: 0
+        self.checked_at: list[float] = []
+        self._started = 0.0
+
+    @property
+    def age(self) -> float:
+        return round(_now() - self._started, 2)
+
+    async def start(self, *, task: str = NAME, host: dict[str, Any] | None = None, **times: int) -> None:
+        check = HealthConfig(test=["CMD", "check"], **{name: value * NS for name, value in times.items()})
+        await self.bench.run(NAME, healthcheck=check, labels={TASK_NAME_LABEL: task}, host=host)
+        self._started = self.bench.containers.get(NAME).record.started_ns / NS
+
+    async def run_check(self, container_id: str, process: dict[str, Any], limits: CheckLimits) -> CheckResult:
+        age = self.age
+        self.checked_at.append(age)
+        await asyncio.sleep(min(self.takes(age), limits.timeout_s))
+        return CheckResult(None if self.takes(age) > limits.timeout_s else int(not self.passes(age)), b"")
+
+    async def becomes(self, status: str, *, after: str = STARTING) -> float:
+        await self.bench.containers.wait_for_health_change(NAME, after)
+        assert self.bench.containers.get(NAME).health.status == status
+        return round(self.age, 1)
+
+
+def _now() -> float:
+    return asyncio.get_running_loop().time()
+
+
+@pytest.fixture
+def program(bench: Bench, monkeypatch: pytest.MonkeyPatch) -> Program:
+    made = Program(bench)
+    monkeypatch.setattr(bench.clock, "monotonic", _now)
+    monkeypatch.setattr(bench.clock, "now_ns", lambda: int(_now() * NS))
+    monkeypatch.setattr(bench.runtime, "run_check", made.run_check)
+    return made
+
+
+@pytest.mark.parametrize("ready", [0, 0.5, 7, 35])
+@pytest.mark.parametrize("start_period", [0, 60])
+async def test_a_task_is_healthy_soon_after_it_is_ready(program: Program, ready: float, start_period: int) -> None:
+    program.passes = lambda age: age >= ready
+    await program.start(start_period=start_period)
+    assert ready <= await program.becomes(HEALTHY) <= ready * 1.25 + 0.1
+
+
+async def test_only_regular_checks_follow_a_pass(program: Program, bench: Bench) -> None:
+    await program.start()
+    await asyncio.sleep(70)
+    assert program.checked_at == pytest.approx([0.1, 30, 60], abs=0.05)
+    assert bench.actions().count("health_status: healthy") == 1
+
+
+async def test_a_plain_container_keeps_dockers_timing(program: Program) -> None:
+    await program.start(task="the.task.that.its.image.was.committed.from")
+    assert await program.becomes(HEALTHY) == 30
+
+
+async def test_early_failures_do_not_count(program: Program, bench: Bench) -> None:
+    program.passes = lambda age: False
+    await program.start()
+    assert await program.becomes(UNHEALTHY) == 90
+    assert len(bench.containers.get(NAME).health.log) == bench.containers.health_checks.failed == 3
+    assert 20 < len(program.checked_at) < 35
+
+
+async def test_an_early_pass_does_not_end_the_start_period(program: Program) -> None:
+    program.passes = lambda age: age < 1
+    await program.start(interval=5, start_period=58)
+    assert await program.becomes(HEALTHY) == 0.1
+    assert await program.becomes(UNHEALTHY, after=HEALTHY) == pytest.approx(70, abs=0.5)
+
+
+@pytest.mark.parametrize("start_period", [0, 60])
+async def test_no_check_comes_sooner_than_the_start_interval(program: Program, start_period: int) -> None:
+    program.passes = lambda age: age > 15
+    await program.start(start_interval=10, start_period=start_period)
+    await program.becomes(HEALTHY)
+    assert program.checked_at == pytest.approx([10, 20], abs=0.05)
+
+
+async def test_a_short_interval_needs_no_early_check(program: Program) -> None:
+    await program.start(interval=1)
+    assert await program.becomes(HEALTHY) == 1
+
+
+async def test_a_hanging_check_does_not_delay_the_regular_one(program: Program) -> None:
+    program.takes = lambda age: math.inf if age < 1 else 0
+    await program.start(interval=5)
+    assert await program.becomes(HEALTHY) == 5
+
+
+async def test_an_expensive_check_runs_a_quarter_of_the_time(program: Program) -> None:
+    program.passes, program.takes = lambda age: False, lambda age: 2
+    await program.start()
+    await asyncio.sleep(31)
+    assert program.checked_at == pytest.approx([0.1, 8.1, 16.1, 24.1, 30], abs=0.05)
+
+
+async def test_a_paused_task_is_not_checked(program: Program, bench: Bench) -> None:
+    await program.start()
+    await bench.containers.pause(NAME)
+    await asyncio.sleep(4)
+    await bench.containers.unpause(NAME)
+    assert 4 <= await program.becomes(HEALTHY) <= 5.1
+
+
+async def test_a_pass_after_the_end_is_ignored(program: Program, bench: Bench) -> None:
+    program.takes = lambda age: 2
+    await program.start()
+    await asyncio.sleep(1)
+    bench.runtime.processes[bench.containers.get(NAME).id].ends(0)
+    await asyncio.sleep(60)
+    assert (len(program.checked_at), bench.containers.get(NAME).health.status) == (1, STARTING)
+
+
+@pytest.mark.parametrize("is_bind", [False, True])
+@pytest.mark.parametrize(
+    ("before", "mode", "writes", "healthy_at"),
+    [
+        ([], "rw", True, 30),
+        (["lost+found", ".gitkeep"], "rw", True, 30),
+        (["base"], "rw", True, 1.1),
+        ([], "rw", False, 1.1),
+        ([], "ro", True, 1.1),
+    ],
+)
+async def test_a_task_that_sets_up_new_data_waits_for_the_regular_check(
+    program: Program, bench: Bench, is_bind: bool, before: list[str], mode: str, writes: bool, healthy_at: float
+) -> None:
+    data = bench.volumes.directory / "data"
+    for name in ["", *before]:
+        (data / name).mkdir(parents=True)
+    program.takes = lambda age: 1 if age < 1 else 0
+    await program.start(host={"binds": [f"{data if is_bind else 'data'}:/data:{mode}"]})
+    await asyncio.sleep(0.5)  # the first check has begun
+    if writes:
+        (data / "postmaster.pid").touch()
+    assert await program.becomes(HEALTHY) == healthy_at
+
+
+@pytest.mark.parametrize(("target", "healthy_at"), [("/data", 30), ("/tmp", 0.1)])
+async def test_data_in_a_tmpfs_is_always_new(program: Program, bench: Bench, target: str, healthy_at: float) -> None:
+    bench.images.config["Volumes"] = {"/data": {}}
+    await program.start(host={"tmpfs": {target: ""}})
+    assert await program.becomes(HEALTHY) == healthy_at
+
+
+async def test_a_daemon_restart_lets_no_temporary_server_pass(program: Program, bench: Bench) -> None:
+    await program.start(host={"binds": ["data:/data"]})
+    (bench.volumes.directory / "data/base").mkdir()
+    await asyncio.sleep(2)
+    await bench.again()
+    assert await program.becomes(HEALTHY) == pytest.approx(32, abs=0.5)
