@@ -52,6 +52,8 @@ def main() -> int:
     stack.add_argument("--lines", type=int, default=100, help="of the log (default 100)")
     deploy = commands.add_parser("deploy", help="from a one-line change in a three-service app to its new task")
     deploy.add_argument("--turns", type=int, default=5, help="of each engine (default 5)")
+    rollout = commands.add_parser("rollout", help="with a default health check: a deployment's outage, three replicas")
+    rollout.add_argument("--turns", type=positive, default=3, help="of each engine (default 3)")
     network = commands.add_parser("network", help="swarm networks: between hosts, one update among many, to every node")
     network.add_argument("--turns", type=int, default=7, help="transfers of each kind (default 7)")
     network.add_argument("--reach", type=int, default=10, help="services to wait for (default 10)")
@@ -136,6 +138,7 @@ def main() -> int:
     from benchmarks import network as network_benchmark
     from benchmarks import outage as outage_benchmark
     from benchmarks import registry as registry_benchmark
+    from benchmarks import rollout as rollout_benchmark
     from benchmarks import scheduler as scheduler_benchmark
     from benchmarks import simulated as simulated_benchmark
     from benchmarks import siterestore
@@ -196,6 +199,8 @@ def main() -> int:
             engine_benchmark.run(quick=arguments.quick)
         elif arguments.what == "deploy":
             deploy_benchmark.run(turns=arguments.turns)
+        elif arguments.what == "rollout":
+            rollout_benchmark.run(turns=arguments.turns)
         elif arguments.what == "stack":
             stack_benchmark.run(turns=arguments.turns, lines=arguments.lines)
         elif arguments.what == "images":
