@@ -7,7 +7,7 @@ if it certainly had no effect.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from typing import Any, Protocol
 
 import grpc
@@ -68,8 +68,14 @@ class LeaderLink:
         raft: Raft,
         channels: Callable[[str], grpc.aio.Channel],
         heard: Callable[[ops.MoveMember], None] = lambda operation: None,
+        admit: Callable[[ops.Operation], Awaitable[None]] = lambda operation: asyncio.sleep(0),
     ) -> None:
-        """`heard` gets moves reported by the moved member itself, while nobody here can write them down."""
+        """
+        Args:
+            heard: gets moves reported by the moved member itself, while nobody here can write them down.
+            admit: raises for an operation that must be neither run nor forwarded.
+        """
+        self._admit = admit
         self._raft = raft
         self._channels = channels
         self._heard = heard
@@ -111,8 +117,10 @@ class LeaderLink:
             try:
                 status = self._raft.status()
                 if status.is_leader:
+                    await self._admit(operation)
                     return await self._handlers[type(operation)](operation)
                 if status.leader_addr and status.leader_id != status.raft_id:
+                    await self._admit(operation)
                     return await self._forward(status.leader_addr, operation)
             except errors.Unavailable as error:
                 if not _nothing_done(error):
@@ -153,6 +161,7 @@ class LeaderLink:
             if isinstance(operation, ops.MoveMember) and operation.node_id == peer.node_id:
                 self._heard(operation)
             raise NotLeader(status.leader_id, status.leader_addr)
+        await self._admit(operation)
         return ForwardResponse(result=msgspec.msgpack.encode(await self._handlers[kind](operation)))
 
     def renewed(self) -> None:

@@ -32,6 +32,7 @@ from ca.autolock import KeySealer
 from ca.identity import Identity
 from ca.tls import ServerTls, channel
 from manager import operations as ops
+from manager import releasegate
 from manager.access.api import AccessApi
 from manager.alerts.api import AlertsApi
 from manager.alerts.loop import Notifier, QuorumMailboxes
@@ -328,7 +329,7 @@ class Manager:
 
     async def _serve(self, parts: Parts, ready: asyncio.Event, new: bool) -> None:
         """Only a failure of Raft ends the manager. Everything else is restarted alone."""
-        leader_loops = rehearsal.guarded(self.store, parts.leader_loops())
+        leader_loops = releasegate.guarded(self.store, rehearsal.guarded(self.store, parts.leader_loops()))
         leadership = Leadership(parts.raft, lambda: self._prepare(parts.raft), leader_loops)
         loops: Loops = {
             "leadership": leadership.run,

@@ -26,6 +26,7 @@ from api.types.usage import NodeUsage
 from ca.server import CaServer
 from ca.tokens import new_token
 from manager import operations as ops
+from manager import releasegate
 from manager.access import mutations as access_mutations
 from manager.alerts import mutations as alert_mutations
 from manager.alerts import relay
@@ -95,7 +96,9 @@ class Parts:
         self._channel = channel
         self.raft = raft
         self.membership = Membership(store, raft, transport.responds_elsewhere)
-        self.link = link = LeaderLink(raft, channel, partial(joining.learn_address, store, transport))
+        self.link = link = LeaderLink(
+            raft, channel, partial(joining.learn_address, store, transport), partial(releasegate.admit, store)
+        )
         self.dispatcher = dispatcher = Dispatcher(
             store, lambda: _not_leader(raft), self.rival_addr, raft.previous_leader, raft.read_barrier
         )

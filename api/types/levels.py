@@ -15,6 +15,8 @@ from api.types.base import Levels, fields_of
 
 LEVEL = 5
 """The level of this release. Releases without a reported level have level 0."""
+OLDEST_RELEASE, OLDEST_LEVEL = "0.4.0", 5
+"""The release before this one. No older node takes part in a swarm with this release (`manager.releasegate`)."""
 JOBS_LEVEL = 1
 """The first level with jobs: a task's spec does not show that the task is a job's."""
 IPV6_LEVEL = 1

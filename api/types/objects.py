@@ -12,6 +12,7 @@ from typing import Final, NamedTuple
 from api.types.base import Record
 from api.types.ca import JoinTokens, RootCA, RootRotation
 from api.types.genericresource import GenericResource
+from api.types.levels import OLDEST_LEVEL
 from api.types.swarm import IPAMPool, NetworkSpec, NodeSpec, PinnedImage, PortConfig, ServiceSpec, SwarmSpec, TaskSpec
 from api.types.volumeidentity import VolumeIdentity
 from api.types.wireguard import CONFIG_ID as WIREGUARD_ID
@@ -196,6 +197,17 @@ class Node(Record, frozen=True, kw_only=True):
     losses: list[int] = []
     """The latest times at which the node went down unplanned, ns."""
     wireguard: WireGuardMember | None = None
+
+    def has_level(self, level: int) -> bool:
+        """Whether the node's release has a feature level (`api.types.levels`), by its last report."""
+        if self.description is not None:
+            return self.description.level >= level
+        return (self.manager_status.joined_level if self.manager_status is not None else 0) >= level
+
+    @property
+    def is_outdated(self) -> bool:
+        """Whether it last reported a release that is too old for a swarm with this one."""
+        return self.description is not None and not self.has_level(OLDEST_LEVEL)
 
     @property
     def shown_name(self) -> str:

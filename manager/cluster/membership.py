@@ -22,6 +22,7 @@ from api.types.swarm import NodeSpec
 from manager import operations as ops
 from manager.cluster.roles import role_now
 from manager.controlapi.featurelevel import check_joiner
+from manager.spec.releases import check_arrival
 from manager.store.store import Batch, Store
 from manager.store.transitions import Component
 from raft.errors import LeadershipLost, NotLeader
@@ -164,6 +165,7 @@ class Membership:
             raise errors.Forbidden(f"node {operation.node_id} is not part of the swarm")
         if node.spec.role != "manager":
             raise errors.Forbidden(f"node {operation.node_id} does not have the role manager")
+        check_arrival(node, operation.level)
         check_joiner(self._store.view(), operation.level)
         raft_id = new_raft_id()
         async with self._changing:

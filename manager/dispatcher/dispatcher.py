@@ -33,7 +33,6 @@ from api.types.dispatch import (
     UpdateTaskStatusRequest,
     UpdateTaskStatusResponse,
 )
-from api.types.levels import WIREGUARD_LEVEL
 from api.types.objects import Node, NodeDescription, NodeState, NodeStatus, TaskState
 from api.types.usage import TaskUsage
 from api.types.volumeorders import VolumeOrders
@@ -56,6 +55,7 @@ from manager.dispatcher.statuses import StatusWriter
 from manager.dispatcher.tunnelrequests import TunnelRequests
 from manager.dispatcher.wakeups import Wakeups
 from manager.operations import Usages
+from manager.spec.releases import check_arrival
 from manager.store.memory import Change
 from manager.store.store import Batch, Store
 from manager.store.transitions import Component
@@ -214,6 +214,8 @@ class Dispatcher:
         """Register a node and keep it informed about the swarm."""
         self._require_leader()
         self._refuse_node_of_rival(peer.node_id)
+        if (node := self._store.view().get(Node, peer.node_id)) is not None:
+            check_arrival(node, request.description.level)  # first: a refused attempt must not count as a heartbeat
         session = self._open(peer, request.session_id)
         try:
             await self._register(peer, request.description)
@@ -285,6 +287,11 @@ class Dispatcher:
             session.attach(signal)
             progress = self._draining.open(peer.node_id, signal)
             try:
+                # An outdated node could misread its assignments. Without any, it keeps what it runs.
+                while (node := self._store.view().get(Node, peer.node_id)) is not None and node.is_outdated:
+                    signal.take()
+                    await signal.wait()
+                    session.check()
                 requests = AssignmentSet(peer.node_id, self._network_state, self._draining, self._store.clock.now_ns)
                 self._refresh()
                 signal.take()
@@ -371,11 +378,10 @@ class Dispatcher:
             node = batch.view.get(Node, peer.node_id)
             if node is None:
                 raise errors.Forbidden(f"node {peer.node_id} is not part of the swarm")
+            check_arrival(node, description.level)  # a pending transaction may mark it as down
             status = NodeStatus(state=NodeState.READY, addr=addr or node.status.addr)
             new = msgspec.structs.replace(node, description=description, status=status)
             if (config := wireguard.config_of(batch.view)) is not None:
-                if description.level < WIREGUARD_LEVEL:
-                    raise errors.NotSupported("this swarm uses WireGuard, which this node's release lacks: upgrade it")
                 new = wireguard.with_member(new, config, batch.view.all(Node))
             if node.clone_addr == addr != node.status.addr:  # the first host is gone, and its clone takes over
                 new = msgspec.structs.replace(new, clone_addr="")

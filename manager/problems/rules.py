@@ -43,7 +43,7 @@ from manager.problems.planned import awaits_move_from, awaits_reboot
 from manager.problems.publishedports import port_problems
 from manager.problems.secondwriters import writer_problems
 from manager.site.report import SUSPENDED_CHECKS, site_problems
-from manager.spec import updatestatus
+from manager.spec import releases, updatestatus
 from manager.spec.checks import as_warning, check_of, key, node_problem, service_problem, swarm_problem
 from manager.store.view import View
 from manager.volumes import problems as volume_problems
@@ -183,6 +183,11 @@ def _nodes(view: View, observations: Observations, now: int) -> Iterator[Problem
     for node in nodes:
         if node.status.state is not NodeState.READY or node.id in observations.silent:
             yield _absent(view, node, observations, now)
+    for node in releases.blockers(nodes):
+        what = f"Node {node.shown_name} runs a release that is too old"
+        yield node_problem(
+            "old-release", node, what, "the swarm accepts no changes and replaces no tasks", releases.REMEDY
+        )
     for node in (node for node in nodes if node.status.state is NodeState.READY):
         losses = [at for at in node.losses if now - at < DOWNS_NS]
         if len(losses) >= DOWNS:

@@ -45,6 +45,7 @@ CHECKS: Final = HOST_CHECKS | {
     "split": Check("membership", FAULT),
     "daemon": Check("daemon", FAULT),
     "node-down": Check("nodes", FAULT),
+    "old-release": Check("nodes", FAULT, 60),
     "flapping": Check("nodes", FAULT),
     "clone": Check("membership", FAULT),
     "raft-log": Check("raft", WARNING),

@@ -14,7 +14,7 @@ import pytest
 from lab.paths import ROOT, TOOLS
 from lab.wait import until
 from tests.integration import fresh
-from tests.releases import V0_2_0
+from tests.releases import RELEASES
 from tests.support.capture import captured
 from tests.support.laptop import Laptop
 
@@ -60,10 +60,10 @@ After=wireguard-go.service systemd-networkd.service ufw.service
 @pytest.fixture(scope="module")
 def old_package(tmp_path_factory):
     """Built once."""
-    if not (kept := TOOLS / f"packages/shoal-{V0_2_0.commit}.deb").exists():
+    if not (kept := TOOLS / f"packages/shoal-{RELEASES[0].commit}.deb").exists():
         clone = tmp_path_factory.mktemp("old")
         subprocess.run(["git", "clone", "-q", ROOT, clone], check=True)
-        subprocess.run(["git", "checkout", "-q", V0_2_0.commit], cwd=clone, check=True)
+        subprocess.run(["git", "checkout", "-q", RELEASES[0].commit], cwd=clone, check=True)
         subprocess.run([clone / "script/package", "--python", "3.13"], check=True)
         kept.parent.mkdir(exist_ok=True)
         shutil.move(next((clone / "dist").glob("*.deb")), kept)

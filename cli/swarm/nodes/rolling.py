@@ -17,6 +17,7 @@ from cli.swarm.common.connection import connect
 from cli.swarm.common.retry import retried
 from cli.swarm.nodes import facts, packages, quorum, swarm
 from cli.swarm.nodes.host import SOCKET, Host
+from cli.swarm.nodes.releases import check_no_skip
 from cli.swarm.nodes.state import RESTORE, State, is_healthy, is_manager, labels_of, name_of, ssh_of
 
 _MARKER: Final = "/run/shoal-reboot"
@@ -115,6 +116,7 @@ class _Turn:
             return False
         if self._host.attempt('dpkg --compare-versions "$1" lt "$2"', version, installed).returncode == 0:
             raise InvalidArgument(f"{version} is older than its {installed}. See docs/upgrading.md for downgrades")
+        check_no_skip(self._before.nodes, self._node.id, version)
         output.note(f"{self._name}: installing {version}")
         offer.install()
         if version == installed and not offer.has_changes:

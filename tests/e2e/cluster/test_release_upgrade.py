@@ -1,12 +1,9 @@
-"""A swarm of an earlier release is upgraded node by node under load, and downgraded again.
-
-The last release is part of the default run. The older ones are `thorough`.
-"""
+"""The last release is upgraded node by node under load, and downgraded again. Older ones are upgraded while stopped."""
 
 from __future__ import annotations
 
 import subprocess
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from pathlib import Path
@@ -31,17 +28,13 @@ from tests.e2e.upgrade_workloads import (
     relay_trees,
     resolves,
 )
-from tests.releases import RELEASES, V0_1_0, Release, unpack
+from tests.releases import RELEASES, V0_1_0, V0_3_1, Release, unpack
 from tests.support.waiting import until
 
 HOSTS = (*MANAGERS, "w1")
+PAIR = ("m1", "w1")
+SLEEP = ("busybox", "sleep", "1000")
 WEB_PORT, PROXIED_PORT, IPV6_PORT = 8099, 8098, 8097
-NEWER_FEATURES = {
-    1: [("service", "create", "-d", "--init", *ECHO_SERVER), ("network", "create", "-d", "overlay", "--ipv6", "six")],
-    2: [("service", "create", "-d", "--label", "shoal.after=web", *ECHO_SERVER)],
-    3: [("service", "create", "-d", "--label", "shoal.min-available=1", *ECHO_SERVER)],
-}
-"""Commands by the feature level that they need."""
 
 
 class MixedSwarm:
@@ -87,18 +80,15 @@ class MixedSwarm:
         return sorted(HOSTS, key=lambda host: host == current)
 
 
-@pytest.fixture(
-    params=[pytest.param(each, marks=[pytest.mark.thorough] * (each != RELEASES[0])) for each in RELEASES],
-    ids=lambda release: release.commit,
-)
-def mixed(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[MixedSwarm]:
+@pytest.fixture
+def mixed(tmp_path_factory: pytest.TempPathFactory) -> Iterator[MixedSwarm]:
     tree = tmp_path_factory.mktemp("release")
-    program = unpack(request.param, tree)
+    program = unpack(RELEASES[0], tree)
     # A proxy's version is the hash of its files. With another one, the daemon must take the old relay's sockets over.
     (relay,) = (path for end in PROXY_PROGRAMS for path in tree.glob(f"worker/**{end}"))
     relay.write_text(relay.read_text() + "# another version\n")
     with running(f"{RUN}-old", managers=3, workers=1) as lab:
-        found = MixedSwarm(lab, request.param, tree, program)
+        found = MixedSwarm(lab, RELEASES[0], tree, program)
         found.install_release(HOSTS[0])  # compiles the modules for all
         with ThreadPoolExecutor(len(HOSTS)) as pool:
             list(pool.map(found.install_release, HOSTS[1:]))
@@ -108,14 +98,12 @@ def mixed(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFacto
         yield found
 
 
-def deploy(lab: Lab, release: Release) -> None:
-    docker = Today(lab.socket("m1")) if release.level else cli(lab)
-    create = ("service", "create", *["-d"] * bool(release.level))
+def deploy(lab: Lab) -> None:
+    docker = Today(lab.socket("m1"))
+    create = ("service", "create", "-d")
     docker.ok("network", "create", "-d", "overlay", "net")
-    secret = []
-    if release.level:
-        docker.ok("secret", "create", "password", "-", stdin="open sesame")
-        secret = ["--secret", "password"]
+    docker.ok("secret", "create", "password", "-", stdin="open sesame")
+    secret = ["--secret", "password"]
     docker.ok(*create, "--name", "web", "--mode", "global", "--network", "net", "-p", f"{WEB_PORT}:80", *secret,
               "busybox", "sh", "-c", "echo started; echo here >/index.html; exec httpd -f -p 80 -h /")  # fmt: skip
     docker.ok(*create, "--name", "proxied", "--label", "shoal.mesh=proxy", "-p", f"{PROXIED_PORT}:81", *ECHO_SERVER)
@@ -126,12 +114,11 @@ def deploy(lab: Lab, release: Release) -> None:
         until(lambda url=url: "here" in fetch(lab, "w1", url), what=f"{host} to respond")
 
 
-def relayed_ports(lab: Lab, release: Release) -> list[tuple[str, str, int]]:
+def relayed_ports(lab: Lab) -> list[tuple[str, str, int]]:
     """(client host, address, port): the proxy of the routing mesh on two nodes, and that of a container's port."""
     found = [("m1", lab.host(host).address, PROXIED_PORT) for host in ("m2", "w1")]
-    if release.level >= 2:
-        cli(lab).ok("run", "-d", "-p", f"{IPV6_PORT}:81", *ECHO_SERVER)
-        found.append(("m1", "::1", IPV6_PORT))
+    cli(lab).ok("run", "-d", "-p", f"{IPV6_PORT}:81", *ECHO_SERVER)
+    found.append(("m1", "::1", IPV6_PORT))
     for port in found:
         until(lambda port=port: echoes(lab, *port), what=f"{port} to respond")
     return found
@@ -142,22 +129,18 @@ def task_containers(lab: Lab) -> dict[str, set[str]]:
     return {host: set(cli(lab, host).ok(*tasks).split()) for host in HOSTS}
 
 
-def check_services(lab: Lab, release: Release) -> None:
+def check_services(lab: Lab) -> None:
     for host in ("m1", "w1"):
         docker = cli(lab, host)
         task = docker.ok("ps", "-q", "-f", "name=web")
         assert resolves(docker, task, "web")
-        if release.level:
-            assert docker.ok("exec", task, "cat", "/run/secrets/password") == "open sesame"
+        assert docker.ok("exec", task, "cat", "/run/secrets/password") == "open sesame"
 
 
-def check_mixed(lab: Lab, release: Release, upgraded: str) -> None:
+def check_mixed(lab: Lab, upgraded: str) -> None:
     """`upgraded` is a manager of this release, under a leader of the old one."""
     docker = Today(lab.socket(upgraded))
-    for command in newer_features(release):
-        assert "upgrade all managers first" in docker.bad(*command).err
-    if release.level:
-        assert docker.ok("service", "logs", "--raw", "web").split() == ["started"] * len(HOSTS)
+    assert docker.ok("service", "logs", "--raw", "web").split() == ["started"] * len(HOSTS)
     curl = ("curl", "-sN", "--max-time", "20", "--unix-socket", str(lab.socket(upgraded)), "http://x/swarm/picture")
     missing = {'"Silent":[]', '"Whole":true'}  # the old leader reports which managers it reaches
     with subprocess.Popen(curl, stdout=subprocess.PIPE, text=True) as overview:
@@ -172,15 +155,11 @@ def check_takeover(lab: Lab, tree: Path) -> None:
     until(lambda: relay_trees(lab, "m3") == {tree}, what=f"only a relay of {tree} on m3")
 
 
-def newer_features(release: Release) -> list[tuple[str, ...]]:
-    return [command for level, commands in NEWER_FEATURES.items() if level > release.level for command in commands]
-
-
 @pytest.mark.timeout(900)
 def test_a_swarm_is_upgraded_and_downgraded_under_load(mixed: MixedSwarm) -> None:
-    lab, release = mixed.lab, mixed.release
-    deploy(lab, release)
-    ports = relayed_ports(lab, release)
+    lab = mixed.lab
+    deploy(lab)
+    ports = relayed_ports(lab)
     tasks = task_containers(lab)
     with ExitStack() as stack:
         load = stack.enter_context(Load(lab, "w1", *((lab.host(host).address, WEB_PORT) for host in HOSTS)))
@@ -196,13 +175,13 @@ def test_a_swarm_is_upgraded_and_downgraded_under_load(mixed: MixedSwarm) -> Non
         shell = Shell(cli(lab), "old")
         first, *others = mixed.followers_first()
         mixed.upgrade(first)
-        check_mixed(lab, release, first)
+        check_mixed(lab, first)
         for host in others:
             mixed.upgrade(host)
         shell.check_and_end()
         check_takeover(lab, ROOT)
         check_relays()
-        check_services(lab, release)
+        check_services(lab)
 
         shell = Shell(cli(lab), "new")
         for host in mixed.followers_first():
@@ -210,38 +189,87 @@ def test_a_swarm_is_upgraded_and_downgraded_under_load(mixed: MixedSwarm) -> Non
         shell.check_and_end()
         check_takeover(lab, mixed.tree)
         check_relays()
-        check_services(lab, release)
+        check_services(lab)
         load.clean(at_least=100)
-
-    if newer_features(release):
-        for host in HOSTS:
-            mixed.upgrade(host)
-        for command in newer_features(release):
-            Today(lab.socket("m1")).ok(*command)
 
 
 @pytest.fixture
-def pair(tmp_path: Path) -> Iterator[MixedSwarm]:
-    """A manager and a worker of release 0.1.0."""
-    program = unpack(V0_1_0, tmp_path)
-    with running(f"{RUN}-pair", managers=1, workers=1) as lab:
-        found = MixedSwarm(lab, V0_1_0, tmp_path, program)
-        for host in ("m1", "w1"):
+def pair(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[MixedSwarm]:
+    """A manager and a worker of the release that is the parameter."""
+    program = unpack(request.param, tmp_path)
+    with running(f"{RUN}-pair", managers=1, workers=1, registry=False) as lab:
+        found = MixedSwarm(lab, request.param, tmp_path, program)
+        for host in PAIR:
             found.install_release(host)
         swarm.form(lab)
         cli(lab).ok("swarm", "update", "--dispatcher-heartbeat", "20s")
         yield found
 
 
+def restart(lab: Lab, *hosts: str, program: Sequence[str] = ()) -> None:
+    """All are stopped before the first one starts."""
+    for host in hosts:
+        lab.stop(host)
+    for host in hosts:
+        lab.start(host, program=program)
+
+
+def containers(lab: Lab) -> set[str]:
+    return {each for host in PAIR for each in cli(lab, host).ok("ps", "-q").split()}
+
+
+def check_only_new_tasks_start(lab: Lab, before: set[str]) -> None:
+    create = ("service", "create", "--name=later", "--mode=global", *SLEEP)
+    until(lambda: not cli(lab).run(*create).code, what="the swarm to accept a change")
+    until(lambda: len(containers(lab) - before) >= len(PAIR), what="a new task on each node")
+    assert (before - containers(lab), len(containers(lab) - before)) == (set(), len(PAIR))
+
+
+@pytest.mark.parametrize("pair", [V0_3_1], indirect=True, ids=["0.3.1"])
+def test_a_skipped_release_is_refused_and_stops_no_task(
+    pair: MixedSwarm, tmp_path_factory: pytest.TempPathFactory
+) -> None:
+    lab, docker = pair.lab, cli(pair.lab)
+    docker.ok("service", "create", "--name=web", "--mode=global", *SLEEP)
+    until(lambda: len(containers(lab)) == len(PAIR), what="the tasks")
+    before = containers(lab)
+    restart(lab, "m1")
+    until(lambda: "the release on w1 is too old" in docker.bad("service", "rm", "web").err, what="the refusal")
+    assert f"install Shoal {RELEASES[0].version}" in lab.run("m1", "shoald", "status").stdout
+    restart(lab, "w1", program=unpack(RELEASES[0], tmp_path_factory.mktemp("last")))
+    check_only_new_tasks_start(lab, before)
+
+
+@pytest.mark.parametrize("pair", RELEASES[-2:], indirect=True, ids=lambda release: release.commit)
+def test_a_stopped_swarm_of_the_first_releases_is_upgraded_directly(pair: MixedSwarm) -> None:
+    """The later ones have tests with more data: the next one, and test_deploy_after_upgrade.py."""
+    lab = pair.lab
+    cli(lab).ok("network", "create", "-d", "overlay", "net")
+    cli(lab).ok("service", "create", "--name=web", "--mode=global", "--network=net", *SLEEP)
+    cli(lab).ok(
+        "service", "create", "--name=proxied", "--label=shoal.mesh=proxy", "-p", f"{PROXIED_PORT}:81", *ECHO_SERVER
+    )
+    port = ("m1", lab.host("w1").address, PROXIED_PORT)
+    until(lambda: len(containers(lab)) == len(PAIR) + 1 and echoes(lab, *port), what="the tasks")
+    before, shell = containers(lab), Shell(cli(lab), "old")
+    with EchoConnection(lab, *port) as connection:
+        assert connection.ping() == "ping"
+        restart(lab, *PAIR)
+        shell.check_and_end()
+        check_only_new_tasks_start(lab, before)
+        assert (connection.ping(), echoes(lab, *port)) == ("ping", True)
+    assert resolves(cli(lab), cli(lab).ok("ps", "-q", "-f", "name=web"), "web")
+
+
 @pytest.mark.thorough
-def test_the_state_of_labels_is_migrated_and_survives_an_old_leader(pair: MixedSwarm) -> None:
+@pytest.mark.parametrize("pair", [V0_1_0], indirect=True, ids=["0.1.0"])
+def test_the_state_of_labels_is_migrated(pair: MixedSwarm) -> None:
     lab, docker = pair.lab, Today(pair.lab.socket("m1"))
-    create, sleep = ("service", "create", "-d", "--stop-grace-period", "100ms", "--name"), ("busybox", "sleep", "1000")
-    docker.ok(*create, "web", "--replicas", "3", "--label", "shoal.canary=1", "-e", "V=1", *sleep)
-    docker.ok(*create, "db", "--label", "shoal.volumes=stay", "--mount", "src=data,dst=/d", *sleep)
-    docker.ok(*create, "pinned", "--constraint", "node.hostname==w1", *sleep)
+    create = ("service", "create", "-d", "--stop-grace-period", "100ms", "--name")
+    docker.ok(*create, "web", "--replicas", "3", "--label", "shoal.canary=1", "-e", "V=1", *SLEEP)
+    docker.ok(*create, "db", "--label", "shoal.volumes=stay", "--mount", "src=data,dst=/d", *SLEEP)
     schedule = ("--label", "shoal.schedule=*/5 * * * * *", "--restart-condition", "none", "--replicas", "0")
-    docker.ok(*create, "backup", *schedule, *sleep)
+    docker.ok(*create, "backup", *schedule, *SLEEP)
 
     def running(service: str) -> list[dict[str, Any]]:
         query = f'/v1.44/tasks?filters={{"service":["{service}"],"desired-state":["running"]}}'
@@ -260,37 +288,17 @@ def test_the_state_of_labels_is_migrated_and_survives_an_old_leader(pair: MixedS
     docker.ok("service", "update", "-d", "--env-add", "V=2", "web")
     await_versions(1, 1, 2)
     docker.ok("service", "update", "-d", "--label-add", "team=a", "web")  # 0.1.0 loses the previous spec here
-    until(lambda: all(map(running, ("db", "pinned", "backup"))), what="all services")
+    until(lambda: all(map(running, ("db", "backup"))), what="all services")
 
-    def containers() -> set[str]:
-        return {each for host in ("m1", "w1") for each in cli(lab, host).ok("ps", "-q").split()}
+    home, before = running("db")[0]["NodeID"], containers(lab)
+    restart(lab, *PAIR)
+    check_only_new_tasks_start(lab, before)
 
-    def restart_manager(program: list[str]) -> None:
-        lab.stop("m1")
-        lab.start("m1", program=program)
-        await_versions(1, 1, 2)
-        for service in ("web", "db", "backup"):  # the old release drops the state with this write
-            update = ("service", "update", "-d", "--label-add", f"release={len(program)}", service)
-            until(lambda update=update: not docker.run(*update).code, what=f"an update of {service}")
-
-    home, before = running("db")[0]["NodeID"], containers()
-    for program in ([], pair.program, []):
-        restart_manager(program)
-    assert containers() == before
-
-    docker.ok("swarm", "update", "--dispatcher-heartbeat", "2s")
     docker.ok("service", "scale", "-d", "web=4", "db=0")
     await_versions(1, 1, 1, 2)
     docker.ok("service", "rollback", "-d", "web")
     await_versions(1, 1, 1)
-    docker.ok(*create, "crowd", "--replicas", "4", "--constraint", f"node.id=={home}", *sleep)
+    docker.ok(*create, "crowd", "--replicas", "4", "--constraint", f"node.id=={home}", *SLEEP)
     until(lambda: len(running("crowd")) == 4, what="a crowded home node")
     docker.ok("service", "scale", "-d", "db=1")
     assert until(lambda: running("db") or None, what="the database")[0]["NodeID"] == home
-
-    (pinned,) = running("pinned")  # on a worker of the old release
-    lab.kill("w1")
-    until(lambda: not running("pinned"), what="w1 to be down")
-    lab.start("w1", program=pair.program)
-    assert until(lambda: running("pinned") or None, what="the pinned task")[0]["ID"] == pinned["ID"]
-    assert pinned["Status"]["ContainerStatus"]["ContainerID"][:12] in containers()

@@ -21,7 +21,7 @@ from tests.e2e.client import Today, fetch
 from tests.e2e.conftest import RUN
 from tests.e2e.network_load import app
 from tests.e2e.services import Swarm
-from tests.releases import V0_1_0, V0_2_0, unpack
+from tests.releases import V0_2_0, unpack
 from tests.support.https import connect, get, labels, no_failed_request, outside, send, shoald, wait_served
 from tests.support.swarm_cli import cli, containers, wait_running
 from tests.support.users import BCRYPT
@@ -111,7 +111,7 @@ def restart(lab: Lab, node: str, program: Sequence[str] = ()) -> None:
     lab.start(node, program=program)
 
 
-def test_protected_routes_and_their_log_with_a_node_of_the_previous_release(lab: Lab, tmp_path: Path) -> None:
+def test_protected_routes_and_their_log(lab: Lab) -> None:
     Today(lab.socket("m1")).ok("secret", "create", "users", "-", stdin=BCRYPT)
     cli(lab).ok("network", "create", "--driver=overlay", "two-ports")
     script = (
@@ -138,25 +138,6 @@ def test_protected_routes_and_their_log_with_a_node_of_the_previous_release(lab:
     assert not shoald(lab, "logs", "--access", "shop", "--since=2200-01-01")
     stored = (path for path in hosts.host_lib(lab.name, "w1").rglob("*") if path.is_file() and ".db" in path.name)
     assert not [path for path in stored if BCRYPT.encode() in path.read_bytes()]
-
-    def refused_by_the_old_release() -> bool:
-        response = get(lab, "w1", "shop.test")
-        assert response is None or response.status in (401, 404)
-        return response is not None and response.status == 404 and "w1: its release does not" in shoald(lab, "http")
-
-    try:
-        restart(lab, "w1", unpack(V0_2_0, tmp_path))
-        until(refused_by_the_old_release, what="the old release")
-        httpd(lab, "blog", "--constraint=node.role==manager", *labels("blog.test", tls="off"))
-        wait_served(lab, "w1", "blog.test")
-        assert [get(lab, "w1", "shop.test", path=path).status for path in ("/", "/b")] == [404, 404]
-        assert "w1 cannot serve" in cli(lab).bad("service", "update", "--label-add=shoal.http.allow=::1", "blog").err
-        done = lab.run("m1", "shoald", "http", "logs")
-        assert (done.returncode, "/b" in done.stdout) == (1, True)
-        assert "requests of node w1 are missing: its release writes no access log" in done.stderr
-    finally:
-        restart(lab, "w1")
-    wait_served(lab, "w1", "shop.test", status=401)
 
 
 @pytest.mark.thorough
@@ -305,19 +286,3 @@ def test_settings_status_doctor_and_metrics(lab: Lab) -> None:
     until(lambda: get(lab, "m1", "shop.test") is None, what="port 80 to close")
     shoald(lab, "http", "set", "--http-port=80", "--constraint=")
     wait_served(lab, "w1", "shop.test")
-
-
-@pytest.mark.thorough
-def test_a_node_without_the_proxy_gets_no_routed_tasks(lab: Lab, tmp_path: Path) -> None:
-    """Keep it last: it leaves the old release on w1."""
-    lab.stop("w1")
-    lab.start("w1", program=unpack(V0_1_0, tmp_path))
-    version = ("node", "inspect", "--format={{.Description.Engine.EngineVersion}}", "w1")
-    until(lambda: cli(lab).ok(*version).startswith(V0_1_0.version), what="the old release")
-    httpd(lab, "shop", "--replicas=2", *labels("shop.test", tls="internal"))
-    httpd(lab, "plain", "--constraint=node.hostname==w1", "--publish=8080:80")
-    assert wait_running(lab, "shop", 2) == {"m1": 2}
-    wait_served(lab, "m1", "shop.test", shoald(lab, "http", "ca"))
-    until(lambda: bool(fetch(lab, "m1", "http://m1:8080/")), what="the routing mesh")
-    assert "w1: its release has no HTTP proxy" in shoald(lab, "http")
-    assert "upgrade it first" in cli(lab).bad("node", "promote", "w1").err

@@ -13,7 +13,6 @@ from lab.network import REGISTRY
 from tests.e2e.client import Docker, Today
 from tests.e2e.conftest import RUN
 from tests.e2e.services import Swarm, spec
-from tests.releases import V0_1_0, unpack
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.heartbeat("5s")
@@ -135,31 +134,3 @@ def test_a_worker_removes_the_builds_that_no_spec_needs() -> None:
         until(lambda: holders(lab, built[0], "m1", "w1") == ["m1"] or None, what="the oldest build to go")
         assert [holders(lab, image, "m1", "w1") for image in built[1:]] == [["m1", "w1"]] * 2
         assert "task state" not in lab.log("w1").read_text()
-
-
-@pytest.mark.thorough
-def test_a_swarm_with_nodes_that_cannot_distribute_images(tmp_path: Path) -> None:
-    old = unpack(V0_1_0, tmp_path)
-    with running(f"{RUN}-mixed", managers=2, workers=1) as lab:
-        for host in ("m1", "w1"):
-            lab.stop(host)
-            assert lab.run(host, "rm", "-r", "/var/lib/shoal").returncode == 0
-            lab.power_off(host)
-            lab.start(host, program=old)
-        swarm.form(lab)
-        docker, api = Today(lab.socket("m2")), Swarm(lab, "m2")
-        image, own = build(docker, "mixed", "1"), build(Today(lab.socket("w1")), "mixed", "own")
-        created = docker.run("service", "create", "-d", "--name", "mixed", "--constraint", "node.hostname==m2", "mixed")
-        assert "is not sent to other nodes: m1 runs an older release" in created.err
-        runs(api, "mixed", image, 1)
-        pulled = ("--name", "pulled", "--constraint", "node.hostname==m2", "alpine", "sleep", "1d")
-        docker.ok("service", "create", "-d", *pulled)
-        api.running("pulled")
-
-        lab.stop("m1")
-        lab.start("m1")
-        version = ("node", "inspect", "--format", "{{.Description.Engine.EngineVersion}}", "m1", "m2")
-        until(lambda: len(set(docker.run(*version).out.split())) == 1 or None, what="the upgrade")
-        spread = ("--constraint-rm", "node.hostname==m2", "--replicas-max-per-node", "1", "--replicas", "3")
-        assert "cannot be sent to w1" in docker.run("service", "update", "-d", *spread, "mixed").err
-        api.until(lambda: sorted(images(api, "mixed")) == sorted([image, image, own]), "mixed", "a task on each")

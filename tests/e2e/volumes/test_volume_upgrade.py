@@ -25,17 +25,14 @@ def test_the_data_of_release_0_2_0_survives_an_upgrade_and_a_wrong_standby_copy_
     old = unpack(V0_2_0, tree)
     with running(f"{RUN}-volup", managers=1, workers=2) as lab:
 
-        def restart(host, program=()):
-            lab.stop(host)
-            lab.start(host, program=program)
-
         def refreshed():
             for _ in range(2):
                 seen = (writer.until(writer.row, "the list")["Standby"] or {}).get("Time", "")
                 writer.until(lambda seen=seen: writer.row()["Standby"]["Time"] > seen, "a refresh")
 
         for host in ("m1", *OTHER):
-            restart(host, old)
+            lab.stop(host)
+            lab.start(host, program=old)
         swarm.form(lab)
         docker(lab, "m1", "swarm", "update", "--dispatcher-heartbeat", "20s")
         Today(lab.socket("m1")).ok("secret", "create", "backup", "-", stdin=CREDENTIALS)
@@ -47,25 +44,16 @@ def test_the_data_of_release_0_2_0_survives_an_upgrade_and_a_wrong_standby_copy_
         refreshed()
         writer.ok("backup", "old")
 
-        for host in ("m1", source):  # an old target, and with the next step an old source
-            restart(host)
-            refreshed()
-        assert "not confirmed by checksums" in writer.problems()
-        writer.ok("backup", "old")
-        writer.ok("move", "old")
-        source = writer.running(OTHER[source])
-        refreshed()
-        writer.ok("backup", "old")
-
-        lab.stop(OTHER[source])
+        for host in ("m1", *OTHER):
+            lab.stop(host)
         disk = host_lib(lab.name, OTHER[source]) / "shoal/volumes/.copies"
         for copy in (wrong := list(disk.glob("standby-*/*/old-a/balance"))):
             times = copy.stat()
             copy.write_text("511")
             os.utime(copy, ns=(times.st_atime_ns, times.st_mtime_ns))
         assert wrong
-        restart(source)
-        lab.start(OTHER[source])
+        for host in ("m1", *OTHER):
+            lab.start(host)
         refreshed()
         writer.until(lambda: writer.problems() == "[]", "no problem")
         writer.ok("failover", "--force", "old")

@@ -9,7 +9,7 @@ from types import SimpleNamespace
 import pytest
 from msgspec.structs import replace
 
-from api.errors import Conflict, Forbidden, InvalidArgument, NotSupported, Unavailable, Upstream
+from api.errors import Conflict, Forbidden, InvalidArgument, Unavailable, Upstream
 from api.types.alerts import ReceiverBody, SettingsBody
 from api.types.objects import BackupStatus, NodeState, Service, TaskState
 from api.types.secret import DependencySpec
@@ -229,20 +229,6 @@ async def test_the_next_leader_repeats_a_backup_and_includes_a_change_made_meanw
     assert second.manager.raft.status().is_leader
     assert (report.error, site.store.view().site_backup().ready_at) == ("", 0)
     assert (await (await sites("new")).restore(location, dry_run=True)).services == ["web"]
-
-
-async def test_a_node_of_an_earlier_release_is_upgraded_first(sites, location):
-    old, new = await sites("old"), await sites("new")
-    await old.set(location)
-    await new.swarm.add_worker("w1", replace(new.swarm.first.description, hostname="w1", level=4))
-    with pytest.raises(NotSupported, match="node w1 runs a release without"):
-        await new.restore(location)
-    manager = await new.swarm.add_manager("m2", voter=False)
-    manager.description = replace(manager.description, level=4)
-    manager.start_agent()
-    await new.swarm.until_state(manager, NodeState.READY)
-    with pytest.raises(NotSupported, match="upgrade all managers"):
-        await new.set(location)
 
 
 async def test_an_interrupted_import_starts_nothing_and_is_finished_by_a_repetition(sites, location, monkeypatch):

@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from api.types.cluster import SwarmInit
+from api.types.levels import LEVEL
 from api.types.objects import NodeDescription, NodeState
 from base import taskhealth
 from tests.support.waiting import eventually
@@ -44,7 +45,7 @@ async def test_the_agent_survives_a_description_that_cannot_be_read(
         def describe(_: object) -> NodeDescription:
             if errors:
                 raise errors.pop()
-            return NodeDescription(hostname="renamed")
+            return NodeDescription(hostname="renamed", level=LEVEL)
 
         monkeypatch.setattr(type(host), "description", property(describe), raising=False)
 

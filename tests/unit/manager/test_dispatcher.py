@@ -21,6 +21,7 @@ from api.types.dispatch import (
     TaskStatusUpdate,
     UpdateTaskStatusRequest,
 )
+from api.types.levels import LEVEL
 from api.types.objects import Node, NodeDescription, NodeState, Task, TaskState, TaskStatus
 from base.supervise import TaskOwner
 from manager.dispatcher.assignments import difference, is_wanted, same_order
@@ -165,7 +166,7 @@ class Bench:
         return Peer(node_id, "swarm-worker", "swarm", "ipv4:10.0.0.9:1")
 
     def session(self, node_id: str) -> Any:
-        request = SessionRequest(description=NodeDescription(hostname=node_id))
+        request = SessionRequest(description=NodeDescription(hostname=node_id, level=LEVEL))
         return aclosing(self.dispatcher.session(request, self.peer(node_id)))  # type: ignore[type-var]
 
     def assignments(self, node_id: str, session_id: str) -> Any:
@@ -226,7 +227,7 @@ async def test_a_session_makes_the_node_ready(bench: Bench) -> None:
         node = bench.store.view().get(Node, "n1")
         assert node is not None
         assert (node.status.state, node.status.addr) == (NodeState.READY, "10.0.0.9")
-        assert node.description == NodeDescription(hostname="n1")
+        assert node.description == NodeDescription(hostname="n1", level=LEVEL)
 
 
 async def test_a_stranger_gets_no_session(bench: Bench) -> None:

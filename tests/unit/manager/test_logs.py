@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncGenerator
 from contextlib import aclosing
 from pathlib import Path
 
@@ -12,7 +11,7 @@ from msgspec.structs import replace
 
 from api import errors
 from api.types.logs import SEEN_MAX, LogCursor, LogEntry, LogPiece, LogsMessage, LogsWanted, advance
-from api.types.objects import NodeDescription, NodeState, Task
+from api.types.objects import NodeState, Task
 from tests.unit.manager.swarm import Host, Swarm, service_spec
 from worker.exec.logs import LONG_BYTES, Pieces, Unseen
 
@@ -202,7 +201,7 @@ async def test_the_next_leader_goes_on_where_the_last_one_stopped(tmp_path: Path
 async def test_what_is_missing_is_said_and_not_waited_for(tmp_path: Path) -> None:
     async with Swarm(tmp_path) as swarm:
         worker = await swarm.add_worker("w1")
-        old = await swarm.add_worker("w2", NodeDescription(hostname="w2"))
+        await swarm.add_worker("w2")
         await swarm.first.control().create_service(service_spec(replicas=3))
         tasks = await swarm.until_running("web", 3)
         write(swarm, tasks, "here")
@@ -213,7 +212,6 @@ async def test_what_is_missing_is_said_and_not_waited_for(tmp_path: Path) -> Non
             await reader.run()
         assert "here" in reader.all()
         assert f"node {worker.identity.node_id} is not available" in reader.incomplete
-        assert f"node {old.identity.node_id} runs a release without service logs" in reader.incomplete
 
 
 @pytest.mark.parametrize("follow", [False, True])
@@ -225,22 +223,3 @@ async def test_a_log_that_can_not_be_read_is_an_error(tmp_path: Path, follow: bo
         reader = Reader(swarm.first, await of_service(swarm.first, follow=follow))
         await reader.run()
         assert reader.incomplete.endswith("reasons: configured logging driver does not support reading")
-
-
-async def test_an_old_leader_is_named(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    async with Swarm(tmp_path) as swarm:
-        follower = await swarm.add_manager("m2", voter=False)
-        await swarm.first.control().create_service(service_spec())
-        wanted = await of_service(swarm.first)
-        swarm.first.description = replace(swarm.first.description, level=0)
-
-        async def refused() -> bool:
-            messages: AsyncGenerator[LogsMessage, None] = follower.control().logs(wanted)
-            try:
-                async for _ in messages:
-                    pass
-            except errors.NotSupported as error:
-                return "the leader m1 runs a release without them" in error.message
-            return False
-
-        await swarm.until(refused)

@@ -88,7 +88,7 @@ class World:
 @pytest_asyncio.fixture
 async def world(tmp_path: Path) -> AsyncIterator[World]:
     engine = EngineDescription(engine_version="0.1", labels={"disk": "ssd"}, plugins=[("Volume", "local")])
-    description = NodeDescription(hostname="w1", nano_cpus=2 * NS, memory_bytes=2**30, engine=engine)
+    description = NodeDescription(hostname="w1", nano_cpus=2 * NS, memory_bytes=2**30, engine=engine, level=LEVEL)
     async with Swarm(tmp_path) as found:
         await found.add_worker("w1", description)
         paths = {name: tmp_path / f"{name}.sock" for name in ("m1", "w1")}

@@ -12,7 +12,6 @@ from msgspec.structs import replace
 from api.errors import Conflict, InvalidArgument, NotSupported
 from api.types.imagetransfer import NeededImagesRequest
 from api.types.labels import STACK_LABEL
-from api.types.objects import Node
 from api.types.stacks import LOCK_S, LockBody, Result, ResultBody, RevisionBody, StackLock, StackRevision
 from api.types.swarm import PinnedImage, ServiceSpec
 from base.clock import NS
@@ -171,12 +170,6 @@ async def test_bad_requests_and_old_managers_are_refused(swarm: Swarm) -> None:
             await api.lock(stack, LockBody(token="t", holder=holder))
     with pytest.raises(InvalidArgument, match="too large for its history"):
         await api.begin("shop", RevisionBody(token="t", services=[service_spec(env=["A=" + "a" * 600_000])]))
-    old = await swarm.add_manager("m2", voter=False)
-    old.description = replace(old.description, level=3)
-    old.start_agent()
-    await swarm.until(lambda: all(node.description for node in swarm.control_store().view().all(Node)))
-    with pytest.raises(NotSupported, match="manager m2 runs a release without it"):
-        await api.lock("shop", LockBody(token="t", holder="ann"))
 
 
 async def test_the_version_key_comes_back_if_dropped_and_outlives_the_root(swarm: Swarm) -> None:

@@ -1,0 +1,29 @@
+"""Refuses a package that would skip a release. Managers notice a skip only after the installation. Pure."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable
+
+from api.errors import Conflict
+from api.types.levels import OLDEST_RELEASE
+from api.types.swarm_views import NodeView
+from cli.swarm.nodes.state import name_of
+
+
+def check_no_skip(nodes: Iterable[NodeView], node_id: str, version: str) -> None:
+    """Raises Conflict. The release that the node itself has does not count, because stored data always opens."""
+    oldest = _series(OLDEST_RELEASE)
+    others = (node for node in nodes if node.id != node_id and node.status.state == "ready")
+    old = sorted(name_of(node) for node in others if () < _series(node.description.engine.engine_version) < oldest)
+    if old and _series(version) > oldest:
+        raise Conflict(
+            f"{version} was not installed: the release on {', '.join(old)} is too old, because a swarm mixes only "
+            f"consecutive releases. Install {OLDEST_RELEASE} on all nodes first: shoal node upgrade --package FILE"
+        )
+
+
+def _series(version: str) -> tuple[int, ...]:
+    """(0, 3) for 0.3.1+9fca8cd5; empty if the text is no version."""
+    match = re.match(r"(\d+)\.(\d+)", version)
+    return tuple(map(int, match.groups())) if match else ()

@@ -1,0 +1,35 @@
+"""`shoal node upgrade` installs no package that would skip a release."""
+
+from __future__ import annotations
+
+from contextlib import nullcontext
+from types import SimpleNamespace
+
+import pytest
+
+from api.errors import Conflict
+from cli.swarm.nodes.releases import check_no_skip
+from daemon import VERSION
+from tests.releases import RELEASES
+
+LAST = RELEASES[0].version
+
+
+def node(name, version, state="ready"):
+    description = SimpleNamespace(engine=SimpleNamespace(engine_version=version))
+    return SimpleNamespace(id=name, shown_name=name, description=description, status=SimpleNamespace(state=state))
+
+
+@pytest.mark.parametrize(
+    ("others", "package", "is_refused"),
+    [
+        ([node("b", "0.3.1+9fca8cd5")], f"{VERSION}+20261226120000.1630.g1a2b3c4d", True),
+        ([node("b", "0.3.1")], LAST, False),
+        ([node("b", LAST), node("c", "0.10.0"), node("d", "")], VERSION, False),
+        ([node("b", "0.1.0", "down")], VERSION, False),
+        ([], VERSION, False),
+    ],
+)
+def test_only_other_ready_nodes_count(others, package, is_refused):
+    with pytest.raises(Conflict, match=f"on b is too old.*Install {LAST}") if is_refused else nullcontext():
+        check_no_skip([node("a", "0.1.0"), *others], "a", package)
