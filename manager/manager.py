@@ -47,6 +47,7 @@ from manager.controlapi.control import Control
 from manager.convergence import Convergence
 from manager.dispatcher.dispatcher import Dispatcher
 from manager.leadership import Leadership, Loops
+from manager.migrations.store import migrate
 from manager.orchestrator.rebalancer import Preview, preview
 from manager.parts import Parts
 from manager.problems.nodehealth import NodeHealth
@@ -369,7 +370,8 @@ class Manager:
             raise next(error for error in group_error.exceptions if not isinstance(error, _Removed)) from group_error
 
     async def _prepare(self, raft: RaftNode) -> None:
-        """A new leader's first act: of a new swarm, write the first objects."""
+        """A new leader's first act: migrate the store, or write the first objects of a new swarm."""
+        await migrate(self.store)
         if self._founding is None or self.store.view().cluster() is not None:
             return
         cluster, node = self._founding.cluster, self._founding.node

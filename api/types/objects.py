@@ -399,8 +399,7 @@ class Service(Record, frozen=True, kw_only=True):
     last_scaling: ScalingStep | None = None
     """Only for services with the label `shoal.scale`, which older managers don't know."""
     canary: CanaryStatus | None = None
-    """None without the label `shoal.canary`. A leader of 0.1.0 drops this field and those below when it writes the
-    service; the next leader then infers them again (`manager.labels.revisions.migrated`)."""
+    """None without the label `shoal.canary`."""
     schedule: ScheduleStatus | None = None
     slots: dict[int, SlotStatus] = {}
     """By slot number, for services with local volumes."""

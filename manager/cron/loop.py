@@ -57,7 +57,9 @@ def step(batch: Batch) -> int | None:
 
 
 def _advance(batch: Batch, stored: Service, table: cron.CronSchedule, *, delegated: bool) -> None:
-    service = stored if stored.schedule else runs.migrated(stored, batch.view.tasks_of_service(stored.id))
+    service = stored
+    if stored.schedule is None:  # the labels were invalid when they were stored: a time zone may have been missing
+        service = runs.with_state(stored, batch.view.tasks_of_service(stored.id), handled_until=stored.meta.updated_at)
     service = runs.advanced(batch.view, service, table, batch.now, delegated=delegated)
     if service.spec != stored.spec:
         log.info("starting a scheduled run service=%s", service.spec.name)

@@ -79,13 +79,13 @@ def initial(view: View, service: Service, now: int) -> ScheduleStatus | None:
     return ScheduleStatus(handled_until=now, missed=(0, now), declared_replicas=_replicas(spec), run=run)
 
 
-def migrated(service: Service, tasks: Sequence[Task]) -> Service:
-    """The service with its state, if a leader of 0.1.0 wrote it last: there the last change counted as the last run."""
-    if service.schedule is not None and not cron.is_labelled(service.spec.labels):  # an automatic rollback
+def with_state(service: Service, tasks: Sequence[Task], *, handled_until: int) -> Service:
+    """The service with the state that its labels need, if it has got or lost them without `after_update`."""
+    if service.schedule is not None and not cron.is_labelled(service.spec.labels):
         return replace(service, schedule=None)
     if service.schedule is not None or cron.of_labels(service.spec.labels) is None:
         return service
-    status = ScheduleStatus(handled_until=service.meta.updated_at, run=_inferred(service, tasks))
+    status = ScheduleStatus(handled_until=handled_until, run=_inferred(service, tasks))
     return replace(service, schedule=status)
 
 
@@ -149,7 +149,7 @@ def advanced(view: View, service: Service, table: cron.CronSchedule, now: int, *
         delegated: swarm-cronjob itself starts the runs.
     """
     status = service.schedule
-    assert status is not None, "the service is migrated"
+    assert status is not None, "the service has its state"
     if _was_ahead(status, now):
         status = replace(status, handled_until=now, missed=None)
     run = status.run

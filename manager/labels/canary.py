@@ -6,14 +6,14 @@ spec meanwhile, for clients and for leaders that do not know `Service.canary`.
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from typing import Final
 
 from msgspec.structs import replace
 
 from api.errors import InvalidArgument
 from api.types.labels import CANARY, VOLUMES
-from api.types.objects import CanaryStatus, Service, Task, TaskState
+from api.types.objects import CanaryStatus, Service, Task
 from api.types.swarm import ServiceSpec, UpdateConfig
 from api.wire import httplabels, runoptions, secretenv
 from base.text import whole
@@ -89,7 +89,7 @@ def waiting(done: int, of: int) -> str:
 
 def initial(spec: ServiceSpec) -> CanaryStatus | None:
     """The state of a service whose spec counts as promoted."""
-    return CanaryStatus(tokens=_remembered([], spec)) if count_of(spec) else None
+    return CanaryStatus(tokens=remembered([], spec)) if count_of(spec) else None
 
 
 def after_update(service: Service, spec: ServiceSpec) -> CanaryStatus | None:
@@ -97,8 +97,8 @@ def after_update(service: Service, spec: ServiceSpec) -> CanaryStatus | None:
     status = service.canary or initial(service.spec)
     if status is None and not count_of(spec):
         return None
-    status = status or CanaryStatus(tokens=_remembered([], service.spec))
-    tokens = _remembered(status.tokens, spec)
+    status = status or CanaryStatus(tokens=remembered([], service.spec))
+    tokens = remembered(status.tokens, spec)
     promoted = status.promoted_spec or service.spec
     if _promotes(status, service.spec, spec) or specs_equal(spec.task_template, promoted.task_template):
         return CanaryStatus(tokens=tokens)
@@ -154,7 +154,7 @@ def _differs_only_in(label: str, before: ServiceSpec, after: ServiceSpec) -> boo
     return changed == {label} and before.mode == after.mode and specs_equal(before.task_template, after.task_template)
 
 
-def _remembered(tokens: list[str], spec: ServiceSpec) -> list[str]:
+def remembered(tokens: list[str], spec: ServiceSpec) -> list[str]:
     token = spec.labels.get(PROMOTE)
     return tokens if token is None else [*(each for each in tokens if each != token), token][-TOKENS_MAX:]
 
@@ -165,36 +165,3 @@ def _with_volumes(promoted: ServiceSpec, before: ServiceSpec, after: ServiceSpec
     if value is None or value == before.labels.get(VOLUMES):
         return promoted
     return replace(promoted, labels=promoted.labels | {VOLUMES: value})
-
-
-def migrated(service: Service, tasks: Sequence[Task]) -> Service:
-    """The service with its state, if a leader of 0.1.0 wrote it last. No task has to restart for this state."""
-    status = initial(service.spec) if service.canary is None else None
-    if status is None:
-        return service
-    previous, update = service.previous_spec, service.update_status
-    token = service.spec.labels.get(PROMOTE)
-    if previous is None or token != previous.labels.get(PROMOTE):
-        earlier = _remembered([], previous) if previous is not None else []
-        return replace(service, canary=CanaryStatus(tokens=_remembered(earlier, service.spec)))
-    live = sorted((task for task in tasks if task.desired_state <= TaskState.RUNNING), key=lambda t: t.meta.created_at)
-    old = [task for task in live if not has_template(task, service)]
-    updating = update is not None and update.state == updatestatus.UPDATING
-    intact = not specs_equal(previous.task_template, service.spec.task_template)
-    if not (old if update is None else updating and (old or intact)):
-        return replace(service, canary=status)
-    # 0.1.0 overwrote the previous spec with each change during a canary. Then only the old tasks have the template.
-    of_previous = [task for task in old if specs_equal(task.spec, previous.task_template)]
-    intact = intact and (len(of_previous) > count_of(service.spec) or len(of_previous) == len(old))
-    witness = next(iter(of_previous if intact else old), None)
-    promoted = previous if intact or witness is None else replace(previous, task_template=witness.spec)
-    unpromoted = {task.slot or task.node_id for task in live if has_template(task, service)}
-    status = replace(
-        status,
-        promoted_spec=promoted,
-        promoted_version=witness.spec_version if witness is not None else 0,
-        count=max(count_of(service.spec), len(unpromoted)),
-        after_version=service.spec_version - 1,
-        first_token=token,
-    )
-    return replace(service, canary=status, previous_spec=promoted)

@@ -194,8 +194,10 @@ def following_dropped(service: Service, volumes: Collection[str], source: str, t
     return service if slots == service.slots else replace(service, slots=slots)
 
 
-def recorded(service: Service, tasks: Sequence[Task], now: int, nodes: Collection[Node] = ()) -> Service:
-    """The service with the slots and homes that its tasks show. This also migrates services of 0.1.0."""
+def recorded(
+    service: Service, tasks: Sequence[Task], now: int, nodes: Collection[Node] = (), *, is_migration: bool = False
+) -> Service:
+    """The service with the slots and homes that its tasks show. `is_migration`: the tasks are from before 0.4.0."""
     if not is_tracked(service):
         return service
     service = with_dropped_volumes(service, tasks, now, nodes)
@@ -213,7 +215,7 @@ def recorded(service: Service, tasks: Sequence[Task], now: int, nodes: Collectio
         if slot is None:
             # This release records such a slot before its task runs.
             is_from_earlier_release = bool(task.status.ran_at) and _has_exclusive_directory(task.labels, task.spec)
-            upgraded = is_upgraded(nodes) and not is_from_earlier_release
+            upgraded = is_upgraded(nodes) and not is_migration and not is_from_earlier_release
             slot = SlotStatus(created_at=now, home=task.home, hostname=task.hostname, upgraded=upgraded)
             slot = replace(slot, always_pinned=slot.upgraded and is_pinned(task.labels))
         if slot.always_pinned and not is_pinned(service.spec.labels):

@@ -25,11 +25,6 @@ from manager.spec.specequal import specs_equal
 from manager.store.view import View
 
 
-def migrated(service: Service, tasks: Sequence[Task]) -> Service:
-    """The service with the state that a leader of 0.1.0 did not store, or has dropped. Idempotent."""
-    return runs.migrated(canary.migrated(service, tasks), tasks)
-
-
 def created(view: View, service: Service, now: int) -> Service:
     service = replace(service, job=next_iteration(view, service.spec, None, now), canary=canary.initial(service.spec))
     return replace(service, schedule=runs.initial(view, service, now))
@@ -38,7 +33,6 @@ def created(view: View, service: Service, now: int) -> Service:
 def updated(view: View, service: Service, spec: ServiceSpec, now: int) -> Service:
     """Raises InvalidArgument as `canary.after_update`."""
     tasks = view.tasks_of_service(service.id)
-    service = migrated(service, tasks)
     spec = runs.with_run_number(service, spec)
     if spec == service.spec and _keeps_state(service):
         paused = service.update_status is not None and service.update_status.state in updatestatus.PAUSES
@@ -157,7 +151,6 @@ def _without_token(spec: ServiceSpec) -> ServiceSpec:
 
 def effect(view: View, before: Service, after: Service) -> str:
     """What an update does to the service's tasks, for `shoal plan`; empty if nothing."""
-    before = migrated(before, view.tasks_of_service(before.id))
     same_tasks = specs_equal(before.spec.task_template, after.spec.task_template)
     was, now = canary.promoted_spec(before), canary.promoted_spec(after)
     if runs.has_runs(after):
@@ -190,7 +183,6 @@ def _only_placement_differs(view: View, before: Service, after: Service) -> bool
 
 def promoted(view: View, service: Service) -> Service:
     """Raises Conflict if no canary waits."""
-    service = migrated(service, view.tasks_of_service(service.id))
     if canary.promoted_spec(service) is None:
         raise Conflict(
             f"cannot promote service {service.spec.name}: it has no canary that waits. "
@@ -206,7 +198,6 @@ def rolled_back(view: View, service: Service, now: int) -> Service:
 
     Raises InvalidArgument without a previous spec.
     """
-    service = migrated(service, view.tasks_of_service(service.id))
     promoted_spec = canary.promoted_spec(service)
     spec = promoted_spec or service.previous_spec
     if spec is None:

@@ -78,12 +78,14 @@ def plan_service(context: Context, tasks: Sequence[Task], steady: Collection[int
 
 def _plan_service(context: Context, tasks: Sequence[Task], steady: Collection[int]) -> ServicePlan:
     stored, nodes = context.service, context.nodes.values()
-    context = replace(context, service=homes.recorded(revisions.migrated(stored, tasks), tasks, context.now, nodes))
+    context = replace(context, service=homes.recorded(stored, tasks, context.now, nodes))
     plan = _plan_tasks(context, tasks, steady)
     service = plan.service or context.service
     puts = {task.id: task for group in plan.groups for task in group}
     after = [*({task.id: task for task in tasks} | puts).values()] if puts else tasks
-    if puts or service.spec is not stored.spec:  # an automatic rollback changes the spec
+    if service.spec is not stored.spec:  # an automatic rollback, which may add or remove a schedule
+        service = runs.with_state(service, after, handled_until=context.now)
+    if puts or service.spec is not stored.spec:
         service = homes.recorded(service, after, context.now, nodes)
     plan.service = None if service is stored or service == stored else service
     plan.follows_progress = homes.is_tracked(service) or _awaits_successor(after)
@@ -205,7 +207,8 @@ def _finish(service: Service, plan: ServicePlan, update: UpdatePlan) -> None:
         plan.service = replace(service, update_status=update.status)
         if update.roll_back:
             spec = revisions.spec_after_failure(service)
-            plan.service = replace(plan.service, spec=spec, previous_spec=None, canary=canary.ended(service))
+            status = canary.ended(service) or canary.initial(spec)
+            plan.service = replace(plan.service, spec=spec, previous_spec=None, canary=status)
 
 
 def _removal_order(context: Context, slots: Mapping[str, Slot]) -> list[Slot]:

@@ -26,14 +26,13 @@ from manager.controlapi.counts import count_tasks
 from manager.controlapi.pendingreasons import waiting
 from manager.cron import runs
 from manager.cron import schedule as cron
-from manager.labels import canary, homes, revisions
+from manager.labels import canary, homes
 from manager.problems.rules import of_service, unprocessable
 from manager.spec import updatestatus
 from manager.store.view import View
 
 
 def report(view: View, stored: Service, now: int) -> ServiceReport:
-    """Under a leader of 0.1.0, the state is inferred as the next leader will infer it."""
     try:
         return _report(view, stored, now)
     except Exception as error:  # noqa: BLE001 - one service must not hide the state of all others
@@ -57,7 +56,7 @@ def report(view: View, stored: Service, now: int) -> ServiceReport:
 
 def _report(view: View, stored: Service, now: int) -> ServiceReport:
     tasks = view.tasks_of_service(stored.id)
-    service = homes.recorded(revisions.migrated(stored, tasks), tasks, now, view.all(Node))
+    service = homes.recorded(stored, tasks, now, view.all(Node))
     counts = count_tasks(service, tasks)
     return ServiceReport(
         id=service.id,

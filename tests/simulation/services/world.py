@@ -30,6 +30,7 @@ from manager.controlapi.defaults import filled
 from manager.controlapi.mutations import Mutations
 from manager.cron.loop import CronLoop
 from manager.dispatcher.statuses import StatusWriter
+from manager.migrations.store import migrate
 from manager.orchestrator.loop import Orchestrator
 from manager.orchestrator.plan import ServicePlan, plan_service
 from manager.orchestrator.reaper import Reaper
@@ -224,6 +225,7 @@ class World:
     def elect(self) -> None:
         """A leader that knows nothing but the store."""
         store = self.store
+        self.run(migrate(store))
         self._statuses = StatusWriter(store)
         loops = (Allocator(store), Scheduler(store), Orchestrator(store), Rebalancer(store), CronLoop(store))
         self.volumes = VolumeController(store, lambda node_ids: None)

@@ -9,6 +9,7 @@ from api.errors import InvalidArgument
 from api.types.objects import Service, Task, TaskState, UpdateStatus
 from api.types.swarm import UpdateConfig
 from manager.labels.canary import check_canary
+from manager.migrations.canaries import migrated
 from tests.support.orchestrator import plan, replaced
 from tests.unit.manager import make
 
@@ -24,7 +25,8 @@ def updated(**labels: str) -> tuple[Service, list[Task]]:
     new = make.service(4, task=make.template("busybox:2"), version=2, update=config, update_status=status)
     named = {"shoal.canary": "1"} | {name.replace("_", "."): value for name, value in labels.items()}
     new = replace(new, spec=replace(new.spec, labels=named), previous_spec=old.spec)
-    return new, [make.task(old, slot) for slot in (1, 2, 3, 4)]
+    tasks = [make.task(old, slot) for slot in (1, 2, 3, 4)]
+    return migrated(new, tasks), tasks
 
 
 def on_trial(service: Service, *, state: TaskState = TaskState.RUNNING, at: float = 9_010) -> Task:
@@ -48,7 +50,8 @@ def test_an_update_of_no_more_tasks_than_the_canary_completes() -> None:
     service, _ = updated()
     assert service.previous_spec is not None
     spec, previous = (replace(each, mode=make.service(1).spec.mode) for each in (service.spec, service.previous_spec))
-    found = plan(replace(service, spec=spec, previous_spec=previous), [on_trial(service)])
+    tasks = [on_trial(service)]
+    found = plan(migrated(replace(service, spec=spec, previous_spec=previous, canary=None), tasks), tasks)
     assert found.service is not None
     assert found.service.update_status is not None
     assert found.service.update_status.state == "completed"

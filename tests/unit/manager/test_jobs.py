@@ -8,6 +8,7 @@ import pytest
 from api.types.objects import Node, NodeState, Service, Task, TaskState
 from api.types.swarm import GlobalJob, ReplicatedJob, RestartPolicy, ServiceMode
 from manager.controlapi.counts import count_tasks
+from manager.cron import runs as cron_runs
 from manager.cron.jobiteration import next_iteration
 from manager.store.store import Batch
 from tests.unit.manager import make
@@ -203,7 +204,8 @@ async def test_a_run_by_the_clock_stays_in_the_history_when_the_next_replaces_it
         assert known is not None
         assert known.job is not None
         spec = msgspec.structs.replace(known.spec, labels={"shoal.schedule": "@daily"})
-        batch.put(msgspec.structs.replace(known, spec=spec, job=msgspec.structs.replace(known.job, iteration=1)))
+        known = msgspec.structs.replace(known, spec=spec, job=msgspec.structs.replace(known.job, iteration=1))
+        batch.put(cron_runs.with_state(known, [], handled_until=batch.now))
 
     await model.change(change)
     await model.settle(20)
