@@ -326,7 +326,7 @@ class Jobs:
                 await turn.wait()
 
         async def show(text: str) -> None:
-            progress = replicas[0].progress if replicas else Progress()  # without it, a leader of 0.2.0 ends the run
+            progress = replicas[0].progress if replicas else Progress()
             await self._report(VolumeReport(id=order.id, progress=progress, waiting=text))
 
         try:

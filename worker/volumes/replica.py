@@ -13,6 +13,7 @@ from contextlib import AbstractAsyncContextManager
 from pathlib import Path
 
 from api.errors import Conflict, Internal
+from api.types.levels import OLDEST_RELEASE
 from api.types.volumepeers import Manifest, Mode, PassRequest, PassResult, VolumeInfo
 from api.types.volumesets import Progress
 from base import faultpoint
@@ -135,34 +136,31 @@ class Replica:
         async with self._connect() as stream:
             await stream.send(request)
             manifest = self._checked(await stream.receive(Manifest))
+            if not manifest.indexed:  # a leader of an old release may order such a copy
+                raise Conflict(f"the source's release is too old: install Shoal {OLDEST_RELEASE} there first")
             for stale in {each.name for each in self.directory.iterdir()} - {each.name for each in manifest.volumes}:
                 self._indexes.pop(stale, None)
                 await to_its_end(asyncio.to_thread(remove_tree, self.directory / stale))
             for volume in manifest.volumes:
-                await self._receive(stream, volume.name, watch, live=live, indexed=manifest.indexed)
+                await self._receive(stream, volume.name, watch, live=live)
             result = await stream.receive(PassResult)
         faultpoint.reach("copy.received")
-        self.checked = manifest.indexed and not live
+        self.checked = not live
         await self._check(watch, compare=self.checked)
         self.volumes, self._copied = manifest.volumes, self._total
         self._read_at = time.monotonic() if reread else self._read_at
         return result
 
-    async def _receive(
-        self, stream: PeerStream, name: str, watch: watchdog.Watchdog, *, live: bool, indexed: bool
-    ) -> None:
+    async def _receive(self, stream: PeerStream, name: str, watch: watchdog.Watchdog, *, live: bool) -> None:
         def received(size: int) -> None:
             self._copied += size
             watch.progress()
 
         (directory := self.directory / name).mkdir(mode=0o700, exist_ok=True)
-        if indexed:
-            watch.allow(watchdog.STALL_S)
-            await self._index(name).prepare(stream, received, self.originals.get(name))
-            # With a timeout, a sender that has nothing to send shows twice in that time that it is alive.
-            options = [*(rsync.PREPARED_LIVE if live else rsync.PREPARED), f"--timeout={watchdog.STALL_S:.0f}"]
-        else:
-            options = [*(rsync.BY_TIME if live else rsync.BY_CHECKSUM)]
+        watch.allow(watchdog.STALL_S)
+        await self._index(name).prepare(stream, received, self.originals.get(name))
+        # With a timeout, a sender that has nothing to send shows twice in that time that it is alive.
+        options = [*(rsync.PREPARED_LIVE if live else rsync.PREPARED), f"--timeout={watchdog.STALL_S:.0f}"]
         await rsync.receive(stream, directory, options, live=live, counted=received)
 
     def _index(self, name: str) -> Index:

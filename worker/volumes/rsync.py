@@ -8,14 +8,13 @@ from __future__ import annotations
 
 import asyncio
 import socket
-import subprocess
 from collections.abc import Sequence
 from contextlib import ExitStack
 from pathlib import Path
 
 from api.errors import Internal
 from base.supervise import alongside
-from worker.peers.stream import CHUNK_BYTES, PeerStream
+from worker.peers.stream import PeerStream
 from worker.volumes import programs, relay, sandbox
 from worker.volumes.checksums.index import LARGE_BYTES
 from worker.volumes.checksums.main import VOLUME
@@ -42,9 +41,6 @@ PREPARED = ("--size-only", "--whole-file")
 """For a copy without outdated files (`worker.volumes.checksums.update`)."""
 PREPARED_LIVE = (*PREPARED, f"--max-size={LARGE_BYTES - 1}")
 """A large file that has grown since must not be sent whole."""
-BY_TIME = ("--no-whole-file",)
-BY_CHECKSUM = ("--no-whole-file", "--checksum")
-"""For a source of release 0.2.0, which sends no index."""
 _PARTIAL, _VANISHED = 23, 24
 
 
@@ -107,16 +103,3 @@ async def receive(
 def _quoted(word: str) -> str:
     """For rsync's own splitting of `--rsh`."""
     return "'" + word.replace("'", "''") + "'"
-
-
-async def send_all_as_changed(stream: PeerStream, directory: Path) -> None:
-    """For a target of release 0.2.0, which compares the content of the listed files. The list gives each file as many
-    blocks as bytes: for a file with holes that release would combine `--inplace` and `--sparse`."""
-    argv = ["find", ".", "-type", "f", "-printf", r"%s %s %P\0"]
-    async with programs.running(argv, cwd=directory, stdout=subprocess.PIPE) as child:
-        assert child.process.stdout is not None
-        while data := await child.process.stdout.read(CHUNK_BYTES):
-            await stream.write(data)
-        code, errors = await child.result()
-    if code:
-        raise Internal(f"failed to list the files: {programs.first_lines(errors) or f'exit code {code}'}")

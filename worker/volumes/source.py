@@ -14,6 +14,7 @@ from msgspec.structs import replace
 from api.errors import Conflict, Forbidden, NotFound, ShoalError
 from api.rpc.server import Subject
 from api.types.container import TASK_ID_LABEL
+from api.types.levels import OLDEST_RELEASE
 from api.types.volumeorders import ServeOrder
 from api.types.volumepeers import Manifest, Mode, PassRequest, PassResult, VolumeInfo
 from base import faultpoint
@@ -48,6 +49,8 @@ class Source:
     async def serve_pass(self, stream: PeerStream, request: PassRequest, order: ServeOrder) -> None:
         if not permits(order, request.mode):
             raise Forbidden(f"the leader has not allowed a {request.mode.value} copy")
+        if not request.indexed and request.mode is not Mode.DESCRIBE:  # a leader of an old release may order that
+            raise Conflict(f"the target's release is too old: install Shoal {OLDEST_RELEASE} there first")
         programs.require("rsync")
         if request.mode is Mode.FROZEN:
             await self._await_turn(order)
@@ -107,8 +110,6 @@ class Source:
 
     async def _send(self, stream: PeerStream, request: PassRequest, volumes: list[VolumeInfo]) -> None:
         live, trees = request.mode is Mode.LIVE, [self.tree(each.name) for each in volumes]
-        if not request.indexed and not live and request.since == 0:  # it would use --inplace with --sparse
-            raise Conflict("the target has restarted, and its release cannot finish the copy exactly. Upgrade it")
         started_at = time.time_ns() - CLOCK_SLACK_NS if live else 0
         kinds = await asyncio.to_thread(
             lambda: {tree: (tree.stat().st_dev, filesystems.kind_of(tree)) for tree in trees}
@@ -117,21 +118,15 @@ class Source:
             if live or kind not in filesystems.TIMES_AT_WRITE:
                 await filesystems.flush(tree)  # then the next write through mmap changes the file's ctime again
         owner = self._local.store.owner
-        await stream.send(Manifest(volumes=volumes, owner=owner, started_at=started_at, indexed=request.indexed))
-        if not request.indexed and request.since is not None:
-            for tree in trees:
-                if not live:
-                    await rsync.send_all_as_changed(stream, tree)
-                await stream.end()
+        await stream.send(Manifest(volumes=volumes, owner=owner, started_at=started_at, indexed=True))
         for volume, tree in zip(volumes, trees, strict=True):
-            if request.indexed:
-                await self._indexes.setdefault(tree, Index(tree, self._local.store.root)).serve(
-                    stream,
-                    settled_before=0 if kinds[tree][1] in filesystems.IN_MEMORY else started_at,
-                    live=live,
-                    reread=request.reread and live,
-                    reflinks=volume.name in request.reflinks,
-                )
+            await self._indexes.setdefault(tree, Index(tree, self._local.store.root)).serve(
+                stream,
+                settled_before=0 if kinds[tree][1] in filesystems.IN_MEMORY else started_at,
+                live=live,
+                reread=request.reread and live,
+                reflinks=volume.name in request.reflinks,
+            )
             await rsync.send(stream, tree)
 
 

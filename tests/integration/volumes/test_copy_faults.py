@@ -10,7 +10,7 @@ from contextlib import asynccontextmanager, closing
 
 import pytest
 
-from api.errors import Internal, Unavailable
+from api.errors import Conflict, Internal, Unavailable
 from api.rpc.server import Subject
 from api.types.volumeorders import ServeOrder
 from api.types.volumepeers import Mode, PassRequest
@@ -237,14 +237,13 @@ asyncio.run(main(sys.argv[1], Path(sys.argv[2]), int(sys.argv[3])))
 
 
 @pytest.mark.parametrize("role", ["source", "target"])
-async def test_a_copy_with_a_node_of_release_0_2_0_is_exact(node, tmp_path, role):
+async def test_a_copy_with_a_node_of_release_0_2_0_is_refused(node, tmp_path, role):
     (tree := tmp_path / "release").mkdir()
     unpack(V0_2_0, tree)
     (old := tmp_path / "old").mkdir()
     source = old / "volumes/data/_data" if role == "source" else await volume(node)
     source.mkdir(parents=True, exist_ok=True)
     (source / "file").write_bytes(b"AAAAAAAA")
-    (source / "holes").touch()
     ours, theirs = socket.socketpair()
     with theirs:
         process = await asyncio.create_subprocess_exec(
@@ -267,17 +266,12 @@ async def test_a_copy_with_a_node_of_release_0_2_0_is_exact(node, tmp_path, role
             process.stdin.write(f"{mode.value}\n".encode())
             order = ServeOrder(id="copy", peer="", volumes=["data"], final=True)
             await served.serve_pass(stream, await stream.receive(PassRequest), order)
-            assert await process.stdout.readline()
 
     with closing(writer):
         try:
-            await run_pass(Mode.LIVE)
-            before = (source / "file").stat()
-            (source / "file").write_bytes(b"BBBB\0\0\0\0")
-            os.utime(source / "file", ns=(before.st_atime_ns, before.st_mtime_ns))
-            os.truncate(source / "holes", 2 * MB)
-            await run_pass(Mode.FINAL)
+            with pytest.raises(Conflict, match="release is too old"):
+                await run_pass(Mode.LIVE)
         finally:
             process.kill()
             await process.communicate()
-    assert described(old / "copy/data") == described(source)
+    assert (source / "file").read_bytes() == b"AAAAAAAA"
