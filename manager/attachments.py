@@ -12,12 +12,10 @@ import msgspec
 from api.errors import Forbidden, Unavailable
 from api.rpc.server import Peer
 from api.types.dispatch import AttachRequest, AttachResponse, DetachRequest, DetachResponse
-from api.types.levels import Need
 from api.types.objects import Attachment, Node, Service, SwarmNetwork, Task
 from base.ids import swarm_id
 from manager.allocator.networks import Addresses, Exhausted
 from manager.allocator.reuse import NodeProgress, Reuse
-from manager.controlapi.featurelevel import check_level
 from manager.controlapi.networks import find_network
 from manager.store.store import Batch, Store
 from manager.store.transitions import Component
@@ -27,24 +25,22 @@ from manager.store.view import View
 class Attachments:
     """Answers nodes. On other managers than the leader the store refuses, and the node asks the next manager."""
 
-    def __init__(self, store: Store, node_id: str, progress: NodeProgress | None = None) -> None:
-        """`node_id`: this manager's own. `progress`: see `Reuse`."""
+    def __init__(self, store: Store, progress: NodeProgress | None = None) -> None:
+        """`progress`: see `Reuse`."""
         self._progress = progress
         self._store = store
-        self._node_id = node_id
 
     async def attach(self, request: AttachRequest, peer: Peer) -> AttachResponse:
         """An attachment for a container of the calling node; its existing attachment to this network, if there is one.
 
         Raises NotFound, Forbidden (not attachable), Conflict (address in use), InvalidArgument, Unavailable (no address
-        is left), NotSupported (a manager of an older release).
+        is left).
         """
 
         def change(batch: Batch) -> AttachResponse:
             view = batch.view
             network = find_network(view, request.network)
             check_attachable(network)
-            check_level(view, Need(1, "containers on networks of the swarm"), self._node_id)
             if view.get(Node, peer.node_id) is None:
                 raise Forbidden(f"node {peer.node_id} is not part of the swarm")
             if network.spec.of_nodes:

@@ -14,9 +14,9 @@ from manager.store.store import Store
 class DryRun:
     """Satisfies `manager.controlapi.control.Leader`. Nothing reaches the Raft log."""
 
-    def __init__(self, store: Store, node_id: str) -> None:
+    def __init__(self, store: Store) -> None:
         self.store = store.copy()
-        mutations = Mutations(self.store, self, lambda root: "", node_id)
+        mutations = Mutations(self.store, self, lambda root: "")
         self._handlers = mutations.handlers() | DependencyMutations(self.store).handlers()
 
     async def execute(self, operation: ops.Operation) -> Any:

@@ -15,9 +15,7 @@ from msgspec.structs import replace
 from api import errors
 from api.rpc.client import call_stream
 from api.rpc.swarm_methods import LOGS_SUBSCRIBE
-from api.types.levels import LOGS_LEVEL
 from api.types.logs import LogsMessage, LogsWanted, advance
-from api.types.objects import Node
 from manager.forward import LEADER_WAIT_S, NO_LEADER, POLL_S, Raft
 from manager.store.store import Store
 
@@ -44,7 +42,7 @@ class ServiceLogs:
         """The first message is empty: the leader has asked the nodes. Ends after all lines; closing the generator ends
         the reading everywhere.
 
-        Raises: Unavailable without a leader, NotSupported for a leader of an older release.
+        Raises: Unavailable without a leader.
         """
         loop = asyncio.get_running_loop()
         wanted = replace(wanted, begun_ns=self._store.clock.now_ns())
@@ -74,7 +72,6 @@ class ServiceLogs:
             return
         if not status.leader_addr or status.leader_id == status.raft_id:
             raise errors.Unavailable(NO_LEADER)
-        self._check_level(status.leader_id)
         channel = self._channels(status.leader_addr)
         try:
             async with aclosing(call_stream(channel, LOGS_SUBSCRIBE, wanted)) as messages:
@@ -82,12 +79,3 @@ class ServiceLogs:
                     yield message
         finally:
             await channel.close()
-
-    def _check_level(self, leader_id: int) -> None:
-        for node in self._store.view().all(Node):
-            leads = node.manager_status is not None and node.manager_status.raft_id == leader_id
-            if leads and node.description is not None and node.description.level < LOGS_LEVEL:
-                raise errors.NotSupported(
-                    f"service logs: the leader {node.description.hostname} runs a release without them: upgrade all "
-                    "managers first"
-                )

@@ -124,12 +124,12 @@ class Manager:
     @property
     def stacks(self) -> StackApi:
         """Raises Unavailable until `run` has come so far."""
-        return StackApi(self.store, self._running().link, self._identity.node_id)
+        return StackApi(self.store, self._running().link)
 
     @property
     def access(self) -> AccessApi:
         """Raises Unavailable until `run` has come so far."""
-        return AccessApi(self.store, self._running().link, self._identity.node_id)
+        return AccessApi(self.store, self._running().link)
 
     @property
     def alerts(self) -> AlertsApi:

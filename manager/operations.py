@@ -41,11 +41,11 @@ class UpdateService(Operation, frozen=True, kw_only=True):
     version: int
     auth: str = ""
     roll_back: bool = False
-    """The previous spec again, whatever `spec` says. For leaders of level 1 (api.types.levels)."""
+    """The previous spec again, whatever `spec` says."""
 
 
 class PromoteService(Operation, frozen=True, kw_only=True):
-    """Let a canary's spec go to all tasks. For leaders of level 3."""
+    """Let a canary's spec go to all tasks."""
 
     ref: str
 
@@ -136,14 +136,10 @@ class RotateRoot(Operation, frozen=True, kw_only=True):
 
 
 class UpdateWireGuard(Operation, frozen=True, kw_only=True):
-    """For leaders of level 4."""
-
     change: WireGuardChange
 
 
 class UpdateHttpSettings(Operation, frozen=True, kw_only=True):
-    """For leaders of level 3, like the next two."""
-
     change: HttpSettingsChange
 
 
@@ -175,14 +171,10 @@ class BackUpVolumes(Operation, frozen=True, kw_only=True):
 
 
 class RecordLocations(Operation, frozen=True, kw_only=True):
-    """For leaders of level 5."""
-
     request: Locations
 
 
 class LockStack(Operation, frozen=True, kw_only=True):
-    """For leaders of level 4, like the next four."""
-
     stack: str
     token: str
     holder: str = ""
@@ -214,12 +206,10 @@ class ClearHistory(Operation, frozen=True, kw_only=True):
 
 
 class CreateVersionKey(Operation, frozen=True, kw_only=True):
-    """For leaders of level 5. Returns the key, also if it exists already."""
+    """Returns the key, also if it exists already."""
 
 
 class AddAlertReceiver(Operation, frozen=True, kw_only=True):
-    """For leaders of level 4, like the next four."""
-
     name: str
     destination: Destination
     replace: bool = False
@@ -242,8 +232,6 @@ class RemoveSilence(Operation, frozen=True, kw_only=True):
 
 
 class AddClient(Operation, frozen=True, kw_only=True):
-    """For leaders of level 5, like the next one."""
-
     name: str
     body: ClientBody
 
@@ -253,8 +241,6 @@ class RevokeClient(Operation, frozen=True, kw_only=True):
 
 
 class SetSiteBackup(Operation, frozen=True, kw_only=True):
-    """For leaders of level 5, like the next five."""
-
     settings: SiteSettings | None = None
     """None turns the backup off."""
 
@@ -300,12 +286,11 @@ class MemberState(Record, frozen=True, kw_only=True):
 
 
 class GetUsage(Operation, frozen=True, kw_only=True):
-    """The resource usage of the nodes' hosts, from their reports to the leader. Leaders of an older release don't know
-    this operation."""
+    """The resource usage of the nodes' hosts, from their reports to the leader."""
 
 
 class GetProblemTimes(Operation, frozen=True, kw_only=True):
-    """The start times of problems, by key. For leaders of level 4."""
+    """The start times of problems, by key."""
 
 
 Members = dict[str, MemberState]

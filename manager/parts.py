@@ -40,7 +40,6 @@ from manager.cluster.membership import Membership
 from manager.cluster.rootrotation import RootKeeper
 from manager.configrollout import ConfigRollout
 from manager.controlapi.control import Control
-from manager.controlapi.featurelevel import check_http_proxy_level
 from manager.controlapi.mutations import Mutations
 from manager.controlapi.secrets import DependencyMutations
 from manager.convergence import Convergence
@@ -120,7 +119,7 @@ class Parts:
         self.tunnels = Tunnels(advertise_addr, link.execute, store.view)
         self.control = Control(store, link, node_id, logs, self.overview_watch, self.tunnels, DryRun)
         self.ca = CaServer(CaStore(store, link), store.clock)
-        self.attachments = Attachments(store, node_id, dispatcher.node_progress)
+        self.attachments = Attachments(store, dispatcher.node_progress)
         self.quorum_mailboxes = QuorumMailboxes(store, state_dir / QUORUM_ALERTS)
 
     def rival_addr(self) -> str:
@@ -145,7 +144,7 @@ class Parts:
     def _operations(self) -> ops.Handlers:
         """What the leader executes for any manager."""
         store = self._store
-        writes = Mutations(store, self.membership, new_token, self._node_id)
+        writes = Mutations(store, self.membership, new_token)
         return {
             **Convergence(store).handlers(writes.handlers()),
             **self.membership.handlers(),
@@ -195,11 +194,7 @@ class Parts:
             "reaper": lambda: Reaper(self._store).run(),
             "dispatcher": self.dispatcher.run,
             "membership": self.membership.run,
-            "certificates": lambda: CertificateLoop(
-                self._store,
-                lambda view: check_http_proxy_level(view, self._node_id),
-                self.dispatcher.nodes_have,
-            ).run(),
+            "certificates": lambda: CertificateLoop(self._store, self.dispatcher.nodes_have).run(),
             "alerts": lambda: Notifier(
                 self._store,
                 self._node_id,

@@ -22,7 +22,6 @@ from api.types.peers import RelayRequest, RelayResponse
 from api.types.tunnel import BYTES_MAX, TunnelReceive, TunnelReceived, TunnelRequest, TunnelSend, TunnelSent
 from base.supervise import alongside
 from manager import operations as ops
-from manager.spec.peers import has_peer_channel
 from manager.store.view import View
 
 CALLED_S = 10.0
@@ -131,9 +130,7 @@ class Tunnels:
                 async with asyncio.timeout(CALLED_S):
                     await tunnel.called.wait()
             except TimeoutError:
-                raise errors.Unavailable(
-                    f"node {name} did not connect back: it cannot reach {self._addr}, or runs an older release"
-                ) from None
+                raise errors.Unavailable(f"node {name} did not connect back: it cannot reach {self._addr}") from None
             yield tunnel
 
     @contextmanager
@@ -149,8 +146,8 @@ class Tunnels:
     async def _relay(self, request: RelayRequest, peer: Peer) -> AsyncIterator[RelayResponse]:
         """Join two tunnels. The nodes run TLS inside, so this manager cannot read what they exchange."""
         node = self._view().get(Node, request.node_id)
-        if node is None or not has_peer_channel(node):
-            raise errors.NotFound(f"node {request.node_id} is not in the swarm, or runs an older release")
+        if node is None:
+            raise errors.NotFound(f"node {request.node_id} is not in the swarm")
         async with self._to_node(node, "") as far:
             with self._registered(peer.node_id) as (tunnel_id, near):
                 yield RelayResponse(tunnel_id=tunnel_id)

@@ -8,12 +8,6 @@ from api.types.base import Api, Record
 from api.types.ca import RootCA
 from api.types.objects import Meta
 
-ROLES_LEVEL: Final = 5
-"""The first level whose nodes apply the role of a forwarded request."""
-VERSION_KEY_LEVEL: Final = 5
-"""The first level whose managers keep a key for the versions of secrets and configs."""
-CLIENTS_LEVEL: Final = 5
-"""The first level whose managers store client certificates, and serve their holders."""
 ACCESS_PORT: Final = 2378
 """On managers, for those clients. 2376 stays free for the users' own CAs."""
 ADMIN: Final = "admin"

@@ -82,7 +82,7 @@ class HttpPolicy(Record, frozen=True, kw_only=True):
     rate_limit: RateLimit | None = None
     body_limit: int = 0
     preflight: bool = False
-    """CORS preflight requests need no login. A node before 0.4.0 still asks for one."""
+    """CORS preflight requests need no login."""
     stripped: tuple[str, ...] = ()
     """The prefixes that `strip_prefix` removes, if not the route's own. See `HttpRoute.closed_on_older_nodes`."""
 
@@ -131,7 +131,7 @@ class HttpRoute(Record, frozen=True, kw_only=True):
     """None if the policy's secret is missing or unusable."""
     page: bytes = b""
     closed_on_older_nodes: bool = False
-    """The policy has `maintenance` only for nodes before 0.4.0, which would strip another prefix than `stripped`."""
+    """From a leader of 0.4.0: the policy has `maintenance` only for earlier nodes, which ignore `stripped`."""
 
     @property
     def served(self) -> list[HttpRoute]:

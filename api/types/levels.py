@@ -1,4 +1,4 @@
-"""Knowledge of specs among a swarm's members, during an upgrade from one release to the next.
+"""All feature levels: what the members of a swarm understand during an upgrade. `Node.has_level` asks for one.
 
 A member that decodes a spec of a later release drops unknown fields without a word. A service would run without its
 health check, and a follower's copy of the store would differ from the leader's. So each node reports its level, and
@@ -17,38 +17,8 @@ LEVEL = 5
 """The level of this release. Releases without a reported level have level 0."""
 OLDEST_RELEASE, OLDEST_LEVEL = "0.4.0", 5
 """The release before this one. No older node takes part in a swarm with this release (`manager.releasegate`)."""
-JOBS_LEVEL = 1
-"""The first level with jobs: a task's spec does not show that the task is a job's."""
-IPV6_LEVEL = 1
-"""The first level with IPv6 addresses of tasks' containers: a task's spec does not show them."""
-LISTEN_ADDRESSES_LEVEL = 2
-"""The first level whose nodes publish ports of mode host on the addresses that a task's labels name."""
-NODE_NETWORKS_LEVEL = 2
-"""The first level whose nodes make networks for their tasks."""
-PEERS_LEVEL = 3
-"""The first level whose nodes have the peer channel."""
-HTTP_PROXY_LEVEL = 3
-"""The first level whose nodes run the HTTP proxy and isolate its tasks, and whose managers have its tables."""
-HTTP_PRIORITY_LEVEL = 4
-"""The first level whose proxies choose among the services that have the same route."""
-HTTP_OPTIONS_LEVEL = 4
-"""The first level whose proxies serve routes with a policy, and several routes of a service, and write access logs."""
-IDENTITY_LEVEL = 4
-"""The first level whose nodes report the identities of volumes, adopt copies, and check backups."""
-HISTORY_LEVEL = 4
-"""The first level whose managers store the locks and revisions of stacks, and whose nodes look into directories."""
-TIMELINE_LEVEL = 4
-"""The first level whose nodes keep and search logs, and record the timeline and rates."""
-SECRET_ENV_LEVEL = 4
-"""The first level whose managers resolve secrets as variables."""
-AUDIT_LEVEL = 4
-"""The first level whose nodes write an audit log."""
-ALERTS_LEVEL = 4
-"""The first level whose managers store receivers of alerts, and send to them."""
-WIREGUARD_LEVEL = 4
-"""The first level whose nodes set up WireGuard."""
-LOGS_LEVEL = 1
-"""The first level whose nodes send their tasks' logs, and whose leaders gather them."""
+
+# A feature that the oldest release lacks gets its constant here. Delete it and its uses when OLDEST_LEVEL reaches it.
 
 
 class Need(NamedTuple):

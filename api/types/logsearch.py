@@ -68,4 +68,4 @@ class LogSearchMessage(Api, kw_only=True, omit_defaults=True):
     lines: list[MatchedLine] = []
     missing: str = ""
     outdated: bool = False
-    """The node's release cannot search, and keeps no logs of removed tasks."""
+    """Only from daemons up to 0.4.0: the node's release cannot search, and keeps no logs of removed tasks."""

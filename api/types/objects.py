@@ -338,7 +338,7 @@ class SlotStatus(Record, frozen=True, kw_only=True):
     hostname: str = ""
     """As `Task.hostname`, of the slot's first task."""
     upgraded: bool = False
-    """Whether every node had level 5 when the slot was created. A leader of release 0.3.1 clears it."""
+    """False for a slot from the time when a node ran release 0.3.1 or an earlier one."""
     dropped_volumes: dict[str, str] = {}
     """The node of each protected volume that the slot no longer mounts, so that a rollback returns there.
     Empty once the volume is gone."""
@@ -484,7 +484,7 @@ class Task(Record, frozen=True, kw_only=True):
     volumes: dict[str, VolumeIdentity] = {}
     """By name, the volumes that have the slot's data. The node rejects the task if it has other ones."""
     hostname: str = ""
-    """For a spec without a host name (`manager.labels.homes.hostname_of`). Nodes of release 0.3.1 ignore it."""
+    """For a spec without a host name (`manager.labels.homes.hostname_of`)."""
     stop_first: bool = False
     """The task must not run beside an earlier task of its slot. False for the order `start-first`, for jobs, and for
     tasks that a release before 0.2.0 created."""

@@ -10,8 +10,6 @@ from typing import Final
 from api.types.base import Api, Record
 from api.types.objects import Meta
 
-SITE_LEVEL: Final = 5
-"""The first level whose managers store these records, and whose nodes keep a repository read-only."""
 SITE_ID: Final = "site"
 KEY_LENGTH_MIN: Final = 32
 DEFAULT_KEEP: Final = "last=10,daily=14,weekly=8"

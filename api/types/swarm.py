@@ -11,7 +11,7 @@ from typing import Annotated, ClassVar, Final
 
 import msgspec
 
-from api.types.base import Levels, Spec, Unserved
+from api.types.base import Spec, Unserved
 from api.types.genericresource import GenericResource
 from api.types.since import since
 from base.clock import NS
@@ -37,8 +37,6 @@ class Driver(Spec, frozen=True, kw_only=True):
 
 
 class VolumeOptions(Spec, frozen=True, kw_only=True):
-    level: ClassVar[Levels] = {"subpath": 2}
-
     no_copy: bool = False
     labels: dict[str, str] = {}
     driver_config: Driver | None = None
@@ -47,10 +45,6 @@ class VolumeOptions(Spec, frozen=True, kw_only=True):
 
 
 class BindOptions(Spec, frozen=True, kw_only=True):
-    level: ClassVar[Levels] = dict.fromkeys(
-        ("non_recursive", "create_mountpoint", "read_only_non_recursive", "read_only_force_recursive"), 1
-    )
-
     propagation: str = ""
     non_recursive: Annotated[bool, since("1.40", gated=True)] = False
     """Without the mounts below the source."""
@@ -63,8 +57,6 @@ class BindOptions(Spec, frozen=True, kw_only=True):
 
 
 class TmpfsOptions(Spec, frozen=True, kw_only=True):
-    level: ClassVar[Levels] = {"options": 2, "options=uid": 5, "options=gid": 5}
-
     size_bytes: int = 0
     """0 is no limit."""
     mode: int = 0
@@ -75,7 +67,6 @@ class TmpfsOptions(Spec, frozen=True, kw_only=True):
 
 class Mount(Spec, frozen=True, kw_only=True):
     unserved: ClassVar[Unserved] = {"ClusterOptions": ()}
-    level: ClassVar[Levels] = {"tmpfs_options": 1}
 
     type: str = "volume"
     source: str = ""
@@ -143,8 +134,6 @@ DIRECTORY_BYTES_MAX: Final = 16 << 20
 class FileTarget(Spec, frozen=True, kw_only=True):
     """The file of a secret or config in a container."""
 
-    level: ClassVar[Levels] = {f"mode={DIRECTORY}": 4}
-
     name: str = ""
     """A path. Without a leading slash: for a secret below /run/secrets, for a config below /."""
     uid: str = msgspec.field(name="UID", default="")
@@ -168,10 +157,6 @@ class ConfigReference(Spec, frozen=True, kw_only=True):
 
 class ContainerSpec(Spec, frozen=True, kw_only=True):
     unserved: ClassVar[Unserved] = {"Isolation": ("default", "process")}
-    level: ClassVar[Levels] = dict.fromkeys(
-        ("healthcheck", "hosts", "dns_config", "init", "open_stdin", "privileges", "stop_signal", "read_only",
-         "capability_add", "capability_drop", "sysctls", "ulimits", "secrets", "configs"), 1
-    ) | {"oom_score_adj": 2, "wait_for_attach": 3, "secret_env": 4}  # fmt: skip
 
     image: str = ""
     labels: dict[str, str] = {}
@@ -214,8 +199,6 @@ class ContainerSpec(Spec, frozen=True, kw_only=True):
 
 
 class Resources(Spec, frozen=True, kw_only=True):
-    level: ClassVar[Levels] = {"pids": 1, "generic_resources": 1}
-
     nano_cpus: int = 0
     memory_bytes: int = 0
     pids: Annotated[int, since("1.41", gated=True)] = 0
@@ -228,8 +211,6 @@ class Resources(Spec, frozen=True, kw_only=True):
 
 
 class ResourceRequirements(Spec, frozen=True, kw_only=True):
-    level: ClassVar[Levels] = dict.fromkeys(("swap_bytes", "memory_swappiness"), 3)
-
     limits: Resources | None = None
     reservations: Resources | None = None
     swap_bytes: Annotated[int | None, since("1.52", gated=True)] = None
@@ -263,16 +244,13 @@ class Platform(Spec, frozen=True, kw_only=True):
 
 
 class Placement(Spec, frozen=True, kw_only=True):
-    level: ClassVar[Levels] = {"preferences": 1, "max_replicas": 1}
-
     constraints: list[str] = []
     preferences: list[PlacementPreference] = []
     """The first preference counts most."""
     max_replicas: Annotated[int, since("1.40", gated=True)] = 0
     """On a single node; 0 is no limit."""
     platforms: list[Platform] = []
-    """Platforms of the image; empty: any. Without a level: clients name them for every image they look up, and a
-    forgetful older manager does as it always did."""
+    """Platforms of the image; empty: any."""
 
 
 HOST_NETWORK = "host"
@@ -281,8 +259,6 @@ NODE_NETWORKS = frozenset({HOST_NETWORK, "bridge"})
 
 
 class NetworkAttachmentConfig(Spec, frozen=True, kw_only=True):
-    level: ClassVar[Levels] = {"target=host": 1, "target=bridge": 1}
-
     target: str = ""
     aliases: list[str] = []
     driver_opts: dict[str, str] = {}
@@ -328,8 +304,7 @@ class TaskSpec(Spec, frozen=True, kw_only=True):
     log_driver: Driver | None = None
     force_update: int = 0
     pinned_image: PinnedImage | None = None
-    """Set by the manager that receives the spec; clients neither send nor see it here. Without a level: an older node
-    ignores it, and looks for the name as it always did."""
+    """Set by the manager that receives the spec; clients neither send nor see it here."""
 
     @property
     def drivers(self) -> list[tuple[str, str]]:
@@ -363,8 +338,6 @@ class GlobalJob(Spec, frozen=True, kw_only=True):
 class ServiceMode(Spec, frozen=True, kw_only=True):
     """Exactly one field is set after validation; none means replicated with a single replica."""
 
-    level: ClassVar[Levels] = {"replicated_job": 1, "global_job": 1}
-
     replicated: ReplicatedService | None = None
     global_: GlobalService | None = msgspec.field(name="Global", default=None)
     replicated_job: Annotated[ReplicatedJob | None, since("1.41", gated=True)] = None
@@ -389,8 +362,6 @@ class ServiceMode(Spec, frozen=True, kw_only=True):
 
 
 class UpdateConfig(Spec, frozen=True, kw_only=True):
-    level: ClassVar[Levels] = dict.fromkeys(("monitor", "max_failure_ratio", "order", "failure_action=rollback"), 1)
-
     parallelism: int = 0
     """Tasks replaced at a time; 0 is all at once."""
     delay: int = 0
@@ -405,8 +376,6 @@ class UpdateConfig(Spec, frozen=True, kw_only=True):
 
 
 class PortConfig(Spec, frozen=True, kw_only=True):
-    level: ClassVar[Levels] = {"publish_mode=host": 1}
-
     name: str = ""
     protocol: str = "tcp"
     target_port: int = 0
@@ -444,8 +413,6 @@ class EndpointSpec(Spec, frozen=True, kw_only=True):
 
 
 class ServiceSpec(Spec, frozen=True, kw_only=True):
-    level: ClassVar[Levels] = {"rollback_config": 1}
-
     name: str = ""
     labels: dict[str, str] = {}
     task_template: TaskSpec = TaskSpec()
@@ -501,8 +468,6 @@ class NetworkSpec(Spec, frozen=True, kw_only=True):
     config_from: str = ""
     """The network with the settings, on each of these nodes."""
 
-    level: ClassVar[Levels] = {"ipv6": 1, "of_nodes": 2, "config_from": 2}
-
 
 class NodeSpec(Spec, frozen=True, kw_only=True):
     name: str = ""
@@ -528,8 +493,6 @@ class DispatcherConfig(Spec, frozen=True, kw_only=True):
 
 
 class ExternalCA(Spec, frozen=True, kw_only=True):
-    level: ClassVar[Levels] = {"ca_cert": 1}
-
     protocol: str = ""
     url: str = ""
     options: dict[str, str] = {}
@@ -538,8 +501,6 @@ class ExternalCA(Spec, frozen=True, kw_only=True):
 
 
 class CAConfig(Spec, frozen=True, kw_only=True):
-    level: ClassVar[Levels] = dict.fromkeys(("signing_ca_cert", "force_rotate"), 1)
-
     node_cert_expiry: int = 0
     external_cas: list[ExternalCA] = []
     external_ca: ExternalCA | list[ExternalCA] | None = None
@@ -560,8 +521,6 @@ class TaskDefaults(Spec, frozen=True, kw_only=True):
 
 
 class EncryptionConfig(Spec, frozen=True, kw_only=True):
-    level: ClassVar[Levels] = {"auto_lock_managers": 1}
-
     auto_lock_managers: bool = False
 
 

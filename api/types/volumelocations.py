@@ -7,8 +7,6 @@ from typing import Final
 from api.types.base import Api, Record
 from api.types.objects import Meta
 
-LOCATIONS_LEVEL: Final = 5
-"""The first level whose managers store locations, and schedule tasks by them."""
 LOCATION_LABEL: Final = "com.docker.stack.data"
 """On a service: the name of the location to which it refers, within its stack."""
 SHARE_LABEL: Final = "shoal.share-volumes"

@@ -26,8 +26,6 @@ class PassRequest(Record, frozen=True, kw_only=True):
     id: str
     """Of the leader's `ServeOrder`."""
     mode: Mode
-    since: int | None = None
-    """Only from release 0.2.0: `Manifest.started_at` of the last live pass; 0: unknown; None: it has no files yet."""
     indexed: bool = False
     """The target compares checksums (`worker.volumes.checksums`)."""
     reread: bool = False
@@ -92,12 +90,6 @@ class RestoreOrder(Record, frozen=True, kw_only=True):
     """Then give the new volumes the original names, and set the existing ones aside. Only outside a swarm."""
 
 
-IMAGES_LEVEL: Final = 5
-"""The first level whose nodes answer `Query.images`."""
-REMOVAL_LEVEL: Final = 5
-"""The first level whose nodes obey `Query.remove`. Earlier ones would only list their volumes."""
-
-
 class Query(Record, frozen=True, kw_only=True):
     """With a repository: list its snapshots, or carry out an order. Without: list the node's volumes."""
 
@@ -106,11 +98,11 @@ class Query(Record, frozen=True, kw_only=True):
     restore: RestoreOrder | None = None
     backup: BackupOrder | None = None
     paths: list[str] = []
-    """List those of these paths that have data, in place of volumes. For nodes of level 4."""
+    """List those of these paths that have data, in place of volumes."""
     images: list[str] = []
-    """List those of these image IDs that the node has, in place of volumes. For nodes of `IMAGES_LEVEL`."""
+    """List those of these image IDs that the node has, in place of volumes."""
     remove: str = ""
-    """Remove the volume with this name. For nodes of `REMOVAL_LEVEL`."""
+    """Remove the volume with this name."""
 
 
 class QueryResult(Record, frozen=True, kw_only=True):

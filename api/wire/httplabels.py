@@ -27,9 +27,17 @@ PRIORITY: Final = "shoal.http.priority"
 LOG: Final = "shoal.http.log"
 ROUTE: Final = "shoal.http.route."
 """`shoal.http.route.NAME.OPTION` is an option of a further route."""
-FIRST_NAMES: Final = (HOST, PORT, PATH, TLS, PROTOCOL, STICKY)
-"""Those of release 0.2.0."""
-NAMES: Final = (*FIRST_NAMES, PRIORITY, LOG, *(PREFIX + option for option in httppolicy.OPTIONS))
+NAMES: Final = (
+    HOST,
+    PORT,
+    PATH,
+    TLS,
+    PROTOCOL,
+    STICKY,
+    PRIORITY,
+    LOG,
+    *(PREFIX + option for option in httppolicy.OPTIONS),
+)
 FAMILIES: Final = (PREFIX + HEADER, ROUTE)
 
 ACME: Final = "acme"
@@ -47,8 +55,6 @@ PATHS_MAX: Final = 20
 PRIORITY_MAX: Final = 1_000_000
 ROUTES_MAX: Final = 10
 
-NAMED_PREFIX_LEVEL: Final = 5
-"""Of nodes that know `strip-prefix=/PREFIX`."""
 
 PATH_PATTERN: Final = re.compile(r"(?=.{1,256}\Z)/(?:(?!\.\.?/)[A-Za-z0-9._~@-]+/)*")
 ROUTE_PATTERN: Final = re.compile(r"[a-z0-9][a-z0-9-]{0,31}")
@@ -115,18 +121,8 @@ def match(routes: Sequence[HttpLabels], host: str, path: str) -> HttpLabels | No
 
 
 def needs_options(found: Sequence[HttpLabels]) -> bool:
-    """Whether a proxy of release 0.2.0 cannot serve these routes of a service."""
+    """Whether nodes get these routes of a service nested in `HttpRoute.routes`."""
     return len(found) > 1 or any(route.policy != NO_POLICY for route in found)
-
-
-def later_label(labels: Mapping[str, str]) -> str:
-    """A label that the managers of release 0.2.0 would misread; empty if there is none."""
-    for name, value in labels.items():
-        if name not in NAMES and not name.startswith(FAMILIES):
-            continue
-        if name not in FIRST_NAMES or (name == TLS and dns_secret(value)):
-            return name
-    return ""
 
 
 def on_ingress(spec: ServiceSpec) -> bool:

@@ -12,7 +12,6 @@ from msgspec.structs import replace
 
 from api.errors import Internal, ShoalError, Unavailable
 from api.types.accesslog import ACCESS_LOG_SERVICE, AccessEntry, AccessMessage, AccessPage, AccessQuery, AccessRequest
-from api.types.levels import HTTP_OPTIONS_LEVEL
 from api.types.objects import Node, Service
 from base.clock import rfc3339nano
 from daemon.services.nodeservice import Nodes, NodeService, within
@@ -139,8 +138,7 @@ class AccessLogs:
         node = nodes.view.get(Node, node_id)
         if node is None:
             raise Unavailable("it has left the swarm")
-        if_older = "its release writes no access log"
-        async with nodes.connect(node, ACCESS_LOG_SERVICE, level=HTTP_OPTIONS_LEVEL, if_older=if_older) as stream:
+        async with nodes.connect(node, ACCESS_LOG_SERVICE) as stream:
             await stream.send(query)
             return await stream.receive(AccessPage)
 

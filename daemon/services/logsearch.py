@@ -10,11 +10,10 @@ from typing import TYPE_CHECKING, Final
 from msgspec.structs import replace
 
 from api.errors import ShoalError
-from api.types.levels import TIMELINE_LEVEL
 from api.types.logsearch import LOG_SEARCH_SERVICE, LogMatches, LogSearch, LogSearchMessage
 from api.types.objects import Node
 from base.supervise import alongside
-from daemon.services.nodeservice import OLDER_RELEASE, Nodes, NodeService, is_older, within
+from daemon.services.nodeservice import Nodes, NodeService, within
 from worker.tasklogs.search import LogSearcher
 
 if TYPE_CHECKING:
@@ -74,9 +73,6 @@ class SwarmLogSearch:
         self, nodes: Nodes, node: Node, search: LogSearch, queue: asyncio.Queue[LogSearchMessage | None]
     ) -> None:
         empty = LogSearchMessage(node_id=node.id, node=node.shown_name)
-        if is_older(node, TIMELINE_LEVEL):
-            await queue.put(replace(empty, missing=OLDER_RELEASE, outdated=True))
-            return
         source = self._searcher.search(search) if node.id == nodes.own_id else _remote(nodes, node, search)
         try:
             async with aclosing(source) as found:

@@ -13,7 +13,7 @@ from api.errors import Forbidden, ShoalError, Unavailable
 from api.rpc.swarm_methods import MANAGER
 from api.types.objects import Node, NodeState
 from api.types.peers import MissingNode
-from manager.spec.peers import address_of, has_peer_channel
+from manager.spec.peers import address_of
 
 if TYPE_CHECKING:
     from daemon.swarm.node import SwarmMember
@@ -26,7 +26,6 @@ Handler = Callable[["PeerStream"], Awaitable[None]]
 
 WAIT_S: Final = 5.0
 """Leaves time for the way through a manager when the direct connection times out."""
-OLDER_RELEASE: Final = "it runs an older release"
 
 
 class NodeService:
@@ -89,22 +88,14 @@ class Nodes:
         return [node for node in self.view.all(Node) if node.id != self.own_id]
 
     @asynccontextmanager
-    async def connect(
-        self, node: Node, service: str, *, level: int = 0, if_older: str = OLDER_RELEASE
-    ) -> AsyncIterator[PeerStream]:
-        """Raises Unavailable, with the text `if_older` for a node below the service's `level`."""
-        if is_older(node, level):
-            raise Unavailable(if_older)
-        if node.status.state is NodeState.DOWN:
+    async def connect(self, node: Node, service: str) -> AsyncIterator[PeerStream]:
+        """Raises Unavailable."""
+        if node.status.state is NodeState.DOWN or node.description is None:
             raise Unavailable("it is down")
-        if not has_peer_channel(node):
-            raise Unavailable(OLDER_RELEASE)
+        if node.is_outdated:  # reads pass the release gate, and such a node would treat a reader as an administrator
+            raise Unavailable("it runs an older release")
         async with AsyncExitStack() as stack:
             yield await within(WAIT_S, stack.enter_async_context(self._peers.connect(address_of(node), service)))
-
-
-def is_older(node: Node, level: int) -> bool:
-    return node.description is not None and node.description.level < level
 
 
 @dataclass(frozen=True)

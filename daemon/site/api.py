@@ -9,7 +9,6 @@ from api.types.site import (
     DEFAULT_KEEP,
     KEEP_ALL,
     KEY_LENGTH_MIN,
-    SITE_LEVEL,
     SiteReport,
     SiteRestoreBody,
     SiteRestoreView,
@@ -44,20 +43,12 @@ class SiteApi:
         self._volumes = volumes
         self._restoring = restoring
 
-    async def _execute(self, operation: ops.Operation) -> None:
-        self._require_level()
-        await self._manager.execute(operation)
-
-    def _require_level(self) -> None:
-        self._manager.control.require_level(SITE_LEVEL, "the backup of the site")
-
     async def report(self) -> SiteReport:
         return report(await self._manager.current_view())
 
     async def configure(self, body: SiteSettingsBody) -> None:
         """Stores only settings with which the repository has opened."""
         view = await self._manager.current_view()
-        self._require_level()
         refuse_in_rehearsal(view)
         stored = view.site_backup()
         before = stored.settings if stored is not None else None
@@ -83,18 +74,18 @@ class SiteApi:
         settings = SiteSettings(
             location=location, credentials=credentials, repository_id=repository_id, key=key, keep=keep
         )
-        await self._execute(ops.SetSiteBackup(settings=settings))
+        await self._manager.execute(ops.SetSiteBackup(settings=settings))
 
     async def turn_off(self) -> None:
-        await self._execute(ops.SetSiteBackup())
+        await self._manager.execute(ops.SetSiteBackup())
 
     async def back_up(self, *, check: bool) -> None:
-        await self._execute(ops.RequestSiteBackup(check=check))
+        await self._manager.execute(ops.RequestSiteBackup(check=check))
 
     async def take_over(self, *, force: bool = False) -> None:
         if not force:
             await self._refuse_outdated_copy()
-        await self._execute(ops.TakeOverSite())
+        await self._manager.execute(ops.TakeOverSite())
 
     async def _refuse_outdated_copy(self) -> None:
         """After a take-over, this swarm's backups are the site's newest. They must not hide later data."""

@@ -9,10 +9,9 @@ import asyncio
 import logging
 from collections.abc import Sequence
 
-from api.errors import Conflict, InvalidArgument, NotSupported, ShoalError
-from api.types.objects import Node, Service
+from api.errors import Conflict, InvalidArgument, ShoalError
+from api.types.objects import Service
 from api.types.site import (
-    SITE_LEVEL,
     NodeSuccessor,
     SiteBackup,
     SiteRestore,
@@ -78,7 +77,6 @@ class Restore:
     ) -> Restore:
         """Reads the backup's state. Raises a ShoalError for everything that prevents the restore as a whole."""
         new = await manager.current_view()
-        _require_upgraded(new)
         begun, key = new.site_restore(), body.key.strip()
         if begun is not None and not begun.snapshot.startswith(body.snapshot[:8]):
             raise Conflict(f"this swarm was restored from snapshot {begun.snapshot}. Another one needs a new swarm")
@@ -232,9 +230,3 @@ def _pin(old: View, service: Service) -> object:
 
 def _fit(rows: Sequence[tuple[str, bytes]]) -> bool:
     return len(rows) <= ACTIONS_MAX and sum(len(content) for _, content in rows) <= ACTIONS_BYTES
-
-
-def _require_upgraded(view: View) -> None:
-    for node in view.all(Node):
-        if node.description is not None and node.description.level < SITE_LEVEL:
-            raise NotSupported(f"node {node.shown_name} runs a release without site backups: upgrade all nodes first")

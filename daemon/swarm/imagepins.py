@@ -9,17 +9,16 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from api.errors import NotSupported, ShoalError
+from api.errors import ShoalError
 from api.types.auth import decode_auth
 from api.types.imagetransfer import SYNC_SERVICE, ImageAck
-from api.types.objects import Node, Service
+from api.types.objects import Service
 from api.types.peers import PeerAddress
 from api.types.swarm import IMAGE_ID_LABEL, PinnedImage, ServiceSpec
 from base.supervise import TaskOwner
 from daemon.swarm.node import SwarmMember
-from manager.controlapi.lookup import hostname
 from manager.images import pins, placement
-from manager.spec.peers import address_of, has_peer_channel
+from manager.spec.peers import address_of
 from worker.distribution import local as local_images
 from worker.engine.images.platforms import HOST
 from worker.engine.images.reference import Reference
@@ -95,16 +94,7 @@ class ImagePins:
             warning = f"image {image} is in a registry, so tasks run the registry's image and not the local build. "
             differs = pin != current and await self._differs(name, login, pin)
             return pins.with_pin(spec, None), [warning + "Push the build, or give it another name"] if differs else []
-        old = [node for node in self._nodes() if not has_peer_channel(node) and node.id != own_id]
-        managers = [node for node in old if node.manager_status is not None]
-        if managers and current is None:
-            reason = f"image {image} is not sent to other nodes: {_names(managers)} runs an older release"
-            if local:
-                raise NotSupported(f"{reason}. Upgrade all managers first")
-            return pins.with_pin(spec, None), [f"{reason}. Upgrade all managers, or push the image to a registry"]
-        old = [node for node in old if node.description is not None]
-        warning = f"image {image} cannot be sent to {_names(old)}, which runs an older release. Upgrade shoald there"
-        return pins.with_pin(spec, pin), [warning] if old else []
+        return pins.with_pin(spec, pin), []
 
     def _chosen(self, image: str, chosen: str) -> PinnedImage:
         """A rollback names a build that may be on other nodes only, and whose platforms only its old pin knows."""
@@ -161,10 +151,6 @@ class ImagePins:
             return False
         return config != self._store.index.configs.get(build.id)
 
-    def _nodes(self) -> list[Node]:
-        manager = self._member.manager
-        return manager.store.view().all(Node) if manager is not None else []
-
     async def stored(self, spec: ServiceSpec) -> None:
         pin, manager = spec.task_template.pinned_image, self._member.manager
         if pin is None or manager is None:
@@ -195,7 +181,3 @@ def _pin_of(service: Service | None, image: str) -> PinnedImage | None:
     template = service.spec.task_template
     old = template.container_spec.image
     return template.pinned_image if (local_images.parsed(old) or old) == (local_images.parsed(image) or image) else None
-
-
-def _names(nodes: list[Node]) -> str:
-    return ", ".join(hostname(node) or node.id for node in nodes)

@@ -2,32 +2,28 @@
 
 from __future__ import annotations
 
-from api.types.access import CLIENTS_LEVEL, ApiClient, ClientBody, ClientView, IssuedCertificate
-from api.types.levels import Need
+from api.types.access import ApiClient, ClientBody, ClientView, IssuedCertificate
 from base.clock import NS, rfc3339nano
 from manager import operations as ops
 from manager.controlapi.control import Leader
-from manager.controlapi.featurelevel import check_level
 from manager.store.store import Store
 
 
 class AccessApi:
     """Satisfies `api.server.routers.access.AccessBackend`."""
 
-    def __init__(self, store: Store, leader: Leader, node_id: str) -> None:
-        self._store, self._leader, self._node_id = store, leader, node_id
+    def __init__(self, store: Store, leader: Leader) -> None:
+        self._store, self._leader = store, leader
 
     async def catch_up(self) -> None:
         """Until this manager knows every revocation so far. Raises Unavailable without a leader."""
         await self._leader.read_barrier()
 
     async def add(self, name: str, body: ClientBody) -> IssuedCertificate:
-        self._check_level()
         issued: IssuedCertificate = await self._leader.execute(ops.AddClient(name=name, body=body))
         return issued
 
     async def revoke(self, name: str) -> None:
-        self._check_level()
         await self._leader.execute(ops.RevokeClient(name=name))
 
     async def clients(self) -> list[ClientView]:
@@ -44,9 +40,6 @@ class AccessApi:
             )
             for client in sorted(self._store.view().all(ApiClient), key=lambda client: client.id)
         ]
-
-    def _check_level(self) -> None:
-        check_level(self._store.view(), Need(CLIENTS_LEVEL, "client certificates"), self._node_id)
 
 
 def _time(ns: int) -> str:

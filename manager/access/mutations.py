@@ -73,7 +73,7 @@ def _revoke(operation: ops.RevokeClient, batch: Batch) -> None:
     client = batch.view.get(ApiClient, operation.name)
     if client is None:
         raise NotFound(f"no certificate has the name {operation.name}: shoal access ls lists the names")
-    # With the last client the swarm is as before the first: the port closes, and older managers can join.
+    # With the last client the swarm is as before the first: the port closes.
     if len(batch.view.all(ApiClient)) == 1:
         for authority in batch.view.all(ClientAuthority):
             batch.delete(authority)

@@ -18,14 +18,12 @@ from api.types.alerts import (
     SilenceBody,
     SilenceView,
 )
-from api.types.levels import ALERTS_LEVEL, Need
 from base.clock import NS, rfc3339nano
 from manager import operations as ops
 from manager.alerts import decide, senders, validate
 from manager.alerts.loop import QuorumMailboxes, origin_of
 from manager.alerts.mutations import find_receiver
 from manager.controlapi.control import Leader
-from manager.controlapi.featurelevel import check_level
 from manager.problems.alertproblems import settings_of
 from manager.store.store import Store
 
@@ -37,10 +35,6 @@ class AlertsApi:
         self._own = own
         self._store, self._leader, self._node_id, self._has_leader = store, leader, node_id, has_leader
 
-    async def _execute(self, operation: ops.Operation) -> None:
-        check_level(self._store.view(), Need(ALERTS_LEVEL, "alerts"), self._node_id)
-        await self._leader.execute(operation)
-
     async def _catch_up(self) -> None:
         """Without a leader, this manager's copy is the one by which it sends."""
         if self._has_leader:
@@ -48,21 +42,21 @@ class AlertsApi:
 
     async def add(self, name: str, body: ReceiverBody) -> None:
         validate.check_name(name)
-        await self._execute(
+        await self._leader.execute(
             ops.AddAlertReceiver(name=name, destination=validate.destination(body), replace=body.replace)
         )
 
     async def remove(self, name: str) -> None:
-        await self._execute(ops.RemoveAlertReceiver(name=name))
+        await self._leader.execute(ops.RemoveAlertReceiver(name=name))
 
     async def update(self, body: SettingsBody) -> None:
-        await self._execute(ops.UpdateAlertSettings(change=body))
+        await self._leader.execute(ops.UpdateAlertSettings(change=body))
 
     async def silence(self, body: SilenceBody) -> None:
-        await self._execute(ops.AddSilence(silence=body))
+        await self._leader.execute(ops.AddSilence(silence=body))
 
     async def unsilence(self, target: str) -> None:
-        await self._execute(ops.RemoveSilence(target=target))
+        await self._leader.execute(ops.RemoveSilence(target=target))
 
     async def report(self) -> AlertsReport:
         await self._catch_up()

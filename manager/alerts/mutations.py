@@ -78,7 +78,7 @@ def _unsilence(operation: ops.RemoveSilence, batch: Batch) -> None:
 
 
 def _put(batch: Batch, settings: AlertSettings) -> None:
-    """Default settings leave no record, which would keep managers of an older release from joining."""
+    """Default settings leave no record."""
     settings = replace(settings, silences=[silence for silence in settings.silences if silence.until > batch.now])
     if settings != AlertSettings(meta=settings.meta):
         batch.put(settings)

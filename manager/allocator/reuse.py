@@ -19,8 +19,6 @@ from manager.store.view import View
 
 PATIENCE_S = 15.0
 """A full network waits for this long for a node that is behind, but not down."""
-FILTER_LEVEL = 4
-"""From this feature level on, nodes refuse connections to `stale_addresses`."""
 
 NodeProgress = Callable[[str], tuple[int, float]]
 """For a node id: the Raft index up to which the node has applied its networks, and for how long that has not grown."""
@@ -66,12 +64,6 @@ class Reuse:
             awaited = (node for lagging in behind.values() for node, waited_for in lagging if waited_for)
             return Reserved(f"waiting for node {next(awaited).shown_name} to acknowledge the removal of addresses")
         address = min(ready, key=lambda candidate: self._uses[network_id, candidate].freed_index)
-        for _, _, node in self._nodes:
-            if node.status.state is NodeState.READY and node.description and node.description.level < FILTER_LEVEL:
-                return Reserved(
-                    f"node {away[address][0].shown_name} may still send to the unused ones; bring it back, remove it, "
-                    f"or upgrade node {node.shown_name}"
-                )
         for node in away[address]:
             self._stale.setdefault(node.id, set()).add((network_id, address))
         return address

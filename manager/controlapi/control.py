@@ -11,10 +11,10 @@ from typing import Any, Protocol
 
 import msgspec
 
-from api.errors import NotSupported, ShoalError
+from api.errors import ShoalError
 from api.types.ca import Signer
 from api.types.httpproxy import HttpReport, HttpSettingsChange
-from api.types.levels import HTTP_OPTIONS_LEVEL, WIREGUARD_LEVEL, Need, need
+from api.types.levels import Need, need
 from api.types.logs import LogsMessage, LogsWanted
 from api.types.objects import Attachment, Cluster, Node, Service, SwarmNetwork, Task, TaskCounts, Waiting
 from api.types.overview import Problem
@@ -28,7 +28,7 @@ from ca.rotation import signers, waiting_for
 from manager import operations as ops
 from manager.controlapi import secrets
 from manager.controlapi.counts import count_tasks
-from manager.controlapi.featurelevel import check_http_proxy_level, check_level
+from manager.controlapi.featurelevel import check_level
 from manager.controlapi.lookup import Filters, find_node, find_service, find_task, list_nodes, list_services, list_tasks
 from manager.controlapi.networks import find_network
 from manager.controlapi.pendingreasons import waiting
@@ -37,7 +37,6 @@ from manager.httpproxy import dnssettings, legoprogram
 from manager.httpproxy.checks import warnings as route_warnings
 from manager.labels import follow, revisions
 from manager.labels import names as label_names
-from manager.labels.canary import PROMOTE
 from manager.labels.validate import needed, warnings
 from manager.spec import runnable
 from manager.store.store import Store
@@ -100,7 +99,7 @@ class Control:
         logs: Logs,
         overview_watch: OverviewWatch,
         tunnels: Tunnels,
-        new_dry_run: Callable[[Store, str], DryRun],
+        new_dry_run: Callable[[Store], DryRun],
     ) -> None:
         self._new_dry_run = new_dry_run
         self._store = store
@@ -213,23 +212,15 @@ class Control:
         self, ref: str, spec: ServiceSpec, version: int, auth: str = "", *, roll_back: bool = False
     ) -> None:
         """`roll_back`: the service gets its previous spec again, and `spec` is ignored."""
-        self._check_level(Need(1, "rollback") if roll_back else max(need(spec), needed(spec.labels)))
+        if not roll_back:
+            self._check_level(max(need(spec), needed(spec.labels)))
         await self._leader.execute(
             ops.UpdateService(ref=ref, spec=spec, version=version, auth=auth, roll_back=roll_back)
         )
 
     async def promote_service(self, ref: str) -> None:
         """Let the spec of a waiting canary go to all tasks. Raises Conflict if none waits."""
-        try:
-            self._check_level(Need(3, "promotion"))
-        except NotSupported:  # an older leader only knows the label
-            view = await self._view()
-            service = find_service(view, ref)
-            revisions.promoted(view, service)
-            labels = service.spec.labels | {PROMOTE: f"version-{service.meta.version}"}
-            await self.update_service(ref, msgspec.structs.replace(service.spec, labels=labels), service.meta.version)
-        else:
-            await self._leader.execute(ops.PromoteService(ref=ref))
+        await self._leader.execute(ops.PromoteService(ref=ref))
 
     def warnings(self, spec: ServiceSpec) -> list[str]:
         """About labels of an accepted spec."""
@@ -261,7 +252,7 @@ class Control:
     async def dry_run(self) -> Control:
         """The same API on a copy of the present state. Its changes affect nothing else."""
         await self._leader.read_barrier()
-        copy = self._new_dry_run(self._store, self._node_id)
+        copy = self._new_dry_run(self._store)
         parts = self._logs, self._overview_watch, self._tunnels, self._new_dry_run
         return Control(copy.store, copy, self._node_id, *parts)
 
@@ -272,10 +263,6 @@ class Control:
     def why_no_node(self, spec: ServiceSpec) -> str:
         """As `manager.spec.runnable.why_no_node`."""
         return runnable.why_no_node(self._store.view().all(Node), spec)
-
-    def require_level(self, level: int, feature: str) -> None:
-        """Raises NotSupported unless all managers have the level."""
-        self._check_level(Need(level, feature))
 
     def _check_level(self, needed: Need) -> None:
         """Raises NotSupported for a need above the level of any manager. Checked before the call to the leader, whose
@@ -333,7 +320,6 @@ class Control:
         return secrets.find(await self._view(), kind, ref)
 
     async def create_dependency(self, kind: Kind, spec: DependencySpec) -> str:
-        self._check_level(Need(1, f"{kind}s"))
         return str(await self._leader.execute(ops.CreateDependency(kind=kind, spec=spec)))
 
     async def update_dependency(self, kind: Kind, ref: str, spec: DependencySpec, version: int) -> None:
@@ -369,7 +355,6 @@ class Control:
         return wireguard_status_of(self._store.view())
 
     async def update_wireguard(self, change: WireGuardChange) -> None:
-        self._check_level(Need(WIREGUARD_LEVEL, "WireGuard"))
         await self._leader.execute(ops.UpdateWireGuard(change=change))
 
     # --- the HTTP proxy -----------------------------------------------------------------------------------------
@@ -379,19 +364,13 @@ class Control:
         return await self._overview_watch.http_report()
 
     async def update_http_settings(self, change: HttpSettingsChange) -> None:
-        if change.access_log is not None:
-            self._check_level(Need(HTTP_OPTIONS_LEVEL, "the setting for access logs"))
-        await self._execute_http(ops.UpdateHttpSettings(change=change))
+        await self._leader.execute(ops.UpdateHttpSettings(change=change))
 
     async def renew_http_certificate(self, host: str) -> None:
-        await self._execute_http(ops.RenewHttpCertificate(host=host))
+        await self._leader.execute(ops.RenewHttpCertificate(host=host))
 
     async def internal_ca(self) -> str:
-        return str(await self._execute_http(ops.GetInternalCa()))
-
-    async def _execute_http(self, operation: ops.Operation) -> Any:
-        check_http_proxy_level(self._store.view(), self._node_id)
-        return await self._leader.execute(operation)
+        return str(await self._leader.execute(ops.GetInternalCa()))
 
     # --- the whole swarm ----------------------------------------------------------------------------------------
 

@@ -12,7 +12,6 @@ import msgspec
 
 from api.errors import Conflict, InvalidArgument, NotSupported, OutOfSequence
 from api.types.ca import JoinTokens
-from api.types.levels import Need
 from api.types.objects import Cluster, Node, NodeState, Service, SwarmNetwork
 from api.types.swarm import ServiceSpec
 from base.ids import swarm_id
@@ -22,13 +21,12 @@ from manager import operations as ops
 from manager.autoscaler.decide import counted
 from manager.controlapi import networks, ports, secrets, validate
 from manager.controlapi.defaults import filled
-from manager.controlapi.featurelevel import check_joiner, check_level
+from manager.controlapi.featurelevel import check_joiner
 from manager.controlapi.lookup import find_node, find_service
 from manager.controlapi.names import random_name
 from manager.controlapi.rootca import check_external, rotated
 from manager.httpproxy.checks import check_service as check_routes
 from manager.labels import revisions, volumelabels
-from manager.labels.homes import is_upgraded
 from manager.store.store import SPEC_BYTES_MAX, Batch, Store
 from manager.store.tables import encode
 from manager.store.transitions import Component
@@ -51,11 +49,7 @@ class RaftMembers(Protocol):
 class Mutations:
     """Runs the control API's operations."""
 
-    def __init__(
-        self, store: Store, members: RaftMembers, new_token: Callable[[bytes], str], node_id: str = ""
-    ) -> None:
-        """`node_id`: this manager's own."""
-        self._node_id = node_id
+    def __init__(self, store: Store, members: RaftMembers, new_token: Callable[[bytes], str]) -> None:
         self._store = store
         self._members = members
         self._new_token = new_token
@@ -143,8 +137,7 @@ class Mutations:
 
         def change(batch: Batch) -> str:
             networks.check_new(batch.view, spec)
-            # A node of 0.3.1 would start its tasks, and reject them after its upgrade.
-            network = SwarmNetwork(id=swarm_id(), spec=spec, checks_gateway=is_upgraded(batch.view.all(Node)))
+            network = SwarmNetwork(id=swarm_id(), spec=spec, checks_gateway=True)
             batch.put(network)
             return network.id
 
@@ -155,8 +148,6 @@ class Mutations:
             network = networks.find_network(batch.view, operation.ref)
             networks.check_unused(batch.view, network)
             if network.spec.ingress:
-                # A leader of the last release would make the ingress network again.
-                check_level(batch.view, Need(1, "removal of the ingress network"), self._node_id)
                 batch.put(msgspec.structs.replace(_cluster(batch.view), ingress_removed=network.vni or 1))
             batch.delete(network)
 

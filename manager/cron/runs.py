@@ -7,7 +7,7 @@ and records its end.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 from typing import Final
 
 from msgspec.structs import replace
@@ -27,8 +27,6 @@ CLOCK_CORRECTION_NS: Final = 3 * 3600 * NS
 """A clock that goes back by more than this was wrong before: the schedule starts over. Otherwise no time repeats."""
 SMALL_STEP_NS: Final = 120 * NS
 """After a step back by at most this, a schedule waits until the clock has caught up."""
-RUNS_LEVEL: Final = 3
-"""The first level whose leaders keep the tasks of a run beyond the replica count of the spec."""
 
 
 def has_runs(service: Service) -> bool:
@@ -189,7 +187,7 @@ def _started(view: View, service: Service, table: cron.CronSchedule, now: int) -
     assert status is not None
     spec = with_force_update(service.spec, service.spec.task_template.force_update + 1)
     # A stack's service keeps the replica count of its file, so that deploying the file again changes nothing.
-    in_file = STACK_LABEL in spec.labels and has_runs(service) and not _has_old_managers(view.all(Node))
+    in_file = STACK_LABEL in spec.labels and has_runs(service)
     if spec.mode.replicated is not None and not in_file:
         spec = replace(spec, mode=replace(spec.mode, replicated=ReplicatedService(replicas=size)))
     run = _new_run(view, size, now, status.queued) if has_runs(service) else None
@@ -202,11 +200,6 @@ def _size(table: cron.CronSchedule, spec: ServiceSpec) -> int:
     if spec.mode.replicated is None:
         return 0
     return table.replicas if table.replicas is not None else _replicas(spec) or 1
-
-
-def _has_old_managers(nodes: Iterable[Node]) -> bool:
-    managers = (node for node in nodes if node.manager_status is not None)
-    return any(node.description is None or node.description.level < RUNS_LEVEL for node in managers)
 
 
 def _lives(task: Task) -> bool:

@@ -19,7 +19,6 @@ from api import errors
 from api.rpc.methods import Method
 from api.rpc.server import Handler, Peer
 from api.rpc.swarm_methods import LOGS_PUBLISH, LOGS_SUBSCRIBE, MANAGERS, NODES
-from api.types.levels import LOGS_LEVEL
 from api.types.logs import INCOMPLETE, LogPiece, LogsMessage, LogsOrder, LogsPublish, LogsTaken, LogsWanted, advance
 from api.types.objects import Node, NodeState, Task, TaskState
 from base.ids import swarm_id
@@ -74,9 +73,7 @@ class Subscription:
         node = view.get(Node, node_id)
         if node is None or node_id in self.nodes:
             return
-        if node.description is None or node.description.level < LOGS_LEVEL:
-            self._reasons[f"node {node_id} runs a release without service logs"] = None
-        elif self.wanted.follow or node.status.state is not NodeState.DOWN:
+        if self.wanted.follow or node.status.state is not NodeState.DOWN:
             self.nodes[node_id] = _soon()
         else:
             self._miss(node_id)

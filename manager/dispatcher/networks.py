@@ -135,11 +135,9 @@ class NetworkState:
         return set()
 
     def _derive_path_mtu(self, view: View) -> None:
-        """The smallest MTU that a node reports. A node of an earlier release reports none, and could not change the
-        MTU of running containers: then all networks keep the default."""
-        reported = [mtu for node in view.all(Node) if (mtu := _reported_mtu(node)) is not None]
-        smallest = min(reported, default=0)
-        mtu = min(max(smallest, PATH_MTU_MIN), BETWEEN_HOSTS) if smallest else BETWEEN_HOSTS
+        """The smallest MTU that a node reports."""
+        smallest = min(filter(None, map(_reported_mtu, view.all(Node))), default=BETWEEN_HOSTS)
+        mtu = min(max(smallest, PATH_MTU_MIN), BETWEEN_HOSTS)
         self.version += mtu != self._path_mtu
         self._path_mtu = mtu
 

@@ -8,14 +8,13 @@ from difflib import SequenceMatcher
 
 from api.errors import Conflict, InvalidArgument
 from api.types.httpproxy import HttpConfig
-from api.types.levels import HTTP_OPTIONS_LEVEL, HTTP_PRIORITY_LEVEL
-from api.types.objects import Node, Service
+from api.types.objects import Service
 from api.types.swarm import PortConfig, ServiceSpec
 from api.wire import httplabels, httppolicy, publishing
 from api.wire.httplabels import HOST, PATH, PRIORITY, TLS, HttpLabels
 from manager.httpproxy import dnssettings, x509
 from manager.httpproxy.retained import routes_in_force
-from manager.httpproxy.routes import config_of, listeners_of, page_of, routed_services, users_of
+from manager.httpproxy.routes import config_of, page_of, routed_services, users_of
 from manager.store.view import View
 
 _OTHER_PORTS = "choose other ports for the proxy with shoal http set --http-port and --https-port"
@@ -42,23 +41,10 @@ def check_service(view: View, spec: ServiceSpec, service_id: str, now: int) -> N
     _check_misspelled(spec, before)
     for labels in routes:
         for service, theirs in others:
-            _check_overlap(view, labels, theirs, service)
+            _check_overlap(labels, theirs, service)
         if labels.secret:
             _check_secret(view, labels, before, now)
         _check_references(view, labels)
-    # An older proxy that is cut off from the managers would keep serving the route without its protection.
-    unchanged = before is not None and httplabels.routes(before.spec.labels) == routes
-    if httplabels.needs_options(routes) and not unchanged and (old := _older_proxies(view, HTTP_OPTIONS_LEVEL)):
-        raise Conflict(
-            f"the proxy on {', '.join(old)} cannot serve a route with options, or several routes of a service. "
-            "Upgrade shoald there, or exclude the node with shoal http set --constraint"
-        )
-    names_prefix = any(route.policy.stripped for route in routes)
-    if names_prefix and not unchanged and (old := _older_proxies(view, httplabels.NAMED_PREFIX_LEVEL)):
-        raise Conflict(
-            f"the proxy on {', '.join(old)} cannot serve a route whose strip-prefix is a path. "
-            "Upgrade shoald there, or exclude the node with shoal http set --constraint"
-        )
 
 
 def check_ports(view: View, config: HttpConfig, *, except_service: str = "") -> None:
@@ -144,7 +130,7 @@ def _proxy_ports(config: HttpConfig, spec: ServiceSpec, service: Service | None 
             yield port
 
 
-def _check_overlap(view: View, labels: HttpLabels, theirs: HttpLabels, other: Service) -> None:
+def _check_overlap(labels: HttpLabels, theirs: HttpLabels, other: Service) -> None:
     host = next((host for host in labels.hosts if host in theirs.hosts), None)
     if host is None:
         return
@@ -152,15 +138,6 @@ def _check_overlap(view: View, labels: HttpLabels, theirs: HttpLabels, other: Se
         in_use = f"route {host}{path.rstrip('/')} is already in use by service '{other.spec.name}'"
         if labels.priority == theirs.priority:
             raise Conflict(f"{in_use}. Choose another {HOST} or {PATH}, or take it over with a higher {PRIORITY}")
-        if old := _older_proxies(view, HTTP_PRIORITY_LEVEL):
-            raise Conflict(f"{in_use}, and the proxy on {', '.join(old)} ignores {PRIORITY}. Upgrade shoald there")
-
-
-def _older_proxies(view: View, level: int) -> list[str]:
-    described = (node.description for node in view.all(Node) if listeners_of(view, node) is not None)
-    return sorted(
-        description.hostname for description in described if description is not None and description.level < level
-    )
 
 
 def _check_references(view: View, labels: HttpLabels) -> None:

@@ -10,10 +10,8 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
-from api.errors import InvalidArgument, NotSupported, ShoalError
+from api.errors import InvalidArgument, ShoalError
 from api.types.httpproxy import CONFIG_ID, HttpAccessControl, HttpCertificate, HttpConfig
-from api.types.levels import HTTP_OPTIONS_LEVEL
-from api.types.objects import Node
 from api.wire.httplabels import ACME, INTERNAL, SECRET, dns_secret, is_acme
 from base.clock import NS
 from manager.httpproxy import renewal, x509
@@ -44,15 +42,9 @@ class Job(NamedTuple):
 
 
 class CertificateLoop:
-    def __init__(self, store: Store, check_level: Callable[[View], None], nodes_have: Callable[[int], bool]) -> None:
-        """
-        Args:
-            check_level: raises NotSupported while a manager cannot read the proxy's tables. An earlier release has
-                accepted the labels without knowing them, so a service can have them during an upgrade.
-            nodes_have: see `orders.Order`.
-        """
+    def __init__(self, store: Store, nodes_have: Callable[[int], bool]) -> None:
+        """`nodes_have`: see `orders.Order`."""
         self._store = store
-        self._check_level = check_level
         self._nodes_have = nodes_have
         self._jobs: list[Job] = []
 
@@ -72,11 +64,6 @@ class CertificateLoop:
         view, times = batch.view, [batch.now + int(CHECK_S * NS)]
         _record_access_control(batch)
         wanted, busy = renewal.wanted(view), {host for job in self._jobs for host in job.hosts}
-        try:
-            if wanted:
-                self._check_level(view)
-        except NotSupported:
-            return [], times[0]
         for certificate in view.all(HttpCertificate):
             unused = certificate.id not in wanted and certificate.id not in busy
             if unused and renewal.removed_at(certificate) <= batch.now and not batch.full:
@@ -142,9 +129,7 @@ def _record_access_control(batch: Batch) -> None:
     if present is not None and not needed:
         batch.delete(present)
     elif needed and present is None:
-        managers = (node.description for node in view.all(Node) if node.manager_status is not None)
-        if all(each is None or each.level >= HTTP_OPTIONS_LEVEL for each in managers):  # 0.1.0 accepted any label
-            batch.put(HttpAccessControl(id=CONFIG_ID))
+        batch.put(HttpAccessControl(id=CONFIG_ID))
 
 
 def _jobs(view: View, idle: Mapping[str, HttpCertificate], directory: str, now: int) -> list[Job]:

@@ -16,7 +16,6 @@ from api.types.httpproxy import (
     ProxyReport,
     RouteReport,
 )
-from api.types.levels import HTTP_OPTIONS_LEVEL
 from api.types.objects import Node, NodeState, Service, TaskState
 from api.types.overview import Problem
 from api.types.usage import NodeUsage
@@ -24,7 +23,7 @@ from api.wire import httplabels, httppolicy
 from api.wire.httplabels import INTERNAL, OFF, PORT, SECRET, TLS, HttpLabels, dns_secret, is_acme
 from base.clock import NS, rfc3339nano
 from manager.httpproxy import renewal
-from manager.httpproxy.routes import config_of, is_selected, is_supported, routed_services, users_of
+from manager.httpproxy.routes import config_of, is_selected, routed_services, users_of
 from manager.spec.checks import node_problem, service_problem, swarm_problem
 from manager.store.view import View
 
@@ -175,19 +174,9 @@ def _proxy_nodes(view: View) -> list[Node]:
 
 def _proxy(view: View, node: Node, usage: NodeUsage | None) -> ProxyReport:
     name = node.shown_name
-    if node.description is not None and not is_supported(node):
-        return ProxyReport(node=name, state="failed", error="its release has no HTTP proxy. Upgrade shoald there")
-    if node.description is not None and node.description.level < HTTP_OPTIONS_LEVEL and (names := _with_options(view)):
-        error = f"its release does not serve the routes of {', '.join(names[:5])}. Upgrade shoald there"
-        return ProxyReport(node=name, state="failed", error=error)
     if usage is None or usage.http_proxy is None or node.status.state is not NodeState.READY:
         return ProxyReport(node=name, state="unknown", error="")
     return ProxyReport(node=name, state="failed" if usage.http_proxy.error else "running", error=usage.http_proxy.error)
-
-
-def _with_options(view: View) -> list[str]:
-    specs = (service.spec for service in view.all(Service))
-    return sorted(spec.name for spec in specs if httplabels.needs_options(httplabels.routes(spec.labels)))
 
 
 # --- problems ---------------------------------------------------------------------------------------------------------

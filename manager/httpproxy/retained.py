@@ -78,7 +78,6 @@ def _protection(policy: HttpPolicy) -> object:
 def _added(route: HttpLabels, host: str, path: str, policy: HttpPolicy, number: int) -> HttpLabels:
     """Another service that has exactly this host and path keeps it."""
     prefix = _prefix(route, path)
-    # Older nodes refuse the requests of a route with `stripped`, so it is set only where they would strip wrongly.
     policy = replace(policy, strip_prefix=prefix != "/", stripped=() if prefix in ("/", path) else (prefix,))
     priority = route.priority if host in route.hosts and path in route.paths else -1
     name = f"{_ADDED}{number}_{original_name(route)}"

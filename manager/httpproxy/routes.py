@@ -17,7 +17,6 @@ from api.types.httpproxy import (
     HttpRoute,
     HttpUsers,
 )
-from api.types.levels import HTTP_PROXY_LEVEL
 from api.types.objects import Node, Service, Task
 from api.wire import constraints, httplabels, httppolicy
 from api.wire.httplabels import HttpLabels
@@ -42,14 +41,10 @@ def is_selected(config: HttpConfig, node: Node) -> bool:
     return constraints.satisfied(constraints.parse(config.constraints), node)
 
 
-def is_supported(node: Node) -> bool:
-    return node.description is not None and node.description.level >= HTTP_PROXY_LEVEL
-
-
 def listeners_of(view: View, node: Node) -> HttpListeners | None:
     """None if the node runs no proxy. Such a node gets no route and no private key."""
     config = config_of(view)
-    return config.listeners if is_supported(node) and is_selected(config, node) else None
+    return config.listeners if node.description is not None and is_selected(config, node) else None
 
 
 def route_of(view: View, service: Service, tasks: Sequence[Task]) -> HttpRoute | None:
@@ -85,8 +80,6 @@ def _route(view: View, labels: HttpLabels, main: HttpLabels, own: Mapping[str, S
         users = users_of(view, labels)
     with contextlib.suppress(ValueError):
         page = page_of(view, labels)
-    is_closed = bool(labels.policy.stripped) and not labels.policy.maintenance
-    policy = replace(labels.policy, maintenance=True) if is_closed else labels.policy
     return HttpRoute(
         hosts=list(labels.hosts),
         paths=list(labels.paths),
@@ -98,8 +91,7 @@ def _route(view: View, labels: HttpLabels, main: HttpLabels, own: Mapping[str, S
         acme_thumbprint=config_of(view).acme_thumbprint if labels.tls == httplabels.ACME else "",
         log=labels.log,
         name=labels.name,
-        policy=policy if policy != httplabels.NO_POLICY else None,
-        closed_on_older_nodes=is_closed,
+        policy=labels.policy if labels.policy != httplabels.NO_POLICY else None,
         users=users,
         page=page,
     )

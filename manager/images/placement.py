@@ -12,7 +12,6 @@ from api.types.objects import Node, NodeState, Service, Task, TaskState
 from api.types.swarm import PinnedImage, TaskSpec
 from api.types.volumesets import VolumeSet
 from manager.labels.canary import specs_in_use
-from manager.spec.peers import has_peer_channel
 from manager.stacks.history import kept_specs
 from manager.store.view import View
 from manager.volumes.membership import services_of
@@ -37,7 +36,7 @@ def known_pin(view: View, image: str) -> PinnedImage | None:
 
 def available(view: View) -> list[Node]:
     """The nodes that can send and receive images now."""
-    return [node for node in view.all(Node) if node.status.state is NodeState.READY and has_peer_channel(node)]
+    return [node for node in view.all(Node) if node.status.state is NodeState.READY]
 
 
 def keepers(pin: PinnedImage, nodes: Sequence[Node]) -> tuple[str, ...]:

@@ -30,19 +30,6 @@ DROPPED_VOLUMES_MAX: Final = 4
 """A slot remembers the nodes of so many volumes that it no longer mounts."""
 HOSTNAME_MAX: Final = 50
 """Leaves room for the slot's number."""
-SLOT_RECORDS_LEVEL: Final = 5
-"""The first level whose managers keep a slot's host name, and whose nodes give it to the container."""
-
-
-def is_upgraded(nodes: Iterable[Node]) -> bool:
-    """Whether no node runs an earlier release. A worker that has not described itself yet gets no tasks."""
-    for node in nodes:
-        if node.description is None:
-            if node.manager_status is not None:
-                return False
-        elif node.description.level < SLOT_RECORDS_LEVEL:
-            return False
-    return True
 
 
 def predates_upgrade(service: Service) -> bool:
@@ -73,18 +60,17 @@ def home_of(service: Service, number: int, default: str = "") -> str:
     return slot.home if slot is not None and slot.home else default
 
 
-def hostname_of(service: Service, number: int, nodes: Iterable[Node]) -> str:
+def hostname_of(service: Service, number: int) -> str:
     """The host name of the slot's tasks if their spec has none; empty for the container's ID.
 
     A program such as RabbitMQ files its data under its host name. The name is that of a volume, so it also outlasts a
     rename and a restore. A slot that has had the containers' IDs keeps them, because its program may rely on that.
-    So does a slot that is created during an upgrade: an earlier release would take the name away again.
     """
     slot = service.slots.get(number)
     if slot is not None:
         return slot.hostname
     volumes = volume_names(service, number) if moves(service.spec.labels) else []
-    if not volumes or not is_upgraded(nodes):
+    if not volumes:
         return ""
     name = re.sub(r"[^a-z0-9]+", "-", volumes[0].lower())[:HOSTNAME_MAX].strip("-")
     return f"{name}-{number}"
@@ -215,7 +201,7 @@ def recorded(
         if slot is None:
             # This release records such a slot before its task runs.
             is_from_earlier_release = bool(task.status.ran_at) and _has_exclusive_directory(task.labels, task.spec)
-            upgraded = is_upgraded(nodes) and not is_migration and not is_from_earlier_release
+            upgraded = not is_migration and not is_from_earlier_release
             slot = SlotStatus(created_at=now, home=task.home, hostname=task.hostname, upgraded=upgraded)
             slot = replace(slot, always_pinned=slot.upgraded and is_pinned(task.labels))
         if slot.always_pinned and not is_pinned(service.spec.labels):
@@ -225,7 +211,7 @@ def recorded(
             home = "" if predates_data(service, last, nodes) else last.node_id
             if home != slot.home:
                 # A node of an earlier release could not report that the volume is gone.
-                if home and any(node.id == slot.home and is_upgraded([node]) for node in nodes):
+                if home and any(node.id == slot.home and not node.is_outdated for node in nodes):
                     slot = with_left_volumes(service, number, slot, home)
                 slot = replace(slot, home=home, home_since=last.meta.created_at)
         slots[number] = slot

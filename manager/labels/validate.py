@@ -10,7 +10,7 @@ from typing import Final, NamedTuple
 
 from api.types.labels import AFTER, BACKUP, CANARY, DNS, MESH, SCALE, SCHEDULE, VOLUMES
 from api.types.lease import EXCLUSIVE
-from api.types.levels import HTTP_OPTIONS_LEVEL, IDENTITY_LEVEL, SECRET_ENV_LEVEL, Need
+from api.types.levels import Need
 from api.types.swarm import ServiceSpec
 from api.types.volumelocations import SHARE_LABEL
 from api.wire import httplabels, publishing, runoptions, secretenv
@@ -19,8 +19,6 @@ from manager.cron import schedule as cron
 from manager.labels import availability, canary, dependson, exclusive, stopdelay, volumelabels
 from manager.labels.definitions import REBALANCE, check_dns, check_mesh, check_volumes, moves_a_minute
 
-PREFLIGHT_LEVEL: Final = 5
-
 
 class ServiceLabel(NamedTuple):
     name: str
@@ -28,32 +26,31 @@ class ServiceLabel(NamedTuple):
     check: Callable[[ServiceSpec], object]
     """Raises InvalidArgument, with what would be right."""
     level: int = 0
-    """Of the first release whose managers know the label (api.types.levels)."""
+    """From `api.types.levels`, if the last release does not know the label."""
 
 
 SERVICE_LABELS: Final = (
     ServiceLabel(REBALANCE, lambda spec: moves_a_minute(spec.labels)),
     ServiceLabel(MESH, lambda spec: check_mesh(spec.labels)),
     ServiceLabel(DNS, lambda spec: check_dns(spec.labels)),
-    ServiceLabel(VOLUMES, lambda spec: check_volumes(spec.labels), level=2),
-    ServiceLabel(volumelabels.PREFIX, volumelabels.check, level=3),
-    ServiceLabel(BACKUP, lambda spec: None, level=3),  # checked with the labels above
-    ServiceLabel(volumelabels.BINDS, lambda spec: None, level=IDENTITY_LEVEL),
-    ServiceLabel(volumelabels.CHECK, lambda spec: None, level=IDENTITY_LEVEL),
-    # It needs no level, because earlier releases let all replicas share.
+    ServiceLabel(VOLUMES, lambda spec: check_volumes(spec.labels)),
+    ServiceLabel(volumelabels.PREFIX, volumelabels.check),
+    ServiceLabel(BACKUP, lambda spec: None),  # checked with the labels above
+    ServiceLabel(volumelabels.BINDS, lambda spec: None),
+    ServiceLabel(volumelabels.CHECK, lambda spec: None),
     ServiceLabel(SHARE_LABEL, volumelabels.check_sharing),
-    ServiceLabel(EXCLUSIVE, exclusive.check, level=3),
-    ServiceLabel(AFTER, lambda spec: dependson.check_order(spec.name, spec.labels), level=2),
-    ServiceLabel(CANARY, lambda spec: canary.check_canary(spec.labels), level=2),
-    ServiceLabel(availability.MIN_AVAILABLE, availability.check_min_available, level=3),
-    ServiceLabel(availability.DRAIN_TIMEOUT, availability.check_drain_timeout, level=3),
-    ServiceLabel(SCHEDULE, cron.check_cron_schedule, level=2),
-    ServiceLabel(SCALE, autoscaling.check_scale, level=2),
-    ServiceLabel(publishing.PREFIX, publishing.check, level=2),
-    ServiceLabel(runoptions.PREFIX, runoptions.check, level=2),
-    ServiceLabel(secretenv.PREFIX, secretenv.check, level=SECRET_ENV_LEVEL),
-    ServiceLabel(httplabels.PREFIX, httplabels.check, level=3),
-    ServiceLabel(stopdelay.STOP_DELAY, lambda spec: stopdelay.check_stop_delay(spec.labels), level=3),
+    ServiceLabel(EXCLUSIVE, exclusive.check),
+    ServiceLabel(AFTER, lambda spec: dependson.check_order(spec.name, spec.labels)),
+    ServiceLabel(CANARY, lambda spec: canary.check_canary(spec.labels)),
+    ServiceLabel(availability.MIN_AVAILABLE, availability.check_min_available),
+    ServiceLabel(availability.DRAIN_TIMEOUT, availability.check_drain_timeout),
+    ServiceLabel(SCHEDULE, cron.check_cron_schedule),
+    ServiceLabel(SCALE, autoscaling.check_scale),
+    ServiceLabel(publishing.PREFIX, publishing.check),
+    ServiceLabel(runoptions.PREFIX, runoptions.check),
+    ServiceLabel(secretenv.PREFIX, secretenv.check),
+    ServiceLabel(httplabels.PREFIX, httplabels.check),
+    ServiceLabel(stopdelay.STOP_DELAY, lambda spec: stopdelay.check_stop_delay(spec.labels)),
 )
 
 
@@ -68,24 +65,6 @@ def needed(labels: Mapping[str, str]) -> Need:
     found = [
         Need(label.level, f"label {name}") for name in labels for label in SERVICE_LABELS if name.startswith(label.name)
     ]
-    if any(each.completed for each in dependson.dependencies(labels)):
-        found.append(Need(3, f"label {AFTER} with :{dependson.COMPLETED}"))
-    if runoptions.cdi_devices(labels):
-        found.append(Need(3, f"label {runoptions.PREFIX}devices with a CDI name"))
-    if later := httplabels.later_label(labels):
-        found.append(Need(HTTP_OPTIONS_LEVEL, f"label {later}"))
-    if any(route.policy.preflight for route in httplabels.routes(labels)):
-        found.append(Need(PREFLIGHT_LEVEL, f"label {httplabels.PREFIX}preflight"))
-    if any(route.policy.stripped for route in httplabels.routes(labels)):
-        found.append(Need(httplabels.NAMED_PREFIX_LEVEL, f"label {httplabels.PREFIX}strip-prefix with a path"))
-    if volumelabels.moves(labels):
-        found.append(Need(3, f"label {VOLUMES}={labels[VOLUMES]}"))
-    if cron.is_interval(labels.get(SCHEDULE, "")):
-        found.append(Need(4, f"label {SCHEDULE} with @every"))
-    if SCHEDULE in labels and cron.TIMEZONE in labels and cron.ZONE not in labels:
-        found.append(Need(4, f"label {cron.TIMEZONE}"))
-    if volumelabels.ZONE in labels:
-        found.append(Need(4, f"label {volumelabels.ZONE}"))
     return max(found, default=Need())
 
 

@@ -235,7 +235,7 @@ def make_task(context: Context, slot: Slot) -> Task:
         status=TaskStatus(timestamp=context.now, state=TaskState.NEW, message="created"),
         registry_auth=service.registry_auth,
         home=_home(service, slot, context.nodes.values()),
-        hostname=homes.hostname_of(service, slot.number, context.nodes.values()),
+        hostname=homes.hostname_of(service, slot.number),
         stop_first=service.job is None and not starts_first(service),
     )
     if slot.newest is not None and not _ended_with_host(context, slot.newest):

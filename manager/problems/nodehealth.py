@@ -56,7 +56,7 @@ class NodeHealth:
             await changed.wait()
 
     async def usages(self) -> ops.Usages:
-        """The resource usage of all reporting nodes. Empty from a leader of an older release, and without a leader."""
+        """The resource usage of all reporting nodes. Empty without a leader."""
         try:
             found: ops.Usages = await self._execute(ops.GetUsage())
         except ShoalError:

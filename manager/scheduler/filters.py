@@ -8,22 +8,13 @@ from typing import Final
 
 import msgspec
 
-from api.types.labels import BACKUP
-from api.types.lease import is_exclusive
 from api.types.levels import (
-    HTTP_PROXY_LEVEL,
-    IPV6_LEVEL,
-    JOBS_LEVEL,
-    LISTEN_ADDRESSES_LEVEL,
-    NODE_NETWORKS_LEVEL,
-    PEERS_LEVEL,
     need,
 )
 from api.types.objects import Node, NodeState, Task, TaskState
-from api.wire import constraints, httplabels, publishing, runoptions
+from api.wire import constraints, publishing, runoptions
 from api.wire.architectures import architecture_of
 from base.diskerrors import NO_SPACE
-from manager.labels import volumelabels
 from manager.spec.genericresources import GenericResourcePool
 from manager.spec.reservations import reservations
 from manager.spec.underlay import tunnel_address
@@ -134,23 +125,8 @@ def _constraints(task: Task) -> Callable[[NodeInfo], bool]:
 
 
 def _release(task: Task) -> Callable[[NodeInfo], bool]:
-    needed = max(need(task.spec).level, need(task.endpoint).level, JOBS_LEVEL if task.job_iteration is not None else 0)
-    if is_exclusive(task.labels) or volumelabels.moves(task.labels) or BACKUP in task.labels:
-        # A task whose data is on an older node keeps running there; only what needs the new release is refused.
-        needed = max(needed, PEERS_LEVEL if is_exclusive(task.labels) or not task.home else 0)
-    if task.node_networks:
-        needed = max(needed, NODE_NETWORKS_LEVEL)
-    if any(len(attachment.addresses) > 1 for attachment in task.networks):
-        needed = max(needed, IPV6_LEVEL)
-    if task.host_ports and publishing.wanted(task.labels):
-        needed = max(needed, LISTEN_ADDRESSES_LEVEL)
-    if httplabels.of(task.labels) is not None:
-        needed = max(needed, HTTP_PROXY_LEVEL)
-
-    def check(info: NodeInfo) -> bool:
-        return needed <= (info.node.description.level if info.node.description is not None else 0)
-
-    return check
+    needed = max(need(task.spec).level, need(task.endpoint).level)
+    return lambda info: info.node.has_level(needed)
 
 
 def _plugins(task: Task) -> Callable[[NodeInfo], bool]:

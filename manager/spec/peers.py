@@ -2,14 +2,9 @@
 
 from __future__ import annotations
 
-from api.types.levels import PEERS_LEVEL
 from api.types.objects import Node
 from api.types.peers import PeerAddress
 from manager.spec.underlay import tunnel_address
-
-
-def has_peer_channel(node: Node) -> bool:
-    return node.description is not None and node.description.level >= PEERS_LEVEL
 
 
 def address_of(node: Node) -> PeerAddress:

@@ -6,14 +6,11 @@ import re
 from typing import Any, Final
 
 from api.errors import InvalidArgument
-from api.types.access import VERSION_KEY_LEVEL
-from api.types.levels import HISTORY_LEVEL, Need
 from api.types.stacks import LockBody, LockView, Result, ResultBody, RevisionBody, RevisionView, StackHistory
 from api.types.swarm import ServiceSpec
 from base.clock import rfc3339nano
 from manager import operations as ops
 from manager.controlapi.control import Leader
-from manager.controlapi.featurelevel import check_level
 from manager.stacks import history, locks
 from manager.store.store import Store
 
@@ -24,13 +21,12 @@ _REPORTED: Final = (Result.SUCCEEDED, Result.SUBMITTED, Result.FAILED, Result.RE
 class StackApi:
     """Satisfies `api.server.routers.stacks.StackBackend`."""
 
-    def __init__(self, store: Store, leader: Leader, node_id: str) -> None:
-        self._store, self._leader, self._node_id = store, leader, node_id
+    def __init__(self, store: Store, leader: Leader) -> None:
+        self._store, self._leader = store, leader
 
     async def _execute(self, stack: str, operation: ops.Operation) -> Any:
         if not re.fullmatch(rf"[A-Za-z0-9][A-Za-z0-9_.-]{{0,{TEXT_MAX}}}", stack):
             raise InvalidArgument(f"invalid stack name {stack[:TEXT_MAX]!r}")
-        check_level(self._store.view(), Need(HISTORY_LEVEL, "locks and history of stacks"), self._node_id)
         return await self._leader.execute(operation)
 
     async def lock(self, stack: str, body: LockBody) -> None:
@@ -63,14 +59,11 @@ class StackApi:
         await self._execute(stack, ops.ClearHistory(stack=stack))
 
     async def version_key(self) -> bytes:
-        """Raises NotSupported before its first use while an older manager, which would name versions without it, may
-        serve the next deployment."""
         await self._leader.read_barrier()
         view = self._store.view()
         cluster = view.cluster()
         if cluster is not None and cluster.version_key:
             return cluster.version_key
-        check_level(view, Need(VERSION_KEY_LEVEL, "keyed versions of secrets and configs"), self._node_id)
         return bytes(await self._leader.execute(ops.CreateVersionKey()))
 
     async def history(self, stack: str, *, specs: bool) -> StackHistory:

@@ -7,14 +7,14 @@ from typing import Any, Final, TypeAlias
 
 import msgspec
 
-from api.types.access import CLIENTS_LEVEL, ApiClient, ClientAuthority
+from api.types.access import ApiClient, ClientAuthority
 from api.types.alerts import AlertReceiver, AlertSettings
 from api.types.httpproxy import HttpAccessControl, HttpCertificate, HttpConfig
 from api.types.objects import Attachment, Cluster, Node, Service, SwarmNetwork, Task, WireGuardConfig
 from api.types.secret import Config, Secret
-from api.types.site import SITE_LEVEL, SiteBackup, SiteRestore
+from api.types.site import SiteBackup, SiteRestore
 from api.types.stacks import StackLock, StackRevision
-from api.types.volumelocations import LOCATIONS_LEVEL, DataLocation
+from api.types.volumelocations import DataLocation
 from api.types.volumesets import VolumeSet
 from api.wire.httplabels import HOST
 
@@ -53,8 +53,7 @@ class Table(msgspec.Struct, frozen=True):
     unique: Callable[[Any], str] | None = None
     """The unique name of each object in the table."""
     level: int = 0
-    """The first level of managers with this table (api.types.levels). A table above level 0 is in a snapshot only if it
-    holds anything."""
+    """From `api.types.levels`, if the last release lacks this table."""
 
 
 def slot_key(service_id: str, slot: int, node_id: str) -> str:
@@ -91,23 +90,23 @@ TASKS: Final = Table(
 NETWORKS: Final = Table(
     "networks", SwarmNetwork, {"name": lambda network: network.spec.name}, lambda network: network.spec.name
 )
-SECRETS: Final = Table("secrets", Secret, {"name": _lower_name}, _lower_name, level=1)
-CONFIGS: Final = Table("configs", Config, {"name": _lower_name}, _lower_name, level=1)
-ATTACHMENTS: Final = Table("guests", Attachment, {"node": lambda attachment: attachment.node_id}, level=1)
-HTTP_CONFIG: Final = Table("http_config", HttpConfig, level=3)
-HTTP_CERTIFICATES: Final = Table("http_certificates", HttpCertificate, level=3)
-HTTP_ACCESS_CONTROL: Final = Table("http_access_control", HttpAccessControl, level=4)
-VOLUME_SETS: Final = Table("volumesets", VolumeSet, level=3)
-DATA_LOCATIONS: Final = Table("data_locations", DataLocation, level=LOCATIONS_LEVEL)
-STACK_LOCKS: Final = Table("stack_locks", StackLock, level=4)
-STACK_REVISIONS: Final = Table("stack_revisions", StackRevision, level=4)
-ALERT_RECEIVERS: Final = Table("alert_receivers", AlertReceiver, level=4)
-ALERT_SETTINGS: Final = Table("alert_settings", AlertSettings, level=4)
-WIREGUARD: Final = Table("wireguard", WireGuardConfig, level=4)
-API_CLIENTS: Final = Table("api_clients", ApiClient, level=CLIENTS_LEVEL)
-CLIENT_AUTHORITY: Final = Table("client_authority", ClientAuthority, level=CLIENTS_LEVEL)
-SITE_BACKUP: Final = Table("site_backup", SiteBackup, level=SITE_LEVEL)
-SITE_RESTORE: Final = Table("site_restore", SiteRestore, level=SITE_LEVEL)
+SECRETS: Final = Table("secrets", Secret, {"name": _lower_name}, _lower_name)
+CONFIGS: Final = Table("configs", Config, {"name": _lower_name}, _lower_name)
+ATTACHMENTS: Final = Table("guests", Attachment, {"node": lambda attachment: attachment.node_id})
+HTTP_CONFIG: Final = Table("http_config", HttpConfig)
+HTTP_CERTIFICATES: Final = Table("http_certificates", HttpCertificate)
+HTTP_ACCESS_CONTROL: Final = Table("http_access_control", HttpAccessControl)
+VOLUME_SETS: Final = Table("volumesets", VolumeSet)
+DATA_LOCATIONS: Final = Table("data_locations", DataLocation)
+STACK_LOCKS: Final = Table("stack_locks", StackLock)
+STACK_REVISIONS: Final = Table("stack_revisions", StackRevision)
+ALERT_RECEIVERS: Final = Table("alert_receivers", AlertReceiver)
+ALERT_SETTINGS: Final = Table("alert_settings", AlertSettings)
+WIREGUARD: Final = Table("wireguard", WireGuardConfig)
+API_CLIENTS: Final = Table("api_clients", ApiClient)
+CLIENT_AUTHORITY: Final = Table("client_authority", ClientAuthority)
+SITE_BACKUP: Final = Table("site_backup", SiteBackup)
+SITE_RESTORE: Final = Table("site_restore", SiteRestore)
 
 TABLES: Final = {
     table.name: table

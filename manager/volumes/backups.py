@@ -20,9 +20,7 @@ from api.wire.backups import parse_credentials
 from base.clock import NS
 from manager.labels import volumelabels as labels
 from manager.labels.volumesets import backup_secret
-from manager.spec.peers import has_peer_channel
 from manager.store.view import View
-from manager.volumes.membership import knows_identities
 from manager.volumes.targets import is_ready
 
 RETRY_NS: Final = 10 * 60 * NS
@@ -142,10 +140,6 @@ def _obstacle(view: View, service: Service, status: BackupStatus) -> str:
     node, name = view.get(Node, status.node_id), view.node_name(status.node_id)
     if node is None or not is_ready(node):
         return f"node {name} is down"
-    if not has_peer_channel(node):
-        return f"node {name} runs a release without backups. Upgrade it"
-    if (status.checking or labels.included_binds(service.spec.labels)) and not knows_identities(node):
-        return f"node {name} runs a release without {labels.CHECK if status.checking else labels.BINDS}. Upgrade it"
     try:
         repository_of(view, service)
     except InvalidArgument as error:
@@ -164,19 +158,17 @@ def following_moves(service: Service, new_id: Callable[[], str]) -> Service:
 
 def in_turns(view: View, services: Iterable[Service], now: int) -> Iterator[tuple[str, BackupOrder]]:
     """The orders with their nodes. restic cannot create, prune or check a repository beside another run, so of the runs
-    that are ready for it only the first may use it. A node of release 0.2.0 gets its order only with its turn."""
-    runs = []
-    for status, order in (each for service in services for each in _orders(view, service, now)):
-        staged = knows_identities(view.get(Node, status.node_id))
-        runs.append((status.copied_at if staged else status.started_at, status, order, staged))
+    that are ready for it only the first may use it."""
+    runs = [each for service in services for each in _orders(view, service, now)]
     taken, site = set(), view.site_backup()
-    for ready_at, status, order, staged in sorted(runs, key=lambda each: (each[0], each[2].id)):
+    for status, order in sorted(runs, key=lambda each: (each[0].copied_at, each[1].id)):
+        ready_at = status.copied_at
         if site is not None and 0 < site.ready_at < ready_at:
             taken.add(site.settings.location)
         if ready_at and order.repository.location not in taken:
             taken.add(order.repository.location)
             yield status.node_id, order
-        elif staged:
+        else:
             yield status.node_id, replace(order, wait=True)
 
 
@@ -187,8 +179,7 @@ def is_turn_of_site(view: View, site: SiteBackup) -> bool:
             status = slot.backup
             if status is None or not status.run_id or status.repository != site.settings.location:
                 continue
-            staged = knows_identities(view.get(Node, status.node_id))
-            if 0 < (status.copied_at if staged else status.started_at) <= site.ready_at:
+            if 0 < status.copied_at <= site.ready_at:
                 return False
     return True
 

@@ -19,7 +19,7 @@ from api.wire import templates
 from base.clock import NS
 from manager.labels import revisions
 from manager.labels.definitions import is_pinned
-from manager.labels.homes import is_upgraded, predates_upgrade
+from manager.labels.homes import predates_upgrade
 from manager.labels.locations import location_of
 from manager.labels.volumelabels import volume_names
 from manager.orchestrator.restart import runs_once
@@ -71,8 +71,6 @@ def first_used(view: View, services: Iterable[Service]) -> list[DataLocation]:
         if slot is not None and view.get(Node, slot.home) is not None and location_of(view, labels) is None:
             identifier = location_id(stack, name)
             records[identifier] = DataLocation(id=identifier, stack=stack, name=name, node_id=slot.home)
-    if not records or not is_upgraded(node for node in view.all(Node) if node.manager_status is not None):
-        return []  # a manager of an earlier release has no table for them
     return list(records.values())
 
 

@@ -9,7 +9,6 @@ from collections.abc import Callable, Iterator, Sequence
 
 from msgspec.structs import replace
 
-from api.types.levels import IDENTITY_LEVEL
 from api.types.objects import Node, Service, Task, TaskState
 from api.types.volumesets import Member, Phase, VolumeSet
 from manager.labels.definitions import volume_policy
@@ -22,23 +21,18 @@ from manager.store.view import View
 def reconciled(view: View, services: Sequence[Service], now: int, new_id: Callable[[], str]) -> list[VolumeSet]:
     """All sets, with their members as the services are now. A set without members only waits for its old copies."""
     sets = {each.id: _without_leavers(view, each) for each in view.all(VolumeSet)}
-    upgraded = all(knows_identities(node) for node in view.all(Node) if node.manager_status is not None)
     for service in services:
         moving = moves(service.spec.labels)
-        if moving or (upgraded and volume_policy(service.spec.labels)):
+        if moving or volume_policy(service.spec.labels):
             for number, slot in service.slots.items():
                 member, volumes = Member(service=service.spec.name, slot=number), slot_volumes(view, service, number)
                 home = slot.home if moving else _started_on(view, service, number, slot.home_since) or slot.home
                 found = find_set(view, (each for each in sets.values() if each.members), service, number, volumes, home)
-                if found is None and home and volumes and (moving or knows_identities(view.get(Node, home))):
+                if found is None and home and volumes and (moving or view.get(Node, home) is not None):
                     found = VolumeSet(id=new_id(), members=[], volumes=[], node_id=home, since=now)
                 if found is not None:
                     sets[found.id] = _joined(found, [member], volumes)
     return [_with_policy(view, each) for each in _merged(list(sets.values()))]
-
-
-def knows_identities(node: Node | None) -> bool:
-    return node is not None and node.description is not None and node.description.level >= IDENTITY_LEVEL
 
 
 def _started_on(view: View, service: Service, number: int, since: int) -> str:

@@ -17,7 +17,7 @@ from manager.labels.volumelabels import moves, volume_names
 from manager.labels.volumesets import ways_back
 from manager.store.view import View
 from manager.volumes import backups, targets, transfers
-from manager.volumes.membership import knows_identities, may_run
+from manager.volumes.membership import may_run
 
 
 def with_transfer(view: View, request: TransferRequest, now: int, new_id: Callable[[], str]) -> VolumeSet:
@@ -166,10 +166,8 @@ def _restore(view: View, request: TransferRequest, new_id: Callable[[], str]) ->
     """For a service that does not exist or has not started, the new set tells its first task where the data is."""
     target, member = find_node(view, request.node).id, Member(service=request.service, slot=request.slot)
     mounted: list[str] = []
-    if request.adopts and not knows_identities(view.get(Node, target)):
-        raise Conflict(f"node {view.node_name(target)} runs a release that cannot adopt volumes. Upgrade it")
     if (service := view.service_named(request.service)) is not None:
-        if not volume_policy(service.spec.labels) or not knows_identities(view.get(Node, target)):
+        if not volume_policy(service.spec.labels):
             _require_label(service)
         mounted = volume_names(service, request.slot)
         if not request.adopts and set(mounted).isdisjoint(request.restored):

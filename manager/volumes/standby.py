@@ -20,7 +20,7 @@ from base.clock import NS
 from manager.labels.volumelabels import duration_of
 from manager.store.view import View
 from manager.volumes import targets
-from manager.volumes.membership import knows_identities, services_of
+from manager.volumes.membership import services_of
 
 PATIENCE_NS: Final = 5 * 60 * NS
 """How long a standby node may be down, or fail to make its first copy, before another node takes over."""
@@ -127,7 +127,6 @@ def _unwanted(view: View, volume_set: VolumeSet, now: int, new_id: Callable[[], 
         return replace(volume_set, standby=None)
     if not standby.unwanted_since:
         return replace(volume_set, standby=replace(standby, unwanted_since=now))
-    confirmed = confirmed or not knows_identities(view.get(Node, volume_set.node_id))
     if not confirmed or not targets.is_intact(view, volume_set):
         return volume_set
     return replace(_discarded(volume_set, standby.node_id, new_id), standby=None)

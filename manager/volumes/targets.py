@@ -20,7 +20,6 @@ from manager.labels.volumesets import loss
 from manager.labels.writers import exclusive_rivals
 from manager.orchestrator.slots import meets
 from manager.scheduler.decide import rank_nodes
-from manager.spec.peers import has_peer_channel
 from manager.store.view import View
 from manager.volumes import locations
 from manager.volumes.membership import may_run, services_of
@@ -77,8 +76,6 @@ def refusal(view: View, volume_set: VolumeSet) -> str:
     node, name = view.get(Node, volume_set.node_id), view.node_name(volume_set.node_id)
     if node is None or not is_ready(node):
         return f"node {name}, which has the volumes, " + ("has left the swarm" if node is None else "is down")
-    if not has_peer_channel(node):
-        return f"node {name} runs a release that cannot copy volumes. Upgrade it"
     if reason := loss(view, volume_set, volume_set.volumes):
         return reason
     moving = {service.spec.name for service, _ in services_of(view, volume_set) if moves(service.spec.labels)}
@@ -111,8 +108,6 @@ def candidates(view: View, volume_set: VolumeSet, *, recovery: bool = False) -> 
     for node in nodes:
         if directory:
             refused.setdefault(node.id, directory)
-        if not has_peer_channel(node):
-            refused.setdefault(node.id, "it runs an older release")
     for other in view.all(VolumeSet):
         if shared := sorted(set(other.volumes) & set(volume_set.volumes)):
             for node_id, reason in _occupied(other, other.id == volume_set.id):

@@ -10,7 +10,6 @@ from typing import Final
 from msgspec.structs import replace
 
 from api.errors import Conflict, NotSupported
-from api.types.levels import WIREGUARD_LEVEL
 from api.types.objects import Node, SwarmNetwork, WireGuardConfig
 from api.types.wireguard import PORT, SUBNET, Phase, WireGuardChange, check_port, checked_subnet
 from api.wire.esp import is_requested
@@ -99,8 +98,6 @@ def changed(view: View, change: WireGuardChange) -> WireGuardConfig | None:
 
 def _check_node(node: Node, subnet: IPv4Network) -> None:
     name, address = node.shown_name, outer_address(node)
-    if node.description is not None and node.description.level < WIREGUARD_LEVEL:
-        raise NotSupported(f"node {name} runs a release without WireGuard: upgrade all nodes first")
     if ":" in address:
         raise NotSupported(f"node {name} has an IPv6 address, but WireGuard needs IPv4 between the nodes")
     if address and ip_address(address) in subnet:

@@ -193,7 +193,7 @@ def roots() -> dict[str, Any]:
     for name, kind in operations.BY_NAME.items():
         found[f"operation {name} request"] = kind
         found[f"operation {name} response"] = operations.OPERATIONS[kind]
-    found |= {f"store table {name} of level {table.level}": table.kind for name, table in tables.TABLES.items()}
+    found |= {f"store table {name}": table.kind for name, table in tables.TABLES.items()}
     return found | {f"engine table {name}": kind for name, kind in ENGINE_TABLES.items()}
 
 

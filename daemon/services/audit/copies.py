@@ -9,7 +9,6 @@ from typing import Final
 
 from api.errors import ShoalError
 from api.types.audit import AUDIT_COPY_SERVICE, AuditBatch, AuditEntry
-from api.types.levels import AUDIT_LEVEL
 from api.types.objects import Node
 from daemon.services.nodeservice import WAIT_S, Nodes, within
 
@@ -19,10 +18,6 @@ QUEUED_MAX: Final = 2000
 """For each node; older ones are dropped."""
 PAUSE_S: Final = 0.5
 RETRY_S: Final = 10.0
-
-
-def has_audit_log(node: Node) -> bool:
-    return node.description is not None and node.description.level >= AUDIT_LEVEL
 
 
 class Copies:
@@ -59,7 +54,7 @@ class Copies:
         node, queue = nodes.view.get(Node, node_id), self._queues[node_id]
         self._retry_s[node_id] = asyncio.get_running_loop().time() + RETRY_S
         with suppress(ShoalError):
-            while queue and node is not None and has_audit_log(node):
+            while queue and node is not None:
                 sent = queue[:BATCH]
                 await within(2 * WAIT_S, _deliver(nodes, node, sent))
                 ids = {entry.id for entry in sent}

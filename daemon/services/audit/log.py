@@ -23,7 +23,6 @@ from api.types.audit import (
     AuditQuery,
     AuditReport,
 )
-from api.types.levels import AUDIT_LEVEL
 from api.types.objects import Node
 from base.clock import timestamp
 from base.ids import hex_id
@@ -126,8 +125,7 @@ class AuditLog:
 
 async def _read_node(nodes: Nodes, node: Node, query: AuditQuery) -> list[AuditEntry]:
     entries: list[AuditEntry] = []
-    if_older = "its release writes no audit log"
-    async with nodes.connect(node, AUDIT_READ_SERVICE, level=AUDIT_LEVEL, if_older=if_older) as stream:
+    async with nodes.connect(node, AUDIT_READ_SERVICE) as stream:
         await stream.send(query)
         while len(entries) <= query.tail + 1:
             batch = await stream.receive(AuditBatch)

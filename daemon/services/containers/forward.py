@@ -7,15 +7,14 @@ from contextlib import nullcontext, suppress
 from typing import TYPE_CHECKING, Final
 from urllib.parse import quote
 
-import msgspec
 from aiohttp import web
 
 from api.client.exchange import Exchange
 from api.errors import Forbidden, ShoalError, Unavailable
-from api.server.http import MULTIPLEXED, RawStream, Route, filters, hijack, is_admin, sent
+from api.server.http import MULTIPLEXED, RawStream, Route, hijack, is_admin, sent
 from api.server.requestkeys import HEADERS, IDENTITY, STREAMING
 from api.server.routers.container import PATH_STAT
-from api.types.access import CLIENT_HEADER, ROLE_HEADER, ROLES_LEVEL
+from api.types.access import CLIENT_HEADER, ROLE_HEADER
 from api.types.objects import Node
 from api.types.remotecontainers import API_SERVICE
 from base.supervise import alongside
@@ -41,7 +40,7 @@ async def forward(request: web.Request, route: Route, nodes: Nodes, node: Node) 
     try:
         async with nodes.connect(node, API_SERVICE) as stream:
             exchange = Exchange(stream)
-            await exchange.request(request.method, target_for(request, node), headers, body)
+            await exchange.request(request.method, request.rel_url.raw_path_qs, headers, body)
             async with alongside(_upload(request, exchange, stream)) if body is None else nullcontext():
                 await exchange.read_head()
             if exchange.status == 101 and endpoint in HIJACKING:
@@ -59,18 +58,6 @@ def role_headers(request: web.Request) -> dict[str, str]:
         return {}
     who = request[IDENTITY]
     return {ROLE_HEADER: who.role.value, CLIENT_HEADER: quote(who.user, errors="replace")}
-
-
-def target_for(request: web.Request, node: Node) -> str:
-    """The path and query. An older node serves everyone as an administrator. This manager filters its documents, but
-    cannot filter log streams or undo a match, so such a node does not get these parameters of a reader."""
-    url = request.rel_url
-    if is_admin(request) or (node.description is not None and node.description.level >= ROLES_LEVEL):
-        return url.raw_path_qs
-    url = url.without_query_params("details")
-    if "filters" in url.query:
-        url = url.update_query(filters=msgspec.json.encode(filters(request)).decode())
-    return url.raw_path_qs
 
 
 async def _upload(request: web.Request, exchange: Exchange, stream: PeerStream) -> None:

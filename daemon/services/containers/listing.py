@@ -13,7 +13,7 @@ from api.server.http import Handler, filters, flag, integer, text
 from api.types.objects import Node, Task, TaskState
 from api.types.remotecontainers import API_SERVICE
 from base.clock import NS
-from daemon.services.containers.forward import role_headers, target_for
+from daemon.services.containers.forward import role_headers
 from daemon.services.containers.nodes import ContainerSearch
 from daemon.services.nodeservice import WAIT_S, Nodes
 
@@ -44,7 +44,7 @@ async def list_all(request: web.Request, local: Handler, search: ContainerSearch
     async def ask(node: Node) -> list[Row]:
         async with nodes.connect(node, API_SERVICE) as stream:
             exchange = Exchange(stream)
-            await exchange.request("GET", target_for(request, node), role_headers(request))
+            await exchange.request("GET", request.rel_url.raw_path_qs, role_headers(request))
             await exchange.read_head()
             body = await exchange.body()
         if exchange.status != 200:

@@ -10,7 +10,6 @@ from msgspec.structs import replace
 
 from api.errors import NotFound
 from api.types.history import HISTORY_SERVICE, HistoryPage, HistoryQuery, Rates, Timeline, TimelineQuery
-from api.types.levels import TIMELINE_LEVEL
 from api.types.objects import Node, Service
 from api.types.peers import MissingNode
 from base.clock import NS, Clock
@@ -97,7 +96,7 @@ class SwarmHistory:
     async def _ask(self, nodes: Nodes, node: Node, query: HistoryQuery) -> HistoryPage:
         if node.id == nodes.own_id:
             return await self._store.read(query)
-        async with nodes.connect(node, HISTORY_SERVICE, level=TIMELINE_LEVEL) as stream:
+        async with nodes.connect(node, HISTORY_SERVICE) as stream:
             await stream.send(query)
             return await stream.receive(HistoryPage)
 

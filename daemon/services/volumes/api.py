@@ -10,11 +10,10 @@ from collections.abc import Callable, Collection, Sequence
 from msgspec.structs import replace
 
 from api.errors import InvalidArgument, NotFound, NotInSwarm, ShoalError, Unavailable
-from api.types.levels import HISTORY_LEVEL, IDENTITY_LEVEL
 from api.types.objects import Node, Service
-from api.types.volumelocations import LOCATIONS_LEVEL, DataLocation, Location, Locations
+from api.types.volumelocations import DataLocation, Location, Locations
 from api.types.volumeorders import BackupOrder, Repository, TransferRequest
-from api.types.volumepeers import IMAGES_LEVEL, QUERY, Query, QueryResult, RestoreOrder, Snapshot, VolumeInfo
+from api.types.volumepeers import QUERY, Query, QueryResult, RestoreOrder, Snapshot, VolumeInfo
 from api.types.volumesets import Member, TransferKind, VolumeSet
 from api.types.volumeviews import (
     BackupBody,
@@ -39,7 +38,7 @@ from manager import operations as ops
 from manager.controlapi.lookup import find_node, find_service
 from manager.labels.volumelabels import MAX_FREEZE, duration_of, volume_names
 from manager.manager import Manager
-from manager.spec.peers import address_of, has_peer_channel
+from manager.spec.peers import address_of
 from manager.store.view import View
 from manager.volumes import backups
 from manager.volumes.locations import directories_left_behind
@@ -77,7 +76,7 @@ class VolumeApi:
         node = view.get(Node, node_id)
         if node is None or not is_ready(node):
             raise Unavailable(f"node {view.node_name(node_id)} is down")
-        if not has_peer_channel(node) or (query.paths and node.description and node.description.level < HISTORY_LEVEL):
+        if node.is_outdated:  # it would ignore parts of the query
             raise Unavailable(f"node {view.node_name(node_id)} runs an older release")
         async with self._member.peers.connect(address_of(node), QUERY) as stream:
             await stream.send(query)
@@ -152,7 +151,7 @@ class VolumeApi:
         missing = set(body.images)
         # The managers come first, because they keep the builds.
         for node in sorted(filter(is_ready, view.all(Node)), key=lambda node: node.role != "manager"):
-            if not missing or node.description is None or node.description.level < IMAGES_LEVEL:
+            if not missing:
                 return Images()
             try:
                 async with asyncio.timeout(LIST_S):
@@ -164,10 +163,8 @@ class VolumeApi:
     # --- locations ----------------------------------------------------------------------------------------------
 
     async def locations(self, stack: str) -> Locations:
-        """Raises NotSupported while a manager runs an earlier release, so that a client knows before it plans."""
         manager = self._manager()
         view = await manager.current_view()
-        manager.control.require_level(LOCATIONS_LEVEL, "the locations of data")
         found = [
             Location(name=record.name, node_id=record.node_id, shared=record.shared)
             for record in view.all(DataLocation)
@@ -177,7 +174,6 @@ class VolumeApi:
 
     async def record_locations(self, body: Locations) -> Locations:
         manager = self._manager()
-        manager.control.require_level(LOCATIONS_LEVEL, "the locations of data")
         await manager.execute(ops.RecordLocations(request=body))
         return await self.locations(body.stack)
 
@@ -193,7 +189,6 @@ class VolumeApi:
 
     async def adopt(self, body: TransferBody) -> TransferView:
         request, manager = _request(TransferKind.RESTORE, body), self._manager()
-        manager.control.require_level(IDENTITY_LEVEL, "the adoption of volumes")
         if not body.node:
             raise InvalidArgument("name the node that has the data: shoal volume ls lists the copies")
         view = await manager.current_view()
@@ -206,7 +201,6 @@ class VolumeApi:
 
     async def _start(self, request: TransferRequest, *, dry_run: bool, allow_empty: bool = False) -> TransferView:
         manager = self._manager()
-        manager.control.require_level(3, f"a {request.kind.value} of volumes")
         # A move is allowed only for a service whose label says that other nodes have its directories too.
         if request.kind is not TransferKind.MOVE and not allow_empty:
             planned: VolumeSet = await manager.execute(ops.TransferVolumes(request=request, dry_run=True))
@@ -218,10 +212,8 @@ class VolumeApi:
         assert planned.transfer is not None
         target = planned.transfer.target
         needed = directories_left_behind(view, planned, target)
-        node = view.get(Node, target)
-        if not needed or node is None or (node.description is not None and node.description.level < HISTORY_LEVEL):
-            return  # a node of release 0.2.0 cannot be asked
-        require_files(view, target, needed, await self._filled(view, needed))
+        if needed and view.get(Node, target) is not None:
+            require_files(view, target, needed, await self._filled(view, needed))
 
     async def _filled(self, view: View, paths: Collection[str]) -> dict[str, list[VolumeInfo]]:
         node_ids = [node.id for node in view.all(Node) if is_ready(node)]
@@ -252,8 +244,6 @@ class VolumeApi:
     async def back_up(self, body: BackupBody) -> list[SnapshotView]:
         """A service's backup goes on in the background, and the list is empty."""
         if not body.volumes and not body.repository:
-            if body.new_repository:
-                self._manager().control.require_level(IDENTITY_LEVEL, "--new-repository")
             operation = ops.BackUpVolumes(ref=_required_name(body), slot=body.slot, new_repository=body.new_repository)
             await self._manager().execute(operation)
             return []

@@ -2,18 +2,16 @@
 
 from __future__ import annotations
 
-from api.errors import Conflict, NotSupported
+from api.errors import Conflict
 from api.types.objects import Node
-from api.types.volumepeers import REMOVAL_LEVEL, VolumeInfo
+from api.types.volumepeers import VolumeInfo
 from daemon.services.volumes import listing
 from manager.store.view import View
 
 
 def check_removal(view: View, node: Node, name: str) -> None:
-    """Raises Conflict or NotSupported. The node itself refuses a volume that a container has, but only the managers
+    """Raises Conflict. The node itself refuses a volume that a container has, but only the managers
     know a service that is at scale 0 or between two tasks."""
-    if node.description is not None and node.description.level < REMOVAL_LEVEL:
-        raise NotSupported(f"node {node.shown_name} runs an older release: run docker volume rm {name} there")
     for row in listing.listed(view, {node.id: [VolumeInfo(name=name)]}):
         if (row.node_id, row.name) != (node.id, name):
             continue

@@ -135,7 +135,7 @@ def test_a_wildcard_is_issued_and_renewed_and_each_failure_has_its_reason(
         for name in ("wrong-token", "correct-token"):
             await fill(store, Secret(id=name, spec=DependencySpec(name=name, data=CREDENTIALS.format(name).encode())))
         await fill(store, service("wrong-token"))
-        async with servers(tmp_path) as ca, alongside(CertificateLoop(store, lambda _: None, lambda _: True).run()):
+        async with servers(tmp_path) as ca, alongside(CertificateLoop(store, lambda _: True).run()):
             directory = "https://localhost:14000/dir"
             change = HttpSettingsChange(
                 acme_directory=directory, acme_accept_terms=True, acme_ca_certificate=ca.decode()

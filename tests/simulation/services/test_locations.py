@@ -8,9 +8,8 @@ from types import SimpleNamespace
 import pytest
 from msgspec.structs import replace
 
-from api.errors import Conflict, InvalidArgument, NotSupported
+from api.errors import Conflict, InvalidArgument
 from api.types.labels import ANONYMOUS_LABEL
-from api.types.objects import Node
 from api.types.secret import DependencySpec
 from api.types.stacks import StackRevision
 from api.types.swarm import BindOptions, Mount, VolumeOptions
@@ -28,7 +27,6 @@ from daemon.services.volumes import listing
 from daemon.services.volumes.api import VolumeApi
 from manager import operations as ops
 from manager.configrollout import ConfigRollout
-from manager.controlapi.featurelevel import check_joiner
 from manager.volumes import locations
 from tests.simulation.services import test_volume_identity
 from tests.simulation.services.scenarios import spec_of
@@ -197,11 +195,6 @@ def as_of_an_earlier_release(swarm, name="web"):
     swarm.write(lambda batch: batch.put(replace(service, slots=slots)))
 
 
-def set_level(swarm, node_id, level):
-    node = swarm.store.view().get(Node, node_id)
-    swarm.write(lambda batch: batch.put(replace(node, description=replace(node.description, level=level))))
-
-
 def with_label(spec, text):
     name, _, value = text.partition("=")
     return replace(spec, labels=spec.labels | {name: value})
@@ -366,7 +359,7 @@ def test_a_failover_that_no_node_can_serve_is_refused(swarm):
     assert swarm.nodes() == [target]
 
 
-def test_locations_are_checked_and_expire_and_keep_older_managers_out(swarm):
+def test_locations_are_checked_and_expire(swarm):
     for node, name in (("nowhere", "data"), ("n1", "")):
         with pytest.raises(InvalidArgument):
             locate(swarm, node, name)
@@ -376,8 +369,6 @@ def test_locations_are_checked_and_expire_and_keep_older_managers_out(swarm):
     view, now = swarm.store.view(), swarm.clock.now_ns()
     assert locations.expired(view, now) == []
     assert [each.name for each in locations.expired(view, now + locations.UNUSED_NS + NS)] == ["unused"]
-    with pytest.raises(NotSupported, match="data_locations"):
-        check_joiner(view, 4)
 
 
 def test_the_list_shows_the_backup_of_the_replica_that_is_left(swarm):
@@ -427,12 +418,6 @@ def test_a_service_that_has_run_keeps_the_host_names_of_its_containers(swarm):
     swarm.deploy(spec_of(MOVE, mount=LOCAL))
     assert swarm.ids() == before
     swarm.drain(*swarm.nodes(), wait_s=30)
-    assert hostnames(swarm) == [""]
-
-
-def test_a_slot_gets_no_host_name_that_an_earlier_release_would_take_away(swarm):
-    set_level(swarm, "n2", 4)
-    swarm.create(spec_of(MOVE, mount=LOCAL, constraint="node.id==n1"))
     assert hostnames(swarm) == [""]
 
 

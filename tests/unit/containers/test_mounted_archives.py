@@ -9,8 +9,7 @@ from pathlib import Path
 import pytest
 
 from api.errors import InvalidArgument
-from api.types.levels import need
-from api.types.swarm import DIRECTORY, DIRECTORY_BYTES_MAX, FileTarget
+from api.types.swarm import DIRECTORY_BYTES_MAX
 from worker.engine.containers.rootfs.archives import unpack
 from worker.engine.idmap import SAME
 
@@ -39,7 +38,3 @@ def test_bad_archives_are_refused(tmp_path: Path, data: bytes, reason: str) -> N
     with pytest.raises(InvalidArgument, match=reason):
         unpack(data, tmp_path / "0", SAME)
     assert {each.name for each in tmp_path.iterdir()} <= {"0"}
-
-
-def test_older_nodes_get_no_archive() -> None:
-    assert [need(FileTarget(name="a", mode=mode)).level for mode in (0o644, DIRECTORY)] == [0, 4]

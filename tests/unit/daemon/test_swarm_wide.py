@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 from types import SimpleNamespace
 from typing import Any
-from urllib.parse import quote, unquote
 
 import pytest
 from aiohttp.test_utils import make_mocked_request
@@ -19,7 +18,7 @@ from api.server.requestkeys import IDENTITY
 from api.types.access import ROLE_HEADER
 from base.supervise import alongside
 from daemon.services.containers.api import SwarmWideApi
-from daemon.services.containers.forward import role_headers, target_for
+from daemon.services.containers.forward import role_headers
 
 CHUNKED = b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n"
 
@@ -95,21 +94,6 @@ async def test_a_broken_response_is_an_error(response: bytes) -> None:
 
 
 @pytest.mark.parametrize(
-    ("role", "level", "has_secrets"), [(Role.ADMIN, 4, True), (Role.READER, 5, True), (Role.READER, 4, False)]
-)
-def test_an_older_node_gets_no_details_and_no_guess_of_a_reader(role: Role, level: int, has_secrets: bool) -> None:
-    guess = quote('{"label":["shoal.backup.command=dump -pGUESS","tier=web"]}')
-    request = make_mocked_request("GET", f"/containers/a%2Fb/logs?details=1&stdout=1&details=true&filters={guess}")
-    request[IDENTITY] = Identity("ann", "unix", role)
-    node: Any = SimpleNamespace(description=SimpleNamespace(level=level))
-    target = target_for(request, node)
-    assert ("details" in target, "GUESS" in target) == (has_secrets, has_secrets)
-    assert target.startswith("/containers/a%2Fb/logs?")
-    assert ("stdout=1" in target, "tier=web" in unquote(target)) == (True, True)
-    assert role_headers(request).get(ROLE_HEADER) == (None if role is Role.ADMIN else "reader")
-
-
-@pytest.mark.parametrize(
     ("own", "named", "result"),
     [
         (Role.ADMIN, None, Role.ADMIN),
@@ -121,3 +105,10 @@ def test_an_older_node_gets_no_details_and_no_guess_of_a_reader(role: Role, leve
 )
 def test_the_header_only_lowers_a_role(own: Role, named: str | None, result: Role) -> None:
     assert lowered(Identity("ann", "unix", own), named).role is result
+
+
+@pytest.mark.parametrize(("role", "header"), [(Role.ADMIN, None), (Role.READER, "reader")])
+def test_a_forwarded_request_names_a_reader(role: Role, header: str | None) -> None:
+    request = make_mocked_request("GET", "/containers/a/logs")
+    request[IDENTITY] = Identity("ann", "unix", role)
+    assert role_headers(request).get(ROLE_HEADER) == header

@@ -40,10 +40,10 @@ class World:
         self.allocator = Allocator(self.store, self.progress)
         self._count = 0
 
-    async def begin(self, level: int = LEVEL) -> None:
+    async def begin(self) -> None:
         """Each node gets a task that stays."""
         nodes = [
-            replace(node(name, f"192.168.0.{name[1]}"), description=NodeDescription(hostname=name, level=level))
+            replace(node(name, f"192.168.0.{name[1]}"), description=NodeDescription(hostname=name, level=LEVEL))
             for name in NODES
         ]
         await fill(self.store, network(subnet="10.1.0.0/28", attachable=True), service(), *nodes)
@@ -94,10 +94,10 @@ def address(task: Task) -> str:
     return task.networks[0].addresses[0].partition("/")[0]
 
 
-async def emptied(level: int = LEVEL) -> tuple[World, list[Task]]:
+async def emptied() -> tuple[World, list[Task]]:
     """A network that was full; n3 has missed the removal of the returned tasks."""
     world = World()
-    await world.begin(level)
+    await world.begin()
     tasks = [await world.start() for _ in range(9)]
     world.acknowledge(*NODES)
     for task in tasks:
@@ -162,17 +162,11 @@ async def test_a_full_network_reuses_addresses_and_the_other_nodes_are_told(down
     assert told == [{"192.168.0.3": [address(tasks[0])]}, {}]
 
 
-async def test_nodes_of_an_earlier_release_get_no_address_that_they_would_have_to_filter() -> None:
-    world, _ = await emptied(level=3)
-    await world.set_state("n3", NodeState.DOWN)
-    assert "node n3 may still send to the unused ones; bring it back" in (await world.start()).status.err
-
-
 @pytest.mark.parametrize("requested", [False, True])
 async def test_a_standalone_container_follows_the_same_rules(requested: bool) -> None:
     world, tasks = await emptied()
     request = AttachRequest(network="net", container_id="c", name="c", address=address(tasks[0]) * requested)
-    attachments = Attachments(world.store, "n1", world.progress)
+    attachments = Attachments(world.store, world.progress)
     peer = Peer(node_id="n1", role="worker", cluster_id="c", address="")
     with pytest.raises(Unavailable, match="waiting for node n3"):
         await attachments.attach(request, peer)

@@ -24,11 +24,11 @@ from api.types.swarm import Placement
 from base.supervise import alongside
 from manager.alerts import decide, loop, senders
 from manager.alerts.api import AlertsApi
-from manager.controlapi.featurelevel import kept
 from manager.problems import starttimes
 from manager.problems.contacts import ask_managers
 from manager.problems.leaderless import Contacts
 from manager.spec.checks import CHECKS, swarm_problem
+from manager.store.tables import ALERT_RECEIVERS, ALERT_SETTINGS
 from tests.unit.authority import Authority
 from tests.unit.manager.swarm import Host, Swarm, free_addr, service_spec
 
@@ -310,12 +310,11 @@ async def test_receivers_and_silences_are_checked_and_leave_no_trace(tmp_path: P
                 await api.silence(body)
         await api.silence(SilenceBody(target="all", seconds=60))
         assert [each.target for each in (await api.report()).silences] == ["all"]
-        assert kept(swarm.control_store().view()).level == 4
         await api.unsilence("all")
         await api.remove("ops")
         with pytest.raises(NotFound):
             await api.remove("ops")
-        assert kept(swarm.control_store().view()).level < 4
+        assert all(map(swarm.control_store().view().empty, (ALERT_RECEIVERS, ALERT_SETTINGS)))
 
 
 @pytest.mark.real_time

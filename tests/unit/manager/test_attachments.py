@@ -8,8 +8,7 @@ import pytest
 from api import errors
 from api.rpc.server import Peer
 from api.types.dispatch import AttachRequest, DetachRequest
-from api.types.levels import LEVEL
-from api.types.objects import Attachment, ManagerStatus, Node, NodeDescription, NodeStatus, SwarmNetwork
+from api.types.objects import Attachment, Node, NodeStatus, SwarmNetwork
 from manager.attachments import Attachments
 from manager.controlapi.networks import check_unused
 from manager.dispatcher.networks import NetworkState
@@ -24,11 +23,6 @@ def peer(node_id: str) -> Peer:
     return Peer(node_id=node_id, role="swarm-worker", cluster_id="c", address="ipv4:10.9.0.1:1")
 
 
-def manager(node_id: str, level: int) -> Node:
-    description = NodeDescription(hostname=node_id, level=level)
-    return Node(id=node_id, description=description, manager_status=ManagerStatus(raft_id=1, addr="10.9.0.9:2377"))
-
-
 async def a_swarm(*more: Node) -> tuple[Store, Attachments]:
     store, _ = new_store()
 
@@ -41,7 +35,7 @@ async def a_swarm(*more: Node) -> tuple[Store, Attachments]:
         batch.put(network("closed", "10.3.0.0/24"))
 
     await store.update(Component.MANAGER, change)
-    return store, Attachments(store, "m1")
+    return store, Attachments(store)
 
 
 def ask(container: str, **more: object) -> AttachRequest:
@@ -84,14 +78,6 @@ async def test_a_full_network_and_one_for_services_say_so() -> None:
         await attachments.attach(msgspec.structs.replace(ask("x"), network="closed"), peer("n2"))
     with pytest.raises(errors.NotFound, match="network nowhere not found"):
         await attachments.attach(msgspec.structs.replace(ask("x"), network="nowhere"), peer("n2"))
-
-
-async def test_nothing_is_written_that_an_older_manager_cannot_read() -> None:
-    store, attachments = await a_swarm(manager("m1", LEVEL), manager("m2", 0))
-    with pytest.raises(errors.NotSupported, match="manager m2 runs a release without it"):
-        await attachments.attach(ask("a"), peer("n1"))
-    tables = msgspec.msgpack.decode(store.snapshot())["tables"]
-    assert "guests" not in tables, "an older manager refuses tables that it does not know"
 
 
 async def test_snapshots_keep_places() -> None:

@@ -12,7 +12,7 @@ from base.clock import NS
 from manager.dispatcher.assignmentset import AssignmentSet
 from manager.dispatcher.draining import Draining
 from manager.dispatcher.liveness import Liveness
-from manager.labels.validate import check_labels, needed
+from manager.labels.validate import check_labels
 from tests.support.manager_networks import network, node, service, task, told, wanted
 
 NODES = (node("n1", "192.168.0.1"), node("n2", "192.168.0.2", NodeState.DOWN))
@@ -40,9 +40,9 @@ async def test_a_task_of_a_lost_node_is_offered_until_its_replacement_runs(desir
 
 @pytest.mark.parametrize(
     ("reported", "option", "mtu"),
-    [((1500, 1420), None, 1370), ((1420, 0), None, 1450), ((1500, 70), None, 1150), ((1420, 1420), "9000", 8950)],
+    [((1500, 1420), None, 1370), ((1420, 0), None, 1370), ((1500, 70), None, 1150), ((1420, 1420), "9000", 8950)],
 )
-async def test_the_mtu_follows_the_smallest_path_once_all_nodes_report_one(reported, option, mtu) -> None:
+async def test_the_mtu_follows_the_smallest_reported_path(reported, option, mtu) -> None:
     nodes = tuple(
         replace(each, description=NodeDescription(data_path_mtu=own)) for each, own in zip(NODES, reported, strict=True)
     )
@@ -70,10 +70,6 @@ async def test_the_stop_delay_counts_from_the_order_also_under_a_new_leader(chan
 def test_an_invalid_stop_delay_is_refused_with_an_example(text: str) -> None:
     with pytest.raises(InvalidArgument, match="example: 20s"):
         check_labels(ServiceSpec(name="web", labels={"shoal.stop-delay": text}))
-
-
-def test_the_stop_delay_needs_upgraded_managers() -> None:
-    assert needed({"shoal.stop-delay": "1m30s"}).level == 3
 
 
 @pytest.mark.parametrize(("silent_s", "down_after_s"), [(0, 15), (4, 11), (600, 5)])

@@ -19,7 +19,6 @@ from manager.dispatcher.networks import entries_of
 from manager.scheduler.decide import decide
 from manager.scheduler.loop import _decided
 from tests.support.controlapi import api, spec
-from tests.support.feature_levels import at
 from tests.unit.manager import make
 from tests.unit.manager.model import Model
 
@@ -56,13 +55,6 @@ def test_a_port_is_free_when_its_task_has_stopped() -> None:
     assert decide([task(2, 8080)], nodes, [over])[0].node_id == "n1"
 
 
-def test_nodes_of_an_older_release_get_no_such_tasks_and_no_jobs() -> None:
-    nodes = [at(0, make.node("a-old")), at(1, make.node("new"))]
-    assert decide([task(1, 8080)], nodes, [])[0].node_id == "new"
-    assert decide([replace(task(1), job_iteration=0)], nodes, [])[0].node_id == "new"
-    assert decide([task(1)], nodes, [])[0].node_id == "a-old"
-
-
 def test_a_port_on_a_labelled_address_needs_a_node_with_the_label() -> None:
     wish = replace(task(1, 8080), labels={"shoal.publish.8080": "node.labels.public"})
     (waiting,) = decide([wish], [make.node("n1")], [])
@@ -75,7 +67,6 @@ def test_a_port_on_a_labelled_address_needs_a_node_with_the_label() -> None:
     placed = _decided(found, labelled, 5)
     assert placed is not None
     assert (placed.node_id, placed.labels) == ("n2", {"shoal.publish.8080": "192.0.2.1"})
-    assert decide([wish], [at(1, labelled)], [])[0].node_id == "", "it would publish the port everywhere"
 
 
 def test_the_mesh_has_nothing_to_do_with_them() -> None:

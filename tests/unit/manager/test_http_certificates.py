@@ -13,7 +13,7 @@ import pytest
 from aiohttp import web
 from msgspec.structs import replace
 
-from api.errors import Conflict, NotSupported
+from api.errors import Conflict
 from api.types.httpproxy import AcmeOrder, HttpCertificate, HttpSettingsChange
 from api.types.objects import Service
 from api.types.secret import DependencySpec
@@ -28,7 +28,6 @@ from manager.httpproxy.report import service_problems
 from manager.httpproxy.settings import HttpSettings
 from manager.store.store import Store
 from manager.store.transitions import Component
-from manager.store.view import View
 from tests.support.acme import AcmeServer, abort, running
 from tests.support.certificates import self_signed
 from tests.support.manager_networks import fill
@@ -50,12 +49,10 @@ def routed(tls: str, hosts: str = HOST) -> ServiceSpec:
 
 
 @contextlib.asynccontextmanager
-async def leader(
-    tls: str, check_level: Callable[[View], None] = lambda view: None, hosts: str = HOST
-) -> AsyncIterator[Store]:
+async def leader(tls: str, hosts: str = HOST) -> AsyncIterator[Store]:
     store = Store(ShiftedClock()).copy()
     await fill(store, Service(id="web", spec=routed(tls, hosts)))
-    async with alongside(CertificateLoop(store, check_level, lambda index: True).run()) as loop:
+    async with alongside(CertificateLoop(store, lambda index: True).run()) as loop:
         yield store
         assert not loop.done()
 
@@ -123,20 +120,6 @@ async def test_an_invalid_certificate_does_not_replace_a_valid_one(years: tuple[
         ((about, why),) = problems(store, time.time_ns())
         assert about == "certificates"
         assert reason in why
-
-
-async def test_nothing_is_stored_while_a_manager_is_older() -> None:
-    checked = asyncio.Event()
-
-    def refuse(view: View) -> None:
-        checked.set()
-        raise NotSupported("upgrade all managers first")
-
-    async with leader("internal", refuse) as store:
-        index = store.view().index
-        await checked.wait()
-        await store.update(Component.MANAGER, lambda batch: None)
-        assert store.view().index == index
 
 
 async def test_retry_after_is_respected(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

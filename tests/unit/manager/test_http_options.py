@@ -1,4 +1,4 @@
-"""The managers' side of the options of HTTP routes: labels, secrets, older releases, and what nodes get."""
+"""The managers' side of the options of HTTP routes: labels, secrets, and what nodes get."""
 
 from __future__ import annotations
 
@@ -8,15 +8,14 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
-from api.errors import Conflict, InvalidArgument, NotSupported
-from api.types.httpproxy import CONFIG_ID, HttpAccessControl, HttpBackend, HttpConfig, HttpListeners, RateLimit
-from api.types.objects import Node, NodeDescription, Service
+from api.errors import Conflict, InvalidArgument
+from api.types.httpproxy import HttpAccessControl, HttpBackend, RateLimit
+from api.types.objects import NodeDescription, Service
 from api.types.secret import DependencySpec, Kind, Secret
 from api.types.swarm import ServiceSpec
 from api.wire import httplabels, httppolicy
 from base.supervise import alongside
 from manager import operations as ops
-from manager.controlapi.featurelevel import check_joiner
 from manager.controlapi.secrets import DependencyMutations
 from manager.dispatcher.networks import NetworkState
 from manager.httpproxy import dnssettings
@@ -24,7 +23,6 @@ from manager.httpproxy.loop import CertificateLoop
 from manager.httpproxy.report import proxy_problems, route_report
 from manager.httpproxy.routes import route_of
 from manager.labels import names
-from manager.labels.validate import needed
 from manager.store.store import Store
 from tests.support import manager_networks as nets
 from tests.support.controlapi import api, spec
@@ -154,38 +152,10 @@ async def test_what_a_route_names_must_be_usable_and_stays(
         await writes.create_service(ops.CreateService(spec=routed({"host": "a.test"}, "other")))
 
 
-async def test_options_wait_for_older_proxies_and_one_that_joins_gets_nothing_to_serve() -> None:
-    store, writes, _ = await api()
-    protected = ops.CreateService(spec=routed({"allow": "10.0.0.0/8"}))
-
-    async def release(level: int) -> None:
-        node = store.view().get(Node, "w1") or nets.node("w1", "192.168.0.1")
-        await nets.fill(store, replace(node, description=NodeDescription(hostname="w1", level=level)))
-
-    await release(3)
-    with pytest.raises(Conflict, match="the proxy on w1 cannot serve a route with options"):
-        await writes.create_service(protected)
-    await release(4)
-    await writes.create_service(protected)
-    await release(3)
-    service = store.view().service_named("web")
-    assert route_of(store.view(), service, []).paths == []
-    assert [each.why for each in proxy_problems(store.view(), {})] == [
-        "its release does not serve the routes of web. Upgrade shoald there"
-    ]
-    await writes.update_service(ops.UpdateService(ref="web", spec=protected.spec, version=service.meta.version))
-    for options in ({"allow": "::1"}, {"log": "false"}, {"tls": "dns:a"}, {"route.a.path": "/a"}, {"header.A": "1"}):
-        assert needed(routed(options).labels).level == 4
-    store, _ = new_store()
-    await nets.fill(store, HttpConfig(id=CONFIG_ID, listeners=HttpListeners(access_log=False)))
-    with pytest.raises(NotSupported, match="access logs"):
-        check_joiner(store.view(), 3)
-
-
 async def test_a_table_that_older_managers_cannot_read_exists_while_a_route_is_protected() -> None:
     store, _ = new_store()
     await nets.fill(store, Service(id="web", spec=routed({})))
-    async with alongside(CertificateLoop(store, lambda _: None, lambda _: True).run()):
+    async with alongside(CertificateLoop(store, lambda _: True).run()):
         for options, expected in (({"allow": "::1"}, True), ({"compress": "true"}, False)):
             async with asyncio.timeout(DEADLINE_S), store.watch(("http_access_control",)) as watch:
                 await nets.fill(store, replace(store.view().get(Service, "web"), spec=routed(options)))
@@ -195,7 +165,7 @@ async def test_a_table_that_older_managers_cannot_read_exists_while_a_route_is_p
 
 async def test_nodes_get_the_hashes_once_the_secret_exists_and_do_not_store_them() -> None:
     store, _ = new_store()
-    node = replace(nets.node("n1", "192.168.0.1"), description=NodeDescription(level=4))
+    node = replace(nets.node("n1", "192.168.0.1"), description=NodeDescription())
     service = nets.service(**routed({"basic-auth": "secret:users", "forward-auth": "service:auth/"}).labels)
     await nets.fill(store, nets.network(ingress=True), node, service)
     state = NetworkState()

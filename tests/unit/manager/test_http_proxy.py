@@ -8,20 +8,19 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from api.errors import Conflict, InvalidArgument, NotSupported
+from api.errors import Conflict, InvalidArgument
 from api.types.httpproxy import CONFIG_ID, HttpBackend, HttpCertificate, HttpConfig, HttpSettingsChange
-from api.types.objects import Endpoint, Node, NodeDescription, Service
+from api.types.objects import Endpoint, NodeDescription, Service
 from api.types.secret import DependencySpec
 from api.types.swarm import EndpointSpec, NetworkAttachmentConfig, NodeSpec, PortConfig, ServiceSpec
 from api.wire import httplabels
 from manager import operations as ops
-from manager.controlapi.featurelevel import check_joiner
 from manager.controlapi.secrets import DependencyMutations
 from manager.dispatcher.networks import NetworkState
 from manager.httpproxy import settings, x509
 from manager.httpproxy.report import proxy_problems
 from manager.httpproxy.routes import route_of
-from manager.labels.validate import needed, warnings
+from manager.labels.validate import warnings
 from manager.orchestrator.slots import is_dirty
 from tests.support import manager_networks as nets
 from tests.support.certificates import self_signed
@@ -44,7 +43,6 @@ def publishing(service: ServiceSpec, port: int, mode: str = "ingress") -> Servic
 def test_labels_are_normalized() -> None:
     labels = httplabels.of(routed(host="Shop.test, *.b.test,shop.test", path="/api, /a/b/", tls="off").labels)
     assert (labels.hosts, labels.paths) == (("shop.test", "*.b.test"), ("/api/", "/a/b/"))
-    assert needed(routed().labels).level == 3
 
 
 @pytest.mark.parametrize(
@@ -118,19 +116,14 @@ async def test_a_route_has_one_service_also_after_a_rollback() -> None:
         await update(routed(), roll_back=True)
 
 
-async def test_services_share_a_route_if_their_priorities_differ_and_all_proxies_know_them() -> None:
+async def test_services_share_a_route_if_their_priorities_differ() -> None:
     store, writes, _ = await api()
     await writes.create_service(ops.CreateService(spec=routed()))
-    await nets.fill(store, replace(nets.node("w1", "192.168.0.1"), description=NodeDescription(hostname="w1", level=3)))
     green = ops.CreateService(spec=routed("green", priority="1"))
-    with pytest.raises(Conflict, match=r"the proxy on w1 ignores shoal\.http\.priority"):
-        await writes.create_service(green)
-    await nets.fill(store, replace(store.view().get(Node, "w1"), description=NodeDescription(level=4)))
     await writes.create_service(green)
     with pytest.raises(Conflict, match=r"service 'green'.*a higher shoal\.http\.priority"):
         await writes.create_service(ops.CreateService(spec=routed("third", priority="1")))
     assert route_of(store.view(), store.view().service_named("green"), []).priority == 1
-    assert needed(green.spec.labels).level == 4
 
 
 async def test_labels_on_containers_are_reported() -> None:
@@ -162,8 +155,6 @@ async def test_the_proxy_and_a_service_do_not_share_a_port() -> None:
         await writes.create_service(ops.CreateService(spec=publishing(spec("late"), 80, "host")))
     await change(ops.UpdateHttpSettings(change=HttpSettingsChange(constraints=["node.role==manager"])))
     await writes.create_service(ops.CreateService(spec=publishing(spec("late"), 80, "host")))
-    with pytest.raises(NotSupported, match="http_config"):
-        check_joiner(store.view(), 2)
 
 
 async def test_a_secret_must_hold_a_certificate_for_the_hosts_and_stays_while_in_use() -> None:
@@ -233,13 +224,13 @@ def test_accepted_terms_do_not_carry_over_to_another_ca() -> None:
 async def test_only_nodes_with_a_proxy_get_routes_and_keys() -> None:
     store, _ = new_store()
     edge = NodeSpec(labels={"edge": "true"})
-    nodes = {"edge": (edge, 3), "old": (edge, 2), "inner": (NodeSpec(), 3)}
+    nodes = {"edge": edge, "inner": NodeSpec()}
     await nets.fill(
         store,
         nets.network(ingress=True),
         *(
-            replace(nets.node(name, f"192.168.0.{n}"), spec=node_spec, description=NodeDescription(level=level))
-            for n, (name, (node_spec, level)) in enumerate(nodes.items(), 1)
+            replace(nets.node(name, f"192.168.0.{n}"), spec=node_spec, description=NodeDescription())
+            for n, (name, node_spec) in enumerate(nodes.items(), 1)
         ),
         nets.service(**routed().labels),
         HttpConfig(id=CONFIG_ID, constraints=["node.labels.edge==true"]),
@@ -254,7 +245,6 @@ async def test_only_nodes_with_a_proxy_get_routes_and_keys() -> None:
     assert "KEY" not in repr(service)
     (service,) = nets.wanted(state, store, "inner").services.values()
     assert (service.http, service.isolated) == (None, True)
-    assert not nets.wanted(state, store, "old").networks
 
 
 def test_a_first_route_and_another_port_replace_the_tasks() -> None:

@@ -10,7 +10,6 @@ import pytest
 from api import errors
 from api.server.convert.overlay import attachment_view, overlay_view
 from api.types.objects import (
-    ManagerStatus,
     NetworkAttachment,
     Node,
     NodeStatus,
@@ -20,13 +19,11 @@ from api.types.swarm import Driver, EndpointSpec, IPAMOptions, IPAMPool, Network
 from manager import operations as ops
 from manager.allocator.loop import Allocator
 from manager.allocator.networks import INGRESS
-from manager.controlapi.featurelevel import check_joiner
 from manager.controlapi.mutations import Mutations
 from manager.convergence import Convergence, node_settled
 from manager.dispatcher.networks import NetworkState
 from manager.store.store import Store
 from tests.support.controlapi import FakeMembers, api, spec
-from tests.support.feature_levels import at
 from tests.unit.manager import make
 from tests.unit.manager.model import Model
 
@@ -200,18 +197,3 @@ async def test_who_removes_or_makes_one_hears_of_it_when_all_nodes_have_moved() 
             async with asyncio.timeout(1):
                 made = await answer
         assert ingress_endpoints(store) == ({made} if made else set())
-
-
-async def test_managers_of_the_release_before_would_make_the_old_one_again() -> None:
-    status = ManagerStatus(raft_id=1)
-    old = at(0, make.node("m2", role="manager", manager_status=status))
-    store, writes = await swarm(at(1, make.node("m1", manager_status=status)), old)
-    check_joiner(store.view(), 0)
-    with pytest.raises(errors.NotSupported, match="manager host-m2 runs a release without it: upgrade all managers"):
-        await writes.remove_network(ops.RemoveNetwork(ref="ingress"))
-    store, writes = await without()
-    with pytest.raises(errors.NotSupported, match="upgrade it first"):
-        check_joiner(store.view(), 0)
-    await writes.create_network(ops.CreateNetwork(spec=OWN))
-    with pytest.raises(errors.NotSupported, match="upgrade it first"):
-        check_joiner(store.view(), 0)

@@ -13,7 +13,7 @@ from api.types.secret import DependencySpec, Secret
 from api.types.swarm import Mount, Placement, VolumeOptions
 from base.clock import NS
 from manager.cron import schedule as cron
-from manager.labels import names, validate, volumelabels
+from manager.labels import names, volumelabels
 from manager.problems.ignoredlabels import label_problems
 from tests.support.manager_networks import fill, node, service
 from tests.support.manager_store import new_store
@@ -107,14 +107,6 @@ def test_a_schedule_takes_an_interval() -> None:
     table = cron.cron_schedule({"shoal.schedule": "@every 90s", "shoal.schedule.overlap": "queue"})
     assert table is not None
     assert (table.next(0), table.overlap) == (90 * NS, "queue")
-
-
-@pytest.mark.parametrize(
-    "labels",
-    [{"shoal.schedule": "@every 1h"}, {"shoal.schedule": "@daily", cron.TIMEZONE: "UTC"}, {volumelabels.ZONE: "UTC"}],
-)
-def test_the_new_forms_wait_for_managers_that_know_them(labels: dict[str, str]) -> None:
-    assert validate.needed(labels).level == 4
 
 
 def test_a_time_that_the_zone_always_skips_is_refused() -> None:

@@ -11,18 +11,13 @@ import pytest
 from api import errors
 from api.rpc.server import Peer
 from api.types.dispatch import AttachRequest
-from api.types.objects import ManagerStatus, NetworkAttachment, SwarmNetwork, TaskState
+from api.types.objects import NetworkAttachment, SwarmNetwork
 from api.types.swarm import Driver, IPAMOptions, IPAMPool, NetworkAttachmentConfig, NetworkSpec
 from manager.allocator.networks import Addresses, allocate_network, attach
 from manager.attachments import Attachments
 from manager.controlapi import networks as control
-from manager.controlapi.featurelevel import check_joiner
-from manager.scheduler.decide import decide
-from tests.support.controlapi import api
-from tests.support.feature_levels import Leader, at
 from tests.support.manager_networks import fill, network, task, told, wanted
 from tests.support.manager_store import new_store
-from tests.unit.manager import make
 
 SIX = IPAMPool(subnet="fd00:77::/64")
 
@@ -103,7 +98,7 @@ async def test_nodes_are_reported_of_both_addresses_of_tasks_and_attachments() -
     store, truth = await told(msgspec.structs.replace(task("t", "10.1.0.3"), networks=both), net=net)
     request = AttachRequest(network="net", container_id="c", name="c")
     peer = Peer(node_id="n2", role="swarm-worker", cluster_id="c", address="ipv4:192.168.0.2:1")
-    assert (await Attachments(store, "m1").attach(request, peer)).address == "10.1.0.4"
+    assert (await Attachments(store).attach(request, peer)).address == "10.1.0.4"
     truth.refresh(store.view(), None)
     here = wanted(truth, store, "n1")
     assert here.networks["net"].pool6 is not None
@@ -115,28 +110,3 @@ async def test_nodes_are_reported_of_both_addresses_of_tasks_and_attachments() -
 
 
 # --- a swarm of two releases --------------------------------------------------------------------------------------
-
-
-async def test_ipv6_waits_until_all_managers_know_it_and_keeps_older_ones_out() -> None:
-    status = ManagerStatus(raft_id=1)
-    managers = [at(1, make.node("m1", manager_status=status)), at(0, make.node("m2", manager_status=status))]
-    store, _, _ = await api(*managers)
-    leader = Leader()
-    control_api = make.control_of(store, leader)
-    with pytest.raises(errors.NotSupported, match="EnableIPv6: manager host-m2 runs a release without it"):
-        await control_api.create_network(spec())
-    assert await control_api.create_network(spec(ipv6=False)) == "id"
-    check_joiner(store.view(), 0)
-    await fill(store, allocated(spec()))
-    with pytest.raises(errors.NotSupported, match="this swarm has EnableIPv6"):
-        check_joiner(store.view(), 0)
-
-
-def test_tasks_with_ipv6_go_to_nodes_that_know_it() -> None:
-    service = make.service()
-    pending = make.task(service, 1, state=TaskState.PENDING, on="")
-    places = [NetworkAttachment(network_id="net", addresses=["10.0.0.4/24", "fd00:77::a00:4/64"])]
-    pending = msgspec.structs.replace(pending, networks=places)
-    old, new = at(0, make.node("old")), at(1, make.node("new"))
-    assert decide([pending], [old, new], [])[0].node_id == "new"
-    assert "older release" in decide([pending], [old], [])[0].reason

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from api.errors import Conflict, InvalidArgument
-from api.types.objects import Endpoint, NodeDescription, Service, Task, TaskState, UpdateStatus, VirtualIP
+from api.errors import InvalidArgument
+from api.types.objects import Endpoint, Service, Task, TaskState, UpdateStatus, VirtualIP
 from api.types.secret import DependencySpec, Secret
 from api.types.swarm import EndpointSpec, PortConfig, ServiceSpec, UpdateConfig
 from api.wire import httplabels, httppolicy
@@ -16,7 +16,6 @@ from manager.dispatcher.networks import entries_of
 from manager.httpproxy import checks, renewal, x509
 from manager.httpproxy.retained import routes_in_force
 from manager.httpproxy.routes import route_of
-from manager.labels.validate import needed
 from manager.spec import protection
 from tests.support import manager_networks as nets
 from tests.support.controlapi import api, spec
@@ -270,33 +269,30 @@ async def test_an_address_may_be_replaced_at_once_but_no_list_grows(before, afte
     assert site.policy().allow == allowed
 
 
-async def test_an_older_node_refuses_what_it_would_send_to_another_path() -> None:
+async def test_a_route_that_a_leader_of_0_4_0_has_closed_for_older_nodes_is_served() -> None:
     site = await Site().create(release("1", ADMIN))
     await site.update(release("2", CODE))
     sent = route_of(site.store.view(), site.service, [site.task])
-    assert [(route.paths, route.policy.maintenance) for route in sent.routes] == [
-        (["/code/admin/"], True),
-        (["/code/"], False),
-    ]
+    first, second = sent.routes
+    assert (first.paths, first.policy.maintenance) == (["/code/admin/"], False)
+    closed = replace(first, policy=replace(first.policy, maintenance=True), closed_on_older_nodes=True)
+    sent = replace(sent, routes=[closed, second])
     assert [(route.policy.stripped, route.policy.maintenance) for route in sent.served] == [
         (("/code/",), False),
         ((), False),
     ]
 
 
-async def test_only_a_named_prefix_is_stripped_in_place_of_the_own_and_it_waits_for_older_proxies() -> None:
+async def test_only_a_named_prefix_is_stripped_in_place_of_the_own() -> None:
     assert [route.policy.stripped for route in httplabels.routes(routed(GIT | {"strip-prefix": "true"}).labels)] == [
         (),
         (),
     ]
-    store, writes, _ = await api()
+    _, writes, _ = await api()
     with pytest.raises(InvalidArgument, match="the path /code/ does not begin with it"):
         await writes.create_service(ops.CreateService(spec=routed(CODE | {"strip-prefix": "/git"})))
     named = routed(CODE | {"strip-prefix": "/code"})
-    assert needed(named.labels).level == 5
-    await nets.fill(store, replace(nets.node("w1", "192.168.0.1"), description=NodeDescription(hostname="w1", level=4)))
-    with pytest.raises(Conflict, match="the proxy on w1 cannot serve a route whose strip-prefix is a path"):
-        await writes.create_service(ops.CreateService(spec=named))
+    await writes.create_service(ops.CreateService(spec=named))
 
 
 @pytest.mark.parametrize("name", ["shoal.env.ALLOW", "shoal.ssh.allow", "shoal.smtp.basic-auth"])

@@ -14,7 +14,6 @@ from api.types.swarm import Driver, Placement, PlacementPreference, Platform, Sp
 from api.wire import constraints
 from base.clock import NS
 from manager.scheduler.decide import Decision, decide
-from tests.support.feature_levels import at
 from tests.unit.manager import make
 
 
@@ -190,7 +189,7 @@ def spread_over(*labels: str, limit: int = 0) -> list[Task]:
 )
 def test_tasks_spread_over_sites_before_nodes() -> None:
     where = {"n1": ("a", "1"), "n2": ("a", "2"), "n3": ("a", "2"), "n4": ("b", "1")}
-    nodes = [at(1, make.node(name, labels={"zone": zone, "rack": rack})) for name, (zone, rack) in where.items()]
+    nodes = [make.node(name, labels={"zone": zone, "rack": rack}) for name, (zone, rack) in where.items()]
     placed = Counter(each.node_id for each in decide(spread_over("node.labels.zone"), nodes, []))
     assert placed == {"n1": 2, "n2": 2, "n3": 2, "n4": 6}
     racks = Counter(each.node_id for each in decide(spread_over("node.labels.zone", "node.labels.rack"), nodes, []))
@@ -204,7 +203,7 @@ def test_a_node_that_a_constraint_excludes_counts_for_the_constraint_alone() -> 
     placement = Placement(constraints=["node.id != a"], max_replicas=1, platforms=[Platform(os="windows")])
     service = make.service(task=replace(make.template(), placement=placement))
     waiting = make.task(service, 2, state=TaskState.PENDING, on="")
-    (decision,) = decide([waiting], [at(1, make.node("a"))], [make.task(service, 1, on="a")])
+    (decision,) = decide([waiting], [make.node("a")], [make.task(service, 1, on="a")])
     assert decision.reason == "no suitable node (scheduling constraints not satisfied on 1 node)"
 
 

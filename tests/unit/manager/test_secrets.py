@@ -13,15 +13,13 @@ from hypothesis import strategies as st
 from api import errors
 from api.server.routers.secret import view
 from api.types.dispatch import AssignmentsMessage
-from api.types.levels import need
-from api.types.objects import ManagerStatus, TaskState
+from api.types.objects import TaskState
 from api.types.secret import Dependency, DependencySpec, Kind, SecretBody
 from api.types.swarm import (
     ConfigReference,
     ContainerSpec,
     Driver,
     FileTarget,
-    NodeSpec,
     SecretReference,
     ServiceSpec,
     TaskSpec,
@@ -31,11 +29,9 @@ from manager.controlapi.featurelevel import check_joiner
 from manager.controlapi.secrets import DATA_BYTES, DependencyMutations, find, select
 from manager.dispatcher.chunks import parts
 from manager.dispatcher.secrets import difference, needed
-from manager.store.memory import Memory, Snapshot
 from manager.store.store import Store
 from manager.store.tables import SECRETS, TABLES
 from tests.support.controlapi import api
-from tests.support.feature_levels import Leader, at
 from tests.support.manager_store import new_store
 from tests.unit.manager import make
 from worker.agent.assignments import joined
@@ -203,30 +199,6 @@ async def test_references_that_can_not_be() -> None:
 # --- managers of the release before ----------------------------------------------------------------------------------
 
 
-async def test_managers_of_the_release_before_are_kept_from_them() -> None:
-    status = ManagerStatus(raft_id=1)
-    old = at(0, make.node("m2", role="manager", manager_status=status))
-    store, writes, _ = await api(at(1, make.node("m1", manager_status=status)), old, at(0, make.node("w1")))
-    leader = Leader()
-    control = make.control_of(store, leader)
-    with pytest.raises(errors.NotSupported, match="secrets: manager host-m2 runs a release without it"):
-        await control.create_dependency("secret", kept())
-    assert "secrets" not in msgspec.msgpack.decode(store.snapshot(), type=Snapshot).tables, "which they can't read"
-    check_joiner(store.view(), 0)
-    await create(store)
-    snapshot = store.snapshot()
-    assert set(msgspec.msgpack.decode(snapshot, type=Snapshot).tables) >= {"secrets", "tasks"}
-    copy = Memory()
-    copy.restore(9, snapshot)
-    assert [item.spec.data for item in copy.rows["secrets"].all()] == [DATA]
-    check_joiner(store.view(), 1)
-    with pytest.raises(errors.NotSupported, match="upgrade it first"):
-        check_joiner(store.view(), 0)
-    promotion = ops.UpdateNode(ref="w1", spec=NodeSpec(role="manager", availability="active"), version=1)
-    with pytest.raises(errors.NotSupported, match="upgrade it first"):
-        await writes.update_node(promotion)
-
-
 async def test_a_table_keeps_out_managers_below_its_level(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(TABLES, "secrets", msgspec.structs.replace(SECRETS, level=2))
     store, _ = new_store()
@@ -270,16 +242,3 @@ def test_parts_bring_each_once(sizes: list[int]) -> None:
     cut = list(parts(whole, 2000))
     assert joined(cut) == whole
     assert all(len(msgspec.msgpack.encode(part)) < 2000 + 3500 for part in cut)
-
-
-async def test_a_variable_from_a_secret_waits_for_older_managers() -> None:
-    status = ManagerStatus(raft_id=1, addr="10.0.0.1:2377")
-    store, writes, _ = await api(at(3, make.node("m2", role="manager", manager_status=status)))
-    await create(store)
-    spec = msgspec.structs.replace(using(secret_id=""), labels={"shoal.env.KEY": "key"})
-    with pytest.raises(errors.NotSupported, match=r"label shoal\.env\.KEY: manager host-m2 runs a release without it"):
-        await make.control_of(store, Leader()).create_service(spec, "")
-    await writes.create_service(ops.CreateService(spec=spec))
-    service = store.view().service_named("web")
-    assert service is not None
-    assert need(service.spec.task_template).level == 4, "so its tasks go to no older node"

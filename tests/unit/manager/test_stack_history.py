@@ -9,13 +9,12 @@ import pytest
 import pytest_asyncio
 from msgspec.structs import replace
 
-from api.errors import Conflict, InvalidArgument, NotSupported
+from api.errors import Conflict, InvalidArgument
 from api.types.imagetransfer import NeededImagesRequest
 from api.types.labels import STACK_LABEL
 from api.types.stacks import LOCK_S, LockBody, Result, ResultBody, RevisionBody, StackLock, StackRevision
 from api.types.swarm import PinnedImage, ServiceSpec
 from base.clock import NS
-from manager.controlapi.featurelevel import check_joiner
 from manager.images import pins, placement
 from manager.stacks import history, locks
 from manager.stacks.api import StackApi
@@ -144,10 +143,8 @@ async def test_ten_revisions_and_their_images_are_kept_with_the_last_good_one(sw
     assert list(await results(swarm)) == [12, *range(16, 25)]
     await swarm.first.control().remove_service("shop_web")
     assert needed() == []
-    with pytest.raises(NotSupported, match="stack_revisions"):
-        check_joiner(swarm.control_store().view(), 3)
     await stacks(swarm.first).clear("shop")
-    check_joiner(swarm.control_store().view(), 3)
+    assert not await results(swarm)
 
 
 def test_the_size_of_all_histories_is_bounded() -> None:

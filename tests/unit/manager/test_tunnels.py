@@ -189,6 +189,6 @@ async def test_a_lost_node_ends_the_stream(world: World) -> None:
 
 async def test_a_node_that_does_not_call_is_named(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(tunnels, "CALLED_S", 0.2)
-    monkeypatch.setattr("worker.agent.tunnels.TunnelClient.heard", lambda *_: None)  # as an older release
+    monkeypatch.setattr("worker.agent.tunnels.TunnelClient.heard", lambda *_: None)
     status, told = await world.get("top")
     assert (status, "node w1 did not connect back" in told["message"]) == (503, True)

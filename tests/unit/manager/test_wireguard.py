@@ -10,11 +10,11 @@ import pytest
 from msgspec.structs import replace
 
 from api.errors import Conflict, InvalidArgument, NotSupported
+from api.types.levels import LEVEL
 from api.types.objects import ManagerStatus, Node, NodeDescription, NodeState
 from api.types.swarm import Driver
 from api.types.wireguard import Phase, WireGuardChange, WireGuardPeer, WireGuardPlan, WireGuardReport
 from manager import operations as ops
-from manager.controlapi.featurelevel import check_joiner
 from manager.dispatcher import absences
 from manager.spec.peers import address_of
 from manager.spec.underlay import underlay
@@ -32,10 +32,10 @@ def key(name):
     return base64.b64encode(name.encode().ljust(32, b"\0")).decode()
 
 
-def host(name, address, *, level=4, state=NodeState.READY):
+def host(name, address, *, state=NodeState.READY):
     manager = ManagerStatus(addr=f"{address}:2377") if name[0] == "m" else None
     return replace(
-        node(name, address, state), description=NodeDescription(hostname=name, level=level), manager_status=manager
+        node(name, address, state), description=NodeDescription(hostname=name, level=LEVEL), manager_status=manager
     )
 
 
@@ -100,8 +100,6 @@ async def test_each_phase_waits_for_all_nodes_that_are_up():
     assert plans.status_of(swarm.store.view()).state == "turning on"
     await swarm.report("m1", "w1")
     assert plans.status_of(swarm.store.view()).state == "on"
-    with pytest.raises(NotSupported, match="wireguard"):
-        check_joiner(swarm.store.view(), 3)
 
     assert await swarm.switch(OFF) is Phase.USED
     assert await swarm.report("m1", "w1") is Phase.PREPARED
@@ -183,7 +181,6 @@ async def test_a_manager_that_is_up_relays_for_nodes_behind_nat():
 @pytest.mark.parametrize(
     ("present", "change", "error"),
     [
-        (host("w1", "10.0.0.2", level=3, state=NodeState.DOWN), ON, NotSupported),
         (host("w1", "fd00::2"), ON, NotSupported),
         (host("w1", "198.18.0.2"), ON, Conflict),
         (network(driver_configuration=Driver(name="overlay", options={"encrypted": ""})), ON, Conflict),

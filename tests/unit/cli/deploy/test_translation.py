@@ -7,7 +7,6 @@ from typing import Any
 import pytest
 
 from api.errors import InvalidArgument
-from api.types.levels import need
 from api.types.swarm import DIRECTORY, ServiceSpec
 from api.wire import templates
 from cli.swarm.deploy.document import Findings
@@ -273,8 +272,7 @@ def test_repeated_warnings_become_one_line_before_the_rare_one() -> None:
     assert grouped(notes) == ["s0, s1, s2, s3, s4 and 2 more: no effect: really", "db: starts empty", "plain"]
 
 
-def test_a_tmpfs_with_an_owner_is_kept_from_older_nodes() -> None:
+def test_a_tmpfs_has_a_numeric_owner() -> None:
     owned = spec_of(tmpfs=["/run:uid=1000,gid=7"])
     assert owned.task_template.container_spec.mounts[0].tmpfs_options.options == [["uid", "1000"], ["gid", "7"]]
-    assert (need(owned).level, need(spec_of(tmpfs=["/run:exec"])).level) == (5, 2)
     assert stack_of({"a": {"tmpfs": ["/run:uid=www"]}})[1].unsupported
