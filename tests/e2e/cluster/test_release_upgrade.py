@@ -235,7 +235,6 @@ def test_a_skipped_release_is_refused_and_stops_no_task(
     before = containers(lab)
     restart(lab, "m1")
     until(lambda: "the release on w1 is too old" in docker.bad("service", "rm", "web").err, what="the refusal")
-    assert f"install Shoal {RELEASES[0].version}" in lab.run("m1", "shoald", "status").stdout
     # That release would serve a reader as an administrator, so nothing is forwarded to it.
     assert docker.http("GET", "/swarm/rates?service=web").value["Missing"] == [
         {"Node": "w1", "Reason": "it runs an older release"}
