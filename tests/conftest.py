@@ -11,7 +11,7 @@ import hypothesis
 import pytest
 import pytest_asyncio
 
-from tests import isolation, order
+from tests import isolation
 from tests.conformance.plugin import Recorder
 
 pytest.register_assert_rewrite("tests.support")
@@ -33,7 +33,6 @@ hypothesis.settings.load_profile("shoal")
 def pytest_configure(config: pytest.Config) -> None:
     config.pluginmanager.register(Recorder(), "promises")
     config.pluginmanager.register(isolation, "isolation")
-    config.pluginmanager.register(order, "order")
     # A shell starts a background job with SIGINT ignored, and the commands that tests interrupt would inherit that.
     if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
         signal.signal(signal.SIGINT, signal.default_int_handler)

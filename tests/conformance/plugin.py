@@ -22,10 +22,9 @@ class Recorder:
         self._outcomes: dict[str, list[str]] = defaultdict(list)
 
     def pytest_collection_modifyitems(self, items: list[pytest.Item]) -> None:
-        known = all_promises()
         for item in items:
             ids = tuple(str(each) for mark in item.iter_markers("promise") for each in mark.args)
-            if unknown := [each for each in ids if each not in known]:
+            if unknown := [each for each in ids if each not in all_promises()]:
                 raise pytest.UsageError(f"{item.nodeid} names unknown promises: {', '.join(unknown)}")
             if ids:
                 self._named[item.nodeid] = ids

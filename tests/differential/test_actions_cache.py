@@ -21,7 +21,6 @@ from tests.integration.shoald import Api
 from tests.support.build_caches import BELOW, DOCKERFILE, build, forget
 from tests.support.waiting import DEADLINE_S
 
-pytestmark = pytest.mark.thorough
 PORT = 5001
 CHANGE, MAIN = "refs/heads/change", "refs/heads/main"
 

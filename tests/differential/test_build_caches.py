@@ -16,8 +16,6 @@ from tests.integration.cli import Cli
 from tests.integration.shoald import Api
 from tests.support.build_caches import BELOW, DOCKERFILE, build, forget
 
-pytestmark = pytest.mark.thorough
-
 CACHE = f"{REGISTRY}:5000/cache"
 
 

@@ -26,7 +26,6 @@ def newest_dockerd() -> None:
         pytest.skip("there is no dockerd 28 to compare with: script/bootstrap --test --newest")
 
 
-@pytest.mark.thorough
 def test_sequences_of_fixed_seeds() -> None:
     with arena(f"{RUN}-gen", NEWEST) as (dockerd, shoald):
         both, help = duel(dockerd, shoald), read_help(dockerd)
@@ -40,7 +39,6 @@ def test_sequences_of_fixed_seeds() -> None:
     assert not found, "\n\n".join(found)
 
 
-@pytest.mark.thorough
 @pytest.mark.timeout(1800)
 def test_the_examples_show_only_accepted_differences() -> None:
     """Prints the entries that no example needed: races, and differences from dockerd 26 alone."""

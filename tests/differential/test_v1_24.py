@@ -8,7 +8,8 @@ from tests.differential.conftest import Oracle, each_of
 from tests.differential.engines import FIRST as AGE
 from tests.differential.scenario import Scenario
 
-pytestmark = pytest.mark.thorough
+# Both engines play all scenarios in the background, and a test may wait for most of them.
+pytestmark = pytest.mark.timeout(1800)
 
 
 @pytest.mark.parametrize("scenario", each_of(AGE))

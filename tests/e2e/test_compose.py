@@ -34,7 +34,6 @@ def engine() -> Iterator[Docker]:
         yield Docker(lab.socket("m1"))
 
 
-@pytest.mark.thorough
 @pytest.mark.parametrize("kind", ["compose", "compose2"])
 def test_scenarios_on_compose(engine: Docker, monkeypatch: pytest.MonkeyPatch, kind: str) -> None:
     monkeypatch.setenv("DOCKER_HOST", f"unix://{engine.path}")

@@ -14,8 +14,6 @@ from tests.e2e.client import Done
 from tests.e2e.conftest import RUN
 from tests.support.waiting import DEADLINE_S, until
 
-pytestmark = pytest.mark.thorough
-
 NAME = f"{RUN}-cli"
 
 

@@ -57,13 +57,16 @@ def test_only_the_first_installation_enables_the_service(package: Path, tmp_path
         machine.power_off()
 
 
-@pytest.mark.parametrize(
-    "install",
-    ["apt-get install -y /srv/shoal.deb", "cd /opt/shoal; script/bootstrap; .venv/bin/shoald install"],
-    ids=["package", "clone"],
-)
-def test_the_daemon_survives_the_upgrade_from_debian_12_to_13(package: Path, tmp_path: Path, install: str) -> None:
+def test_the_package_survives_the_upgrade_from_debian_12_to_13(package: Path, tmp_path: Path) -> None:
     add_package(tmp_path, package)
+    check_upgrade(tmp_path, "apt-get install -y /srv/shoal.deb")
+
+
+def test_a_clone_survives_the_upgrade_from_debian_12_to_13(tmp_path: Path) -> None:
+    check_upgrade(tmp_path, "cd /opt/shoal; script/bootstrap; .venv/bin/shoald install")
+
+
+def check_upgrade(tmp_path: Path, install: str) -> None:
     with fresh.machine(tmp_path, "bookworm", "upgrade") as machine:
         shell(machine, f"apt-get update; apt-get install -y --no-install-recommends curl; {install}")
         body = '{"Image": "busybox", "Cmd": ["sleep", "1d"]}'

@@ -11,6 +11,7 @@ import time
 from collections.abc import Callable
 from dataclasses import dataclass
 
+from tests.runner import rotation
 from tests.site.client import HOST
 from tests.site.deployment import APP, DATABASE, DEADLINE_S, NODES, PROXY, WORKER, Site
 from tests.site.results import Limit
@@ -130,7 +131,7 @@ def kill_daemon_of_leader(site: Site) -> None:
 
 def fail_background_tasks(site: Site) -> None:
     """On the leader, and on the node that gets the client's requests. SHOAL_SITE_SEED repeats a choice."""
-    seed = int(os.environ.get("SHOAL_SITE_SEED", random.randrange(1 << 32)))
+    seed = int(os.environ.get("SHOAL_SITE_SEED", rotation.read().round))
     print(f"SHOAL_SITE_SEED={seed}")
     rng = random.Random(seed)
     entry = next(node for node in NODES if site.lab.host(node).address == site.client.address)

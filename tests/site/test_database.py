@@ -17,7 +17,7 @@ from tests.site.stores import SERVICE as STORES
 from tests.site.stores import Stores
 from tests.support.volumes import CREDENTIALS, push_postgres, shoald
 
-pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.thorough, pytest.mark.timeout(1800)]
+pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(1800)]
 LAB = f"{os.environ.get('SHOAL_TEST_RUN', f't{os.getpid()}')}-data"
 SIZE = {"managers": len(MANAGERS), "workers": len(WORKERS), "timeout_s": DEADLINE_S}
 

@@ -25,18 +25,15 @@ def test_short_form(capsys: pytest.CaptureFixture[str]) -> None:
     run_site("nginx", [fault for fault in FAULTS if not fault.full_only], capsys)
 
 
-@pytest.mark.thorough
 @pytest.mark.skipif(not packages.has_micromamba(), reason="micromamba is missing: it fetches Traefik from conda-forge")
 def test_full_form(capsys: pytest.CaptureFixture[str]) -> None:
     run_site("traefik", FAULTS, capsys)
 
 
-@pytest.mark.thorough
 def test_full_form_with_https(capsys: pytest.CaptureFixture[str]) -> None:
     run_site(BUILTIN, HTTPS_FAULTS, capsys)
 
 
-@pytest.mark.thorough
 def test_full_form_with_wireguard_and_a_worker_behind_nat(capsys: pytest.CaptureFixture[str]) -> None:
     run_site("nginx", FAULTS, capsys, wireguard=True)
 

@@ -1,4 +1,4 @@
-"""Real programs from Debian and conda-forge for `thorough` tests, downloaded once into .tools/programs."""
+"""Real programs from Debian and conda-forge, downloaded once into .tools/programs."""
 
 from __future__ import annotations
 

@@ -214,7 +214,6 @@ def drill(whole: Drill) -> Iterator[Drill]:
         whole.docker.ok("service", "rm", *services)
 
 
-@pytest.mark.thorough
 def test_ordinary_operation_sends_nothing(drill: Drill) -> None:
     lab, docker = drill.lab, drill.docker
     drill.alerts("set --delay 10s")
@@ -269,7 +268,6 @@ def test_ordinary_operation_sends_nothing(drill: Drill) -> None:
     drill.expect_silence()
 
 
-@pytest.mark.thorough
 def test_incidents_of_services(drill: Drill) -> None:
     """With the default delay."""
     drill.alerts("set --delay 30s")
@@ -326,7 +324,6 @@ def test_incidents_of_services(drill: Drill) -> None:
         drill.expect_resolutions(incidents)
 
 
-@pytest.mark.thorough
 def test_incidents_of_hosts(drill: Drill) -> None:
     lab = drill.lab
     drill.alerts("set --delay 10s")
@@ -363,7 +360,6 @@ def test_incidents_of_hosts(drill: Drill) -> None:
     drill.expect_resolutions(incidents)
 
 
-@pytest.mark.thorough
 def test_a_host_at_its_memory_limit(drill: Drill) -> None:
     drill.alerts("set --delay 10s")
     hierarchy = next(each for each in cgroups.hierarchies() if each.v2 or "memory" in each.options)
@@ -394,7 +390,6 @@ async def expect_old_state(socket: Path, picture: Path) -> None:
             await tab.until("/Sent to hook.*shop.test is down/s.test(document.body.innerText)")
 
 
-@pytest.mark.thorough
 @pytest.mark.timed
 def test_lost_nodes(drill: Drill, tmp_path: Path) -> None:
     lab = drill.lab

@@ -21,7 +21,7 @@ SITES = [["m1", "w1"], ["m2", "w2"], ["m3"]]
 HOSTS = [name for site in SITES for name in site]
 FAR = Distance(round_trip_ms=150, jitter_ms=10, loss_percent=1)
 QUIET_S = 600 if LONG else 15
-pytestmark = [pytest.mark.timeout(QUIET_S + 600), pytest.mark.thorough]
+pytestmark = pytest.mark.timeout(QUIET_S + 600)
 
 
 @pytest.fixture(scope="module")

@@ -22,8 +22,6 @@ from tests.e2e.conftest import RUN
 from tests.e2e.managers import LONG, MANAGERS, cli, label, settled
 from tests.support.waiting import until
 
-pytestmark = pytest.mark.thorough
-
 MANAGER, WORKER, ALONE = "m2", "w2", "w1"
 HOSTS = (MANAGER, WORKER, ALONE) if LONG else (MANAGER, ALONE)
 MEMBERS = (*MANAGERS, WORKER) if LONG else MANAGERS

@@ -276,7 +276,6 @@ def test_the_leaders_clock_jumps_by_an_hour_and_back(three: Lab) -> None:
     assert until(lambda: tasks() or None, what="the tasks to be listed") == before
 
 
-@pytest.mark.thorough
 def test_managers_are_upgraded_one_after_the_other(three: Lab) -> None:
     """The later version sends and stores fields that this one does not know; the way back is open as well."""
     versions = (

@@ -18,8 +18,6 @@ from tests.e2e.managers import LONG, MANAGERS, altered, cli, label, leader, mark
 from tests.linearizability.run import run
 from tests.support.waiting import until
 
-pytestmark = pytest.mark.heartbeat("5s")
-
 
 @pytest.fixture(scope="module")
 def lab() -> Iterator[Lab]:
@@ -34,7 +32,6 @@ def three(lab: Lab) -> Iterator[Lab]:
         yield found
 
 
-@pytest.mark.thorough
 def test_a_history_under_faults_is_linearizable(three: Lab) -> None:
     report = run(three, MANAGERS, seconds=14, clients=4, seed=5)
     print(report.text)
@@ -190,7 +187,6 @@ def renumber(lab: Lab, host: str, old: str, new: str) -> None:
         assert done.returncode == 0, done.stderr
 
 
-@pytest.mark.thorough
 def test_a_manager_that_moves_is_found_at_its_new_address(three: Lab) -> None:
     old, new = three.host("m2").address, "10.99.0.62"
     three.stop("m2")
@@ -216,7 +212,6 @@ def root_ca(lab: Lab, host: str, command: str) -> str:
     return done.stdout
 
 
-@pytest.mark.thorough
 def test_the_root_is_replaced_while_a_worker_is_off_and_the_leader_dies(three: Lab) -> None:
     """Step by step (ca/rotation.py), and nobody is shut out at any of them."""
     first = leader(three, "m1")
@@ -257,7 +252,6 @@ def test_a_backup_of_a_live_manager_becomes_a_swarm_elsewhere(three: Lab) -> Non
     assert (refused.returncode, "stop it first" in refused.stderr) == (1, True)
 
 
-@pytest.mark.thorough
 def test_the_majority_is_lost_for_good_and_one_begins_anew(three: Lab) -> None:
     docker = cli(three)
     docker.ok("service", "create", "--name", "kept", "--constraint", "node.labels.no==where", "busybox", "true")

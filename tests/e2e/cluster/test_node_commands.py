@@ -148,7 +148,6 @@ def test_hosts_of_real_providers_work_or_are_refused_with_the_cause(lab, laptop)
     assert lab.docker("w1", "exec", lab.docker("w1", "ps", "-q").strip(), "md5sum", "/data/a")[:32] in digest
 
 
-@pytest.mark.thorough
 @pytest.mark.timeout(600)
 def test_a_firewall_on_the_link_and_a_wrong_address_leave_nothing_half_done(lab, laptop):
     w1 = f"root@{lab.host('w1').address}"

@@ -133,7 +133,6 @@ async def told_alike(lab: Lab, wrong: dict[tuple[str, str], str]) -> None:
                 await tab.until_text(words.strip())
 
 
-@pytest.mark.thorough
 async def test_page_doctor_and_metrics_tell_the_same_of_services_and_disks(three: Lab) -> None:
     create(three, "crashes", BROKEN)
     create(three, "imageless", ABSENT)
@@ -215,7 +214,6 @@ def test_the_doctor_finds_nothing_wrong_with_a_healthy_swarm(three: Lab) -> None
     assert {host: doctor(three, host) for host in (*MANAGERS, "w1")} == dict.fromkeys((*MANAGERS, "w1"), (0, {}))
 
 
-@pytest.mark.thorough
 def test_the_doctor_names_who_is_gone_and_who_hangs(three: Lab) -> None:
     three.kill("w1")
     first = leader(three, "m1")
@@ -240,7 +238,6 @@ def test_the_doctor_names_who_is_gone_and_who_hangs(three: Lab) -> None:
         three.kill(victim, signal.SIGCONT)
 
 
-@pytest.mark.thorough
 def test_the_doctor_tells_a_lost_majority(three: Lab) -> None:
     three.partition(["m1"], ["m2", "m3", "w1"])
     until(lambda: leader(three, "m1") is None, what="m1 to be without a leader")
@@ -250,7 +247,6 @@ def test_the_doctor_tells_a_lost_majority(three: Lab) -> None:
     assert sum("is unreachable" in text for text in found["managers"]) == 2
 
 
-@pytest.mark.thorough
 async def test_page_doctor_and_metrics_tell_the_same_of_a_node_that_comes_and_goes(three: Lab) -> None:
     for _ in range(3):
         three.kill("w1")

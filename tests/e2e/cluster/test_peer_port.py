@@ -46,7 +46,6 @@ def test_a_container_gets_the_port_and_the_node_stays_reachable(lab: Lab) -> Non
     until(lambda: listeners(lab, 7946), what="the listener to return")
 
 
-@pytest.mark.thorough
 @pytest.mark.parametrize("port", [0, 7947])
 def test_the_setting_leaves_the_port_to_a_container_on_the_host_network(lab: Lab, port: int) -> None:
     lab.stop("w1")

@@ -16,7 +16,7 @@ from tests.support import alertreceiver
 from tests.support.pressuredrill import INCIDENTS, Drill
 from tests.support.smallhosts import DATA_ROOT, shrink
 
-pytestmark = [pytest.mark.heartbeat("5s"), pytest.mark.thorough, pytest.mark.timeout(1500)]
+pytestmark = [pytest.mark.heartbeat("5s"), pytest.mark.timeout(1500)]
 DISK = f"truncate -s 1G /var/lib/disk; mkfs.ext4 -q /var/lib/disk; mount -o loop /var/lib/disk {DATA_ROOT}"
 
 

@@ -264,7 +264,6 @@ def test_a_stopped_swarm_of_the_first_releases_is_upgraded_directly(pair: MixedS
     assert resolves(cli(lab), cli(lab).ok("ps", "-q", "-f", "name=web"), "web")
 
 
-@pytest.mark.thorough
 @pytest.mark.parametrize("pair", [V0_1_0], indirect=True, ids=["0.1.0"])
 def test_the_state_of_labels_is_migrated(pair: MixedSwarm) -> None:
     lab, docker = pair.lab, Today(pair.lab.socket("m1"))

@@ -16,7 +16,7 @@ from tests.e2e.conftest import RUN
 from tests.e2e.managers import cli, label, leader, until_settled
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.heartbeat("5s"), pytest.mark.thorough]
+pytestmark = pytest.mark.heartbeat("5s")
 SHOALD = str(VENV_BIN / "shoald")
 DATA_ROOT = "/var/lib/shoal"
 

@@ -84,7 +84,6 @@ def test_a_manager_with_autolock_waits_for_its_key(single: Lab, alone: Today) ->
     assert "no unlock key is set" in alone.bad("swarm", "unlock-key", "-q").err
 
 
-@pytest.mark.thorough
 def test_a_backup_of_a_swarm_with_autolock_stays_locked(single: Lab, alone: Today) -> None:
     init(single, alone, "--autolock")
     alone.ok("service", "create", "-d", "--name", "kept", "--replicas", "0", "busybox", "true")

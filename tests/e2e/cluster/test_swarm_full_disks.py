@@ -38,7 +38,6 @@ def containers_of(services: Swarm, service: str, host: str) -> list[str]:
     return sorted(row["ID"] for row in rows)
 
 
-@pytest.mark.thorough
 def test_disks_fail_in_a_swarm(five: Lab) -> None:
     services = Swarm(five)
     Docker(five.socket("m1")).ok("service", "create", "--name", "web", "--replicas", "5", "busybox", "sleep", "99999")
@@ -66,7 +65,6 @@ def test_disks_fail_in_a_swarm(five: Lab) -> None:
     services.running("web", 10)
 
 
-@pytest.mark.thorough
 @pytest.mark.parametrize("one_of", [3, 8])
 def test_writes_of_records_fail_on_nodes(one_of: int) -> None:
     """Tasks fail and are tried again, and every node runs what its tasks say."""

@@ -71,7 +71,6 @@ def test_a_task_on_a_worker_is_listed_and_reached(swarm_lab: Lab, tmp_path: Path
     assert docker.ok("wait", short) == "137"
 
 
-@pytest.mark.thorough
 def test_standalone_containers_streams_and_terminals(swarm_lab: Lab, tmp_path: Path) -> None:
     docker = everywhere(swarm_lab)
     with container(swarm_lab, "w1", "db", "cat") as first, container(swarm_lab, "m1", "other"):
@@ -113,7 +112,6 @@ def test_standalone_containers_streams_and_terminals(swarm_lab: Lab, tmp_path: P
                 assert docker.ok("exec", "db", "hostname") == own[:12]
 
 
-@pytest.mark.thorough
 @pytest.mark.timed
 def test_an_unreachable_node_costs_a_bounded_wait_and_a_warning(swarm_lab: Lab) -> None:
     docker, name = everywhere(swarm_lab), task_on(swarm_lab, "w1")
@@ -163,7 +161,6 @@ def without(marker: bytes, part: str) -> Callable[[dict[str, Any]], bool]:
     return lambda question: marker not in base64.b64decode(question.get(part) or "")
 
 
-@pytest.mark.thorough
 def test_the_setting_and_the_authorization_plugins_of_both_nodes() -> None:
     def manager_allows(question: dict[str, Any]) -> bool:
         return without(b"uptime", "RequestBody")(question) and without(b"hidden", "ResponseBody")(question)

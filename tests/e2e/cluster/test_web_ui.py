@@ -93,7 +93,6 @@ async def test_an_update_tells_how_far_it_is(swarm_lab: Lab, browser: Browser) -
         assert not tab.complaints
 
 
-@pytest.mark.thorough
 async def test_a_manager_that_is_gone_and_back(swarm_lab: Lab, browser: Browser) -> None:
     swarm = Swarm(swarm_lab, "m1")
     with shown(swarm_lab.socket("m2")) as link:
@@ -110,7 +109,6 @@ async def test_a_manager_that_is_gone_and_back(swarm_lab: Lab, browser: Browser)
         assert not tab.complaints
 
 
-@pytest.mark.thorough
 async def test_tasks_of_a_lost_node_are_seen_to_move(swarm_lab: Lab, browser: Browser) -> None:
     swarm = Swarm(swarm_lab, "m1")
     swarm.create(spec("web", Mode={"Replicated": {"Replicas": 10}}))

@@ -17,7 +17,6 @@ pytestmark = pytest.mark.heartbeat("5s")
 YEAR_S = 365 * 86400
 
 
-@pytest.mark.thorough
 @pytest.mark.parametrize(("host", "offset_s"), [("m1", -YEAR_S), ("w1", -YEAR_S), ("w1", YEAR_S)])
 def test_a_wrong_clock_at_boot_is_the_swarm_error(host: str, offset_s: int) -> None:
     (library,) = (TOOLS / "root" / "usr" / "lib").glob("*/faketime/libfaketimeMT.so.1")

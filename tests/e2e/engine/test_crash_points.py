@@ -29,7 +29,6 @@ TIMES = (1, 2, 3, 4) if LONG else (1,)
 
 
 @pytest.mark.timeout(600 + 20 * len(POINTS) * len(TIMES))
-@pytest.mark.thorough
 def test_a_crash_at_every_point(single: Lab, docker: Docker) -> None:
     driver = Driver(0, docker, Always())
     single.kill("m1")

@@ -138,7 +138,6 @@ STREAMS = {
 }
 
 
-@pytest.mark.thorough
 def test_a_thousand_idle_streams(hard: Lab) -> None:
     docker = Docker(hard.socket("m1"))
     docker.ok(
@@ -170,7 +169,6 @@ def test_a_thousand_idle_streams(hard: Lab) -> None:
     )
 
 
-@pytest.mark.thorough
 def test_a_log_line_of_a_hundred_megabytes(hard: Lab) -> None:
     docker = Docker(hard.socket("m1"))
     before = memory(hard)
@@ -203,7 +201,6 @@ def test_a_fork_bomb(hard: Lab) -> None:
     until(lambda: not differences(hard, docker), timeout_s=10, what="nothing to be left of the bomb")
 
 
-@pytest.mark.thorough
 def test_nothing_is_left_after_many_containers(hard: Lab) -> None:
     docker = Docker(hard.socket("m1"))
 

@@ -81,7 +81,6 @@ def test_a_hung_mount_blocks_no_other_container(host):
     docker.ok("run", "--rm", "-v", f"{NAS}/sub:/n", "busybox", "true")
 
 
-@pytest.mark.thorough
 def test_a_start_on_a_hung_mount_fails_with_the_path(host):
     docker = Docker(host.socket("m1"))
     create_bind_volume(docker, "remote")

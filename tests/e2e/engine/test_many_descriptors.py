@@ -108,7 +108,6 @@ def test_networks_work_with_more_descriptors_than_select_allows(node):
         assert nft_helper(node) != helper
 
 
-@pytest.mark.thorough
 @pytest.mark.timeout(3000)
 def test_a_node_runs_1000_overlay_tasks_with_5000_api_clients(node):
     manager = Swarm(node)

@@ -24,7 +24,6 @@ BUILD = context(
     {"big": BLOCK * 6},
 )
 DELAYS_S = (0.05, 0.25, 0.6)
-pytestmark = pytest.mark.thorough
 POINTS = ["layer.placed", "records.images.before"]
 if os.environ.get("SHOAL_LONG"):
     POINTS += ["image.synced", "records.images.after"]

@@ -68,7 +68,6 @@ def test_one_certificate_for_a_service_is_issued_and_renewed_before_it_expires(t
         assert sorted(names.get_values_for_type(x509.DNSName)) == list(hosts)
 
 
-@pytest.mark.thorough
 def test_issue_renewal_and_a_ca_that_is_down(lab: Lab, tmp_path: Path) -> None:
     pebble = Pebble(lab, tmp_path, lifetime_s=LIFETIME_S)
     pebble.resolve("shop.test", "m3")
@@ -92,7 +91,6 @@ def test_issue_renewal_and_a_ca_that_is_down(lab: Lab, tmp_path: Path) -> None:
         pebble.stop()
 
 
-@pytest.mark.thorough
 def test_a_new_leader_continues_the_order_and_a_refusal_is_reported(lab: Lab, tmp_path: Path) -> None:
     leader = next(row["Hostname"] for row in swarm.nodes(lab, "m1") if row["ManagerStatus"] == "Leader")
     other = next(node for node in NODES if node != leader)

@@ -45,7 +45,6 @@ def test_no_lookup_fails_while_the_daemon_is_stopped_killed_and_started(single: 
     docker.ok("run", "--rm", "--name", "later", "--network", "named", "busybox", "ping", "-c1", "later")
 
 
-@pytest.mark.thorough
 def test_a_process_that_hangs_is_replaced(single: Lab, docker: Docker, web: int) -> None:
     (hung,) = dns_processes(single)
     single.kill("m1")

@@ -145,7 +145,6 @@ def helpers(lab: Lab, host: str) -> list[str]:
     return sorted(kind for line in lines.splitlines() for kind, word in kinds.items() if word in line)
 
 
-@pytest.mark.thorough
 def test_an_orderly_shutdown_fails_no_request(lab: Lab) -> None:
     container, pid = start_site(lab)
     with ExitStack() as stack:
@@ -159,7 +158,6 @@ def test_an_orderly_shutdown_fails_no_request(lab: Lab) -> None:
             load.clean(at_least=50)
 
 
-@pytest.mark.thorough
 def test_slow_links_and_a_paused_daemon_cause_no_false_alarm(lab: Lab) -> None:
     lab.apart([["m1"], ["w1"], ["w2"]], Distance(round_trip_ms=300, jitter_ms=30, loss_percent=1))
     try:
@@ -277,7 +275,6 @@ def test_clients_inside_the_subnet_of_an_overlay_get_responses(lab: Lab) -> None
     assert outside in seen_as(outside, "w1", 8080), "other clients keep their address"
 
 
-@pytest.mark.thorough
 def test_overlays_follow_the_path_mtu() -> None:
     """The switch drops large packets without an ICMP error, and TCP between the hosts has a clamped MSS."""
     with running(f"{RUN}-mtu", managers=1, workers=1) as lab:

@@ -140,7 +140,6 @@ def test_protected_routes_and_their_log(lab: Lab) -> None:
     assert not [path for path in stored if BCRYPT.encode() in path.read_bytes()]
 
 
-@pytest.mark.thorough
 def test_a_manager_of_the_previous_release_does_not_serve_a_protected_route(tmp_path: Path) -> None:
     with running(f"{RUN}-https-old", managers=1) as lab:
         swarm.form(lab)
@@ -161,7 +160,6 @@ def test_a_manager_of_the_previous_release_does_not_serve_a_protected_route(tmp_
         lab.log("m1").write_text("")  # the old release has logged a traceback
 
 
-@pytest.mark.thorough
 def test_services_on_different_networks_do_not_reach_each_other(lab: Lab) -> None:
     for name in ("one", "two"):
         cli(lab).ok("network", "create", "--driver=overlay", name)
@@ -190,7 +188,6 @@ def test_services_on_different_networks_do_not_reach_each_other(lab: Lab) -> Non
     assert fetch(lab, "w1", "http://m1:8080/")
 
 
-@pytest.mark.thorough
 def test_no_request_fails_during_restarts_drains_and_renewals(lab: Lab) -> None:
     app(lab, "shop", *labels("shop.test", tls="internal"), replicas=2)
     roots = shoald(lab, "http", "ca")
@@ -212,7 +209,6 @@ def test_no_request_fails_during_restarts_drains_and_renewals(lab: Lab) -> None:
     assert lab.log("w1").read_text().count("restarting the HTTP proxy") == 0
 
 
-@pytest.mark.thorough
 def test_a_get_that_was_sent_to_a_dead_host_goes_to_another_task(lab: Lab) -> None:
     app(lab, "shop", *labels("shop.test", tls="internal"), replicas=2)
     roots = shoald(lab, "http", "ca")
@@ -226,7 +222,6 @@ def test_a_get_that_was_sent_to_a_dead_host_goes_to_another_task(lab: Lab) -> No
     wait_served(lab, "w1", "shop.test", roots)
 
 
-@pytest.mark.thorough
 async def test_the_web_ui_shows_routes_and_certificates(lab: Lab) -> None:
     httpd(lab, "shop", *labels("shop.test"))
     async with Browser() as browser:
@@ -242,7 +237,6 @@ async def test_the_web_ui_shows_routes_and_certificates(lab: Lab) -> None:
             assert not tab.complaints
 
 
-@pytest.mark.thorough
 def test_labels_change_on_a_running_service(lab: Lab) -> None:
     httpd(lab, "shop", "--endpoint-mode=dnsrr")
     wait_running(lab, "shop", 1)
@@ -262,7 +256,6 @@ def test_labels_change_on_a_running_service(lab: Lab) -> None:
     assert Swarm(lab).call("POST", "/swarm/http/renew?host=a.shop.test").status == 409
 
 
-@pytest.mark.thorough
 def test_settings_status_doctor_and_metrics(lab: Lab) -> None:
     cli(lab, "w1").ok("run", "-d", "--name=holder", "-p", "443:80", "busybox", "sleep", "1d")
     httpd(lab, "shop", *labels("shop.test", tls="off"))

@@ -135,7 +135,6 @@ def _wait_given_up(lab: Lab, host: str, port: int) -> None:
     until(lambda: lab.run(host, *look).returncode == 0, what=f"{host} to give port {port} up")
 
 
-@pytest.mark.thorough
 def test_a_dead_node_leaves_every_table(swarm_lab: Lab, net: str) -> None:
     web(swarm_lab, "web", "--network", net, replicas=5)
     inside = clients(swarm_lab, net)
@@ -151,7 +150,6 @@ def test_a_dead_node_leaves_every_table(swarm_lab: Lab, net: str) -> None:
     swarm.wait_ready(swarm_lab, 5)
 
 
-@pytest.mark.thorough
 def test_traffic_goes_on_while_daemons_restart(swarm_lab: Lab, net: str) -> None:
     app(swarm_lab, "web", "--network", net, "-p", "8082:80", replicas=2)
     clients(swarm_lab, net)

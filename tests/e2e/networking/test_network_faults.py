@@ -19,11 +19,12 @@ from lab.lab import Lab
 from tests.e2e.network_faults import CONTROL, VXLAN, blocked
 from tests.e2e.network_invariants import CLIENTS, client, join_clients, truth, wait_true
 from tests.e2e.networks import HEALED_S, LONG, NET, long_only, overlay, resolve, rounds, wait_published, web
+from tests.runner import rotation
 from tests.support.swarm_cli import HOSTS, cli, wait_running
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.heartbeat("5s"), pytest.mark.timeout(3 * 3600 if LONG else 600), pytest.mark.thorough]
-SEED = int(os.environ.get("SHOAL_SEED") or random.randrange(2**32))
+pytestmark = [pytest.mark.heartbeat("5s"), pytest.mark.timeout(3 * 3600 if LONG else 600)]
+SEED = int(os.environ.get("SHOAL_SEED") or rotation.read().round)
 FOLLOW_S = 5
 """After a task ended or began to run, every table says so within this time."""
 

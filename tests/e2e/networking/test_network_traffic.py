@@ -41,7 +41,6 @@ def net(swarm_lab: Lab) -> Iterator[str]:
         yield name
 
 
-@pytest.mark.thorough
 def test_updates_scaling_and_drains_fail_no_request(swarm_lab: Lab, net: str) -> None:
     """New and kept connections, by the mesh and by the VIP. In the long form 500 a second, 20 updates."""
     updates, rate = rounds(1, 20), 500 if LONG else 100
@@ -148,7 +147,6 @@ def shortened(lab: Lab, host: str) -> Iterator[None]:
         lab.run(host, "sh", "-ec", back, "sh", *before.stdout.split())
 
 
-@pytest.mark.thorough
 def test_churn_leaves_nothing(swarm_lab: Lab) -> None:
     """Tasks that end as soon as they run, on three networks, two of them with little more room than tasks: one address
     that is not given back, and it fills up."""

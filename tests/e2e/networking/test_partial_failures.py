@@ -31,7 +31,7 @@ from tests.e2e.networks import addresses, check, remove_services, wait_updated
 from tests.support.swarm_cli import cli, node_is, wait_running
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.heartbeat("2s"), pytest.mark.thorough]
+pytestmark = pytest.mark.heartbeat("2s")
 SHOP = {"shop": 8080}
 ON_WORKERS = ("--mode", "global", "--constraint", "node.role==worker", "-p", "8080:80")
 

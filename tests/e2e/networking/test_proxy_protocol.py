@@ -115,7 +115,6 @@ def test_the_label_comes_and_goes_with_updates(swarm_lab: Lab) -> None:
     assert "'porxy' is neither local nor proxy" in wrong.err
 
 
-@pytest.mark.thorough
 @pytest.mark.timed
 def test_connections_outlive_the_daemon_and_a_killed_relay_is_replaced(swarm_lab: Lab) -> None:
     app(swarm_lab, "web", *PROXY, "--constraint", "node.hostname==w1", replicas=1, proxied=True)
@@ -138,7 +137,6 @@ def test_connections_outlive_the_daemon_and_a_killed_relay_is_replaced(swarm_lab
     assert check(swarm_lab, "m2")["Repairs"] == []
 
 
-@pytest.mark.thorough
 def test_updates_fail_no_request_that_comes_by_relays(swarm_lab: Lab) -> None:
     """New and kept connections. In the long form 300 a second, 20 updates."""
     updates, rate = rounds(1, 20), 300 if LONG else 60

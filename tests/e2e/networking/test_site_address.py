@@ -99,7 +99,6 @@ def test_a_shutdown_and_leaving_the_swarm_fail_the_health_path_while_the_site_is
         check_departure(lambda: lab.docker("m1", "swarm", "leave", "--force"))
 
 
-@pytest.mark.thorough
 def test_clients_of_both_recipes_are_served_throughout(tmp_path, processes):
     (tmp_path / "haproxy.cfg").write_text(LOAD_BALANCER.replace("192.0.2.", "10.99.0."))
     (tmp_path / "keepalived.conf").write_text(FLOATING_ADDRESS.replace("192.0.2.10", FLOATING))

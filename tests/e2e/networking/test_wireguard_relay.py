@@ -14,7 +14,6 @@ from tests.support.laptop import SHOAL
 pytestmark = pytest.mark.heartbeat("5s")
 
 
-@pytest.mark.thorough
 def test_reboots_of_the_relay_fail_no_request_whether_or_not_it_leads():
     with running(f"{RUN}-relay", managers=3, workers=2, behind_nat=["w2"]) as lab:
         swarm.form(lab)

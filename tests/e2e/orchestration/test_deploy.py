@@ -8,8 +8,6 @@ import shutil
 from functools import partial
 from pathlib import Path
 
-import pytest
-
 from lab import swarm
 from lab.lab import Lab, running
 from lab.paths import NEWER, ROOT, newer
@@ -85,7 +83,6 @@ def test_a_service_starts_where_its_data_is(tmp_path: Path) -> None:
         assert shoald("run", "shop_renamed", "--", "ls", "/data") == "row\n"
 
 
-@pytest.mark.thorough
 def test_a_task_of_an_older_stack_stays_with_its_directory(tmp_path: Path) -> None:
     (project := tmp_path / "shop").mkdir()
     (project / "compose.yaml").write_text(DATABASE.replace("data:/data", "/var/lib/app:/data"))
@@ -106,7 +103,6 @@ def test_a_task_of_an_older_stack_stays_with_its_directory(tmp_path: Path) -> No
         assert lab.docker("m1", "ps", "-q") == ""
 
 
-@pytest.mark.thorough
 def test_an_app_from_source_runs_on_two_nodes(tmp_path: Path) -> None:
     """The README's example, without a registry."""
     project = shutil.copytree(ROOT / "examples/hello", tmp_path / "hello")

@@ -52,7 +52,7 @@ def state(api: Api) -> dict:
 
 @pytest.mark.parametrize(
     "release",
-    [V0_2_0, V0_3_1, pytest.param(V0_3_0, marks=pytest.mark.thorough)],
+    [V0_2_0, V0_3_1, V0_3_0],
     ids=lambda release: release.version,
 )
 def test_an_unchanged_file_restarts_nothing(tmp_path: Path, release: Release) -> None:

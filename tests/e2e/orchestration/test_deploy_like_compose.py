@@ -218,7 +218,6 @@ def test_loopback_ports_and_the_network_of_the_host(lab: Lab, tmp_path: Path) ->
     project.docker("stack", "rm", "net")
 
 
-@pytest.mark.thorough
 def test_a_deployment_outlasts_the_leader(lab: Lab, tmp_path: Path) -> None:
     leader = next(row["Hostname"] for row in swarm.nodes(lab, "m1") if row["ManagerStatus"] == "Leader")
     follower = next(host for host in HOSTS if host != leader)

@@ -66,7 +66,6 @@ def test_a_build_on_a_follower_is_deployed_updated_and_rolled_back(swarm_lab: La
     until(lambda: docker.run("network", "rm", "built_default").code == 0 or None, what="the removal")
 
 
-@pytest.mark.thorough
 def test_a_name_that_lives_in_a_registry_is_not_pinned(swarm_lab: Lab) -> None:
     docker, api = Today(swarm_lab.socket("m1")), Swarm(swarm_lab)
     name = f"{REGISTRY}:5000/lives:1"
@@ -82,7 +81,6 @@ def test_a_name_that_lives_in_a_registry_is_not_pinned(swarm_lab: Lab) -> None:
     runs(api, "local", local, 1)
 
 
-@pytest.mark.thorough
 def test_a_task_moves_after_the_building_node_is_killed() -> None:
     with running(f"{RUN}-build", managers=3, workers=1) as lab:
         swarm.form(lab)
@@ -102,7 +100,6 @@ def test_a_task_moves_after_the_building_node_is_killed() -> None:
         until(lambda: holders(lab, image, "m2", "m3") == ["m2", "m3"] or None, what="a new second copy")
 
 
-@pytest.mark.thorough
 def test_a_replacement_starts_while_the_registry_is_down(swarm_lab: Lab) -> None:
     docker, api = Today(swarm_lab.socket("m1")), Swarm(swarm_lab)
     name = f"{REGISTRY}:5000/outage:1"
@@ -118,7 +115,6 @@ def test_a_replacement_starts_while_the_registry_is_down(swarm_lab: Lab) -> None
     runs(api, "outage", image, 1)
 
 
-@pytest.mark.thorough
 def test_a_worker_removes_the_builds_that_no_spec_needs() -> None:
     with running(f"{RUN}-gc", managers=1, workers=1, daemon_args=["--image-gc-max-age=1s"]) as lab:
         swarm.form(lab)

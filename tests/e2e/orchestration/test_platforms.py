@@ -19,7 +19,6 @@ from tests.integration.shoald import Api
 from tests.support.image_api import tar
 from tests.support.waiting import DEADLINE_S, until
 
-pytestmark = pytest.mark.thorough
 HOSTS = ("m1", "w1", "w2")
 FAST = {"Monitor": 500_000_000, "Parallelism": 1, "Order": "start-first", "FailureAction": "rollback"}
 

@@ -21,11 +21,12 @@ from lab.unixhttp import Answer, ask
 from tests.e2e.managers import LONG, MANAGERS
 from tests.e2e.networks import rounds
 from tests.e2e.services import NS, Json, spec
+from tests.runner import rotation
 from tests.support.swarm_cli import HOSTS
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.heartbeat("5s"), pytest.mark.timeout(3 * 3600 if LONG else 600)]
-SEED = int(os.environ.get("SHOAL_SEED") or random.randrange(2**32))
+SEED = int(os.environ.get("SHOAL_SEED") or rotation.read().round)
 OPERATIONS = 50
 """Between two looks at the engines."""
 NAMES = ("the-api", "the-db", "the-mail", "the-queue", "the-shop", "the-web")
@@ -157,7 +158,6 @@ def running(lab: Lab) -> Counter[tuple[str, str]]:
     return found
 
 
-@pytest.mark.thorough
 def test_random_users_and_faults_leave_what_was_asked_for(swarm_lab: Lab) -> None:
     print(f"seed {SEED}")
     users = Users(swarm_lab, SEED)

@@ -137,7 +137,6 @@ def test_status_shows_a_canary_until_it_is_promoted(stack: Stack) -> None:
     assert "not found" in stack.shoald("status", "no/such service").stderr
 
 
-@pytest.mark.thorough
 def test_an_undone_rotation_and_the_cause_of_a_rollback_are_reported(stack: Stack) -> None:
     def secret() -> str:
         names = "{{range .Spec.TaskTemplate.ContainerSpec.Secrets}}{{.SecretName}}{{end}}"
@@ -180,7 +179,6 @@ def test_a_drain_of_a_single_replica_with_start_first_fails_no_request(swarm_lab
         today.ok("node", "update", "--availability", "active", node)
 
 
-@pytest.mark.thorough
 def test_tasks_that_nothing_replaced_outlast_the_absence_of_their_daemon(swarm_lab: Lab) -> None:
     today, worker = Today(swarm_lab.socket("m1")), Today(swarm_lab.socket("w1"))
     create, command = ("service", "create", "-d", "--name"), ("busybox", "sleep", "1000")

@@ -16,11 +16,12 @@ from lab.paths import VENV_BIN
 from tests.e2e.client import Docker, Today
 from tests.e2e.managers import leader
 from tests.e2e.services import Swarm, spec
+from tests.runner import rotation
 from tests.support.service_faults import replicas, total, until_exact
 from tests.support.swarm_cli import HOSTS, containers, node_is
 from tests.support.waiting import until
 
-SEED = random.randrange(2**32)
+SEED = rotation.read().round
 
 
 def test_the_leader_killed_in_the_middle_of_an_update_a_scale_and_a_removal(swarm_lab: Lab) -> None:
@@ -51,7 +52,6 @@ def test_the_leader_killed_in_the_middle_of_an_update_a_scale_and_a_removal(swar
     swarm.wait_ready(swarm_lab, 5)
 
 
-@pytest.mark.thorough
 def test_all_hosts_lose_power_and_come_back_in_any_order(swarm_lab: Lab) -> None:
     api = Swarm(swarm_lab)
     api.create(spec("kept", **replicas(7)))
@@ -164,7 +164,6 @@ def test_tasks_come_back_to_a_node_that_lost_its_power(swarm_lab: Lab) -> None:
     until(lambda: len(containers(swarm_lab, "light", ("w1",))["w1"]) == 2, what="two tasks on w1")
 
 
-@pytest.mark.thorough
 @pytest.mark.heartbeat("1s")
 def test_a_job_loses_its_leader_and_a_worker_in_the_middle(swarm_lab: Lab) -> None:
     first = leader(swarm_lab, "m1")

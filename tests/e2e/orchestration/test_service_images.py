@@ -76,7 +76,6 @@ def test_an_update_to_an_image_that_exits_at_once(api: Swarm) -> None:
     api.until(lambda: len(api.tasks("brief")) <= 1 + 2 * 6, "brief", "the history to come down to its limit")
 
 
-@pytest.mark.thorough
 def test_an_update_follows_a_tag_that_has_moved(api: Swarm) -> None:
     def push(label: str) -> None:
         """As someone who works on the image does."""
@@ -148,7 +147,6 @@ def test_an_image_that_never_becomes_healthy(api: Swarm) -> None:
     assert len(api.tasks("checked", "running")) == 1, "the other is as it was"
 
 
-@pytest.mark.thorough
 def test_a_service_removed_and_created_again_at_once_fifty_times(api: Swarm) -> None:
     body = spec("again", **replicas(3))
     api.create(body)

@@ -6,8 +6,6 @@ import json
 import sys
 from typing import Any
 
-import pytest
-
 from lab.lab import Lab
 from lab.paths import ROOT
 from tests.e2e.client import Today, fetch
@@ -72,7 +70,6 @@ def test_services_come_back_in_their_order_with_their_data(swarm_lab: Lab) -> No
     until(lambda: nodes("store") == [home], what="the service where its data is")
 
 
-@pytest.mark.thorough
 def test_devices_go_to_the_node_that_allows_them_also_under_a_new_leader(swarm_lab: Lab) -> None:
     first, other = leader_and_other(swarm_lab)
     today, worker = Today(swarm_lab.socket(other)), Today(swarm_lab.socket("w1"))
@@ -93,7 +90,6 @@ def test_devices_go_to_the_node_that_allows_them_also_under_a_new_leader(swarm_l
     swarm_lab.stop("w1")  # the fixture starts it again as it was
 
 
-@pytest.mark.thorough
 def test_an_update_waits_for_its_promotion_also_under_a_new_leader(swarm_lab: Lab) -> None:
     first, other = leader_and_other(swarm_lab)
     today = Today(swarm_lab.socket(other))
@@ -122,7 +118,6 @@ def test_an_update_waits_for_its_promotion_also_under_a_new_leader(swarm_lab: La
     until(lambda: versions() == ["V=2"] * 3, what="the new version everywhere")
 
 
-@pytest.mark.thorough
 def test_a_published_port_moves_with_its_address_and_answers_by_ipv6(swarm_lab: Lab) -> None:
     first, other = leader_and_other(swarm_lab)
     today, six = Today(swarm_lab.socket(other)), {"w1": "fd99::1", "w2": "fd99::2", other: "fd99::3"}
@@ -152,7 +147,6 @@ def test_a_published_port_moves_with_its_address_and_answers_by_ipv6(swarm_lab: 
             swarm_lab.run(host, "ip", "address", "del", f"{address}/64", "dev", "eth0")
 
 
-@pytest.mark.thorough
 def test_busy_tasks_get_company_while_the_leader_is_killed(swarm_lab: Lab) -> None:
     first, other = leader_and_other(swarm_lab)
     today = Today(swarm_lab.socket(other))

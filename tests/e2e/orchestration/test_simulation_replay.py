@@ -10,7 +10,6 @@ from tests.simulation.system.replay import replay, simulate
 pytestmark = pytest.mark.heartbeat("5s")
 
 
-@pytest.mark.thorough
 @pytest.mark.timeout(900)
 def test_a_simulated_sequence_has_the_same_results_on_a_lab():
     result = simulate(1020)

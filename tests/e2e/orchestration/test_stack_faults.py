@@ -21,7 +21,6 @@ def today(swarm_lab: Lab) -> Today:
     return Today(swarm_lab.socket("m2"))
 
 
-@pytest.mark.thorough
 def test_a_rollback_ends_though_a_worker_is_lost_in_the_middle(today: Today, swarm_lab: Lab) -> None:
     swarm = Swarm(swarm_lab, "m2")
     rules = ("--update-failure-action", "rollback", "--update-monitor", "1s", "--rollback-delay", "1s")
@@ -37,7 +36,6 @@ def test_a_rollback_ends_though_a_worker_is_lost_in_the_middle(today: Today, swa
     swarm_lab.start("w1")
 
 
-@pytest.mark.thorough
 def test_nodes_that_were_cut_off_get_the_new_secret(today: Today, swarm_lab: Lab) -> None:
     today.ok("secret", "create", "key.1", "-", stdin="SHOAL-SECRET-first")
     today.ok("service", "create", "--detach", "--name", "reads", "--mode", "global", "--stop-grace-period", "1s",

@@ -91,7 +91,6 @@ def test_a_container_has_all_that_its_stack_says(today: Today, swarm_lab: Lab, t
     "1.29/services.create.body.UpdateConfig.Order",
     "1.29/services.create.body.RollbackConfig.Order",
 )
-@pytest.mark.thorough
 def test_a_service_rolls_over_and_back_without_a_failed_request(today: Today, swarm_lab: Lab) -> None:
     swarm = Swarm(swarm_lab, "m2")
 

@@ -123,7 +123,6 @@ def interrupted(lab: Lab, docker: Docker, request: tuple[str, str], delay_s: flo
 
 
 @pytest.mark.timeout(600 + 20 * ROUNDS)
-@pytest.mark.thorough
 def test_the_engine_is_killed_at_any_moment(single: Lab, docker: Docker) -> None:
     publish(docker)
     chance = random.Random(SEED)
@@ -150,7 +149,6 @@ def test_the_engine_is_killed_at_any_moment(single: Lab, docker: Docker) -> None
 
 
 @pytest.mark.timeout(600 + 20 * ROUNDS)
-@pytest.mark.thorough
 def test_the_engine_is_killed_while_containers_come_and_go(single: Lab, docker: Docker) -> None:
     """The plugin's own count of users is that of the containers that run; the same again after every restart."""
     chance = random.Random(SEED)
@@ -187,7 +185,6 @@ def test_a_crash_while_one_is_made(single: Lab, docker: Docker) -> None:
     assert plugins.differences(single, docker) == []
 
 
-@pytest.mark.thorough
 @pytest.mark.parametrize("point", POINTS)
 def test_enabling_ends_at_a_point(single: Lab, docker: Docker, point: str) -> None:
     publish(docker)
@@ -206,7 +203,6 @@ def test_enabling_ends_at_a_point(single: Lab, docker: Docker, point: str) -> No
     assert docker.http(*DISABLE).status == 200
 
 
-@pytest.mark.thorough
 @pytest.mark.parametrize("point", ["records.plugins.before", "records.plugins.after"])
 def test_an_upgrade_ends_at_a_point(single: Lab, docker: Docker, point: str) -> None:
     """The plugin is the one or the other, whole, and can be upgraded again."""

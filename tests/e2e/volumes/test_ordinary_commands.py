@@ -236,7 +236,7 @@ STEPS = sorted(name for name in dir(Operator) if name.startswith("step_"))
 
 
 @pytest.mark.timeout(1500)
-@pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.thorough) for seed in (1, 2, 3))])
+@pytest.mark.parametrize("seed", range(4))
 def test_ordinary_commands_lose_no_data(tmp_path, seed):
     """Seed 0 takes each step once."""
     with running(f"{RUN}-cmd", managers=1, workers=2) as lab:

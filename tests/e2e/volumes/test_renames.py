@@ -17,7 +17,7 @@ from tests.e2e.conftest import RUN
 from tests.e2e.orchestration.test_deploy import on_the_manager
 from tests.support.volumes import CREDENTIALS, Writer, docker, push_postgres
 
-pytestmark = [pytest.mark.heartbeat("2s"), pytest.mark.thorough, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.heartbeat("2s"), pytest.mark.timeout(900)]
 
 
 class Database:

@@ -16,7 +16,7 @@ from tests.e2e.conftest import RUN
 from tests.support.volumes import CREDENTIALS, Writer, copies, volumes_root
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.heartbeat("5s"), pytest.mark.thorough, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.heartbeat("5s"), pytest.mark.timeout(900)]
 MOVE = {"shoal.volumes": "move"}
 OTHER = {"w1": "w2", "w2": "w1"}
 

@@ -15,7 +15,7 @@ from tests.e2e.conftest import RUN
 from tests.releases import V0_2_0, unpack
 from tests.support.volumes import CREDENTIALS, Writer, docker
 
-pytestmark = [pytest.mark.thorough, pytest.mark.timeout(900)]
+pytestmark = pytest.mark.timeout(900)
 OTHER = {"w1": "w2", "w2": "w1"}
 
 

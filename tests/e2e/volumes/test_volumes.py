@@ -71,7 +71,6 @@ def test_data_that_a_new_service_does_not_have_is_a_fault_until_it_is_removed(la
     api.remove(name)
 
 
-@pytest.mark.thorough
 def test_a_constraint_and_a_command_move_them_and_a_new_service_finds_them(lab):
     writer = Writer(lab, "travels")
     writer.create(MOVE | {"shoal.volumes.keep-old": "0s"}, "node.hostname == w1")
@@ -91,7 +90,6 @@ def test_a_constraint_and_a_command_move_them_and_a_new_service_finds_them(lab):
     assert task["NodeID"] != writer.api.running("travels")[0]["NodeID"]
 
 
-@pytest.mark.thorough
 def test_what_prevents_a_move_is_named_and_the_task_keeps_running(lab):
     writer = Writer(lab, "stuck")
     source = writer.create(MOVE)
@@ -121,7 +119,6 @@ def test_what_prevents_a_move_is_named_and_the_task_keeps_running(lab):
     writer.until(lambda: not copies(lab, target), "the copies to be removed")
 
 
-@pytest.mark.thorough
 def test_workers_that_do_not_reach_each_other_copy_through_a_manager(lab):
     writer = Writer(lab, "relayed")
     source = writer.create(MOVE)
@@ -132,7 +129,6 @@ def test_workers_that_do_not_reach_each_other_copy_through_a_manager(lab):
     assert (writer.path(writer.running(other(source))) / "large").read_bytes() == content
 
 
-@pytest.mark.thorough
 def test_a_move_goes_on_under_a_new_leader(lab):
     leader = next(row["Hostname"] for row in swarm.nodes(lab, "m1") if row["ManagerStatus"] == "Leader")
     writer = Writer(lab, "orphan", next(each for each in ("m1", "m2") if each != leader))
@@ -174,7 +170,7 @@ def test_a_failover_loses_no_more_than_it_says_and_the_old_data_is_kept(lab):
     assert writer.names(source) == []
 
 
-@pytest.mark.parametrize("fault", ["partition", pytest.param("dead daemon", marks=pytest.mark.thorough)])
+@pytest.mark.parametrize("fault", ["partition", "dead daemon"])
 def test_an_exclusive_task_has_stopped_before_its_successor_starts(lab, fault):
     writer = Writer(lab, f"exclusive-{fault[0]}")
     source = writer.create({"shoal.exclusive": "true"})
@@ -192,7 +188,6 @@ def test_an_exclusive_task_has_stopped_before_its_successor_starts(lab, fault):
     assert ended["FinishedAt"] < Docker(lab.socket(other(source))).inspect(new["Id"])["State"]["StartedAt"]
 
 
-@pytest.mark.thorough
 def test_backups_are_consistent_pruned_restored_and_readable_by_plain_restic(lab, tmp_path):
     writer, repository = Writer(lab, "saved", "m3"), tmp_path / "repository"
     labels = backup_labels(lab, "saved", repository, keep="last=2", command="echo dump >/a/dump")
@@ -232,7 +227,6 @@ def test_backups_are_consistent_pruned_restored_and_readable_by_plain_restic(lab
     writer.until(lambda: "backup of" not in writer.problems(), "a scheduled backup")
 
 
-@pytest.mark.thorough
 def test_data_follows_a_stack_through_redeploy_scale_to_zero_and_rollback(lab, tmp_path):
     writer, stack = Writer(lab, "kept_db"), tmp_path / "stack.json"
 

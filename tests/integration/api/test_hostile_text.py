@@ -114,7 +114,6 @@ def post(api: Api, path: str, body: Any, **query: str) -> Any:
     return answer
 
 
-@pytest.mark.thorough
 def test_containers(api: Api) -> None:
     base = {"Image": "busybox", "Cmd": ["true"], "HostConfig": {}}
     for way, odd in cases(CreateBody, 300):
@@ -140,7 +139,6 @@ def test_execs_and_updates(api: Api) -> None:
         post(api, f"/containers/{container}/update", placed(way, odd))
 
 
-@pytest.mark.thorough
 def test_networks_and_volumes(api: Api) -> None:
     container = api.run()
     for way, odd in cases(NetworkCreate, 200):

@@ -346,7 +346,6 @@ def test_prometheus_discovers_tasks_services_nodes_and_containers(site: Site, tm
     assert site.task in {each.get("__meta_dockerswarm_task_id") for each in targets}
 
 
-@pytest.mark.thorough
 @pytest.mark.skipif(shutil.which("micromamba") is None, reason="needs micromamba to fetch Traefik")
 def test_traefik_finds_a_service_and_follows_its_changes(site: Site, tmp_path: Path) -> None:
     copy_conda_program("traefik", tmp_path / "downloads", tmp_path / "traefik")

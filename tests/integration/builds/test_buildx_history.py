@@ -12,7 +12,7 @@ from lab.paths import TOOLS
 from tests.integration.shoald import Api
 from tests.support.waiting import DEADLINE_S
 
-pytestmark = [pytest.mark.root, pytest.mark.thorough]
+pytestmark = pytest.mark.root
 BUILDX = TOOLS / "newest/usr/libexec/docker/cli-plugins/docker-buildx"
 
 

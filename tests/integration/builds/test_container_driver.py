@@ -14,7 +14,7 @@ import pytest
 from tests.integration.cli import Cli
 from tests.integration.shoald import running
 
-pytestmark = [pytest.mark.root, pytest.mark.thorough]
+pytestmark = pytest.mark.root
 
 BUILDCTL = r"""#!/bin/sh
 [ "$1" = dial-stdio ] || exit 0

@@ -71,7 +71,6 @@ def builds(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Builds]:
         yield Builds(api.at("1.44"), tmp_path_factory.mktemp("builds"))
 
 
-@pytest.mark.thorough
 def test_go(builds: Builds) -> None:
     said = builds.build("go", "--build-arg=VERSION=1.0")
     assert "go: downloading example.com/router@v1.2.3" in said
@@ -89,7 +88,6 @@ def test_go(builds: Builds) -> None:
     assert builds.inside("go", "id -un; which go; ls /go /src 2>/dev/null; true") == "nobody\n"
 
 
-@pytest.mark.thorough
 def test_node_with_npm(builds: Builds) -> None:
     registry = f"--build-arg=NPM_CONFIG_REGISTRY=http://{builds.registry}/npm/"
     builds.build("node", registry)
@@ -119,7 +117,6 @@ def test_python_with_pip(builds: Builds) -> None:
     assert builds.inside("python-pip", "python -c 'import pip' 2>/dev/null || ls /tmp") == ""
 
 
-@pytest.mark.thorough
 def test_python_with_uv(builds: Builds) -> None:
     index = (
         f"--build-arg=UV_DEFAULT_INDEX=http://{builds.registry}/simple",
@@ -133,7 +130,6 @@ def test_python_with_uv(builds: Builds) -> None:
     assert builds.inside("python-uv", "which uv; stat -c %U main.py") == "nobody\n"
 
 
-@pytest.mark.thorough
 def test_rust(builds: Builds) -> None:
     said = builds.build("rust")
     assert "Compiling regex" in said
@@ -147,7 +143,6 @@ def test_rust(builds: Builds) -> None:
     assert builds.inside("rust", "which cargo; ls /app 2>/dev/null; true") == ""
 
 
-@pytest.mark.thorough
 def test_java(builds: Builds) -> None:
     assert "Downloading from central: web" in builds.build("java")
     assert builds.run("java") == "started\n"

@@ -63,7 +63,6 @@ def test_a_project_lives_and_goes(api: Api, compose: Cli) -> None:
     assert "from a profile" in compose("--profile", "tools", "up", "once")
 
 
-@pytest.mark.thorough
 def test_files_go_in_and_out_and_more_of_a_service(api: Api, compose: Cli, tmp_path: Path) -> None:
     compose("up", "-d", "--scale", "client=2")
     assert "shop-client-2" in compose("ps", "client")

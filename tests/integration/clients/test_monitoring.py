@@ -13,7 +13,7 @@ from tests.integration.shoald import NEWEST, Api, running
 from tests.support import programs
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.root, pytest.mark.thorough, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.root, pytest.mark.timeout(900)]
 
 MIB = 1 << 20
 SOCKET = "/var/run/docker.sock:/var/run/docker.sock"

@@ -18,7 +18,6 @@ from tests.support.waiting import until
 
 pytestmark = [
     pytest.mark.root,
-    pytest.mark.thorough,
     pytest.mark.timeout(900),
     pytest.mark.skipif(not has_micromamba(), reason="needs micromamba, to get the clients from conda-forge"),
 ]

@@ -16,7 +16,7 @@ from tests.integration.cli import Cli
 from tests.integration.shoald import running
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.root, pytest.mark.thorough]
+pytestmark = pytest.mark.root
 DOCKERFILE = """FROM busybox AS tools
 RUN --mount=type=cache,target=/cache head -c 2000000 /dev/urandom | tee /cache/big >/big && echo {0} >/result
 FROM busybox

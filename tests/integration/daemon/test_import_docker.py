@@ -102,7 +102,6 @@ def imported(api: Api, root: Path, *more: str, program: tuple[str, ...] = ("-m",
     return done.returncode, done.stdout + done.stderr
 
 
-@pytest.mark.thorough
 def test_a_project_goes_on(images: Api, tmp_path: Path) -> None:
     with dockerd("moving", tmp_path, "overlay2") as (lab, docker):
         compose = project(Api(lab.socket("m1")), tmp_path)
@@ -150,7 +149,6 @@ def test_images_that_containerd_keeps_come_over(images: Api, tmp_path: Path) -> 
     assert (one["Config"]["Image"], one["Image"]) == ("own:1", images.ok("GET", "/images/own:1/json")["Id"])
 
 
-@pytest.mark.thorough
 def test_owners_are_the_same_where_containers_had_a_user_namespace(images: Api, tmp_path: Path) -> None:
     ranges, settings = tmp_path / "ranges", tmp_path / "daemon.json"
     ranges.write_text("games:200000:65536\n")

@@ -46,7 +46,6 @@ def restart(machine: Machine) -> None:
     machine.run("systemctl", "restart", "shoald")
 
 
-@pytest.mark.thorough
 def test_a_service_from_its_installation_to_its_removal(machine: Machine) -> None:
     assert "docker run" in machine.run(SHOALD, "install", "--docker-socket")
     assert machine.run("docker", "run", "--rm", "busybox", "echo", "hi") == "hi\n"
@@ -75,7 +74,6 @@ def test_a_service_from_its_installation_to_its_removal(machine: Machine) -> Non
     assert machine.run("ls", "/var/lib/shoal") == ""
 
 
-@pytest.mark.thorough
 @pytest.mark.skipif(os.path.lexists("/var/lib/docker"), reason="the test's machine would inherit dockerd's data")
 def test_in_the_place_of_dockerd(machine: Machine) -> None:
     machine.write("/var/lib/docker/engine-id", "dockerd's")
@@ -152,7 +150,6 @@ def test_a_slice_as_the_cgroup_parent(machine: Machine) -> None:
     machine.run(SHOALD, "uninstall")
 
 
-@pytest.mark.thorough
 def test_settings_that_change_while_a_container_runs(machine: Machine) -> None:
     crun = machine.run("sh", "-c", "command -v crun").strip()
     runtimes = {"second": {"path": crun, "runtimeArgs": ["--debug"]}}
@@ -178,7 +175,6 @@ def test_settings_that_change_while_a_container_runs(machine: Machine) -> None:
     machine.run(SHOALD, "uninstall")
 
 
-@pytest.mark.thorough
 def test_a_user_namespace_comes_and_goes_and_nothing_mixes(machine: Machine) -> None:
     def use(settings: dict[str, str]) -> None:
         machine.write("/etc/shoal/daemon.json", json.dumps(settings))
@@ -220,7 +216,6 @@ while :; do sleep 0.1; done
 """
 
 
-@pytest.mark.thorough
 def test_containers_end_in_their_own_way_with_the_host(machine: Machine) -> None:
     machine.write("/etc/shoal/daemon.json", json.dumps({"shutdown-timeout": 4}))
     machine.run(SHOALD, "install", "--docker-socket")
@@ -287,7 +282,6 @@ def test_every_command_works_under_an_authorization_plugin_that_allows_it(machin
     machine.run(SHOALD, "uninstall")
 
 
-@pytest.mark.thorough
 def test_an_installed_plugin_judges_requests(machine: Machine) -> None:
     machine.run(SHOALD, "install", "--docker-socket")
     interface = {"Types": ["docker.authz/1.0"], "Socket": "judge.sock"}
@@ -307,7 +301,6 @@ def test_an_installed_plugin_judges_requests(machine: Machine) -> None:
     machine.run(SHOALD, "uninstall")
 
 
-@pytest.mark.thorough
 @pytest.mark.timeout(1800)
 def test_the_package_from_its_installation_to_its_removal(machine: Machine, tmp_path: Path) -> None:
     gpg = os.environ | {"GNUPGHOME": tempfile.mkdtemp(dir="/tmp")}  # its sockets need a short path

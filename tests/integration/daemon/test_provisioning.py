@@ -24,7 +24,6 @@ PATH = "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 NOT_SYNCED = (".git", ".venv", ".tools", "*.egg-info", "__pycache__")
 
 pytestmark = [
-    pytest.mark.thorough,
     pytest.mark.root,
     pytest.mark.skipif(not PROGRAM.exists(), reason="this machine has no systemd"),
     pytest.mark.skipif(not PACKAGES.exists(), reason="no packages in .tools/compose: run script/bootstrap --test"),

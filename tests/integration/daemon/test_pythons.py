@@ -77,7 +77,6 @@ def smoke_test(python: Path, shoald: list[str], directory: Path) -> None:
         assert [line for line in log.splitlines() if LATE_IMPORT in line or "DeprecationWarning" in line] == []
 
 
-@pytest.mark.thorough
 def test_the_newest_python_of_conda_forge() -> None:
     python = conda("python=3.14") / "python"
     venv = CACHE / "locked"
@@ -99,7 +98,6 @@ def head() -> str:
     return run("git", "-C", ROOT, "rev-parse", "HEAD").strip()
 
 
-@pytest.mark.thorough
 @pytest.mark.parametrize(
     ("build", "tool", "source"),
     [

@@ -13,7 +13,6 @@ from tests.integration.systemd import PROGRAM, Machine
 
 pytestmark = [
     pytest.mark.root,
-    pytest.mark.thorough,
     pytest.mark.skipif(not PROGRAM.exists(), reason="this machine has no systemd"),
 ]
 

@@ -53,7 +53,6 @@ exec crun "$@"
         until(lambda: objects(api) == before, what="the removal of the test's objects")
 
 
-@pytest.mark.thorough
 def test_a_name_that_does_not_resolve_is_reported(tmp_path: Path) -> None:
     """The runtime of this daemon points the container to an address without a DNS server."""
     runtime = tmp_path / "crun"
@@ -67,7 +66,6 @@ exec crun "$@"
         assert api.ok("POST", "/debug/self-test")["Step"] == "dns"
 
 
-@pytest.mark.thorough
 def test_the_next_daemon_removes_what_a_killed_one_left() -> None:
     with running_lab(f"{os.environ.get('SHOAL_TEST_RUN', f't{os.getpid()}')}-self", registry=False) as lab:
         api = Api(lab.socket("m1"), version="1.44")

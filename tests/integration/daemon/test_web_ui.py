@@ -219,7 +219,6 @@ async def test_scaling_and_canaries_tell_their_reasons(page_api: Api, browser: B
         page_api.ok("DELETE", "/services/busy")
 
 
-@pytest.mark.thorough
 @pytest.mark.usefixtures("swarm")
 async def test_a_failed_backup_shows_in_the_volumes_and_in_doctor(page_api: Api, browser: Browser) -> None:
     mounts = [{"Type": "volume", "Source": "ledger", "Target": "/data"}]

@@ -92,7 +92,6 @@ def test_containers_reach_other_hosts_and_their_own() -> None:
         assert not host.reaches("neighbor", "10.99.0.1:9000"), "firewalld still protects the host"
 
 
-@pytest.mark.thorough
 @pytest.mark.parametrize("owner", ["yes", "no"])
 def test_reloads_restarts_and_new_networks(owner: str) -> None:
     with host_with({"NftablesTableOwner": owner}) as host:
@@ -129,7 +128,6 @@ def test_reloads_restarts_and_new_networks(owner: str) -> None:
         assert host.bridges() == {"shoal0"}
 
 
-@pytest.mark.thorough
 def test_a_zone_that_the_administrator_chose_stays() -> None:
     with host_with({}) as host:
         host.start_firewalld()

@@ -9,7 +9,7 @@ import pytest
 from tests.integration.shoald import running
 from tests.support.doctor import inside
 
-pytestmark = [pytest.mark.root, pytest.mark.thorough]
+pytestmark = pytest.mark.root
 
 
 def test_the_error_names_the_limit_and_the_container_starts_once_a_port_is_free() -> None:

@@ -41,9 +41,7 @@ URL = "https://shop.test"
 ANN = ("-u", "ann:secret")
 
 
-@pytest.fixture(
-    params=[HTTP_TOOLS, pytest.param(NEWER_HTTP_TOOLS, marks=pytest.mark.thorough)], ids=["debian12", "debian13"]
-)
+@pytest.fixture(params=[HTTP_TOOLS, NEWER_HTTP_TOOLS], ids=["debian12", "debian13"])
 def run(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Run:
     return runner(request.param, tmp_path, monkeypatch)
 

@@ -9,7 +9,7 @@ import pytest
 from base import unprivileged
 from tests.integration.shoald import running
 
-pytestmark = [pytest.mark.root, pytest.mark.thorough]
+pytestmark = pytest.mark.root
 
 
 def test_the_first_lookup_of_the_first_container_succeeds(tmp_path: Path) -> None:

@@ -14,7 +14,6 @@ from tests.support.waiting import until
 FILES = TOOLS / "newest-crun"
 pytestmark = [
     pytest.mark.root,
-    pytest.mark.thorough,
     pytest.mark.skipif(not FILES.exists(), reason="crun is not in .tools: run script/bootstrap --test --newest"),
 ]
 TWICE = f"""

@@ -189,7 +189,6 @@ def test_the_data_of_a_running_compose_project_is_not_left_behind_or_shared(proj
     assert project.docker("exec", project.docker("ps", "-qf", "name=left_app").strip(), "cat", "/old/a") == "kept\n"
 
 
-@pytest.mark.thorough
 def test_a_build_gets_the_settings_of_all_files(project: Project) -> None:
     build = (
         "{context: ., args: {A: '5 $$ ${B}'}, secrets: [token], tags: [also], platforms: [linux/amd64, linux/arm64]}"
@@ -207,7 +206,6 @@ def test_a_build_gets_the_settings_of_all_files(project: Project) -> None:
     assert "PinnedImage: sha256:" in project.deploy("--dry-run", "--no-cache", "all", "app")
 
 
-@pytest.mark.thorough
 def test_an_unchanged_project_changes_nothing_and_old_secrets_are_removed(api: Api, project: Project) -> None:
     project.write(SHOP)
     project.deploy("same")
@@ -255,7 +253,6 @@ def test_a_failed_migration_stops_the_deployment_and_is_tried_again(api: Api, pr
     assert project.run("mig_db", "--", "wget", "-qO-", "web") == "two\n"
 
 
-@pytest.mark.thorough
 @pytest.mark.parametrize(
     ("line", "expected"),
     [
@@ -273,7 +270,6 @@ def test_a_new_service_that_fails_says_why(project: Project, line: str, expected
     project.deploy("new")
 
 
-@pytest.mark.thorough
 def test_a_health_check_by_name_does_not_reach_the_old_task(project: Project) -> None:
     check = "    ports: ['82:80']\n    healthcheck: {test: wget -qO- app/hostname, interval: 100ms, retries: 10}\n"
     project.write({"compose.yaml": SLEEPER.replace("sleep 1d", "httpd -f -h /etc") + check})
@@ -282,7 +278,6 @@ def test_a_health_check_by_name_does_not_reach_the_old_task(project: Project) ->
     assert "Connection refused" in project.deploy("self", status=1)
 
 
-@pytest.mark.thorough
 def test_a_refused_file_changes_nothing(api: Api, project: Project) -> None:
     project.write({"compose.yaml": SLEEPER + "    cpuset: '0'\n"})
     assert "services.app.cpuset" in project.deploy("no", status=1)
@@ -299,7 +294,6 @@ def test_a_refused_file_changes_nothing(api: Api, project: Project) -> None:
     assert "no_default" not in project.docker("network", "ls")
 
 
-@pytest.mark.thorough
 def test_options_of_one_host_and_pruning(api: Api, project: Project) -> None:
     options = "    devices: ['/dev/full:/dev/xfull']\n    shm_size: 128m\n    volumes: ['./site:/site', '../up:/up']\n"
     once = "  once: {image: busybox, command: 'true', restart: 'no'}\n"
@@ -316,7 +310,6 @@ def test_options_of_one_host_and_pruning(api: Api, project: Project) -> None:
     assert names(api, "services") == ["host_app"]
 
 
-@pytest.mark.thorough
 def test_run_with_a_terminal_large_streams_signals_and_errors(api: Api, project: Project) -> None:
     project.write({"compose.yaml": SLEEPER})
     project.deploy("one")
@@ -354,7 +347,6 @@ def test_run_with_a_terminal_large_streams_signals_and_errors(api: Api, project:
     until(lambda: len(api.ok("GET", "/containers/json")) == 1 or None, what="only the service's task")
 
 
-@pytest.mark.thorough
 def test_over_ssh(api: Api, project: Project, tmp_path: Path) -> None:
     (tmp_path / "ssh").mkdir()
     host = SshHost(api, tmp_path / "ssh")

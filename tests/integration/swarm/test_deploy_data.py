@@ -146,7 +146,6 @@ def test_a_rollback_to_a_build_that_no_node_has_is_refused(project):
     assert containers(project, "lost_") == before
 
 
-@pytest.mark.thorough
 def test_a_backup_reports_its_own_run_after_a_replica_was_removed(project, tmp_path):
     (repository := tmp_path / "repository").mkdir()
     (tmp_path / "backup.env").write_text("RESTIC_PASSWORD=secret\n")
@@ -166,7 +165,6 @@ def test_a_backup_reports_its_own_run_after_a_replica_was_removed(project, tmp_p
     assert "the backup of bk_web.1 failed" in project.command("volume", "backup", "bk_web", status=1)
 
 
-@pytest.mark.thorough
 def test_a_daemon_of_the_last_release_gets_constraints(tmp_path):
     (tree := tmp_path / "tree").mkdir()
     unpack(V0_3_1, tree)

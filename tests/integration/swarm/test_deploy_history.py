@@ -149,7 +149,6 @@ def test_selected_services_and_profiles(api: Api, project: Project) -> None:
     project.docker("run", "--rm", "--network=part_default", "busybox", "nslookup", "api.", "127.0.0.11")
 
 
-@pytest.mark.thorough
 def test_a_deployment_notices_that_it_was_superseded(api: Api, project: Project) -> None:
     with deploying(project, "old", UNTIL="false") as first:
         job_of(project, "old")
@@ -168,7 +167,6 @@ def test_a_deployment_notices_that_it_was_superseded(api: Api, project: Project)
     assert versions(api) == {"api": "2", "web": "2"}
 
 
-@pytest.mark.thorough
 def test_atomic_removes_a_first_deployment_and_restores_pruned_services(api: Api, project: Project) -> None:
     project.environment["COMMAND"] = "false"
     project.deploy("--atomic", "new", status=1)
@@ -183,7 +181,6 @@ def test_atomic_removes_a_first_deployment_and_restores_pruned_services(api: Api
     assert "has no history" in project.command("rollback", "new", status=1)
 
 
-@pytest.mark.thorough
 def test_a_daemon_of_the_last_release_gets_no_lock_and_no_history(tmp_path: Path) -> None:
     (tree := tmp_path / "tree").mkdir()
     unpack(V0_2_0, tree)

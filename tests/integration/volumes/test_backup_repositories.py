@@ -13,7 +13,7 @@ from tests.integration.sshhost import PORT, SSHD, SshHost
 from tests.site import packages
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.root, pytest.mark.thorough]
+pytestmark = pytest.mark.root
 
 
 def volume(api, *words):

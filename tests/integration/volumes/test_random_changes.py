@@ -141,11 +141,7 @@ class Program:
         os.setxattr(path, "user.note", self.random.randbytes(2))
 
 
-def seeds(short, long):
-    return [*range(short), *(pytest.param(seed, marks=pytest.mark.thorough) for seed in range(short, long))]
-
-
-@pytest.mark.parametrize("seed", seeds(2, 16))
+@pytest.mark.parametrize("seed", range(16))
 async def test_a_copy_equals_its_source(node, caplog, rsync, seed):
     source, replica = await volume(node), replica_of(node, final=True)
     program = Program(source, f"{rsync} {seed}")

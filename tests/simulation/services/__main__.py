@@ -32,10 +32,12 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--minutes", type=float, default=20)
     parser.add_argument("--seed", type=int, default=1000, help="the first; each batch of examples takes the next")
+    parser.add_argument("--count", type=int, help="at most so many batches")
     given = parser.parse_args()
     logging.disable(logging.WARNING)  # failed tasks
     deadline = time.monotonic() + 60 * given.minutes
-    for seed in itertools.takewhile(lambda _: time.monotonic() < deadline, itertools.count(given.seed)):
+    seeds = itertools.islice(itertools.count(given.seed), given.count)
+    for seed in itertools.takewhile(lambda _: time.monotonic() < deadline, seeds):
         search(seed)
         print(f"seed {seed}: {EXAMPLES} sequences without a failure", flush=True)
 

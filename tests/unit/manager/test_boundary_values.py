@@ -1,6 +1,6 @@
 """A value that validation accepts never raises later, and never keeps other objects from converging.
 
-Requests go through the real routes to a real swarm. A seeded sample runs by default, and all cases with `-m thorough`.
+Requests go through the real routes to a real swarm. A seeded sample runs by default, and the rest in the rotation.
 """
 
 from __future__ import annotations
@@ -68,7 +68,7 @@ def batches(cases: list[Case], sample: int, size: int) -> list[Any]:
     rest = [shuffled[sample + number :: count] for number in range(count)]
     return [
         pytest.param(known + shuffled[:sample], id="sample"),
-        *(pytest.param(each, id=str(number), marks=pytest.mark.thorough) for number, each in enumerate(rest)),
+        *(pytest.param(each, id=str(number)) for number, each in enumerate(rest)),
     ]
 
 

@@ -1,0 +1,192 @@
+"""A copy of script/test runs tests that are made for it."""
+
+import json
+import os
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from lab.paths import ROOT
+from tests.runner.cpuclock import CpuClock
+from tests.support.waiting import DEADLINE_S, until
+
+pytestmark = pytest.mark.root
+
+HEADER = """
+import os, pathlib, subprocess, sys, time
+import pytest
+from tests.failures import LimitExceeded
+
+def note(word):
+    with open("notes", "a") as file:
+        print(word, file=file)
+    return pathlib.Path("notes").read_text().split().count(word)
+"""
+LATE_ONCE = "def test_late():\n  if note('late') == 1: raise LimitExceeded"
+WITHOUT_COMMANDS = ("--skip", "lint,format,types,imports,seeds,generated")
+
+
+class Checkout:
+    def __init__(self, root):
+        self.root = root
+        shutil.copytree(ROOT / "tests/runner", root / "tests/runner")
+        for name in ("script/test", "tests/__init__.py", "tests/isolation.py", "tests/failures.py"):
+            self.write(name, (ROOT / name).read_text())
+        (root / "lab").symlink_to(ROOT / "lab")
+        (root / ".venv").symlink_to(sys.prefix)
+        self.write("script/bootstrap", "#!/bin/sh\n")
+        self.write("pytest.ini", "[pytest]\naddopts = -p no:cacheprovider -p tests.isolation\n")
+        self.write(".gitignore", "__pycache__\nnotes\n")
+        self.write("tests/tiers.toml", "")
+        self.write("tests/costs.json", "{}")
+        self.set_shares({})
+        # Most of the time of a small session goes to loading plugins.
+        self.environment = {"PATH": os.environ["PATH"], "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
+
+    def write(self, name, text):
+        (self.root / name).parent.mkdir(parents=True, exist_ok=True)
+        (self.root / name).write_text(text)
+        (self.root / name).chmod(0o755)
+
+    def add(self, name, *tests):
+        self.write(f"tests/{name}", "\n".join((HEADER, *tests)))
+
+    def set_shares(self, shares):
+        self.write("tests/rotation.json", json.dumps({"round": 1, "since": "first", "shares": shares}))
+
+    def git(self, *words):
+        identity = ("-c", "user.name=test", "-c", "user.email=test@example.test")
+        subprocess.run(["git", *identity, *words], cwd=self.root, env=self.environment, check=True, capture_output=True)
+
+    def start(self, *words):
+        output = {"stdout": subprocess.PIPE, "stderr": subprocess.STDOUT, "text": True}
+        return subprocess.Popen([self.root / "script/test", *words], env=self.environment, **output)
+
+    def run(self, *words, status=0):
+        self.write("notes", "")
+        with self.start(*words) as process:
+            output, _ = process.communicate(timeout=DEADLINE_S)
+        assert process.returncode == status, output
+        return output
+
+    def notes(self):
+        return (self.root / "notes").read_text().split()
+
+
+@pytest.fixture
+def checkout(tmp_path):
+    return Checkout(tmp_path)
+
+
+def noting(word):
+    return f"def test_{word}(): note('{word}')"
+
+
+def test_ci_runs_the_default_tests_one_share_the_changes_and_the_timed_tests(checkout):
+    checkout.add("unit/test_unit.py", noting("unit"), "@pytest.mark.timed", noting("timed"))
+    shares = {"first": 1, "second": 2, "deploy": 3}
+    for name in shares:
+        checkout.add(f"e2e/test_{name}.py", noting(name))
+    checkout.set_shares({f"tests/e2e/test_{name}.py": share for name, share in shares.items()})
+    for words in (("init",), ("add", "."), ("commit", "-m", "First"), ("tag", "first")):
+        checkout.git(*words)
+    checkout.write("cli/swarm/deploy/new.py", "")
+    checkout.run(*WITHOUT_COMMANDS)
+    assert checkout.notes() == ["unit"]
+    checkout.run("--changed", "HEAD")
+    assert checkout.notes() == ["deploy"]
+    checkout.run("--ci", *WITHOUT_COMMANDS)
+    assert checkout.notes() in (["unit", "first", "deploy", "timed"], ["unit", "deploy", "first", "timed"])
+
+    checkout.git("add", ".")
+    checkout.git("commit", "-m", "Second")
+    checkout.run("--next-round")
+    assert "would be skipped" in checkout.run("--next-round", status=2)
+    checkout.run("--ci", *WITHOUT_COMMANDS)
+    assert checkout.notes() == ["unit", "second", "timed"]
+
+
+def test_a_job_that_exceeds_a_limit_is_repeated_and_reported(checkout):
+    checkout.add("e2e/test_one.py", noting("earlier"), LATE_ONCE)
+    assert "repeated alone: tests/e2e/test_one.py::test_late" in checkout.run("--fail-fast", "tests/e2e")
+    assert checkout.notes() == ["earlier", "late"] * 2
+
+
+@pytest.mark.parametrize(
+    ("directory", "text", "tries"),
+    [
+        pytest.param("e2e", "def test_wrong(): assert note('wrong') > 1", 1, id="a wrong result"),
+        pytest.param("e2e", "def test_crash(): os._exit(3)", 1, id="a crash"),
+        pytest.param("e2e", "def test_exit(): os._exit(0)", 1, id="an early exit"),
+        pytest.param("e2e", "def test_always(): raise LimitExceeded", 2, id="late twice"),
+        pytest.param("e2e", "import nothing_of_that_name", 0, id="an import error"),
+        pytest.param("e2e", "globals()['test_hidden'] = lambda: None", 0, id="a test that the catalog misses"),
+        pytest.param("unit", "", 1, id="a unit test"),
+    ],
+)
+def test_any_other_failure_fails_the_run(checkout, directory, text, tries):
+    checkout.add(f"{directory}/test_one.py", LATE_ONCE, text)
+    assert f"failed: tests/{directory}/test_one.py" in checkout.run("tests", status=1)
+    assert checkout.notes().count("late") == tries
+
+
+def test_a_default_test_cannot_be_renamed_unnoticed(checkout):
+    checkout.write("tests/tiers.toml", 'default = ["e2e/test_one.py::test_one[old]"]')
+    checkout.add("e2e/test_one.py", "@pytest.mark.parametrize('case', ['new'])", "def test_one(case): pass")
+    assert "test_one[old], which does not exist" in checkout.run("--only", "e2e", status=1)
+
+
+def test_a_run_without_tests_is_not_called_ok(checkout):
+    checkout.add("unit/test_one.py", "def test_skipped(): pytest.skip('the reason')")
+    output = checkout.run("--only", "unit")
+    assert "the reason" in output
+    assert output.endswith("every test was skipped\n")
+    for words in (("--only", "unit", "--", "-k", "absent"), ("--only", "absent"), ("--changed", "absent")):
+        checkout.run(*words, status=2)
+
+
+def test_fail_fast_starts_nothing_after_a_failure(checkout):
+    checkout.add("unit/test_one.py", "def test_wrong(): assert False")
+    checkout.add("e2e/test_two.py", noting("later"))
+    assert "failed: tests/unit/test_one.py::test_wrong" in checkout.run("--fail-fast", "tests", status=1)
+    assert checkout.notes() == []
+
+
+def test_a_lab_is_rebuilt_after_a_failure_and_for_another_heartbeat(checkout):
+    checkout.add(
+        "e2e/test_one.py",
+        "@pytest.fixture(scope='module', autouse=True)\ndef lab(): note(os.environ['SHOAL_LAB_HEARTBEAT'])",
+        noting("a"),
+        "def test_b(): assert not note('b')",
+        noting("c"),
+        "@pytest.mark.heartbeat('1s')",
+        noting("d"),
+    )
+    checkout.run("tests", status=1)
+    assert checkout.notes() == ["20s", "a", "b", "20s", "c", "1s", "d"]
+
+
+def test_an_interrupted_run_ends_its_jobs_and_removes_their_files(checkout):
+    checkout.add("e2e/test_one.py", "def test_waits(tmp_path): note(f'{os.getpid()} {tmp_path}'); time.sleep(1000)")
+    checkout.write("notes", "")
+    with checkout.start("tests") as process:
+        pid, directory = until(lambda: checkout.notes() or None)
+        process.terminate()
+        assert process.wait(DEADLINE_S) == 130
+    assert not Path("/proc", pid).exists()
+    assert not Path(directory).exists()
+
+
+def test_the_recorded_cost_includes_a_process_that_nobody_waits_for(checkout):
+    if not CpuClock().is_counting:
+        pytest.skip("this kernel has no performance counters")
+    checkout.write("busy.py", "import time\nwhile time.process_time() < 0.5: pass")
+    busy = "def test_busy(): subprocess.run(['setsid', '--fork', sys.executable, 'busy.py'], capture_output=True)"
+    checkout.add("e2e/test_one.py", busy, noting("idle"))
+    checkout.run("--record", "tests")
+    costs = json.loads((checkout.root / "tests/costs.json").read_text())["tests/e2e/test_one.py"]
+    assert costs["test_busy"][0] > 0.4 > costs["test_idle"][0]
+    assert list(json.loads((checkout.root / "tests/rotation.json").read_text())["shares"]) == ["tests/e2e/test_one.py"]

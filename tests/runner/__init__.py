@@ -1,0 +1,1 @@
+"""What `script/test` runs, and when (docs/TESTING.md)."""

@@ -1,0 +1,150 @@
+"""The program behind script/test, which installs what it needs first."""
+
+from __future__ import annotations
+
+import argparse
+import compileall
+import contextlib
+import os
+import platform
+import signal
+import subprocess
+import sys
+import tempfile
+import time
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+from pathlib import Path
+
+from tests.runner import catalog, changed, costs, execute, record, report, rotation, tiers
+from tests.runner.catalog import ROOT
+from tests.runner.cpuclock import CpuClock
+from tests.runner.options import parse, selected
+from tests.runner.process import Result
+from tests.runner.schedule import Job, Phase
+from tests.runner.suite import Suite
+
+
+class UsageError(Exception):
+    """Nothing has run."""
+
+
+def read_suite() -> Suite:
+    return Suite(catalog.read(), tiers.read(), costs.read(), rotation.read())
+
+
+def main(words: Sequence[str]) -> int:
+    options = parse(words)
+    if options.conformance:
+        return subprocess.call([sys.executable, "-m", "tests.conformance"])
+    if options.next_round:
+        _begin_next_round()
+        return 0
+    suite = read_suite()
+    plan = selected(suite, options)
+    if not plan.jobs and options.changed:
+        print(f"no tests outside the default run belong to the changes since {options.changed}")
+        return 0
+    if not plan.jobs:
+        raise UsageError("these options select no test")
+    report.print_plan(plan, with_jobs=options.list)
+    if options.list:
+        return 0
+    if options.record and not CpuClock().is_counting:
+        raise UsageError("--record needs root, and a kernel with performance counters (perf_event_open)")
+    return _test(suite, plan.jobs, options)
+
+
+def _begin_next_round() -> None:
+    current, head = rotation.read(), changed.git("rev-parse", "HEAD").strip()
+    if not set(changed.since(current.since)) - {str(rotation.FILE.relative_to(ROOT))}:
+        raise UsageError(f"round {current.round} has only just begun, and its share would be skipped")
+    rotation.write(replace(current, round=current.round + 1, since=head))
+    print(f"round {current.round + 1} begins after {head[:8]}: commit tests/rotation.json")
+
+
+def _test(suite: Suite, jobs: Sequence[Job], options: argparse.Namespace) -> int:
+    if platform.machine() != "x86_64" and any(job.stage == "kernel" for job in jobs):
+        print("kernel: skipped, it needs an x86_64 machine")
+        jobs = [job for job in jobs if job.stage != "kernel"]
+    possible = [job for job in jobs if job.phase is Phase.WITHOUT_ROOT or os.geteuid() == 0]
+    _prepare(possible)
+    began_s = time.monotonic()
+    results = _run(suite, possible, options)
+    report.print_costs(suite, results)
+    report.print_summary(results, time.monotonic() - began_s)
+    for stage in dict.fromkeys(job.stage for job in jobs if job not in possible):
+        print(f"{stage}: NOT RUN, it needs root")
+    if sum(result.passed for result in results) < len(jobs):
+        print("FAILED")
+        return 1
+    if jobs and not any(result.outcomes for result in results):
+        raise UsageError("these options select no test")
+    print("all ok" if any(result.tests("passed") for result in results) else "no failure, but every test was skipped")
+    return 0
+
+
+def _prepare(jobs: Sequence[Job]) -> None:
+    if any(job.stage in ("integration", "differential", "generated") for job in jobs):
+        # Debian may no longer have the newest dockerd. The tests that need it are skipped then.
+        subprocess.run([ROOT / "script/bootstrap", "--test", "--newest"], check=False)
+    if any(job.stage == "kernel" for job in jobs):
+        compileall.compile_dir(ROOT / "tests", quiet=1)  # in the emulator it takes minutes
+
+
+def _run(suite: Suite, jobs: Sequence[Job], options: argparse.Namespace) -> list[Result]:
+    results: list[Result] = []
+    with contextlib.ExitStack() as stack:
+        # A short path, because that of a socket has at most 108 bytes.
+        temporary = tempfile.TemporaryDirectory(prefix="s", dir="/tmp", ignore_cleanup_errors=True)
+        directory = Path(stack.enter_context(temporary))
+        directory.chmod(0o711)
+        print(f"the output of running jobs is in {directory}/*/output")
+        if options.coverage:
+            stack.enter_context(_coverage(directory / "coverage"))
+        if options.record:
+            stack.callback(_record, suite, results)  # also what an interrupted run has measured
+        for result in stack.enter_context(contextlib.closing(execute.run(jobs, directory, options.arguments))):
+            results.append(result)
+            report.print_result(result, verbose=options.verbose or len(jobs) == 1)
+            if options.fail_fast and not result.passed and not execute.gets_second_try(result):
+                break
+    return results
+
+
+def _record(suite: Suite, results: Sequence[Result]) -> None:
+    costs.write(record.new_costs(suite, results))
+    rotation.write(record.new_shares(read_suite(), results))
+
+
+@contextlib.contextmanager
+def _coverage(directory: Path) -> Iterator[None]:
+    measure = [sys.executable, "-m", "tests.measure"]
+    try:
+        subprocess.run([*measure, "install", directory], check=True)
+        yield
+        subprocess.run([*measure, "report", directory], check=False)  # a report, not a gate
+    finally:
+        subprocess.run([*measure, "remove"], check=False)
+
+
+def _interrupt(_number: int, _frame: object) -> None:
+    """A second signal must not interrupt the removal of labs."""
+    for number in _ENDING_SIGNALS:
+        signal.signal(number, signal.SIG_IGN)
+    raise KeyboardInterrupt
+
+
+_ENDING_SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
+
+if __name__ == "__main__":
+    for ending in _ENDING_SIGNALS:
+        if ending is not signal.SIGHUP or signal.getsignal(ending) is not signal.SIG_IGN:  # as under nohup
+            signal.signal(ending, _interrupt)
+    try:
+        sys.exit(main(sys.argv[1:]))
+    except (UsageError, changed.GitError) as error:
+        print(f"test: {error}", file=sys.stderr)
+        sys.exit(2)
+    except KeyboardInterrupt:
+        sys.exit(130)

@@ -1,0 +1,44 @@
+"""Runs jobs in their order, as many at once as the schedule allows."""
+
+from __future__ import annotations
+
+import itertools
+import os
+import time
+from collections.abc import Generator, Iterable, Sequence
+from dataclasses import replace
+from pathlib import Path
+
+from tests.runner.process import Process, Result
+from tests.runner.schedule import Job, Phase, may_start, ordered
+
+
+def cores() -> int:
+    return len(os.sched_getaffinity(0))
+
+
+def gets_second_try(result: Result) -> bool:
+    """Only a limit of time, and only if other jobs can have caused its failure."""
+    return result.was_only_late and result.job.phase is Phase.REAL_HOSTS
+
+
+def run(jobs: Iterable[Job], directory: Path, arguments: Sequence[str]) -> Generator[Result, None, None]:
+    """Yields each result at its job's end. Closing the generator ends the jobs that still run."""
+    waiting, running, numbers = ordered(jobs), list[Process](), itertools.count()
+    try:
+        while waiting or running:
+            while waiting and may_start(waiting[0], [process.job for process in running], cores()):
+                running.append(Process(waiting.pop(0), directory / str(next(numbers)), arguments))
+            time.sleep(0.05)
+            for process in [process for process in running if process.has_ended()]:
+                running.remove(process)
+                result = process.finish()
+                if gets_second_try(result):
+                    # The whole job, because the test may need what earlier ones have left.
+                    waiting.append(replace(result.job, phase=Phase.ALONE))
+                yield result
+    finally:
+        for process in running:
+            process.interrupt()
+        for process in running:
+            process.finish()

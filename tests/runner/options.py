@@ -1,0 +1,102 @@
+"""The options of script/test, and the jobs that they select. The script has their description."""
+
+from __future__ import annotations
+
+import argparse
+import os
+import sys
+from collections.abc import Sequence
+from dataclasses import replace
+
+from tests.runner import changed, commands, plan
+from tests.runner.catalog import ROOT
+from tests.runner.plan import Plan
+from tests.runner.rotation import SHARES
+from tests.runner.schedule import Job
+from tests.runner.suite import Suite
+from tests.runner.tiers import Tier
+
+QUICK_STAGES = (*commands.CHECKS, "unit", "transcripts", "simulation")
+DEFAULT_STAGES = (*QUICK_STAGES, "integration", "differential", "e2e")
+STAGES = (*DEFAULT_STAGES, "timed", "seeds", "site", "mutations", "generated", "kernel", "arm64", "hosts")
+EARLIER_STAGES = {"thorough": ("integration", "differential", "e2e"), "site-full": ("site",)}
+"""These names select the rotation's part of other stages."""
+
+
+def parse(words: Sequence[str]) -> argparse.Namespace:
+    parser = argparse.ArgumentParser(prog="test", usage="see script/test --help", add_help=False, allow_abbrev=False)
+    mode = parser.add_mutually_exclusive_group()
+    for flag in ("--quick", "--ci", "--all", "--next-round", "--conformance"):
+        mode.add_argument(flag, action="store_true")
+    mode.add_argument("--share", type=int, choices=SHARES)
+    mode.add_argument("--changed")
+    for flag in ("--only", "--skip"):
+        parser.add_argument(flag, type=_stages, action="extend", default=[])
+    for flag in ("--list", "--record", "--coverage", "--fail-fast", "--verbose"):
+        parser.add_argument(flag, action="store_true")
+    parser.add_argument("paths", nargs="*", type=_path)
+    end = words.index("--") if "--" in words else len(words)
+    options = parser.parse_intermixed_args(words[:end])
+    options.arguments = words[end + 1 :]
+    if options.record and (options.arguments or options.coverage):
+        parser.error("--record measures whole jobs as CI runs them, so it takes no --coverage and no pytest arguments")
+    if options.next_round and len(words) > 1:
+        parser.error("--next-round takes no other option")
+    return options
+
+
+def _stages(text: str) -> list[str]:
+    for name in text.split(","):
+        if name not in (*STAGES, *EARLIER_STAGES):
+            raise argparse.ArgumentTypeError(f"no stage {name!r} (there are {' '.join(STAGES)})")
+    return text.split(",")
+
+
+def _path(text: str) -> str:
+    if not (ROOT / text).exists():
+        raise argparse.ArgumentTypeError(f"no file or directory {text}; select single tests with -- -k NAME")
+    return os.path.relpath(ROOT / text, ROOT)
+
+
+def selected(suite: Suite, options: argparse.Namespace) -> Plan:
+    """Raises changed.GitError."""
+    jobs, omitted = _for_ci(suite) if options.ci else Plan(_of_mode(suite, options), [])
+    if options.only:
+        jobs = [job for job in jobs if _is_in(job, options.only)]
+    jobs = [job for job in jobs if not _is_in(job, options.skip)]
+    if options.paths:
+        jobs = [part for job in jobs if (part := suite.below(job, options.paths))]
+    if options.only == ["generated"] and not options.ci and not options.share and not options.record:
+        jobs = [replace(job, command=(*commands.GENERATOR, *options.arguments)) for job in jobs]
+    return Plan(jobs, omitted)
+
+
+def _of_mode(suite: Suite, options: argparse.Namespace) -> list[Job]:
+    if options.quick:
+        return [job for job in suite.default if job.stage in QUICK_STAGES]
+    if options.share:
+        return suite.share(options.share)
+    others = [*suite.timed, *suite.seeds, *suite.rotating, *suite.virtual_machines]
+    if options.changed is not None:
+        return plan.of_files(others, changed.related(changed.since(options.changed)))
+    if options.all or options.paths:
+        return [*suite.default, *others]
+    requested = [stage for stage in options.only if stage not in DEFAULT_STAGES]
+    return [*suite.default, *(job for job in others if _is_in(job, requested))]
+
+
+def _for_ci(suite: Suite) -> Plan:
+    rotation = suite.rotation
+    print(f"round {rotation.round}: share {rotation.share} of {len(SHARES)}, and changes since {rotation.since[:8]}")
+    try:
+        files = changed.since(rotation.since)
+    except changed.GitError as error:  # a shallow clone or an archive can still run the rest
+        print(f"test: the tests of changed files are NOT RUN: {error}", file=sys.stderr)
+        files = []
+    return plan.for_ci(suite, files, changed.related(files))
+
+
+def _is_in(job: Job, stages: Sequence[str]) -> bool:
+    if job.stage in stages:
+        return True
+    return job.tier is not Tier.DEFAULT and any(job.stage in EARLIER_STAGES.get(name, ()) for name in stages)
