@@ -17,8 +17,6 @@ RUN = os.environ.get("SHOAL_TEST_RUN", f"t{os.getpid()}")
 """Names this run's labs; script/test removes the labs that a killed run has left."""
 if "PYTEST_XDIST_WORKER" in os.environ:  # the two ages may play at the same time
     RUN += f"-{os.environ['PYTEST_XDIST_WORKER']}"
-LONG = bool(os.environ.get("SHOAL_LONG"))
-"""Also play the scenarios marked @long."""
 REWRITE = bool(os.environ.get("SHOAL_REWRITE"))
 """Have dockerd 26 and 28 play everything, and record what it says."""
 
@@ -77,11 +75,9 @@ def judge(request: pytest.FixtureRequest) -> Iterator[Oracle]:
     notes = request.config.stash.setdefault(_NOTES, {})
     stale, hasty = notes.setdefault(_STALE, []), notes.setdefault(_HASTY, [])
     live = REWRITE or age is FIRST
-    with judging(f"{RUN}-diff", age, [each for each in chosen if LONG or not each.long], live=live) as judge:
+    with judging(f"{RUN}-diff", age, chosen, live=live) as judge:
 
         def decide(scenario: Scenario) -> None:
-            if scenario.long and not LONG:
-                pytest.skip("long: set SHOAL_LONG=1")
             verdict = judge.verdict(scenario)
             steps = "\n".join(f"  {number}: {step.command}" for number, step in enumerate(scenario.steps, 1))
             assert not verdict.bugs, f"{scenario.id}\n{steps}\n" + "\n".join(map(str, verdict.bugs))

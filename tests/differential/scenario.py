@@ -76,7 +76,6 @@ class Scenario:
     known: tuple[Known, ...] = ()
     promises: tuple[str, ...] = ()
     alone: bool = False
-    long: bool = False
     swarm: bool = False
 
     @property
@@ -112,7 +111,6 @@ def load(directory: Path = DIRECTORY) -> list[Scenario]:
                     known=tuple(draft.known),
                     promises=tuple(draft.promises),
                     alone="alone" in draft.flags,
-                    long="long" in draft.flags,
                     swarm="swarm" in draft.flags,
                 )
             )
@@ -171,7 +169,7 @@ def _take(draft: _Draft, line: str, where: str) -> None:
             draft.steps.append(Step(rest.strip(), compared=False))
         case "~" | "~?" | "!":
             draft.known.append(_known(rest, Kind(mark), where))
-        case "@alone" | "@long" | "@swarm":
+        case "@alone" | "@swarm":
             draft.flags.add(mark[1:])
         case "@promise":
             draft.promises += rest.split()

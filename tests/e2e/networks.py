@@ -9,8 +9,6 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any
 
-import pytest
-
 from lab.lab import Lab
 from tests.support.swarm_cli import HOSTS, cli, wait_running
 from tests.support.waiting import DEADLINE_S, until
@@ -19,7 +17,7 @@ NET = "net"
 HEALED_S = 30
 """After a fault has ended, everything is right within this time."""
 LONG = bool(os.environ.get("SHOAL_LONG"))
-long_only = pytest.mark.skipif(not LONG, reason="long: set SHOAL_LONG=1")
+
 APP = (
     "mkdir -p /www/cgi-bin; printf '#!/bin/sh\\necho; echo $REMOTE_ADDR $(hostname)\\n' > /www/cgi-bin/who; "
     "chmod +x /www/cgi-bin/who; trap 'sleep 1; exit 0' TERM; httpd -f -p 80 -h /www & wait"

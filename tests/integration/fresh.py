@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ctypes
+import fcntl
 import os
 import re
 import select
@@ -42,8 +43,11 @@ def mirror() -> str:
 def system(release: str) -> Path:
     """The root file system of a release, as its installer leaves it without any further choice. Made once."""
     place = PLACE / release
-    if not place.exists():
-        PLACE.mkdir(parents=True, exist_ok=True)
+    PLACE.mkdir(parents=True, exist_ok=True)
+    with (PLACE / "lock").open("w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)  # another job may need the same release
+        if place.exists():
+            return place
         fetch = ["apt-get", "download", "-q", "-o", "APT::Sandbox::User=root", "mmdebstrap"]
         subprocess.run(fetch, cwd=PLACE, check=True)
         (package,) = PLACE.glob("mmdebstrap_*.deb")

@@ -64,7 +64,7 @@ class Api:
         """A request that takes its connection over; give it the headers of an upgrade if one is wanted."""
         data = json.dumps(body).encode() if body is not None else b""
         with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as plain:
-            plain.settimeout(20)
+            plain.settimeout(DEADLINE_S)
             plain.connect(str(self.path))
             text = f"{method} {self.url(path, query)} HTTP/1.1\r\nHost: shoal\r\n{head}"
             if method == "POST":

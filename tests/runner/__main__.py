@@ -20,6 +20,7 @@ from tests.runner import catalog, changed, costs, execute, record, report, rotat
 from tests.runner.catalog import ROOT
 from tests.runner.cpuclock import CpuClock
 from tests.runner.options import parse, selected
+from tests.runner.plan import Plan
 from tests.runner.process import Result
 from tests.runner.schedule import Job, Phase
 from tests.runner.suite import Suite
@@ -52,7 +53,7 @@ def main(words: Sequence[str]) -> int:
         return 0
     if options.record and not CpuClock().is_counting:
         raise UsageError("--record needs root, and a kernel with performance counters (perf_event_open)")
-    return _test(suite, plan.jobs, options)
+    return _test(suite, plan, options)
 
 
 def _begin_next_round() -> None:
@@ -63,7 +64,8 @@ def _begin_next_round() -> None:
     print(f"round {current.round + 1} begins after {head[:8]}: commit tests/rotation.json")
 
 
-def _test(suite: Suite, jobs: Sequence[Job], options: argparse.Namespace) -> int:
+def _test(suite: Suite, plan: Plan, options: argparse.Namespace) -> int:
+    jobs = plan.jobs
     if platform.machine() != "x86_64" and any(job.stage == "kernel" for job in jobs):
         print("kernel: skipped, it needs an x86_64 machine")
         jobs = [job for job in jobs if job.stage != "kernel"]
@@ -73,6 +75,9 @@ def _test(suite: Suite, jobs: Sequence[Job], options: argparse.Namespace) -> int
     results = _run(suite, possible, options)
     report.print_costs(suite, results)
     report.print_summary(results, time.monotonic() - began_s)
+    if plan.omitted:
+        since = suite.rotation.since[:8]
+        print(f"{len(plan.omitted)} jobs of changed files did not fit; script/test --changed {since} runs them")
     for stage in dict.fromkeys(job.stage for job in jobs if job not in possible):
         print(f"{stage}: NOT RUN, it needs root")
     if sum(result.passed for result in results) < len(jobs):
@@ -80,7 +85,9 @@ def _test(suite: Suite, jobs: Sequence[Job], options: argparse.Namespace) -> int
         return 1
     if jobs and not any(result.outcomes for result in results):
         raise UsageError("these options select no test")
-    print("all ok" if any(result.tests("passed") for result in results) else "no failure, but every test was skipped")
+    ran = {result.job.stage for result in results if result.tests("passed")}
+    not_run = [stage for stage in dict.fromkeys(job.stage for job in plan.jobs) if stage not in ran]
+    print(f"no failure, but not run: {' '.join(not_run)}" if not_run else "all ok")
     return 0
 
 

@@ -7,6 +7,7 @@ import subprocess
 from collections.abc import Iterable
 from fnmatch import fnmatchcase
 
+from tests.mutations.catalog import MUTATIONS
 from tests.runner.catalog import ROOT
 
 RULES = {
@@ -61,7 +62,7 @@ RULES = {
     "*/site/*": "*/test_site_restore.py",
     "manager/* cli/swarm/* worker/agent/* worker/exec/* worker/volumes/* tests/simulation/*": "simulation/*",
     "manager/controlapi/* api/types/*": "unit/manager/test_boundary_values.py",
-    "*/volumes/* raft/* worker/engine/database/*": "mutations/*",
+    " ".join(mutation.file for mutation in MUTATIONS): "mutations/*",
     "compose-test/*": "e2e/test_compose.py hosts/test_vagrant.py",
 }
 """Patterns of changed files, and of their tests below `tests/`. A `*` also matches slashes."""
@@ -103,6 +104,11 @@ def since(commit: str) -> list[str]:
     changed = git("diff", "--name-only", "--no-renames", "-z", "--end-of-options", commit, "--")
     new = git("ls-files", "--others", "--exclude-standard", "-z")
     return (changed + new).split("\0")[:-1]
+
+
+def has_history() -> bool:
+    """False for a shallow clone, and for a copy without git's files."""
+    return (ROOT / ".git").exists() and git("rev-parse", "--is-shallow-repository").strip() == "false"
 
 
 def git(*words: str) -> str:

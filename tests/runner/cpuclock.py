@@ -45,3 +45,4 @@ class CpuClock:
     def close(self) -> None:
         if self.is_counting:
             os.close(self._descriptor)
+            self._descriptor = -1

@@ -6,6 +6,7 @@ import itertools
 import os
 import time
 from collections.abc import Generator, Iterable, Sequence
+from contextlib import ExitStack
 from dataclasses import replace
 from pathlib import Path
 
@@ -31,14 +32,15 @@ def run(jobs: Iterable[Job], directory: Path, arguments: Sequence[str]) -> Gener
                 running.append(Process(waiting.pop(0), directory / str(next(numbers)), arguments))
             time.sleep(0.05)
             for process in [process for process in running if process.has_ended()]:
-                running.remove(process)
-                result = process.finish()
+                result = process.result()
+                process.close()
+                running.remove(process)  # only now, so that an interrupted clean-up is repeated
                 if gets_second_try(result):
                     # The whole job, because the test may need what earlier ones have left.
                     waiting.append(replace(result.job, phase=Phase.ALONE))
                 yield result
     finally:
-        for process in running:
-            process.interrupt()
-        for process in running:
-            process.finish()
+        with ExitStack() as stack:
+            for process in running:
+                process.interrupt()
+                stack.callback(process.close)

@@ -19,7 +19,7 @@ from tests.runner.tiers import Tier
 QUICK_STAGES = (*commands.CHECKS, "unit", "transcripts", "simulation")
 DEFAULT_STAGES = (*QUICK_STAGES, "integration", "differential", "e2e")
 STAGES = (*DEFAULT_STAGES, "timed", "seeds", "site", "mutations", "generated", "kernel", "arm64", "hosts")
-EARLIER_STAGES = {"thorough": ("integration", "differential", "e2e"), "site-full": ("site",)}
+EARLIER_STAGES = {"thorough": ("integration", "differential", "e2e", "timed"), "site-full": ("site",)}
 """These names select the rotation's part of other stages."""
 
 
@@ -90,7 +90,9 @@ def _for_ci(suite: Suite) -> Plan:
     print(f"round {rotation.round}: share {rotation.share} of {len(SHARES)}, and changes since {rotation.since[:8]}")
     try:
         files = changed.since(rotation.since)
-    except changed.GitError as error:  # a shallow clone or an archive can still run the rest
+    except changed.GitError as error:
+        if changed.has_history():
+            raise changed.GitError(f"{error}; correct `since` in tests/rotation.json") from None
         print(f"test: the tests of changed files are NOT RUN: {error}", file=sys.stderr)
         files = []
     return plan.for_ci(suite, files, changed.related(files))

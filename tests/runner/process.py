@@ -93,17 +93,21 @@ class Process:
         """pytest then ends its fixtures."""
         self._signal(signal.SIGINT)
 
-    def finish(self) -> Result:
-        """After the end or an interruption."""
+    def result(self) -> Result:
+        """Once it has ended."""
+        cost = Cost(self._clock.seconds(), time.monotonic() - self._started_s)
+        result = Result(self.job, self._process.wait(), (self._directory / "output").read_text(errors="replace"), cost)
+        self._read_reports(result)
+        return result
+
+    def close(self) -> None:
+        """After the end or an interruption. It can be repeated."""
         with contextlib.suppress(subprocess.TimeoutExpired):
             self._process.wait(_INTERRUPT_S)
         self._signal(signal.SIGKILL)
-        cost = Cost(self._clock.seconds(), time.monotonic() - self._started_s)
+        self._process.wait()
         self._clock.close()
-        result = Result(self.job, self._process.wait(), (self._directory / "output").read_text(errors="replace"), cost)
-        self._read_reports(result)
         self._clean_up()
-        return result
 
     def _signal(self, number: int) -> None:
         with contextlib.suppress(ProcessLookupError):

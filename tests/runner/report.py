@@ -36,7 +36,8 @@ def print_result(result: Result, *, verbose: bool) -> None:
     """Output appears at a job's end, so that jobs do not mix theirs."""
     word = "ok" if result.passed else "late" if gets_second_try(result) else "FAILED"
     print(f"{word:<6} {result.cost.seconds:4.0f} s  {_title(result.job)}")
-    if verbose or not result.passed or result.job.stage == "site":  # the site test prints its outages
+    # The site test prints its outages, and comparisons name the known differences that have gone.
+    if verbose or not result.passed or result.job.stage in ("site", "differential"):
         print(result.output)
         return
     for line in result.output.splitlines():
@@ -76,7 +77,7 @@ def print_summary(results: Sequence[Result], seconds: float) -> None:
     for result in results:
         if gets_second_try(result):
             for test in result.tests("late"):
-                print(f"exceeded a time limit beside other jobs, and was repeated alone: {test}")
+                print(f"exceeded a time limit beside other jobs, and gets a second try alone: {test}")
         elif not result.passed:
             names = [shlex.join(result.job.command)] if result.job.command else result.tests("failed", "late")
             for name in names or [f"{result.job.name}, with exit status {result.status}"]:

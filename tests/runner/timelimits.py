@@ -13,7 +13,7 @@ from lab.wait import DEADLINE_S
 
 EXEMPTION = "# duration: "
 _PARAMETERS = ("timeout", "timeout_s", "within_s")
-_WAITS = ("wait", "wait_for", "timeout", "join", "result", "until")
+_WAITS = ("wait", "wait_for", "timeout", "join", "result", "until", "until_text")
 """Functions whose last positional argument is a limit, if it is a number."""
 
 

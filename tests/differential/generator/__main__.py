@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import argparse
 import contextlib
+import os
 import signal
 import sys
 import tempfile
@@ -65,7 +66,8 @@ def main(argv: list[str]) -> int:
         if chosen.sockets:
             pairs = [running(sockets) for sockets in chosen.sockets]
         else:
-            pairs = [duel(*stack.enter_context(arena(f"generated{number}", age))) for number in range(chosen.pairs)]
+            run = os.environ.get("SHOAL_TEST_RUN", f"t{os.getpid()}")  # script/test removes labs by this name
+            pairs = [duel(*stack.enter_context(arena(f"{run}-gen{number}", age))) for number in range(chosen.pairs)]
         return Search(pairs, chosen).run()
 
 

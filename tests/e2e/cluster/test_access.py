@@ -148,18 +148,20 @@ def test_a_revoked_client_is_refused_everywhere_within_five_seconds(lab: Lab) ->
     other.communicate(timeout=PROMISED_S)
 
 
+@pytest.mark.timed
 def test_a_manager_that_is_cut_off_refuses_a_revoked_client_too(lab: Lab) -> None:
     add(lab, "eve")
+    add(lab, "kept")
     stream = follow_events(lab, "eve-m3")
     lab.partition(["m3"], ["m1", "m2"])
     began = time.monotonic()
     try:
-        stream.communicate(timeout=DEADLINE_S)
+        stream.communicate(timeout=PROMISED_S)
         print(f"the connection ended {time.monotonic() - began:.2f} s after the partition")
         until(lambda: access(lab, "revoke", "eve").returncode == 0, what="the revocation")
         refusal = docker(lab, "eve-m3", "ps").stderr
         assert ("no contact with a leader" in refusal, "access denied" in refusal) == (True, False)
     finally:
         lab.heal()
-    until(lambda: docker(lab, "ann-m3", "ps").returncode == 0, what="the manager's return")
+    until(lambda: docker(lab, "kept-m3", "ps").returncode == 0, what="the manager's return")
     assert "has been revoked" in docker(lab, "eve-m3", "ps").stderr

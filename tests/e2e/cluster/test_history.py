@@ -128,7 +128,7 @@ async def test_a_canary_is_promoted_and_a_failed_one_is_explained(lab: Lab, tab:
     await tab.until_text("Canary promoted")
     swarm.until(lambda: swarm.update_state("app") == "completed", "app", "the update")
     swarm.update("app", spec("app", "sh", "-c", "echo broken; exit 1", Labels={"shoal.canary": "1"}, **two))
-    await tab.until_text("The last update was rolled back automatically", 60)
+    await tab.until_text("The last update was rolled back automatically")
     assert "never updated" not in await tab.run("document.body.innerText")
     await tab.click(".facts a", "Its log")
     await tab.until("document.querySelector('h1')?.innerText.startsWith('app.')")

@@ -243,7 +243,6 @@ def clock_of(lab: Lab, host: str) -> float:
     return datetime.fromisoformat(text[:19] + "+00:00").timestamp()
 
 
-@pytest.mark.skipif(not LONG, reason="long: script/lab scenario runs it")
 def test_the_leaders_clock_jumps_by_an_hour_and_back(three: Lab) -> None:
     first, others = first_and_others(three)
     docker = cli(three, others[0])
@@ -340,14 +339,13 @@ def test_a_slow_follower_catches_up_by_a_snapshot(three: Lab) -> None:
             write_bulk(three, first, number, size, turn)
     written = time.monotonic()
     three.start(slow, env=faked_time())
-    until_settled(three, 3, slow, timeout_s=120 if LONG else 40)
+    until_settled(three, 3, slow)
     assert len(cli(three, slow).ok("service", "ls", "-q").split()) == objects
     assert b"raft snapshot taken" in three.log(first).read_bytes()
     megabytes = objects * (2 * rounds - 1) * size / 1e6
     print(f"{megabytes:.0f} MB written in {written - began:.1f} s, caught up in {time.monotonic() - written:.1f} s")
 
 
-@pytest.mark.skipif(not LONG, reason="long: script/lab scenario runs it")
 def test_certificates_of_a_minute_are_renewed_twice_under_write_load() -> None:
     life_s = 60
     with running(f"{RUN}-crt", managers=3, workers=1, registry=False) as lab:
@@ -377,7 +375,6 @@ def test_certificates_of_a_minute_are_renewed_twice_under_write_load() -> None:
         assert len(ran) == 4, "no task was replaced"
 
 
-@pytest.mark.skipif(not LONG, reason="long: script/lab scenario runs it")
 def test_five_managers_lose_two() -> None:
     with running(f"{RUN}-fiv", managers=5, registry=False) as lab:
         swarm.form(lab)

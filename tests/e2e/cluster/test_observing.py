@@ -21,6 +21,7 @@ from lab.paths import VENV_BIN
 from tests.browser import Browser, shown
 from tests.e2e.conftest import RUN
 from tests.e2e.managers import MANAGERS, cli, leader, settled, sound, until_settled
+from tests.failures import promised
 from tests.support.waiting import DEADLINE_S, until
 
 pytestmark = pytest.mark.heartbeat("5s")
@@ -118,9 +119,10 @@ async def told_alike(lab: Lab, wrong: dict[tuple[str, str], str]) -> None:
     first, seen = leader(lab, "m1"), set[tuple[str, str]]()
     assert first is not None
     end = time.monotonic() + DEADLINE_S
-    while (seen := measured(lab, first)) != set(wrong) and time.monotonic() < end:
-        await asyncio.sleep(0.5)
-    assert seen == set(wrong)
+    with promised(30):
+        while (seen := measured(lab, first)) != set(wrong) and time.monotonic() < end:
+            await asyncio.sleep(0.5)
+        assert seen == set(wrong)
     _, found = doctor(lab, "m2")
     found.pop("backup", None)  # only the doctor and `shoal status` warn of a site without a backup
     assert set(found) == {about for about, _ in wrong}

@@ -93,8 +93,6 @@ def mixed(tmp_path_factory: pytest.TempPathFactory) -> Iterator[MixedSwarm]:
         with ThreadPoolExecutor(len(HOSTS)) as pool:
             list(pool.map(found.install_release, HOSTS[1:]))
         swarm.form(lab, members=HOSTS)
-        # On a busy machine a restart can take longer than three heartbeats, and then the node's tasks are replaced.
-        cli(lab).ok("swarm", "update", "--dispatcher-heartbeat", "20s")
         yield found
 
 
@@ -202,7 +200,6 @@ def pair(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[MixedSwarm]
         for host in PAIR:
             found.install_release(host)
         swarm.form(lab)
-        cli(lab).ok("swarm", "update", "--dispatcher-heartbeat", "20s")
         yield found
 
 

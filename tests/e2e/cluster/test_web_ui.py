@@ -10,6 +10,7 @@ import pytest_asyncio
 from lab.lab import Lab
 from tests.browser import Browser, compute, shown
 from tests.e2e.services import Swarm, spec
+from tests.failures import promised
 
 pytestmark = pytest.mark.heartbeat("5s")
 
@@ -88,7 +89,7 @@ async def test_an_update_tells_how_far_it_is(swarm_lab: Lab, browser: Browser) -
         await tab.until_text("rolling back, 3 of 3 tasks done")
         await tab.fill("input[type=text]", "127.0.0.1:1/none")  # nobody serves it
         await tab.click("button", "Update")
-        await tab.until_text("update paused at 0 of 3 tasks", 60)
+        await tab.until_text("update paused at 0 of 3 tasks")
         await tab.until_text("due to failure or early termination of task")
         assert not tab.complaints
 
@@ -100,7 +101,7 @@ async def test_a_manager_that_is_gone_and_back(swarm_lab: Lab, browser: Browser)
         tile = f"document.querySelector('a[data-id=\"{node_of(swarm, 'm3')}\"]')"
         await tab.until(f"/CPU: \\d+ % used/.test({tile}?.querySelector('.bar')?.title)")
         swarm_lab.kill("m3")
-        await tab.until_text("Manager m3 is unreachable", 15)
+        await tab.until_text("Manager m3 is unreachable")
         swarm_lab.start("m3")
         await tab.until_text("Manager m3 is back")
         await tab.until_text("No problems")
@@ -125,7 +126,9 @@ async def test_tasks_of_a_lost_node_are_seen_to_move(swarm_lab: Lab, browser: Br
             return lost not in [task["NodeID"] for task in swarm.running("web", 10)]
 
         swarm.until(moved, "web", "the tasks of w1 to run elsewhere")
-        await tab.until_text("Node w1 is down", SEEN_S)
+        with promised(SEEN_S):
+            await tab.until_text("Node w1 is down")
         assert "down" in await tab.run(f"{tile}?.ariaLabel")
-        await tab.until_text("10 tasks running", SEEN_S)
+        with promised(SEEN_S):
+            await tab.until_text("10 tasks running")
         assert not tab.complaints

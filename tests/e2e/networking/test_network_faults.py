@@ -149,7 +149,6 @@ def test_a_flapping_link(served: Lab) -> None:
     swarm.wait_ready(served, 5)
 
 
-@long_only
 def test_after_a_reboot_of_all_hosts_the_networks_are_right(served: Lab) -> None:
     for _ in range(rounds(1, 3)):
         for host in HOSTS:

@@ -20,7 +20,6 @@ from tests.e2e.networks import (
     HEALED_S,
     LONG,
     NOTHING,
-    long_only,
     overlay,
     remove_services,
     rounds,
@@ -72,7 +71,6 @@ def test_updates_scaling_and_drains_fail_no_request(swarm_lab: Lab, net: str) ->
             print(load.clean(at_least=rate * updates))
 
 
-@long_only
 def test_an_update_fails_no_request_though_the_leader_dies(swarm_lab: Lab, net: str) -> None:
     for _ in range(rounds(1, 5)):
         app(swarm_lab, "web", "--network", net, "-p", "8091:80", "--update-parallelism", "1", replicas=4)
@@ -107,7 +105,6 @@ def updating(lab: Lab, via: str) -> bool:
     return answer.status == 200 and any(task["DesiredState"] == "shutdown" for task in answer.value)
 
 
-@long_only
 def test_an_idle_connection_lives(swarm_lab: Lab, net: str) -> None:
     """Times shortened: 120 s for an established connection stand for the kernel's five days, one second for all the
     other states of TCP. So an idle time of three seconds is survived only if nothing on the way, by the VIP or by the

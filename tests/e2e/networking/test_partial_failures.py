@@ -28,6 +28,7 @@ from tests.e2e.network_faults import (
 )
 from tests.e2e.network_load import app
 from tests.e2e.networks import addresses, check, remove_services, wait_updated
+from tests.failures import promised
 from tests.support.swarm_cli import cli, node_is, wait_running
 from tests.support.waiting import until
 
@@ -252,5 +253,5 @@ def test_a_lower_path_mtu_is_found_within_30_seconds(lab: Lab) -> None:
         return cli(lab, "w1").ok("exec", container, "cat", "/sys/class/net/eth0/mtu")
 
     until(measured, what="the first measurement")
-    with dropped(lab, "w2", f"{VXLAN} meta length > 1300", hooks=("input",)):
+    with dropped(lab, "w2", f"{VXLAN} meta length > 1300", hooks=("input",)), promised(30):
         until(lambda: mtu() == "1250", what="a lower MTU")

@@ -62,8 +62,6 @@ def test_an_unchanged_file_restarts_nothing(tmp_path: Path, release: Release) ->
         for host in HOSTS:
             MixedSwarm(lab, release, tree, program).install_release(host)
         swarm.form(lab)
-        # On a busy machine a restart can take longer than three heartbeats, and then the node's tasks are replaced.
-        lab.docker("m1", "swarm", "update", "--dispatcher-heartbeat", "20s")
         api = Api(lab.socket("m1")).at("1.44")
         project = Project(api, tmp_path)
         write(project, corpus())

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import signal
 import sys
 import time
@@ -157,7 +156,6 @@ def test_a_service_removed_and_created_again_at_once_fifty_times(api: Swarm) -> 
     api.until(lambda: len(api.get("/tasks")) == 3, "again", "the tasks of those before to be forgotten")
 
 
-@pytest.mark.skipif(not os.environ.get("SHOAL_LONG"), reason="a minute of silence: set SHOAL_LONG=1")
 def test_a_worker_paused_for_a_minute_at_the_default_heartbeat(api: Swarm) -> None:
     api.create(spec("minute", **replicas(10)))
     until_exact(api.lab, "minute", 10)

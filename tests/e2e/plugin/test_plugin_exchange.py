@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import subprocess
 from collections.abc import Iterator
 
@@ -17,8 +16,6 @@ from tests.e2e.conftest import RUN
 from tests.e2e.plugins import TAR
 from tests.plugin_archive import archive, config
 from tests.support.waiting import until
-
-pytestmark = pytest.mark.skipif(not os.environ.get("SHOAL_LONG"), reason="a lab of its own: SHOAL_LONG=1")
 
 BINDS = [mount for mount in config()["Mounts"] if mount["Source"]]
 """dockerd refuses a mount without a source, also of a tmpfs."""

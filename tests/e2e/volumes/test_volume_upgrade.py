@@ -13,7 +13,7 @@ from lab.lab import running
 from tests.e2e.client import Today
 from tests.e2e.conftest import RUN
 from tests.releases import V0_2_0, unpack
-from tests.support.volumes import CREDENTIALS, Writer, docker
+from tests.support.volumes import CREDENTIALS, Writer
 
 pytestmark = pytest.mark.timeout(900)
 OTHER = {"w1": "w2", "w2": "w1"}
@@ -34,7 +34,6 @@ def test_the_data_of_release_0_2_0_survives_an_upgrade_and_a_wrong_standby_copy_
             lab.stop(host)
             lab.start(host, program=old)
         swarm.form(lab)
-        docker(lab, "m1", "swarm", "update", "--dispatcher-heartbeat", "20s")
         Today(lab.socket("m1")).ok("secret", "create", "backup", "-", stdin=CREDENTIALS)
         labels = {"shoal.volumes": "move", "shoal.volumes.standby": "5s", "shoal.backup": "@yearly"}
         labels |= {"shoal.backup.repository": str(repository), "shoal.backup.secret": "backup"}

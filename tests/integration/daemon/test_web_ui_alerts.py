@@ -38,7 +38,7 @@ async def test_a_fault_is_silenced_and_a_failing_receiver_is_shown(api):
         with shown(api.path) as link:
             tab = await browser.open(link, width=390)
             await tab.click("nav a", "Alerts")
-            await tab.until_text("failing: cannot reach the server: connection refused", 30)
+            await tab.until_text("failing: cannot reach the server: connection refused")
             await tab.click("button", "Silence for 1 hour")
             await tab.until_text("Silenced missing-tasks/")
             (silence,) = api.ok("GET", "/swarm/alerts")["Silences"]
@@ -73,7 +73,7 @@ async def test_a_long_error_widens_no_page(api, width, tmp_path):
     async with Browser() as browser:
         with shown(api.path) as link:
             tab = await browser.open(link, width=width)
-            await tab.until_text("shop_web is missing", 30)
+            await tab.until_text("shop_web is missing")
             (task,) = api.ok("GET", "/tasks", filters='{"service": ["shop_web"]}')
             pages = {
                 "": LONG,

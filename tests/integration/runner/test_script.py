@@ -33,6 +33,7 @@ class Checkout:
     def __init__(self, root):
         self.root = root
         shutil.copytree(ROOT / "tests/runner", root / "tests/runner")
+        self.write("tests/mutations/catalog.py", "MUTATIONS = []")
         for name in ("script/test", "tests/__init__.py", "tests/isolation.py", "tests/failures.py"):
             self.write(name, (ROOT / name).read_text())
         (root / "lab").symlink_to(ROOT / "lab")
@@ -111,7 +112,7 @@ def test_ci_runs_the_default_tests_one_share_the_changes_and_the_timed_tests(che
 
 def test_a_job_that_exceeds_a_limit_is_repeated_and_reported(checkout):
     checkout.add("e2e/test_one.py", noting("earlier"), LATE_ONCE)
-    assert "repeated alone: tests/e2e/test_one.py::test_late" in checkout.run("--fail-fast", "tests/e2e")
+    assert "a second try alone: tests/e2e/test_one.py::test_late" in checkout.run("--fail-fast", "tests/e2e")
     assert checkout.notes() == ["earlier", "late"] * 2
 
 
@@ -143,7 +144,7 @@ def test_a_run_without_tests_is_not_called_ok(checkout):
     checkout.add("unit/test_one.py", "def test_skipped(): pytest.skip('the reason')")
     output = checkout.run("--only", "unit")
     assert "the reason" in output
-    assert output.endswith("every test was skipped\n")
+    assert output.endswith("no failure, but not run: unit\n")
     for words in (("--only", "unit", "--", "-k", "absent"), ("--only", "absent"), ("--changed", "absent")):
         checkout.run(*words, status=2)
 

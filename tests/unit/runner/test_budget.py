@@ -83,8 +83,7 @@ def markers_of(test):
 
 
 def test_the_rotation_moves_on(suite):
-    try:
-        commits = int(changed.git("rev-list", "--count", f"{suite.rotation.since}..HEAD"))
-    except changed.GitError as error:
-        pytest.skip(str(error))
+    if not changed.has_history():
+        pytest.skip("this copy lacks the project's history")
+    commits = int(changed.git("rev-list", "--count", f"{suite.rotation.since}..HEAD"))
     assert commits <= ROUND_COMMITS, f"once share {suite.rotation.share} has passed, run script/test --next-round"
