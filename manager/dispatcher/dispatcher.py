@@ -55,7 +55,7 @@ from manager.dispatcher.statuses import StatusWriter
 from manager.dispatcher.tunnelrequests import TunnelRequests
 from manager.dispatcher.wakeups import Wakeups
 from manager.operations import Usages
-from manager.spec.releases import check_arrival
+from manager.spec.releases import check_arrival, may_renew_unasked
 from manager.store.memory import Change
 from manager.store.store import Batch, Store
 from manager.store.transitions import Component
@@ -259,15 +259,22 @@ class Dispatcher:
         if session.clone_addr:
             await self._record_clone(peer.node_id, session.clone_addr)
             session.clone_addr = ""
-        if request.lease and self._confirm_quorum is not None:
+        lease = request.lease or self._renews_unasked(peer.node_id)
+        if lease and self._confirm_quorum is not None:
             await self._confirm_quorum()
         return HeartbeatResponse(
-            lease=request.lease,
+            lease=lease,
             period_ns=self._period_ns(),
             now_ns=self._store.clock.now_ns(),
             measure=self._measured_on(peer.node_id),
             running=self._running_on(peer.node_id) if request.compare else None,
         )
+
+    def _renews_unasked(self, node_id: str) -> bool:
+        """A node asks for its lease only after its first assignments, and an outdated one gets none."""
+        view = self._store.view()
+        node = view.get(Node, node_id)
+        return node is not None and node.is_outdated and may_renew_unasked(view.tasks_on_node(node_id))
 
     def _running_on(self, node_id: str) -> list[str]:
         return [task.id for task in self._store.view().tasks_on_node(node_id) if task.status.state is TaskState.RUNNING]

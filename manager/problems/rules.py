@@ -14,6 +14,7 @@ from cryptography import x509
 
 from api.errors import InvalidArgument
 from api.types.labels import BACKUP_REPOSITORY, VOLUMES
+from api.types.levels import OLDEST_RELEASE
 from api.types.mountsharing import start_first_warning
 from api.types.objects import Eviction, EvictionCause, Node, NodeState, Service, Task, TaskState, Waiting
 from api.types.overview import Problem
@@ -185,9 +186,8 @@ def _nodes(view: View, observations: Observations, now: int) -> Iterator[Problem
             yield _absent(view, node, observations, now)
     for node in releases.blockers(nodes):
         what = f"Node {node.shown_name} runs a release that is too old"
-        yield node_problem(
-            "old-release", node, what, "the swarm accepts no changes and replaces no tasks", releases.REMEDY
-        )
+        why = "upgraded managers accept no changes and replace no tasks"
+        yield node_problem("old-release", node, what, why, releases.REMEDY)
     for node in (node for node in nodes if node.status.state is NodeState.READY):
         losses = [at for at in node.losses if now - at < DOWNS_NS]
         if len(losses) >= DOWNS:
@@ -232,6 +232,9 @@ def _absent(view: View, node: Node, observations: Observations, now: int) -> Pro
         why.append("it is drained")
     elif node.away_until > now - absent_ns:
         why = ["it was stopped, and has not come back"]
+    if node.is_outdated and not ready:  # a start alone does not help, because an upgraded leader refuses it
+        why.append(f"its release is before {OLDEST_RELEASE}, so it cannot return, and its tasks may still run")
+        hint = f"{releases.REMEDY}, then {hint}"
     if manager and observations.leader and _spare_managers(view, observations) == 0:
         why.append("the loss of one more manager ends the quorum")
     problem = node_problem("node-down", node, what, "; ".join(filter(None, why)), hint)

@@ -6,8 +6,9 @@ from collections.abc import Iterable
 from typing import Final
 
 from api.errors import NotSupported
+from api.types.lease import is_exclusive
 from api.types.levels import OLDEST_LEVEL, OLDEST_RELEASE
-from api.types.objects import Node, NodeState
+from api.types.objects import Node, NodeState, Task, TaskState
 
 REMEDY: Final = f"install Shoal {OLDEST_RELEASE} there first"
 
@@ -29,3 +30,13 @@ def check_arrival(node: Node, level: int) -> None:
     """
     if level < OLDEST_LEVEL and not blockers([node]):
         raise NotSupported(refusal([node]))
+
+
+def may_renew_unasked(tasks: Iterable[Task]) -> bool:
+    """Whether a node with these tasks may have a lease without assignments. The lease covers all its exclusive tasks,
+    and would start one that has waited for it and was replaced meanwhile."""
+    live = [task for task in tasks if is_exclusive(task.labels) and not task.status.state.terminal]
+    # The store forgets orphans. All tasks of a node are orphaned together, so a node that has accepted a live task
+    # has had assignments since then.
+    has_no_orphans = any(task.status.state > TaskState.ASSIGNED for task in live)
+    return has_no_orphans and all(task.wanted for task in live)

@@ -215,6 +215,10 @@ def containers(lab: Lab) -> set[str]:
     return {each for host in PAIR for each in cli(lab, host).ok("ps", "-q").split()}
 
 
+def lease_end(lab: Lab, host: str) -> float:
+    return float(lab.run(host, "cat", "/run/shoal/lease").stdout)
+
+
 def check_only_new_tasks_start(lab: Lab, before: set[str]) -> None:
     create = ("service", "create", "--name=later", "--mode=global", *SLEEP)
     until(lambda: not cli(lab).run(*create).code, what="the swarm to accept a change")
@@ -228,10 +232,15 @@ def test_a_skipped_release_is_refused_and_stops_no_task(
 ) -> None:
     lab, docker = pair.lab, cli(pair.lab)
     docker.ok("service", "create", "--name=web", "--mode=global", *SLEEP)
-    until(lambda: len(containers(lab)) == len(PAIR), what="the tasks")
+    docker.ok(
+        "service", "create", "--name=db", "--label=shoal.exclusive=true", "--constraint=node.role==worker", *SLEEP
+    )
+    until(lambda: len(containers(lab)) == len(PAIR) + 1, what="the tasks")
     before = containers(lab)
     restart(lab, "m1")
     until(lambda: "the release on w1 is too old" in docker.bad("service", "rm", "web").err, what="the refusal")
+    granted = lease_end(lab, "w1")
+    until(lambda: lease_end(lab, "w1") > granted, what="the new leader to renew the lease", interval_s=0.5)
     # That release would serve a reader as an administrator, so nothing is forwarded to it.
     assert docker.http("GET", "/swarm/rates?service=web").value["Missing"] == [
         {"Node": "w1", "Reason": "it runs an older release"}

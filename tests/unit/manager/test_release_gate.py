@@ -8,13 +8,16 @@ import pytest
 from msgspec.structs import replace
 
 from api.errors import NotSupported, Unavailable
+from api.types.lease import EXCLUSIVE, LEASE_S
 from api.types.levels import LEVEL, OLDEST_LEVEL, OLDEST_RELEASE
-from api.types.objects import Node, NodeState, Task
+from api.types.objects import Node, NodeState, Task, TaskState
 from base.clock import NS
 from manager import operations as ops
+from manager.spec.releases import REMEDY, may_renew_unasked
 from manager.store.transitions import Component
 from tests.releases import RELEASES
 from tests.unit.manager.swarm import Host, Swarm, service_spec
+from worker.exec.lease import Lease
 
 pytestmark = pytest.mark.virtual_time
 REFUSAL = f"the release on w1 is too old.*install Shoal {OLDEST_RELEASE}"
@@ -111,3 +114,54 @@ async def test_an_outdated_manager_cannot_join(tmp_path):
             await swarm.first.manager.execute(
                 ops.JoinMember(node_id=joiner.identity.node_id, addr=joiner.addr, level=OLDEST_LEVEL - 1)
             )
+
+
+async def exclusive_tasks(swarm: Swarm, worker: Host) -> list[Task]:
+    """The two of the worker."""
+    await swarm.first.control().create_service(replace(service_spec(replicas=4), labels={EXCLUSIVE: "true"}))
+    return [task for task in await swarm.until_running("web", 4) if task.node_id == worker.identity.node_id]
+
+
+@pytest.mark.parametrize("change", [{}, {"desired_state": TaskState.SHUTDOWN}])
+async def test_an_outdated_node_keeps_its_lease_unless_a_task_may_be_replaced(tmp_path, monkeypatch, change):
+    async with Swarm(tmp_path, 5 * NS) as swarm:
+        worker = await swarm.add_worker("w1")
+        task, _ = await exclusive_tasks(swarm, worker)
+        await make_outdated(swarm, worker)
+        await swarm.first.stop_manager()
+        await swarm.first.start_manager()
+        await asyncio.sleep(LEASE_S)  # the election
+        await swarm.control_store().update(Component.ORCHESTRATOR, lambda batch: batch.put(replace(task, **change)))
+        renewed: set[Lease] = set()
+        monkeypatch.setattr(Lease, "renew", lambda lease, *times: renewed.add(lease))
+        for _ in range(3):
+            renewed.clear()
+            await asyncio.sleep(LEASE_S)
+            assert len(renewed) == (1 if change else 2), "the manager's own lease is one of them"
+
+
+async def test_a_node_that_may_still_have_an_orphan_gets_no_lease_unasked(tmp_path):
+    async with Swarm(tmp_path) as swarm:
+        running, other = await exclusive_tasks(swarm, await swarm.add_worker("w1"))
+    orphan = replace(other, desired_state=TaskState.SHUTDOWN, status=replace(other.status, state=TaskState.ORPHANED))
+    unseen = replace(running, status=replace(running.status, state=TaskState.ASSIGNED))
+    assert not may_renew_unasked([orphan, unseen])
+    assert not may_renew_unasked([])
+    assert may_renew_unasked([orphan, running])
+
+
+async def test_the_problems_of_an_outdated_node_name_the_remedy(tmp_path):
+    async with Swarm(tmp_path, 5 * NS) as swarm:
+        worker, _ = await skipped(swarm)
+
+        def problem(check: str) -> str:
+            return str(
+                {each.key: each for each in swarm.first.manager.problems()}[f"{check}/{worker.identity.node_id}"]
+            )
+
+        await asyncio.sleep(120)
+        assert "upgraded managers accept no changes" in problem("old-release")
+        await worker.kill()
+        await swarm.until_state(worker, NodeState.DOWN)
+        assert f"its release is before {OLDEST_RELEASE}" in problem("node-down")
+        assert REMEDY in problem("node-down")
