@@ -147,8 +147,10 @@ async def test_a_pass_after_the_end_is_ignored(program: Program, bench: Bench) -
     ("before", "mode", "writes", "healthy_at"),
     [
         ([], "rw", True, 30),
-        (["lost+found", ".gitkeep"], "rw", True, 30),
-        (["base"], "rw", True, 1.1),
+        (["lost+found/1", ".gitkeep"], "rw", True, 30),
+        (["base/1"], "rw", True, 1.1),
+        (["17/pgdata/", "wal/.gitkeep"], "rw", True, 30),
+        ([f"cache/{number}/" for number in range(300)], "rw", True, 1.1),
         ([], "rw", False, 1.1),
         ([], "ro", True, 1.1),
     ],
@@ -157,8 +159,10 @@ async def test_a_task_that_sets_up_new_data_waits_for_the_regular_check(
     program: Program, bench: Bench, is_bind: bool, before: list[str], mode: str, writes: bool, healthy_at: float
 ) -> None:
     data = bench.volumes.directory / "data"
-    for name in ["", *before]:
-        (data / name).mkdir(parents=True)
+    data.mkdir(parents=True)
+    for name in before:
+        (data / name.rpartition("/")[0]).mkdir(parents=True, exist_ok=True)
+        (data / name).touch()
     program.takes = lambda age: 1 if age < 1 else 0
     await program.start(host={"binds": [f"{data if is_bind else 'data'}:/data:{mode}"]})
     await asyncio.sleep(0.5)  # the first check has begun
@@ -170,13 +174,45 @@ async def test_a_task_that_sets_up_new_data_waits_for_the_regular_check(
 @pytest.mark.parametrize(("target", "healthy_at"), [("/data", 30), ("/tmp", 0.1)])
 async def test_data_in_a_tmpfs_is_always_new(program: Program, bench: Bench, target: str, healthy_at: float) -> None:
     bench.images.config["Volumes"] = {"/data": {}}
-    await program.start(host={"tmpfs": {target: ""}})
+    (bench.volumes.directory / "data").mkdir(parents=True)
+    (bench.volumes.directory / "data/table").touch()
+    await program.start(host={"tmpfs": {target: ""}, "binds": [] if target == "/data" else ["data:/data"]})
     assert await program.becomes(HEALTHY) == healthy_at
 
 
 async def test_a_daemon_restart_lets_no_temporary_server_pass(program: Program, bench: Bench) -> None:
     await program.start(host={"binds": ["data:/data"]})
-    (bench.volumes.directory / "data/base").mkdir()
+    (bench.volumes.directory / "data/base").touch()
     await asyncio.sleep(2)
     await bench.again()
     assert await program.becomes(HEALTHY) == pytest.approx(32, abs=0.5)
+
+
+@pytest.mark.parametrize("is_bind", [False, True])
+@pytest.mark.parametrize(
+    ("target", "first_at"), [("/srv/data", 30), ("/srv", 30), ("/srv/data/logs", 0.1), ("/sr", 0.1)]
+)
+async def test_no_early_check_runs_on_an_empty_volume_of_the_image(
+    program: Program, bench: Bench, is_bind: bool, target: str, first_at: float
+) -> None:
+    bench.images.config["Volumes"] = {"/srv/data/": {}}
+    empty, full = bench.volumes.directory / "empty", bench.volumes.directory / "full"
+    empty.mkdir(parents=True)
+    full.mkdir()
+    (full / "table").touch()
+    sources = {"/srv/data": "full"} | {target: str(empty) if is_bind else "empty"}
+    await program.start(host={"binds": [f"{source}:{path}" for path, source in sources.items()]})
+    await program.becomes(HEALTHY)
+    assert program.checked_at == pytest.approx([first_at], abs=0.05)
+
+
+@pytest.mark.parametrize("start_period", [0, 45, 300])
+@pytest.mark.parametrize("interval", [5, 30])
+async def test_a_start_interval_equal_to_the_interval_keeps_dockers_timing(
+    program: Program, interval: int, start_period: int
+) -> None:
+    """That is the timing of 0.4.0, and docs/upgrading.md recommends it."""
+    program.passes = lambda age: age > 2.1 * interval
+    await program.start(interval=interval, start_interval=interval, start_period=start_period)
+    assert await program.becomes(HEALTHY) == 3 * interval
+    assert program.checked_at == pytest.approx([interval, 2 * interval, 3 * interval], abs=0.05)

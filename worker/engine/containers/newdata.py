@@ -1,29 +1,45 @@
 """Whether a run sets up new data: it fills a volume or a bound directory that was empty at its start.
 
 The images of PostgreSQL, MySQL and MongoDB do that with a temporary server, which passes the usual health checks but
-accepts no client from the network. An early check would let the services that wait for it start too soon.
+accepts no client from the network. An early check would let the services that wait for it start too soon. A check can
+also harm a first start: as root, `rabbitmq-diagnostics ping` creates a cookie file that the server cannot read.
 """
 
 from __future__ import annotations
 
 import os
+from collections import deque
+from collections.abc import Iterable
 from functools import partial
-from pathlib import Path
+from pathlib import Path, PurePosixPath
+from typing import Final
 
 from api.errors import Unavailable
 from worker.engine.files import pathcalls
+
+ENTRIES_MAX: Final = 256
+"""Bounds the work of a start. Nobody prepares so many directories, so they count as data."""
+
+
+def covers_volume(destination: str, volumes: Iterable[str]) -> bool:
+    """Whether a mount is at or above one of the image's volumes, where its program keeps its data."""
+    return any(PurePosixPath("/", volume).is_relative_to(destination) for volume in volumes)
 
 
 class NewData:
     """A directory that cannot be read counts as filled by the run, because the regular checks are the safe choice."""
 
-    def __init__(self) -> None:
+    def __init__(self, image_volumes: Iterable[str]) -> None:
+        self._image_volumes = tuple(image_volumes)
         self._were_empty: list[Path] = []
+        self.is_expected = False
+        """A volume of the image was empty, so no early check may run at all."""
 
-    async def note(self, path: Path) -> None:
+    async def note(self, path: Path, destination: str) -> None:
         """For each writable mount, before the image or the program writes to it."""
         if await _is_empty(path, on_error=True):
             self._were_empty.append(path)
+            self.is_expected |= covers_volume(destination, self._image_volumes)
 
     async def has_appeared(self) -> bool:
         """A directory that stays empty, such as one for uploads, must not delay every deployment."""
@@ -40,6 +56,18 @@ async def _is_empty(path: Path, *, on_error: bool) -> bool:
 
 
 def _has_no_data(path: Path) -> bool:
-    """A new file system has `lost+found`, and a directory from a repository has a file such as `.gitkeep`."""
-    with os.scandir(path) as entries:
-        return all(entry.name == "lost+found" or entry.name.startswith(".") for entry in entries)
+    """A new file system has `lost+found`, a directory from a repository has a file such as `.gitkeep`, and an
+    administrator may have prepared empty directories, such as PostgreSQL's `PGDATA`."""
+    directories, seen = deque([path]), 0
+    while directories:
+        with os.scandir(directories.popleft()) as entries:
+            for entry in entries:
+                seen += 1
+                if seen > ENTRIES_MAX:
+                    return False
+                if entry.name == "lost+found" or entry.name.startswith("."):
+                    continue
+                if not entry.is_dir(follow_symlinks=False):
+                    return False
+                directories.append(Path(entry.path))
+    return True

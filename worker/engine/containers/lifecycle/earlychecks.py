@@ -11,6 +11,7 @@ from typing import Final
 from api.types.container import HealthConfig
 from base.clock import NS
 from worker.engine.containers.model import ContainerRecord
+from worker.engine.containers.newdata import covers_volume
 
 PAUSE_MIN_NS: Final = NS // 10
 TIME_MIN_NS: Final = NS
@@ -22,8 +23,9 @@ def is_eligible(record: ContainerRecord) -> bool:
     # With a tmpfs in place of its image's volume, a database sets up its data at every start (see `newdata`).
     in_memory = {mount.destination for mount in record.mounts if mount.type == "tmpfs"}
     in_memory.update(record.host_config.tmpfs or ())
+    starts_empty = any(covers_volume(path, record.config.volumes or ()) for path in in_memory)
     has_check = record.config.healthcheck is not None
-    return record.is_task and has_check and in_memory.isdisjoint(record.config.volumes or ())
+    return record.is_task and has_check and not starts_empty
 
 
 def pause_ns(config: HealthConfig, *, age_ns: int, last_took_ns: int, regular_in_ns: int) -> int | None:

@@ -163,7 +163,7 @@ class HealthChecks:
         """Until a check passes, or the regular one is next (at `due`, monotonic seconds). Failures are expected, so
         they appear neither in the log nor in the metrics."""
         clock, new_data = self._deps.clock, container.new_data
-        while new_data is not None and watch.status == STARTING:
+        while new_data is not None and not new_data.is_expected and watch.status == STARTING:
             pause = earlychecks.pause_ns(
                 config,
                 age_ns=clock.now_ns() - container.record.started_ns,

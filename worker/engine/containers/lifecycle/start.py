@@ -122,7 +122,7 @@ class Starter:
         await self._rootfs.mount(record.id, image.layers, deps.remap_of(record), step=record.hidden)
         undo.push_async_callback(_quietly, "unmount root", self._rootfs.unmount, record.id)
         async with contextlib.AsyncExitStack() as made_for_runtime:
-            container.new_data = NewData() if earlychecks.is_eligible(record) else None
+            container.new_data = NewData(record.config.volumes or ()) if earlychecks.is_eligible(record) else None
             sources = await self._sources(record, container.new_data, undo, made_for_runtime)
             linked = await namespaces.linked(deps, record)
             request = namespaces.network_request(deps, record, linked=linked)
@@ -195,7 +195,7 @@ class Starter:
                 path = await made_for_runtime.enter_async_context(deps.subpaths.mounted(whole, mount.subpath))
                 sources[mount.destination] = await examine(path, whole)
                 if new_data is not None and mount.rw:
-                    await new_data.note(whole / mount.subpath)
+                    await new_data.note(whole / mount.subpath, mount.destination)
                 if mount.copy_up:
                     await pathcalls.run_long([whole], partial(copy_up, root, mount.destination, path))
             elif mount.type == "image":
@@ -208,7 +208,7 @@ class Starter:
                     mount = msgspec.structs.replace(mount, source=str(stand_in))
                 sources[mount.destination] = await prepare_bind(mount, remap, deps.layout.data_root)
                 if new_data is not None and mount.rw:
-                    await new_data.note(Path(mount.source))
+                    await new_data.note(Path(mount.source), mount.destination)
         return sources
 
     async def _look_up(
