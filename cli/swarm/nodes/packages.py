@@ -147,7 +147,7 @@ def _control_fields(path: Path) -> dict[str, str]:
     return dict(re.findall(r"^(\S+): *(.*)$", text, re.MULTILINE))
 
 
-def _own_version() -> str:
+def own_version() -> str:
     # Imported late, as in cli.main: importing a command for a swarm loads no part of `daemon`.
     from daemon.source import package_version
 
@@ -157,7 +157,7 @@ def _own_version() -> str:
 def describe(file: PackageFile | None, host_name: str, architecture: str) -> str:
     """What a host will get, for a plan. `architecture`: as dpkg or uname names it. Raises InvalidArgument."""
     if file is None:
-        return f"Shoal {_own_version()} (or the version in its apt sources, if they have one)"
+        return f"Shoal {own_version()} (or the version in its apt sources, if they have one)"
     needed = _ARCHITECTURES.get(architecture, architecture)
     if needed and file.architecture != needed:
         raise InvalidArgument(
@@ -173,7 +173,7 @@ class Offer:
     def __init__(self, host: Host, file: PackageFile | None) -> None:
         self._host, self._file = host, file
         self._in_apt = "" if file else host.run(_CANDIDATE, what="update apt's lists").strip()
-        self.version = file.version if file else self._in_apt or _own_version()
+        self.version = file.version if file else self._in_apt or own_version()
         self.has_changes = file is None and not self._in_apt and self.version.endswith(".dirty")
         """The client's clone has uncommitted changes, so an installed package of the same version may differ."""
 

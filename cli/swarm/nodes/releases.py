@@ -23,6 +23,14 @@ def check_no_skip(nodes: Iterable[NodeView], node_id: str, version: str) -> None
         )
 
 
+def check_plan(nodes: Iterable[NodeView], order: Iterable[NodeView], version: str) -> None:
+    """Raises Conflict. The first node that changes its release decides: if it may, no old node is left."""
+    for node in order:
+        if _series(node.description.engine.engine_version) != _series(version):
+            check_no_skip(nodes, node.id, version)
+            return
+
+
 def _series(version: str) -> tuple[int, ...]:
     """(0, 3) for 0.3.1+9fca8cd5; empty if the text is no version."""
     match = re.match(r"(\d+)\.(\d+)", version)

@@ -17,7 +17,7 @@ from cli.swarm.common.connection import connect
 from cli.swarm.common.retry import retried
 from cli.swarm.nodes import facts, packages, quorum, swarm
 from cli.swarm.nodes.host import SOCKET, Host
-from cli.swarm.nodes.releases import check_no_skip
+from cli.swarm.nodes.releases import check_no_skip, check_plan
 from cli.swarm.nodes.state import RESTORE, State, is_healthy, is_manager, labels_of, name_of, ssh_of
 
 _MARKER: Final = "/run/shoal-reboot"
@@ -26,6 +26,9 @@ _MARKER: Final = "/run/shoal-reboot"
 
 def upgrade(given: argparse.Namespace) -> str:
     def plan(state: State, node: NodeView) -> str:
+        if given.dry_run:  # a real run checks each host's offer, which may come from its apt sources
+            planned = given.package.version if given.package else packages.own_version()
+            check_plan(state.nodes, state.in_order(given.nodes), planned)
         version = node.description.engine.engine_version
         package = packages.describe(given.package, name_of(node), node.description.platform.architecture)
         return f"upgrade {name_of(node)} from {version} to {package}"

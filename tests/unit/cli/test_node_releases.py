@@ -8,6 +8,7 @@ from types import SimpleNamespace
 import pytest
 
 from api.errors import Conflict
+from cli.swarm.nodes import packages, rolling
 from cli.swarm.nodes.releases import check_no_skip
 from daemon import VERSION
 from tests.releases import RELEASES
@@ -16,7 +17,9 @@ LAST = RELEASES[0].version
 
 
 def node(name, version, state="ready"):
-    description = SimpleNamespace(engine=SimpleNamespace(engine_version=version))
+    description = SimpleNamespace(
+        engine=SimpleNamespace(engine_version=version), platform=SimpleNamespace(architecture="")
+    )
     return SimpleNamespace(id=name, shown_name=name, description=description, status=SimpleNamespace(state=state))
 
 
@@ -33,3 +36,16 @@ def node(name, version, state="ready"):
 def test_only_other_ready_nodes_count(others, package, is_refused):
     with pytest.raises(Conflict, match=f"on b is too old.*Install {LAST}") if is_refused else nullcontext():
         check_no_skip([node("a", "0.1.0"), *others], "a", package)
+
+
+@pytest.mark.parametrize(
+    ("versions", "is_refused"),
+    [(["0.3.1", "0.3.1"], True), ([LAST, "0.3.1"], True), (["0.3.1", LAST], False), ([VERSION, "0.3.1"], False)],
+)
+def test_a_dry_run_refuses_a_skip(monkeypatch, versions, is_refused):
+    nodes = list(map(node, "ab", versions))
+    state = SimpleNamespace(nodes=nodes, in_order=lambda names: nodes)
+    monkeypatch.setattr(packages, "own_version", lambda: VERSION)
+    monkeypatch.setattr(rolling, "_roll", lambda given, plan, *rest: [plan(state, each) for each in nodes])
+    with pytest.raises(Conflict, match="on b is too old") if is_refused else nullcontext():
+        rolling.upgrade(SimpleNamespace(dry_run=True, package=None, nodes=[]))
