@@ -145,7 +145,7 @@ class VolumeSet(Record, frozen=True, kw_only=True):
     standby: Standby | None = None
     old_copies: list[OldCopy] = []
     since: int = 0
-    """When the set was made, or the epoch that a node's claim has shown."""
+    """When the set was made, or the epoch that a node's claim has shown. Nodes keep it, so it never decreases."""
     stays: bool = False
     """No member has `shoal.volumes=move`."""
     identities: dict[str, VolumeIdentity] = {}

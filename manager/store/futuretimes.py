@@ -51,7 +51,7 @@ PAST_TIMES: Final[Mapping[type, tuple[str, ...]]] = {
     Task: ("failing_since", "crashing_since", "reconnected_at"),
     TaskStatus: ("timestamp", "ran_at"),
     Eviction: ("since",),
-    VolumeSet: ("since", "notice_at"),
+    VolumeSet: ("notice_at",),  # `since` is an epoch: if it fell, the claim of an outdated copy would look newer
     Transfer: ("started_at",),
     Outcome: ("ended_at",),
     Standby: ("since", "unwanted_since"),

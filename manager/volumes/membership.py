@@ -80,7 +80,9 @@ def _without_leavers(view: View, volume_set: VolumeSet) -> VolumeSet:
         shares = not set(slot_volumes(view, service, member.slot)).isdisjoint(volume_set.volumes)
         if not shares or moves(service.spec.labels):
             return shares
-        fell_back = _started_on(view, service, member.slot, volume_set.epoch) not in ("", volume_set.node_id)
+        # An epoch stays ahead after a wrong clock was corrected, unlike the times of the tasks and of the record.
+        since = min(volume_set.epoch, volume_set.meta.updated_at)
+        fell_back = _started_on(view, service, member.slot, since) not in ("", volume_set.node_id)
         return bool(volume_policy(service.spec.labels)) and not fell_back
 
     members = list(filter(stays, volume_set.members))

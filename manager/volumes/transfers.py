@@ -96,11 +96,13 @@ def preferred(volume_set: VolumeSet, ranked: list[str]) -> str | None:
 
 
 def _recent_failures(volume_set: VolumeSet, now: int) -> dict[str, str]:
-    failures = [
-        each
-        for each in volume_set.outcomes
-        if each.error and not each.no_delay and each.ended_at > volume_set.generation
-    ]
+    """Those since the last success, by their order: a generation may be ahead of the clock."""
+    failures: list[Outcome] = []
+    for outcome in volume_set.outcomes:
+        if not outcome.error:
+            failures.clear()
+        elif not outcome.no_delay:
+            failures.append(outcome)
     return {each.target: each.error for count, each in enumerate(failures) if now < each.ended_at + (RETRY_NS << count)}
 
 

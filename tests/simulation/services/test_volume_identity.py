@@ -236,3 +236,32 @@ def test_each_writable_mount_that_is_left_out_gets_a_warning(swarm):
     ]
     with pytest.raises(InvalidArgument, match="no bind mount at '/other'"):
         swarm.create(with_label(spec, "shoal.backup.binds", "/other"))
+
+
+@pytest.mark.parametrize("ahead_s", [0, 1800])
+def test_a_returning_node_does_not_undo_a_failover_after_the_clock_was_corrected(swarm, ahead_s):
+    swarm.clock.offset_s += ahead_s
+    swarm.create(spec_of(STANDBY, mount=LOCAL), wait_s=30)
+    (old,), new = swarm.nodes(), swarm.sets()[0].standby.node_id
+    swarm.lose_node(old, power=True)
+    swarm.clock.offset_s -= ahead_s
+    swarm.update_node(new, labels={"any": "write corrects the times"})
+    swarm.request("failover")
+    swarm.wait(30)
+    swarm.return_node(old)
+    swarm.wait(30)
+    assert swarm.nodes() == [new]
+    assert [each.old_copy_of for each in swarm.disks[old].volumes.values()] == ["data"]
+
+
+@pytest.mark.parametrize("ahead_s", [0, 1800])
+def test_a_failed_move_is_not_repeated_at_once_after_the_clock_was_corrected(swarm, ahead_s):
+    swarm.clock.offset_s += ahead_s
+    swarm.create(spec_of(MOVE, mount=LOCAL))
+    swarm.request("move")
+    swarm.wait(15)
+    swarm.clock.offset_s -= ahead_s
+    for disk in swarm.disks.values():
+        disk.full = True
+    swarm.drain(*swarm.nodes(), wait_s=15)
+    assert [each.error for each in swarm.sets()[0].outcomes] == ["", "the disk is full", "the disk is full"]
