@@ -16,7 +16,7 @@ from api.types.swarm import Mount
 from base.clock import Clock
 from worker.engine.files import pathcalls
 from worker.exec.dependencies import filled
-from worker.exec.predecessors import Hold, LocalTask, hold_for, share_data
+from worker.exec.predecessors import Hold, LocalTask, hold_for, shared_uses
 
 
 class StartBarrier:
@@ -74,9 +74,9 @@ class StartBarrier:
     def _note_sharing(self, task_id: str) -> None:
         for other_id in self._with_data:
             one, other = self._tasks[task_id], self._tasks[other_id]
-            if share_data(one, other):
-                self._tasks[task_id] = replace(one, shared_with=one.shared_with | {other.task.service_id})
-                self._tasks[other_id] = replace(other, shared_with=other.shared_with | {one.task.service_id})
+            if uses := shared_uses(one, other):
+                self._tasks[task_id] = replace(one, shared_with=one.shared_with | shared_uses(other, one))
+                self._tasks[other_id] = replace(other, shared_with=other.shared_with | uses)
 
     def release(self, task: Task) -> None:
         """The task's container is not running and will never start. Idempotent."""

@@ -11,16 +11,32 @@ data.
 from __future__ import annotations
 
 from collections.abc import Iterable
+from itertools import product
+from pathlib import PurePosixPath
 from typing import Final
 
 import msgspec
 
-from api.types.mountsharing import shared_mount, written_data
+from api.types.mountsharing import overlap, place_of, shared_mount, written_data
 from api.types.objects import Task
 from api.types.swarm import Mount
 
 STOP_WAIT_S: Final = 60.0
 """How long a task waits for a stopping predecessor with which it shares nothing."""
+
+
+class Use(msgspec.Struct, frozen=True):
+    """A service's use of a volume or a path."""
+
+    service_id: str
+    place: str
+    writes: bool
+
+    def covers(self, other: Use) -> bool:
+        """To have shared a directory says nothing about its parent, and to have read it nothing about two writers."""
+        if self.service_id != other.service_id or (other.writes and not self.writes):
+            return False
+        return PurePosixPath(other.place).is_relative_to(self.place)
 
 
 class LocalTask(msgspec.Struct, frozen=True):
@@ -32,8 +48,8 @@ class LocalTask(msgspec.Struct, frozen=True):
     started: bool
     stopping_since: float | None = None
     """Monotonic seconds; None while the task is meant to run."""
-    shared_with: frozenset[str] = frozenset()
-    """The IDs of the services whose tasks have used its data while both were meant to run."""
+    shared_with: frozenset[Use] = frozenset()
+    """How other tasks have used its data while both were meant to run."""
 
     @property
     def is_active(self) -> bool:
@@ -77,12 +93,25 @@ def _hold_for_data(new: LocalTask, old: LocalTask) -> Hold | None:
     """For a task of another slot or service."""
     if old.stopping_since is None:
         return None
-    # The user runs these two side by side, so their programs support that. A web server must not stay down while a
-    # worker on the same volume finishes a long job.
-    if new.task.service_id in old.shared_with:
-        return None
-    shared = shared_mount(new.mounts, written_data(old.mounts))
-    return None if shared is None else _hold_for_mount(old, shared)
+    for names in _by_target(new.mounts):
+        for written in _by_target(written_data(old.mounts)):
+            shared = shared_mount(names, written)
+            if shared is None:
+                continue
+            # If the user runs these two side by side on this data, their programs support that. A web server must not
+            # stay down while a worker on the same volume finishes a long job.
+            uses = _uses(new.task.service_id, names, written)
+            if not any(known.covers(use) for known in old.shared_with for use in uses):
+                return _hold_for_mount(old, shared)
+    return None
+
+
+def _by_target(mounts: Iterable[Mount]) -> Iterable[list[Mount]]:
+    """Each mount under all its names. Sharing may have been noted before a link was resolved, so one name is enough."""
+    names: dict[str, list[Mount]] = {}
+    for mount in mounts:
+        names.setdefault(mount.target, []).append(mount)
+    return names.values()
 
 
 def _hold_for_mount(old: LocalTask, mount: Mount) -> Hold:
@@ -90,9 +119,24 @@ def _hold_for_mount(old: LocalTask, mount: Mount) -> Hold:
     return Hold(f"waiting for task {old.task.id} to stop: both use the {kind} {mount.source}")
 
 
-def share_data(one: LocalTask, other: LocalTask) -> bool:
-    """Whether the two are meant to run at once on the same data. The old and the new task of a slot do not count: they
-    overlap only during a `start-first` update."""
+def shared_uses(one: LocalTask, other: LocalTask) -> set[Use]:
+    """How `one` uses the data of `other`, if the two are meant to run at once. The old and the new task of a slot do
+    not count: they overlap only during a `start-first` update."""
     if not (one.is_active and other.is_active) or _same_slot(one.task, other.task):
-        return False
-    return shared_mount(one.mounts, other.mounts) is not None
+        return set()
+    return _uses(one.task.service_id, one.mounts, other.mounts)
+
+
+def _uses(service_id: str, mounts: list[Mount], others: list[Mount]) -> set[Use]:
+    """Of the data that a service's `mounts` have in common with `others`."""
+    uses = set()
+    for mount, other in product(mounts, others):
+        if shared_mount([mount], [other]) is None:
+            continue
+        # A volume is the same by its name, whatever options each spec gives it.
+        if mount.type == "volume" and mount.source == other.source:
+            uses.add(Use(service_id, mount.source, writes=not mount.read_only))
+        if overlap(place_of(mount), place_of(other)):
+            inner = max(place_of(mount), place_of(other), key=len)
+            uses.add(Use(service_id, inner, writes=not mount.read_only))
+    return uses

@@ -17,6 +17,7 @@ from tests.unit.exec.engine import Box, FakeEngine
 from worker.agent.storage import AgentStorage
 from worker.agent.tasks import TaskManager
 from worker.exec import predecessors
+from worker.exec.barrier import StartBarrier
 from worker.exec.step import UNHEALTHY, Phase
 
 S = TaskState
@@ -258,3 +259,48 @@ async def test_a_held_task_can_be_shut_down(node):
         await node.assign(stopped(old), stopped(new))
         await node.until("new", lambda status: status.state is S.SHUTDOWN)
         assert ("start", "new") not in node.engine.calls
+
+
+def bind(path, **fields):
+    return Mount(type="bind", source=str(path), target=str(path), **fields)
+
+
+async def hold_after_running_together(of_db, before, after):
+    """Of a service whose mounts change from `before` to `after` while db stops."""
+    barrier = StartBarrier(SystemClock())
+    db, old, new = task("db", *of_db), task("old", *before, **RENAMED), task("new", *after, **RENAMED)
+    for each in (db, old, stopped(db)):
+        barrier.track(each, TaskStatus(state=S.RUNNING))
+    barrier.release(old)
+    barrier.track(new, new.status)
+    await barrier.resolve_links(new)
+    return barrier.hold(new)
+
+
+@pytest.mark.parametrize(
+    "common", [bind("/etc/localtime"), bind("/run/docker.sock"), Mount(source="logs", target="/logs")]
+)
+async def test_a_common_mount_is_no_consent_to_share_another_one(common):
+    assert await hold_after_running_together([common, VOLUME], [common], [common]) is None
+    hold = await hold_after_running_together([common, VOLUME], [common], [common, VOLUME])
+    assert hold.reason == "waiting for task db to stop: both use the volume data"
+
+
+@pytest.mark.parametrize(
+    ("before", "after", "waits"),
+    [
+        (bind("/srv/db/logs"), bind("/srv/db"), True),
+        (bind("/srv/db/logs"), bind("/srv/db/logs"), False),
+        (bind("/srv/db"), bind("/srv/db/logs"), False),
+        (bind("/srv/db"), bind("/srv"), False),
+        (bind("/", read_only=True), bind("/srv/db"), True),
+        (bind("/", read_only=True), bind("/", read_only=True), False),
+    ],
+)
+async def test_a_service_waits_only_for_access_that_it_did_not_have(before, after, waits):
+    assert bool(await hold_after_running_together([bind("/srv/db")], [before], [after])) is waits
+
+
+async def test_sharing_still_counts_after_its_link_is_resolved(tmp_path):
+    (link := tmp_path / "link").symlink_to(tmp_path / "uploads")
+    assert await hold_after_running_together([bind(link)], [bind(link)], [bind(link)]) is None
