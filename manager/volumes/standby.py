@@ -25,7 +25,7 @@ from manager.volumes.membership import services_of
 PATIENCE_NS: Final = 5 * 60 * NS
 """How long a standby node may be down, or fail to make its first copy, before another node takes over."""
 RETRY_NS: Final = 60 * 60 * NS
-"""How long a node whose copies have failed is the last choice. Each attempt delays the refresh of the present copy."""
+"""A node whose copies have failed is the last choice for at least this long. Each attempt delays the next refresh."""
 
 
 def interval_ns(view: View, volume_set: VolumeSet) -> int:
@@ -81,8 +81,16 @@ def _with_next_target(view: View, volume_set: VolumeSet, standby: Standby, now: 
 
 
 def _recent_failures(standby: Standby, now: int) -> dict[str, int]:
-    """A time in the future is from a clock that was wrong, and would keep its node last for as long as the error."""
-    return {node_id: time for node_id, time in standby.failed_at.items() if time <= now < time + RETRY_NS}
+    """A time in the future is from a clock that was wrong, and would keep its node last for as long as the error.
+
+    A failure counts until a copy has been made since. Otherwise nodes that together take longer than `RETRY_NS` to
+    fail would take turns for ever, and the node that works would never get its turn.
+    """
+    return {
+        node_id: time
+        for node_id, time in standby.failed_at.items()
+        if time <= now and (now < time + RETRY_NS or standby.taken_at < time)
+    }
 
 
 def _has_failed(view: View, volume_set: VolumeSet, standby: Standby, now: int) -> bool:

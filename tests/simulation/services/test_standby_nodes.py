@@ -116,3 +116,17 @@ def test_a_failure_that_a_wrong_clock_has_recorded_does_not_count(swarm):
     swarm.update_node("n4", availability="active")
     swarm.wait(30)
     assert_is_fresh_on(swarm, "n4")
+
+
+@places
+def test_the_old_copy_is_refreshed_if_the_better_nodes_take_hours_to_fail(swarm, place_copy):
+    place_copy(swarm)
+    try_the_full_node(swarm)
+    swarm.disks["n4"].full = True
+    swarm.update_node("n4", availability="active")
+    for target in ("n3", "n4"):
+        assert standby_of_n1(swarm).target == target
+        swarm.clock.offset_s += RETRY_NS // NS + 60
+        swarm.wait(30)
+    assert_is_fresh_on(swarm, "n2")
+    assert standby_of_n1(swarm).target == "n3", "after the refresh, a better node is tried again"
