@@ -18,7 +18,7 @@ from lab import swarm
 from lab.lab import Lab
 from tests.e2e.network_faults import CONTROL, VXLAN, blocked
 from tests.e2e.network_invariants import CLIENTS, client, join_clients, truth, wait_true
-from tests.e2e.networks import HEALED_S, LONG, NET, long_only, overlay, resolve, rounds, wait_published, web
+from tests.e2e.networks import HEALED_S, LONG, NET, overlay, resolve, rounds, wait_published, web
 from tests.runner import rotation
 from tests.support.swarm_cli import HOSTS, cli, wait_running
 from tests.support.waiting import until
@@ -104,7 +104,7 @@ def wait_avoided(lab: Lab, host: str, others: int) -> None:
 
 @pytest.mark.parametrize(
     "ports", [pytest.param((VXLAN,), id="vxlan"), pytest.param((CONTROL,), id="control"),
-              pytest.param((VXLAN, CONTROL), id="both", marks=long_only)],
+              pytest.param((VXLAN, CONTROL), id="both")],
 )  # fmt: skip
 def test_a_node_with_blocked_ports(served: Lab, ports: tuple[str, ...]) -> None:
     """What is blocked fails while it is blocked and not longer; what is not goes on."""
