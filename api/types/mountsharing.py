@@ -13,7 +13,9 @@ from api.types.swarm import Mount, ServiceSpec, TaskSpec
 
 T = TypeVar("T")
 
-_OF_THE_HOST = ("/", "/etc/localtime", "/etc/timezone", "/tmp", "/var/tmp")
+TIME_ZONE_FILES = ("/etc/localtime", "/etc/timezone")
+"""Often mounted without `:ro`, but they hold no data."""
+_OF_THE_HOST = ("/", *TIME_ZONE_FILES, "/tmp", "/var/tmp")
 _PER_TASK_PLACEHOLDERS = (".Task.ID", ".Task.Name")
 
 

@@ -17,7 +17,7 @@ from typing import Final
 
 import msgspec
 
-from api.types.mountsharing import overlap, place_of, shared_mount, written_data
+from api.types.mountsharing import TIME_ZONE_FILES, overlap, place_of, shared_mount, written_data
 from api.types.objects import Task
 from api.types.swarm import Mount
 
@@ -96,7 +96,7 @@ def _hold_for_data(new: LocalTask, old: LocalTask) -> Hold | None:
     for names in _by_target(new.mounts):
         for written in _by_target(written_data(old.mounts)):
             shared = shared_mount(names, written)
-            if shared is None:
+            if shared is None or place_of(written[0]) in TIME_ZONE_FILES:
                 continue
             # If the user runs these two side by side on this data, their programs support that. A web server must not
             # stay down while a worker on the same volume finishes a long job.

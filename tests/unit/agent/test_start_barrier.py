@@ -304,3 +304,8 @@ async def test_a_service_waits_only_for_access_that_it_did_not_have(before, afte
 async def test_sharing_still_counts_after_its_link_is_resolved(tmp_path):
     (link := tmp_path / "link").symlink_to(tmp_path / "uploads")
     assert await hold_after_running_together([bind(link)], [bind(link)], [bind(link)]) is None
+
+
+async def test_gaining_a_file_of_the_host_does_not_make_a_sharing_service_wait():
+    both = [VOLUME, bind("/etc/localtime")]
+    assert await hold_after_running_together(both, [VOLUME], both) is None
