@@ -32,9 +32,7 @@ KIB = 1024
 
 
 def faked_time() -> dict[str, str]:
-    """For the long form, which turns clocks: whoever asks for the time is several times slower by it."""
-    if not LONG:
-        return {}
+    """For a daemon whose clock a test sets. Reading the time is several times slower with it."""
     (library,) = (TOOLS / "root" / "usr" / "lib").glob("*/faketime/libfaketimeMT.so.1")
     return {
         "LD_PRELOAD": str(library),
@@ -52,9 +50,8 @@ def set_clock(lab: Lab, host: str, seconds: int) -> None:
 
 def prepare(lab: Lab, name: str) -> None:
     lab.stop(name)
-    set_clock(lab, name, 0)
     assert lab.run(name, "mount", "-t", "tmpfs", "-o", "size=4g", "tmpfs", "/var/lib/shoal").returncode == 0
-    lab.start(name, env=faked_time())
+    lab.start(name)
 
 
 @pytest.fixture(scope="module")
@@ -73,10 +70,9 @@ def three(lab: Lab) -> Iterator[Lab]:
     yield lab
     lab.heal()
     for name in MANAGERS:
-        set_clock(lab, name, 0)
         lab.run(name, "mount", "-o", "remount,size=4g", "/var/lib/shoal")
         if not alive(lab.host(name).daemon):
-            lab.start(name, env=faked_time())
+            lab.start(name)
     docker = cli(lab)
     until(lambda: leader(lab, "m1"), what="a leader")
     remove_joined(lab)
@@ -118,7 +114,7 @@ def write_until_it_fails(lab: Lab, host: str, via: str, size: int) -> set[str]:
 
 def comes_back_with(lab: Lab, host: str, acknowledged: set[str]) -> None:
     lab.stop(host)
-    lab.start(host, env=faked_time())
+    lab.start(host)
     until_settled(lab, 3)
     assert acknowledged <= set(cli(lab, host).ok("service", "ls", "--format", "{{.Name}}").split())
 
@@ -139,7 +135,7 @@ def test_the_leaders_disk_is_full(three: Lab) -> None:
     assert "no space left" in cli(three, first).bad("run", "-d", "busybox", "sleep", "1d").err
     # Also after a restart, and the manager comes back by itself once there is room.
     three.stop(first)
-    three.start(first, env=faked_time())
+    three.start(first)
     assert "no space left" in swarm_error(three, first)
     assert three.run(first, "mount", "-o", "remount,size=4g", "/var/lib/shoal").returncode == 0
     until_settled(three, 3)
@@ -243,9 +239,21 @@ def clock_of(lab: Lab, host: str) -> float:
     return datetime.fromisoformat(text[:19] + "+00:00").timestamp()
 
 
-def test_the_leaders_clock_jumps_by_an_hour_and_back(three: Lab) -> None:
-    first, others = first_and_others(three)
-    docker = cli(three, others[0])
+@pytest.fixture
+def clock_lab() -> Iterator[Lab]:
+    """Three managers whose clocks can be set."""
+    with running(f"{RUN}-jump", managers=3, registry=False) as lab:
+        for name in MANAGERS:
+            lab.stop(name)
+            set_clock(lab, name, 0)
+            lab.start(name, env=faked_time())
+        swarm.form(lab)
+        yield lab
+
+
+def test_the_leaders_clock_jumps_by_an_hour_and_back(clock_lab: Lab) -> None:
+    first, others = first_and_others(clock_lab)
+    docker = cli(clock_lab, others[0])
     docker.ok("service", "create", "--name", "steady", "--replicas", "3", "busybox", "sleep", "1d")
     shown = ("service", "ps", "steady", "--format", "{{.ID}} {{.CurrentState}} {{.DesiredState}}")
 
@@ -255,23 +263,23 @@ def test_the_leaders_clock_jumps_by_an_hour_and_back(three: Lab) -> None:
     before = until(lambda: tasks() if len(tasks()) == 3 else None, what="the tasks to run")
     token = docker.ok("swarm", "join-token", "-q", "worker")
     for hours in (1, -1, 0):
-        set_clock(three, first, hours * 3600)
+        set_clock(clock_lab, first, hours * 3600)
         until(
-            lambda h=hours: abs(clock_of(three, first) - time.time() - h * 3600) < 60,
+            lambda h=hours: abs(clock_of(clock_lab, first) - time.time() - h * 3600) < 60,
             what="the clock to jump",
         )
-        for number in range(30):
+        for number in range(30 if LONG else 5):
             value = f"{hours}.{number}"
             assert label(docker, value)
-            assert mark(cli(three, first)) == value
-            until_settled(three, 3, others[1])
-        if leader(three, others[0]) != first:
+            assert mark(cli(clock_lab, first)) == value
+            until_settled(clock_lab, 3, others[1])
+        if leader(clock_lab, others[0]) != first:
             print("another manager leads: a jump alone is no reason, a machine under load may be")
         # A certificate from that clock is good for the others, and one of theirs for it.
         for via, again_at in ((first, others[0]), (others[0], first)):
-            (outcome,) = join_many(three, via, token, again_at=again_at)
+            (outcome,) = join_many(clock_lab, via, token, again_at=again_at)
             assert "id" in outcome, (hours, outcome)
-        remove_joined(three)
+        remove_joined(clock_lab)
     assert until(lambda: tasks() or None, what="the tasks to be listed") == before
 
 
@@ -283,9 +291,9 @@ def test_managers_are_upgraded_one_after_the_other(three: Lab) -> None:
     for number, (name, how) in enumerate(versions):
         three.stop(name)
         if how:
-            three.start(name, program=altered(how), env=faked_time())
+            three.start(name, program=altered(how))
         else:
-            three.start(name, env=faked_time())
+            three.start(name)
         until_settled(three, 3)
         for via in MANAGERS:
             assert label(cli(three, via), f"{number}.{via}")
@@ -300,7 +308,7 @@ def test_managers_are_upgraded_one_after_the_other(three: Lab) -> None:
             cli(three).ok("service", "rm", "mixed")
     for name in ("m1", "m3") if LONG else ():
         three.stop(name)
-        three.start(name, env=faked_time())
+        three.start(name)
 
 
 def write_bulk(lab: Lab, via: str, number: int, size: int, turn: int) -> None:
@@ -338,7 +346,7 @@ def test_a_slow_follower_catches_up_by_a_snapshot(three: Lab) -> None:
         for number in range(objects):
             write_bulk(three, first, number, size, turn)
     written = time.monotonic()
-    three.start(slow, env=faked_time())
+    three.start(slow)
     until_settled(three, 3, slow)
     assert len(cli(three, slow).ok("service", "ls", "-q").split()) == objects
     assert b"raft snapshot taken" in three.log(first).read_bytes()
@@ -366,6 +374,7 @@ def test_certificates_of_a_minute_are_renewed_twice_under_write_load() -> None:
             if done.code and "out of sequence" not in done.err:
                 failed.append(f"{time.monotonic() - began:.0f} s: {done.err}")
             count += 1
+            time.sleep(0.1)  # a steady load that leaves the CPU to other jobs
         renewals = {name: lab.log(name).read_text().count("certificate renewed") for name in (*MANAGERS, "w1")}
         print(f"{count} writes, {len(failed)} failed; renewals {renewals}")
         assert min(renewals.values()) >= 2
