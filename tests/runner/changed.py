@@ -55,7 +55,7 @@ RULES = {
         "kernel/test_wireguard.py hosts/test_nodes.py site/test_site.py e2e/networking/test_wireguard_relay.py"
     ),
     "tests/simulation/system/*": "*/test_simulation_replay.py",
-    "lab/* script/lab": "e2e/test_lab_command.py e2e/test_nothing_left.py",
+    "lab/* script/lab": "*/test_lab_* e2e/test_nothing_left.py",
     "script/test tests/runner/* tests/isolation.py": "integration/runner/*",
     "daemon/config/* daemon/daemon.py daemon/engine.py daemon/main.py": "integration/daemon/*",
     "daemon/access/* manager/access/* api/server/access/* */audit/*": "*/test_access.py */test_reader* */test_audit.py",

@@ -11,10 +11,10 @@ from tests.runner.suite import Suite
 
 CORES = 2
 """The budgets are for a machine with so many."""
-DEFAULT_CPU_S = 25 * 60
+DEFAULT_CPU_S = 21 * 60
 DEFAULT_S = 14 * 60
 QUICK_S = 6.5 * 60
-CI_S = 37 * 60
+CI_S = 38 * 60
 """Each is a little below the time that docs/TESTING.md promises, because a real run differs from its estimate."""
 
 

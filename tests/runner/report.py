@@ -56,7 +56,8 @@ def print_costs(suite: Suite, results: Sequence[Result]) -> None:
     print(f"CPU time: {ratio:.2f} times the recorded")
     for test, cost in sorted(measured.items()):
         expected_s = ratio * suite.costs.get(test, UNRECORDED_UNIT).cpu_s
-        if cost.cpu_s > 2 * expected_s + _NOTICEABLE_CPU_S:
+        # Scenarios play in the background, so only their sum means something.
+        if not test.startswith("tests/differential/") and cost.cpu_s > 2 * expected_s + _NOTICEABLE_CPU_S:
             print(f"{'over twice its record' if test in known else 'not recorded'}: {test}, {cost.cpu_s:.0f} CPU s")
 
 

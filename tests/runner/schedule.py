@@ -17,6 +17,8 @@ BUSY = 0.8
 """No job starts while the running ones use this part of the cores on average."""
 JOBS_PER_CORE = 2
 """Even jobs that mostly wait need the CPU at times, and may all need it at once."""
+COUNTED = 0.75
+"""The part of busy cores that appears in the costs of tests on real hosts. Kernel threads and gaps take the rest."""
 
 
 class Phase(IntEnum):
@@ -66,4 +68,5 @@ def _estimate_phase(jobs: Sequence[Job], cores: int) -> Cost:
             now = ends.pop(min(ends, key=ends.__getitem__))
         ends[job] = now + job.cost.seconds
     cpu_s = sum(job.cost.cpu_s for job in jobs)
-    return Cost(cpu_s, max([cpu_s / cores, *ends.values()]))
+    usable = COUNTED * cores if any(job.phase is Phase.REAL_HOSTS for job in jobs) else cores
+    return Cost(cpu_s, max([cpu_s / usable, *ends.values()]))

@@ -20,7 +20,8 @@ START = Cost(1.5, 1.5)
 COLLECTION = Cost(0.05, 0.05)
 """Of one file."""
 UNRECORDED_UNIT = Cost(0.05, 0.05)
-UNRECORDED = Cost(5, 15)
+UNRECORDED = {Phase.WITHOUT_ROOT: Cost(1, 1), Phase.REAL_HOSTS: Cost(10, 20), Phase.ALONE: Cost(10, 20)}
+"""Only tests on real hosts are expected to wait."""
 BATCH_S = 60
 """Tests without root share a process for about this long, because most of their files take less time than its start."""
 
@@ -101,7 +102,7 @@ class Suite:
         return function if matches(function, self.tiers.separate) else file_of(function)
 
     def _command(self, name: str, stage: str, phase: Phase, command: tuple[str, ...]) -> Job:
-        return Job(name, stage, phase, self.costs.get(f"{COMMANDS}::{name}", UNRECORDED), command)
+        return Job(name, stage, phase, self.costs.get(f"{COMMANDS}::{name}", UNRECORDED[phase]), command)
 
     def _tests(self, name: str, functions: Sequence[str], tier: Tier | None) -> Job:
         stage = _stage(functions[0])
@@ -111,7 +112,7 @@ class Suite:
         costs = [START, *(COLLECTION for _ in _grouped(functions, file_of))]
         for function in functions:
             recorded = [self.costs[test] for test in self.recorded_tests(function, tier)]
-            costs += recorded or [UNRECORDED_UNIT if stage == "unit" else UNRECORDED]
+            costs += recorded or [UNRECORDED_UNIT if stage == "unit" else UNRECORDED[phase]]
         return Job(name, stage, phase, total(costs), functions=tuple(functions), tier=tier)
 
     def _timed_jobs(self, functions: Iterable[str]) -> list[Job]:

@@ -119,18 +119,19 @@ def test_scale_and_restart_keep_the_build_of_a_rollback_and_run_no_job(shop):
 
 
 def test_data_is_removed_only_on_request_and_with_consent(shop):
+    web, rows = shop.containers("shop_web"), shop.shoal("exec", "db", "--", "cat", "/data/rows")
     shop.shoal("scale", "db=0")
     assert "shop_db uses volume shop_data" in shop.shoal("volume", "rm", "shop_data", "--yes", status=1)
     refused = shop.shoal("rm", "shop", "--volumes", status=1)
     assert "delete volume shop_data on w1" in refused
     assert "keep volume outside on w1" in refused
-    assert len(shop.containers("shop_web")) == 2
+    assert shop.containers("shop_web") == web
     assert "Its volumes stay" in shop.shoal("rm", "shop")
     for kind in ("services", "secrets", "networks"):
         assert b"shop" not in Docker(shop.lab.socket("m1")).http("GET", f"/v1.44/{kind}").body
     assert shop.volumes() == {"shop_data", "outside"}
     shop.build(3)
-    assert shop.shoal("exec", "db", "--", "cat", "/data/rows") == "row\nrow\nrow\n"
+    assert shop.shoal("exec", "db", "--", "cat", "/data/rows") == rows + "row\n"
     shop.shoal("rm", "shop", "--volumes", "--yes")
     assert shop.volumes() == {"outside"}
     shop.build(4)

@@ -7,7 +7,7 @@ from tests.runner.catalog import Function
 from tests.runner.costs import Cost
 from tests.runner.process import Result
 from tests.runner.rotation import SHARES, Rotation
-from tests.runner.schedule import Job, Phase, estimate, may_start
+from tests.runner.schedule import COUNTED, Job, Phase, estimate, may_start
 from tests.runner.suite import Suite
 from tests.runner.tiers import Tier, Tiers
 
@@ -77,12 +77,17 @@ def test_a_job_keeps_its_share_and_a_new_one_goes_to_the_lightest():
 def test_ci_spends_its_spare_time_on_edited_files_first_and_names_what_does_not_fit():
     parts = {"due": 0.1, "edited": 0.5, "cheap": 0.1, "costly": 0.4, "unrelated": 0.01}
     files = {name: f"tests/e2e/test_{name}.py" for name in parts}
-    costs = {f"{files[name]}::test": Cost(part * plan.CI_S * plan.CORES, 100) for name, part in parts.items()}
+    costs = {f"{files[name]}::test": Cost(part * plan.CI_S * plan.CORES * COUNTED, 100) for name, part in parts.items()}
     shares = dict.fromkeys(files.values(), 2) | {files["due"]: 1}
     suite = suite_of(*costs, costs=costs, rotation=replace(FIRST_ROUND, shares=shares))
     jobs, omitted = plan.for_ci(suite, [files["edited"]], set(files.values()) - {files["unrelated"]})
     assert [job.name for job in jobs if job.functions] == [files["due"], files["edited"], files["cheap"]]
     assert [job.name for job in omitted] == [files["costly"]]
+
+
+def test_a_new_test_file_runs_even_if_ci_has_no_time_left():
+    suite = suite_of(CORE, UNIT, costs={UNIT: Cost(1, plan.CI_S)}, rotation=replace(FIRST_ROUND, shares={FILE: 2}))
+    assert FILE in [job.name for job in plan.for_ci(suite, [FILE], []).jobs]
 
 
 def test_recording_replaces_what_ran_and_drops_what_is_gone():
