@@ -5,6 +5,7 @@ from __future__ import annotations
 import argparse
 import compileall
 import contextlib
+import json
 import os
 import platform
 import signal
@@ -31,7 +32,22 @@ class UsageError(Exception):
 
 
 def read_suite() -> Suite:
-    return Suite(catalog.read(), tiers.read(), costs.read(), rotation.read())
+    with _reading(tiers.FILE):
+        listed = tiers.read()
+    with _reading(costs.FILE):
+        recorded = costs.read()
+    with _reading(rotation.FILE):
+        state = rotation.read()
+    return Suite(catalog.read(), listed, recorded, state)
+
+
+@contextlib.contextmanager
+def _reading(file: Path) -> Iterator[None]:
+    """People edit and merge these files by hand."""
+    try:
+        yield
+    except (OSError, ValueError, TypeError, AttributeError) as error:
+        raise UsageError(f"cannot read {file.relative_to(ROOT)}: {error}") from None
 
 
 def main(words: Sequence[str]) -> int:
@@ -39,9 +55,12 @@ def main(words: Sequence[str]) -> int:
     if options.conformance:
         return subprocess.call([sys.executable, "-m", "tests.conformance"])
     if options.next_round:
-        _begin_next_round()
+        _begin_next_round(options.next_round)
         return 0
     suite = read_suite()
+    for path in options.paths:
+        if not any(catalog.matches(function, [path]) for function in suite.functions):
+            raise UsageError(f"{path} has no tests")
     plan = selected(suite, options)
     if not plan.jobs and options.changed:
         print(f"no tests outside the default run belong to the changes since {options.changed}")
@@ -56,12 +75,15 @@ def main(words: Sequence[str]) -> int:
     return _test(suite, plan, options)
 
 
-def _begin_next_round() -> None:
-    current, head = rotation.read(), changed.git("rev-parse", "HEAD").strip()
-    if not set(changed.since(current.since)) - {str(rotation.FILE.relative_to(ROOT))}:
-        raise UsageError(f"round {current.round} has only just begun, and its share would be skipped")
-    rotation.write(replace(current, round=current.round + 1, since=head))
-    print(f"round {current.round + 1} begins after {head[:8]}: commit tests/rotation.json")
+def _begin_next_round(landed: str) -> None:
+    """The round follows that of the landed commit, so the command skips no share if it is late or repeated."""
+    try:
+        since = changed.git("merge-base", "--end-of-options", "HEAD", landed).strip()
+        passed = json.loads(changed.git("show", f"{since}:tests/rotation.json"))["round"]
+    except changed.GitError as error:
+        raise UsageError(f"{error}; name the last commit that CI has passed: --next-round COMMIT") from None
+    rotation.write(replace(rotation.read(), round=passed + 1, since=since))
+    print(f"round {passed + 1} begins after {since[:8]}: commit tests/rotation.json")
 
 
 def _test(suite: Suite, plan: Plan, options: argparse.Namespace) -> int:
@@ -154,4 +176,5 @@ if __name__ == "__main__":
         print(f"test: {error}", file=sys.stderr)
         sys.exit(2)
     except KeyboardInterrupt:
+        print("test: interrupted", file=sys.stderr)
         sys.exit(130)

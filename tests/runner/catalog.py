@@ -21,8 +21,13 @@ class Function(NamedTuple):
     timed: bool = False
 
 
+def files() -> list[Path]:
+    """By both of pytest's default patterns."""
+    return sorted({*ROOT.glob("tests/**/test_*.py"), *ROOT.glob("tests/**/*_test.py")})
+
+
 def read() -> list[Function]:
-    return [function for path in sorted(ROOT.glob("tests/**/test_*.py")) for function in of_file(path)]
+    return [function for path in files() for function in of_file(path)]
 
 
 def of_file(path: Path) -> list[Function]:

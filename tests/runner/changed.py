@@ -8,7 +8,7 @@ from collections.abc import Iterable
 from fnmatch import fnmatchcase
 
 from tests.mutations.catalog import MUTATIONS
-from tests.runner.catalog import ROOT
+from tests.runner.catalog import ROOT, files
 
 RULES = {
     "*/httpproxy* api/wire/http[lp]* */httpport.py */accesslog.py": "*/test_http* */test_acme.py site/test_site.py",
@@ -74,7 +74,7 @@ class GitError(Exception):
 
 def related(changed: Iterable[str]) -> set[str]:
     """By the rules. A test file also belongs to itself, to the modules that it imports, and to its conftest.py."""
-    sources = {str(path.relative_to(ROOT)): path.read_text() for path in ROOT.glob("tests/**/test_*.py")}
+    sources = {str(path.relative_to(ROOT)): path.read_text() for path in files()}
     imports = {test: _imports(source) for test, source in sources.items()}
     patterns, modules = set[str](), set[str]()
     for file in changed:

@@ -26,9 +26,10 @@ EARLIER_STAGES = {"thorough": ("integration", "differential", "e2e", "timed"), "
 def parse(words: Sequence[str]) -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="test", usage="see script/test --help", add_help=False, allow_abbrev=False)
     mode = parser.add_mutually_exclusive_group()
-    for flag in ("--quick", "--ci", "--all", "--next-round", "--conformance"):
+    for flag in ("--quick", "--ci", "--all", "--conformance"):
         mode.add_argument(flag, action="store_true")
     mode.add_argument("--share", type=int, choices=SHARES)
+    mode.add_argument("--next-round", nargs="?", const="origin/main")
     mode.add_argument("--changed")
     for flag in ("--only", "--skip"):
         parser.add_argument(flag, type=_stages, action="extend", default=[])
@@ -40,7 +41,7 @@ def parse(words: Sequence[str]) -> argparse.Namespace:
     options.arguments = words[end + 1 :]
     if options.record and (options.arguments or options.coverage):
         parser.error("--record measures whole jobs as CI runs them, so it takes no --coverage and no pytest arguments")
-    if options.next_round and len(words) > 1:
+    if options.next_round and len(set(words) - {options.next_round}) > 1:
         parser.error("--next-round takes no other option")
     return options
 

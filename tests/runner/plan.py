@@ -36,9 +36,9 @@ def for_ci(suite: Suite, edited: Collection[str], related: Collection[str]) -> P
     """The time that the required jobs leave goes to test files that were `edited`, then to those that are `related`
     to other changes, the cheapest first."""
     plan = Plan(required(suite, suite.rotation.share), [])
-    # A file that nobody has recorded is new, and must not land without having run.
-    for job in of_files(suite.rotating, edited):
-        if job not in plan.jobs and not any(function in suite.recorded for function in job.functions):
+    # A test without a record is new, and must not land without having run.
+    for job in suite.rotating:
+        if job not in plan.jobs and not all(function in suite.recorded for function in job.functions):
             plan.jobs.append(job)
     for files in (edited, related):
         for job in sorted(of_files(suite.rotating, files), key=lambda job: job.cost):

@@ -38,6 +38,9 @@ def new_costs(suite: Suite, results: Sequence[Result]) -> dict[str, Cost]:
         for test, cost in found.items():
             if test not in costs or not (is_noise(costs[test], cost) or _belongs_to_another_job(suite, job, test)):
                 costs[test] = cost
+        for test in result.tests("skipped"):
+            if function_of(test) not in suite.recorded:  # or it would count as new for ever
+                costs[test] = result.costs[test]
     return costs
 
 

@@ -26,6 +26,11 @@ class Rotation:
     shares: dict[str, int]
     """By the job's name."""
 
+    def __post_init__(self) -> None:
+        for job, share in self.shares.items():
+            if share not in SHARES:
+                raise ValueError(f"{job} has the share {share!r}, which never runs")
+
     @property
     def share(self) -> int:
         return SHARES[(self.round - 1) % len(SHARES)]

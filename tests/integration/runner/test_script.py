@@ -92,6 +92,9 @@ def test_ci_runs_the_default_tests_one_share_the_changes_and_the_timed_tests(che
     for name in shares:
         checkout.add(f"e2e/test_{name}.py", noting(name))
     checkout.set_shares({f"tests/e2e/test_{name}.py": share for name, share in shares.items()})
+    checkout.write(
+        "tests/costs.json", json.dumps({f"tests/e2e/test_{name}.py": {f"test_{name}": [1, 1]} for name in shares})
+    )
     for words in (("init",), ("add", "."), ("commit", "-m", "First"), ("tag", "first")):
         checkout.git(*words)
     checkout.write("cli/swarm/deploy/new.py", "")
@@ -104,8 +107,11 @@ def test_ci_runs_the_default_tests_one_share_the_changes_and_the_timed_tests(che
 
     checkout.git("add", ".")
     checkout.git("commit", "-m", "Second")
-    checkout.run("--next-round")
-    assert "would be skipped" in checkout.run("--next-round", status=2)
+    assert "--next-round COMMIT" in checkout.run("--next-round", status=2)
+    checkout.git("update-ref", "refs/remotes/origin/main", "HEAD")
+    for _ in range(2):
+        assert "round 2 begins" in checkout.run("--next-round")
+        checkout.git("commit", "--all", "--allow-empty", "-m", "Not landed")
     checkout.run("--ci", *WITHOUT_COMMANDS)
     assert checkout.notes() == ["unit", "second", "timed"]
 
@@ -147,6 +153,16 @@ def test_a_run_without_tests_is_not_called_ok(checkout):
     assert output.endswith("no failure, but not run: unit\n")
     for words in (("--only", "unit", "--", "-k", "absent"), ("--only", "absent"), ("--changed", "absent")):
         checkout.run(*words, status=2)
+
+
+def test_mistakes_in_paths_and_files_are_named(checkout):
+    checkout.add("unit/one_test.py", noting("found"))
+    checkout.add("unit/helper.py", noting("missed"))
+    checkout.run("tests/unit")
+    assert checkout.notes() == ["found"]
+    assert "helper.py has no tests" in checkout.run("tests/unit", "tests/unit/helper.py", status=2)
+    checkout.set_shares({"tests/e2e/test_one.py": 7})
+    assert "cannot read tests/rotation.json" in checkout.run(status=2)
 
 
 def test_fail_fast_starts_nothing_after_a_failure(checkout):

@@ -42,7 +42,7 @@ def test_ci_is_within_its_budget(suite, share):
 def test_every_default_test_but_unit_tests_has_a_recorded_cost(suite):
     functions = [function for job in suite.default if job.stage != "unit" for function in job.functions]
     missing = [function for function in functions if not suite.recorded_tests(function, Tier.DEFAULT)]
-    assert missing == [], "run script/test --record FILE"
+    assert missing == [], "run script/test --record tests/PATH"
 
 
 def test_six_rounds_run_everything_that_needs_no_virtual_machine(suite):
@@ -59,7 +59,9 @@ def test_every_pattern_of_the_tiers_names_a_test(suite):
     for patterns in vars(suite.tiers).values():
         for pattern in map(catalog.function_of, patterns):
             candidates = [function for function in suite.functions if function.startswith(pattern)]
-            assert any(catalog.matches(function, [pattern]) for function in candidates), pattern
+            assert any(catalog.matches(function, [pattern]) for function in candidates), (
+                f"correct {pattern} in tiers.toml"
+            )
 
 
 def test_the_tests_of_features_and_mutations_run_by_default(suite):

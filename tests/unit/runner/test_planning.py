@@ -85,9 +85,15 @@ def test_ci_spends_its_spare_time_on_edited_files_first_and_names_what_does_not_
     assert [job.name for job in omitted] == [files["costly"]]
 
 
-def test_a_new_test_file_runs_even_if_ci_has_no_time_left():
-    suite = suite_of(CORE, UNIT, costs={UNIT: Cost(1, plan.CI_S)}, rotation=replace(FIRST_ROUND, shares={FILE: 2}))
-    assert FILE in [job.name for job in plan.for_ci(suite, [FILE], []).jobs]
+def test_a_new_test_runs_even_if_ci_has_no_time_left():
+    suite = suite_of(
+        CORE,
+        OTHER,
+        UNIT,
+        costs={CORE: Cost(1, 1), UNIT: Cost(1, plan.CI_S)},
+        rotation=replace(FIRST_ROUND, shares={FILE: 2}),
+    )
+    assert FILE in [job.name for job in plan.for_ci(suite, [], []).jobs]
 
 
 def test_recording_replaces_what_ran_and_drops_what_is_gone():
