@@ -67,7 +67,7 @@ def main(words: Sequence[str]) -> int:
         return 0
     if not plan.jobs:
         raise UsageError("these options select no test")
-    report.print_plan(plan, with_jobs=options.list)
+    report.print_plan(suite, plan, with_jobs=options.list)
     if options.list:
         return 0
     if options.record and not CpuClock().is_counting:
@@ -99,7 +99,7 @@ def _test(suite: Suite, plan: Plan, options: argparse.Namespace) -> int:
     report.print_summary(results, time.monotonic() - began_s)
     if plan.omitted:
         since = suite.rotation.since[:8]
-        print(f"{len(plan.omitted)} jobs of changed files did not fit; script/test --changed {since} runs them")
+        print(f"{len(plan.omitted)} jobs of changed files did not run; script/test --changed {since} runs them")
     for stage in dict.fromkeys(job.stage for job in jobs if job not in possible):
         print(f"{stage}: NOT RUN, it needs root")
     if sum(result.passed for result in results) < len(jobs):

@@ -21,7 +21,7 @@ CI_S = 38 * 60
 class Plan(NamedTuple):
     jobs: list[Job]
     omitted: list[Job]
-    """They belong to changed files, but did not fit."""
+    """They belong to changed files, but did not fit, or need a virtual machine."""
 
 
 def required(suite: Suite, share: int) -> list[Job]:
@@ -35,7 +35,7 @@ def of_files(jobs: Iterable[Job], files: Collection[str]) -> list[Job]:
 def for_ci(suite: Suite, edited: Collection[str], related: Collection[str]) -> Plan:
     """The time that the required jobs leave goes to test files that were `edited`, then to those that are `related`
     to other changes, the cheapest first."""
-    plan = Plan(required(suite, suite.rotation.share), [])
+    plan = Plan(required(suite, suite.rotation.share), of_files(suite.virtual_machines, related))
     # A test without a record is new, and must not land without having run.
     for job in suite.rotating:
         if job not in plan.jobs and not all(function in suite.recorded for function in job.functions):

@@ -22,12 +22,15 @@ def _title(job: Job) -> str:
     return f"{job.name} (default tests)" if job.tier is Tier.DEFAULT and "/" in job.name else job.name
 
 
-def print_plan(plan: Plan, *, with_jobs: bool) -> None:
+def print_plan(suite: Suite, plan: Plan, *, with_jobs: bool) -> None:
     if with_jobs:
         for job in ordered(plan.jobs):
             print(f"{job.cost.seconds:5.0f} s {job.cost.cpu_s:5.0f} CPU s  {_title(job)}")
     for job in plan.omitted:
-        print(f"changed, but left to its share for lack of time: {job.name}")
+        if job in suite.rotating:
+            print(f"changed, but left to share {suite.rotation.share_of(job.name)} for lack of time: {job.name}")
+        else:
+            print(f"changed, but needs a virtual machine: {job.name}")
     cost = estimate(plan.jobs, cores())
     print(f"{len(plan.jobs)} jobs, by their records {cost.seconds / 60:.1f} min and {cost.cpu_s / 60:.1f} CPU min")
 

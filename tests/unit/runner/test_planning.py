@@ -96,6 +96,12 @@ def test_a_new_test_runs_even_if_ci_has_no_time_left():
     assert FILE in [job.name for job in plan.for_ci(suite, [], []).jobs]
 
 
+def test_ci_names_a_changed_test_that_needs_a_virtual_machine():
+    file = "tests/kernel/test_c.py"
+    jobs, omitted = plan.for_ci(suite_of(f"{file}::test", virtual_machines=(file,)), [file], [file])
+    assert (selections(jobs), [job.name for job in omitted]) == ([], ["kernel"])
+
+
 def test_recording_replaces_what_ran_and_drops_what_is_gone():
     old = dict.fromkeys([CORE, UNIT, f"{OTHER}[kept]", f"{OTHER}[gone]", f"{FILE}::test_gone"], Cost(9, 9))
     suite = suite_of(CORE, OTHER, UNIT, costs=old, default=(CORE,))
