@@ -35,7 +35,7 @@ def simulations(round_: int) -> dict[str, tuple[str, ...]]:
     seed = _first_seed(round_)
     return {
         "Raft seeds": (PYTHON, "-m", "tests.simulation", f"--seeds={seed}..{seed + 20}"),
-        "service seeds": (PYTHON, "-m", "tests.simulation.services", f"--seed={seed}", "--count=1"),
+        "service seeds": (PYTHON, "-m", "tests.simulation.services", f"--seed={seed}", "--count=1", "--no-shorten"),
         "system seeds": (PYTHON, "-m", "tests.simulation.system", f"--seed={seed}", "--count=8", "--no-shorten"),
     }
 

@@ -15,10 +15,11 @@ from tests.simulation.services.machine import Swarm
 EXAMPLES, STEPS = 100, 30
 
 
-def search(seed: int, examples: int = EXAMPLES) -> None:
+def search(seed: int, examples: int = EXAMPLES, *, shorten: bool = True) -> None:
     settings = hypothesis.settings(
         max_examples=examples,
         stateful_step_count=STEPS,
+        phases=list(hypothesis.Phase) if shorten else [hypothesis.Phase.generate],
         deadline=None,
         database=None,
         derandomize=False,
@@ -33,12 +34,13 @@ def main() -> None:
     parser.add_argument("--minutes", type=float, default=20)
     parser.add_argument("--seed", type=int, default=1000, help="the first; each batch of examples takes the next")
     parser.add_argument("--count", type=int, help="at most so many batches")
+    parser.add_argument("--no-shorten", action="store_true", help="shortening a failure takes minutes")
     given = parser.parse_args()
     logging.disable(logging.WARNING)  # failed tasks
     deadline = time.monotonic() + 60 * given.minutes
     seeds = itertools.islice(itertools.count(given.seed), given.count)
     for seed in itertools.takewhile(lambda _: time.monotonic() < deadline, seeds):
-        search(seed)
+        search(seed, shorten=not given.no_shorten)
         print(f"seed {seed}: {EXAMPLES} sequences without a failure", flush=True)
 
 
