@@ -76,8 +76,8 @@ class Record:
     """By slot: the creation time and node of the newest task that was seen running."""
     maybe_homes: dict[int, set[str]] = field(default_factory=dict)
     """Nodes on which a task was seen starting since."""
-    last_time: int = 0
-    """The last scheduled time that started a run."""
+    times: list[int] = field(default_factory=list)
+    """The scheduled times that have started a run, in minutes."""
     run: Run | None = None
     busy_until: float = 0
     """When the service last had a live task."""
@@ -140,8 +140,11 @@ class Oracle:
         delay = 0 if "shoal.schedule" in spec.labels else 10 * NS
         time = (self.world.clock.now_ns() - delay) // MINUTE_NS
         if spec.labels.get("shoal.schedule.overlap") != "queue":  # a queued time starts its run late
-            assert time > record.last_time, "schedule: two runs for one time"
-            record.last_time = time
+            # A schedule starts over if the clock returns by over two minutes to before its beginning.
+            if record.times and time < record.times[0] and time <= record.times[-1] - 2:
+                record.times.clear()
+            assert time > max(record.times, default=0), "schedule: two runs for one time"
+            record.times.append(time)
         job = spec.mode.replicated_job
         if job is not None and record.run is not None and not _replaces(spec):  # the run is over
             record.run.size = job.total_completions or 0
