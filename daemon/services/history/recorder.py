@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from typing import TYPE_CHECKING, Final
 
+from api.errors import Unavailable
 from api.types.alerts import AlertReceiver, Mailbox
 from api.types.event import EventMessage
 from api.types.history import EVENT, TimelineEntry
@@ -29,7 +30,11 @@ async def record_timeline(member: SwarmMember, store: HistoryStore) -> None:
     while True:
         if (manager := member.manager) is not None:
             await store.end_problems()
-            await _follow(member, manager, store)
+            try:
+                await _follow(member, manager, store)
+            except Unavailable:
+                if member.manager is manager:  # otherwise the node was demoted meanwhile, which is no failure
+                    raise
         await asyncio.sleep(PROMOTION_S)
 
 
