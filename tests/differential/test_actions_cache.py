@@ -13,13 +13,12 @@ import pytest
 from lab.lab import Lab, running
 from lab.network import REGISTRY
 from lab.paths import NEWEST, ROOT, LabError, base_environment, newer_environment, newest
-from lab.wait import until
 from tests.actions_service import READ, WRITE, token
 from tests.differential.conftest import RUN
 from tests.integration.cli import Cli
 from tests.integration.shoald import Api
 from tests.support.build_caches import BELOW, DOCKERFILE, build, forget
-from tests.support.waiting import DEADLINE_S
+from tests.support.waiting import DEADLINE_S, until
 
 PORT = 5001
 CHANGE, MAIN = "refs/heads/change", "refs/heads/main"

@@ -173,6 +173,8 @@ async def test_page_doctor_and_metrics_tell_the_same_of_services_and_disks(three
         three.run("w1", "mount", "-o", "remount,size=64g", DATA)
         three.run("w1", "rm", f"{DATA}/filler")
         cli(three).ok("service", "rm", "crashes", "imageless", "waits", "stuck")
+    # The node's own check of its disk is periodic, and later tests need a healthy swarm.
+    until(lambda: "disk" not in doctor(three, "m2")[1], what="the end of the disk's warning")
 
 
 def test_another_leader_is_reported_by_those_that_are_left(three: Lab) -> None:
