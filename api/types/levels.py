@@ -13,7 +13,7 @@ import msgspec
 
 from api.types.base import Levels, fields_of
 
-LEVEL = 5
+LEVEL = 6
 """The level of this release. Releases without a reported level have level 0."""
 OLDEST_RELEASE, OLDEST_LEVEL = "0.4.0", 5
 """The release before this one. No older node takes part in a swarm with this release (`manager.releasegate`)."""
