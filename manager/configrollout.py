@@ -17,9 +17,10 @@ from api.types.objects import Service
 from api.types.secret import TYPES, Config, Kind, Secret
 from api.types.swarm import ServiceSpec
 from api.wire import secretenv
-from manager.labels import follow, revisions
+from manager import revisions
+from manager.data.volumesets import backup_secret
+from manager.labels import follow
 from manager.labels.definitions import FOLLOW
-from manager.labels.volumesets import backup_secret
 from manager.store.store import Batch, Store
 from manager.store.transitions import Component
 

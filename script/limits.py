@@ -91,7 +91,7 @@ SECTIONS: dict[str, list[Limit]] = {
         Limit("load above the target before the autoscaler adds replicas", "manager.autoscaler.decide.GROW_S", seconds),
         Limit("load below the target before it removes replicas", "manager.autoscaler.decide.SHRINK_S", seconds),
         Limit("the delay after which a scheduled run counts as missed", "manager.cron.runs.LATE_NS", nanoseconds),
-        Limit("replicas of a service whose home nodes are recorded", "manager.labels.homes.SLOTS_MAX", count),
+        Limit("replicas of a service whose home nodes are recorded", "manager.data.homes.SLOTS_MAX", count),
     ],
     "HTTPS": [
         Limit("host names of a service", "api.wire.httplabels.HOSTS_MAX", count),

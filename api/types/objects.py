@@ -325,7 +325,7 @@ class BackupStatus(Record, frozen=True, kw_only=True):
 
 
 class SlotStatus(Record, frozen=True, kw_only=True):
-    """What a slot remembers beyond its tasks (`manager.labels.homes`)."""
+    """What a slot remembers beyond its tasks (`manager.data.homes`)."""
 
     created_at: int = 0
     removed_at: int = 0
@@ -484,7 +484,7 @@ class Task(Record, frozen=True, kw_only=True):
     volumes: dict[str, VolumeIdentity] = {}
     """By name, the volumes that have the slot's data. The node rejects the task if it has other ones."""
     hostname: str = ""
-    """For a spec without a host name (`manager.labels.homes.hostname_of`)."""
+    """For a spec without a host name (`manager.data.homes.hostname_of`)."""
     stop_first: bool = False
     """The task must not run beside an earlier task of its slot. False for the order `start-first`, for jobs, and for
     tasks that a release before 0.2.0 created."""

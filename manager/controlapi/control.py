@@ -26,6 +26,7 @@ from api.types.wireguard import WireGuardChange, WireGuardStatus
 from api.wire import httplabels
 from ca.rotation import signers, waiting_for
 from manager import operations as ops
+from manager import revisions
 from manager.controlapi import secrets
 from manager.controlapi.counts import count_tasks
 from manager.controlapi.featurelevel import check_level
@@ -35,7 +36,7 @@ from manager.controlapi.pendingreasons import waiting
 from manager.cron.runs import next_run
 from manager.httpproxy import dnssettings, legoprogram
 from manager.httpproxy.checks import warnings as route_warnings
-from manager.labels import follow, revisions
+from manager.labels import follow
 from manager.labels import names as label_names
 from manager.labels.validate import needed, warnings
 from manager.spec import runnable
@@ -257,7 +258,7 @@ class Control:
         return Control(copy.store, copy, self._node_id, *parts)
 
     def effect(self, before: Service, after: Service) -> str:
-        """As `manager.labels.revisions.effect`."""
+        """As `manager.revisions.effect`."""
         return revisions.effect(self._store.view(), before, after)
 
     def why_no_node(self, spec: ServiceSpec) -> str:

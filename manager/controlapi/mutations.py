@@ -18,6 +18,7 @@ from base.ids import swarm_id
 from ca.autolock import new_unlock_key
 from ca.tokens import parse_token
 from manager import operations as ops
+from manager import revisions
 from manager.autoscaler.decide import counted
 from manager.controlapi import networks, ports, secrets, validate
 from manager.controlapi.defaults import filled
@@ -26,7 +27,7 @@ from manager.controlapi.lookup import find_node, find_service
 from manager.controlapi.names import random_name
 from manager.controlapi.rootca import check_external, rotated
 from manager.httpproxy.checks import check_service as check_routes
-from manager.labels import revisions, volumelabels
+from manager.labels import volumelabels
 from manager.store.store import SPEC_BYTES_MAX, Batch, Store
 from manager.store.tables import encode
 from manager.store.transitions import Component

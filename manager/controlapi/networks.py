@@ -19,7 +19,7 @@ from api.wire.httplabels import on_ingress
 from api.wire.ipam import make_subnet
 from manager.controlapi.lookup import by_prefix
 from manager.controlapi.validate import PREDEFINED_NETWORKS, attachments
-from manager.labels.revisions import needed_specs
+from manager.revisions import needed_specs
 from manager.spec import networks6
 from manager.spec.driveroptions import chosen_vni
 from manager.store.view import View

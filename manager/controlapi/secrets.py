@@ -25,10 +25,10 @@ from api.wire.references import VERSION_OF, files_of
 from base.ids import swarm_id
 from manager import operations as ops
 from manager.controlapi.lookup import by_prefix
+from manager.data.volumesets import backup_secret
 from manager.httpproxy.checks import is_retained
-from manager.labels.revisions import needed_specs
 from manager.labels.variables import secrets_of
-from manager.labels.volumesets import backup_secret
+from manager.revisions import needed_specs
 from manager.store.store import TRANSACTION_BYTES_MAX, Batch, Store
 from manager.store.transitions import Component
 from manager.store.view import View

@@ -11,7 +11,7 @@ from api.types.objects import Service
 from api.types.swarm import IMAGE_ID_LABEL, EndpointSpec, PinnedImage, ServiceSpec
 from api.wire import secretenv
 from manager.controlapi import validate
-from manager.labels.revisions import newest_build
+from manager.revisions import newest_build
 from manager.spec.specequal import specs_equal
 
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from api.types.objects import Node, Service
 from manager.cron import runs
-from manager.labels import homes
+from manager.data import homes
 from manager.migrations import canaries
 from manager.spec.releases import blockers
 from manager.store.store import Batch, Store

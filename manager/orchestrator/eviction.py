@@ -24,9 +24,9 @@ from api.types.lease import is_exclusive
 from api.types.mountsharing import is_local_volume, shared_mount
 from api.types.objects import Eviction, EvictionCause, Service, Task, TaskState
 from api.types.swarm import Mount, TaskSpec
+from manager.data.homes import home_of
 from manager.labels import availability
 from manager.labels.definitions import is_pinned, volume_policy
-from manager.labels.homes import home_of
 from manager.labels.volumelabels import moves
 from manager.orchestrator.restart import runs_once, stopped
 from manager.orchestrator.slots import (

@@ -18,8 +18,10 @@ from api.types.lease import is_exclusive
 from api.types.objects import Node, NodeState, Service, Task, TaskState
 from api.types.swarm import Placement
 from base.clock import NS
+from manager import revisions
 from manager.cron import runs
-from manager.labels import canary, exclusive, homes, revisions
+from manager.data import homes
+from manager.labels import canary, exclusive
 from manager.labels.definitions import volume_policy
 from manager.orchestrator.canaries import Targets, holds_canary, targets_of
 from manager.orchestrator.eviction import budget_of, plan_with_evictions

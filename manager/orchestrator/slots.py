@@ -21,7 +21,7 @@ from api.types.swarm import EndpointSpec, TaskSpec
 from api.types.volumelocations import LOCATION_LABEL
 from api.wire import constraints, httplabels
 from base.clock import NS
-from manager.labels import homes
+from manager.data import homes
 from manager.labels.definitions import is_pinned
 from manager.orchestrator.restart import FAILURES, SELF_ENDED, lost_with_node, release_time, runs_once, should_restart
 from manager.spec.specequal import specs_equal

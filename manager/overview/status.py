@@ -26,7 +26,8 @@ from manager.controlapi.counts import count_tasks
 from manager.controlapi.pendingreasons import waiting
 from manager.cron import runs
 from manager.cron import schedule as cron
-from manager.labels import canary, homes
+from manager.data import homes
+from manager.labels import canary
 from manager.problems.rules import of_service, unprocessable
 from manager.spec import updatestatus
 from manager.store.view import View

@@ -12,8 +12,8 @@ from api.types.mountsharing import writable_local_volumes
 from api.types.objects import Service, Task, TaskState
 from api.types.overview import Problem
 from base.clock import NS
+from manager.data.unprotected import reports_left_volumes
 from manager.labels.definitions import MOVE, is_pinned
-from manager.labels.unprotected import reports_left_volumes
 from manager.spec.checks import as_warning, service_problem
 from manager.store.view import View
 

@@ -15,8 +15,8 @@ from api.types.stacks import ONE_OFF_LABEL
 from api.types.volumelocations import SHARE_LABEL
 from api.wire import httplabels
 from base.clock import NS
+from manager.data.writers import Use, last_deployed, may_share, uses_of, were_deployed_together
 from manager.labels.volumelabels import is_protected
-from manager.labels.writers import Use, last_deployed, may_share, uses_of, were_deployed_together
 from manager.spec.checks import as_warning, service_problem
 from manager.store.view import View
 

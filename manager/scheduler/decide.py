@@ -23,8 +23,8 @@ from api.wire import constraints
 from api.wire.taskerrors import NO_SUITABLE_NODE
 from base.clock import NS
 from base.diskerrors import NO_SPACE
+from manager.data.locations import NodeLimit
 from manager.labels.definitions import is_pinned
-from manager.labels.locations import NodeLimit
 from manager.scheduler.filters import DISK, PIPELINE, NodeInfo, follows, host_ports
 from manager.scheduler.load import FAILED, Totals
 from manager.spec.genericresources import GenericResourcePool

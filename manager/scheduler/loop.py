@@ -13,8 +13,9 @@ from api.types.lease import is_exclusive
 from api.types.objects import Node, Service, Task, TaskState
 from api.wire import publishing
 from base.taskhealth import isolated
-from manager.labels import dependson, exclusive, locations, volumesets
-from manager.labels.pendingtasks import following
+from manager.data import locations, volumesets
+from manager.labels import dependson, exclusive
+from manager.pendingtasks import following
 from manager.scheduler import restoring
 from manager.scheduler.decide import Decision, decide
 from manager.scheduler.load import Load

@@ -13,7 +13,7 @@ from api.types.objects import Node, Service, TaskState
 from api.types.volumepeers import Snapshot
 from api.types.volumesets import Member, VolumeSet
 from api.wire import templates
-from manager.labels.locations import location_of
+from manager.data.locations import location_of
 from manager.labels.volumelabels import volume_names
 from manager.site import contents
 from manager.store.view import View

@@ -15,7 +15,7 @@ from api.types.objects import Meta, Node, Service
 from api.types.site import SiteBackup, SiteRestore
 from api.types.volumesets import VolumeSet
 from manager import operations as ops
-from manager.labels.locations import location_of
+from manager.data.locations import location_of
 from manager.labels.volumelabels import inherits_repository
 from manager.site.objects import labelled_nodes
 from manager.store.store import Batch, Store

@@ -21,7 +21,7 @@ from api.types.secret import TYPES
 from api.types.stacks import StackRevision
 from api.types.volumelocations import DataLocation
 from api.types.volumesets import Member, VolumeSet
-from manager.labels import revisions
+from manager import revisions
 from manager.site import contents
 from manager.site.successors import Successors
 from manager.store.tables import StoreObject

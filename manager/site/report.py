@@ -12,7 +12,7 @@ from api.types.overview import Problem
 from api.types.site import SiteReport
 from base.clock import NS, rfc3339nano
 from manager.controlapi.pendingreasons import span
-from manager.labels.unprotected import written_volumes
+from manager.data.unprotected import written_volumes
 from manager.labels.volumelabels import volume_names
 from manager.site import contents
 from manager.site.schedule import DAY_NS

@@ -18,8 +18,8 @@ from api.types.volumeorders import BackupOrder, Repository, VolumeReport
 from api.types.volumesets import Member, Phase, VolumeSet
 from api.wire.backups import parse_credentials
 from base.clock import NS
+from manager.data.volumesets import backup_secret
 from manager.labels import volumelabels as labels
-from manager.labels.volumesets import backup_secret
 from manager.store.view import View
 from manager.volumes.targets import is_ready
 

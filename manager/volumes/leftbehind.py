@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from api.types.objects import Node, Service, SlotStatus
 from api.types.volumeidentity import Inventory
 from base.clock import NS
-from manager.labels.unprotected import NODES_MAX, reports_left_volumes, written_volumes
+from manager.data.unprotected import NODES_MAX, reports_left_volumes, written_volumes
 from manager.store.view import View
 from manager.volumes.identity import Inventories
 

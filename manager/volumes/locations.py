@@ -17,10 +17,10 @@ from api.types.volumelocations import LOCATION_LABEL, NODE_IS, DataLocation, Loc
 from api.types.volumesets import VolumeSet
 from api.wire import templates
 from base.clock import NS
-from manager.labels import revisions
+from manager import revisions
+from manager.data.homes import predates_upgrade
+from manager.data.locations import location_of
 from manager.labels.definitions import is_pinned
-from manager.labels.homes import predates_upgrade
-from manager.labels.locations import location_of
 from manager.labels.volumelabels import volume_names
 from manager.orchestrator.restart import runs_once
 from manager.spec.specequal import specs_equal

@@ -23,7 +23,7 @@ from base.clock import NS
 from base.ids import swarm_id
 from base.taskhealth import RETRY_OBJECT_S
 from manager import operations as ops
-from manager.labels import homes
+from manager.data import homes
 from manager.labels.definitions import volume_policy
 from manager.store.memory import Change
 from manager.store.store import Batch, Store

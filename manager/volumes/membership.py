@@ -11,10 +11,10 @@ from msgspec.structs import replace
 
 from api.types.objects import Node, Service, Task, TaskState
 from api.types.volumesets import Member, Phase, VolumeSet
+from manager.data.homes import has_present_volume, may_have_written, predates_data
+from manager.data.volumesets import binds, find_set
 from manager.labels.definitions import volume_policy
-from manager.labels.homes import has_present_volume, may_have_written, predates_data
 from manager.labels.volumelabels import moves, volume_names
-from manager.labels.volumesets import binds, find_set
 from manager.store.view import View
 
 

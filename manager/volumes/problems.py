@@ -13,9 +13,9 @@ from api.types.volumesets import OldCopyKind, Standby, VolumeSet
 from api.wire.volumenames import old_copy_name
 from base.clock import NS
 from manager.controlapi.pendingreasons import span
+from manager.data.volumesets import arguments_for, loss, ways_back
 from manager.labels import volumelabels as labels
 from manager.labels.definitions import volume_policy
-from manager.labels.volumesets import arguments_for, loss, ways_back
 from manager.spec.checks import key, service_problem
 from manager.store.view import View
 from manager.volumes import backups, standby

@@ -12,9 +12,9 @@ from api.types.objects import BackupStatus, Node, Service
 from api.types.volumeorders import TransferRequest
 from api.types.volumesets import Member, OldCopyKind, TransferKind, VolumeSet
 from manager.controlapi.lookup import find_node, find_service
+from manager.data.volumesets import ways_back
 from manager.labels.definitions import MOVE, volume_policy
 from manager.labels.volumelabels import moves, volume_names
-from manager.labels.volumesets import ways_back
 from manager.store.view import View
 from manager.volumes import backups, targets, transfers
 from manager.volumes.membership import may_run

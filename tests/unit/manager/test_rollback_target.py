@@ -10,7 +10,7 @@ from api.types.secret import DependencySpec, Secret
 from api.types.swarm import ServiceSpec
 from api.wire import accesscontrol, httplabels
 from api.wire.references import VERSION_OF
-from manager.labels import revisions
+from manager import revisions
 from tests.support import manager_networks as nets
 from tests.support.users import BCRYPT
 from tests.unit.manager import make

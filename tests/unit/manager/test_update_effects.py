@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from manager.labels import revisions, validate
+from manager import revisions
+from manager.labels import validate
 from tests.support.controlapi import api
 from tests.unit.manager import make
 

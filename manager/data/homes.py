@@ -19,10 +19,10 @@ from api.types.objects import Node, Service, SlotStatus, Task, TaskState
 from api.types.swarm import Placement, TaskSpec
 from api.types.volumelocations import LOCATION_LABEL, DataLocation
 from api.wire import constraints
+from manager.data.unprotected import with_left_volumes
+from manager.data.writers import may_share, slots_that_share_a_node
 from manager.labels.definitions import is_pinned, volume_policy
-from manager.labels.unprotected import with_left_volumes
 from manager.labels.volumelabels import moves, volume_names
-from manager.labels.writers import may_share, slots_that_share_a_node
 
 SLOTS_MAX: Final = 1000
 """Slots with higher numbers are not recorded, which bounds the size of a service. Their tasks pass the home on."""

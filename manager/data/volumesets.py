@@ -11,8 +11,8 @@ from api.types.mountsharing import is_adopted
 from api.types.objects import Node, NodeState, Service, Task, TaskState
 from api.types.volumesets import Member, Phase, VolumeSet
 from api.wire import constraints
+from manager.data.locations import forbidden_nodes, location_of_slot, new_home
 from manager.labels.definitions import is_pinned, volume_policy
-from manager.labels.locations import forbidden_nodes, location_of_slot, new_home
 from manager.labels.volumelabels import moves, volume_names
 from manager.store.view import View
 

@@ -6,7 +6,8 @@ from msgspec.structs import replace
 
 from api.types.objects import Service, Task
 from api.wire import httplabels
-from manager.labels import canary, homes
+from manager.data import homes
+from manager.labels import canary
 
 
 def following(task: Task, service: Service) -> Task:

@@ -18,8 +18,9 @@ from api.wire.references import VERSION_OF
 from manager.cron import runs
 from manager.cron import schedule as cron
 from manager.cron.jobiteration import next_iteration
-from manager.labels import canary, homes, validate
-from manager.labels.locations import in_present_place, location_of
+from manager.data import homes
+from manager.data.locations import in_present_place, location_of
+from manager.labels import canary, validate
 from manager.spec import protection, updatestatus
 from manager.spec.specequal import specs_equal
 from manager.store.view import View

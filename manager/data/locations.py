@@ -15,10 +15,10 @@ from api.types.swarm import Placement, ServiceSpec
 from api.types.volumelocations import LOCATION_LABEL, SHARE_LABEL, DataLocation, location_id
 from api.types.volumesets import Member, VolumeSet
 from api.wire import constraints, httplabels
+from manager.data.homes import predates_upgrade
+from manager.data.writers import exclusive_rivals
 from manager.labels.definitions import PREFER, STAY, is_pinned, volume_policy
-from manager.labels.homes import predates_upgrade
 from manager.labels.volumelabels import moves
-from manager.labels.writers import exclusive_rivals
 from manager.store.view import View
 
 

@@ -1,0 +1,1 @@
+"""Where each replica's data is, and who may write to it (docs/design/data.md)."""
