@@ -12,6 +12,7 @@ from typing import Any, Final
 from api.types.access import ClientBody, IssuedCertificate
 from api.types.alerts import Destination, SettingsBody, SilenceBody
 from api.types.base import Record
+from api.types.dataplan import DataRequest
 from api.types.dispatch import RaftJoinResponse
 from api.types.httpproxy import HttpSettingsChange
 from api.types.secret import DependencySpec, Kind
@@ -33,6 +34,8 @@ class Operation(Record, frozen=True, kw_only=True):
 class CreateService(Operation, frozen=True, kw_only=True):
     spec: ServiceSpec
     auth: str = ""
+    command: str = ""
+    """As `DataRecord.command`."""
 
 
 class UpdateService(Operation, frozen=True, kw_only=True):
@@ -42,6 +45,7 @@ class UpdateService(Operation, frozen=True, kw_only=True):
     auth: str = ""
     roll_back: bool = False
     """The previous spec again, whatever `spec` says."""
+    command: str = ""
 
 
 class PromoteService(Operation, frozen=True, kw_only=True):
@@ -193,6 +197,7 @@ class BeginRevision(Operation, frozen=True, kw_only=True):
     rollback_to: int = 0
     services: list[ServiceSpec] = []
     removed: list[str] = []
+    data: DataRequest | None = None
 
 
 class FinishRevision(Operation, frozen=True, kw_only=True):

@@ -89,12 +89,13 @@ class ControlBackend(Protocol):
 
     async def get_service(self, ref: str) -> Service: ...
 
-    async def create_service(self, spec: ServiceSpec, auth: str = "") -> str:
-        """Returns the new service's id. `auth` is the X-Registry-Auth header, unchanged."""
+    async def create_service(self, spec: ServiceSpec, auth: str = "", *, command: str = "") -> str:
+        """Returns the new service's id. `auth` is the X-Registry-Auth header, unchanged. `command` identifies the
+        client's connection."""
         ...
 
     async def update_service(
-        self, ref: str, spec: ServiceSpec, version: int, auth: str = "", *, roll_back: bool = False
+        self, ref: str, spec: ServiceSpec, version: int, auth: str = "", *, roll_back: bool = False, command: str = ""
     ) -> None: ...
 
     async def promote_service(self, ref: str) -> None:

@@ -21,6 +21,7 @@ from aiohttp.web_protocol import RequestHandler
 
 from api.server.access.identity import Identity
 from api.wire import hijack
+from base.ids import swarm_id
 
 log = logging.getLogger(__name__)
 
@@ -36,6 +37,7 @@ class Connection(RequestHandler):
         "_own",
         "held_eof",
         "http2",
+        "id",
         "identity",
         "on_connect",
         "taking_over",
@@ -52,6 +54,7 @@ class Connection(RequestHandler):
         self.held_eof = False
         self.http2 = False
         """The client began with HTTP/2's preface, and reads no response of HTTP/1.1."""
+        self.id = swarm_id()
         self.identity: Identity | None = None
         self.on_connect: Callable[[asyncio.Transport], Identity] | None = None
 

@@ -2,16 +2,12 @@
 
 from __future__ import annotations
 
-import operator
 import posixpath
-from collections.abc import Callable, Collection, Iterable, Mapping
+from collections.abc import Iterable, Mapping
 from pathlib import PurePosixPath
-from typing import TypeVar
 
 from api.types.labels import ANONYMOUS_LABEL
 from api.types.swarm import Mount, ServiceSpec, TaskSpec
-
-T = TypeVar("T")
 
 TIME_ZONE_FILES = ("/etc/localtime", "/etc/timezone")
 """Often mounted without `:ro`, but they hold no data."""
@@ -40,6 +36,11 @@ def is_system_path(source: str) -> bool:
     """Whether a bind mount gives access to a socket or to the kernel, and so has no data to keep."""
     path = f"{posixpath.normpath(source)}/"
     return path.startswith(("/dev/", "/proc/", "/run/", "/sys/", "/var/run/")) or path.endswith(".sock/")
+
+
+def holds_data(path: str) -> bool:
+    """Whether a directory can have a service's data. What all programs of a host use has none."""
+    return not is_system_path(path) and posixpath.normpath(path) not in _OF_THE_HOST
 
 
 def place_of(mount: Mount) -> str:
@@ -77,7 +78,7 @@ def written_data(mounts: Iterable[Mount]) -> list[Mount]:
 
 def written_directories(mounts: Iterable[Mount]) -> list[Mount]:
     """Those of them that are bind mounts, apart from what all programs of a host use."""
-    return [mount for mount in written_data(mounts) if mount.type == "bind" and place_of(mount) not in _OF_THE_HOST]
+    return [mount for mount in written_data(mounts) if mount.type == "bind" and holds_data(mount.source)]
 
 
 def repository_of(template: TaskSpec) -> str:
@@ -89,15 +90,6 @@ def is_same_program(one: TaskSpec, other: TaskSpec) -> bool:
     """Whether both run the same command of the same image, in any version."""
     first, second = one.container_spec, other.container_spec
     return repository_of(one) == repository_of(other) and (first.command, first.args) == (second.command, second.args)
-
-
-def have_own_data(one: Collection[T], other: Collection[T], is_same: Callable[[T, T], bool] = operator.eq) -> bool:
-    """Whether each also has data that the other lacks. Then they are two servers that share a further directory."""
-
-    def has_more(first: Collection[T], second: Collection[T]) -> bool:
-        return any(not any(is_same(own, theirs) for theirs in second) for own in first)
-
-    return has_more(one, other) and has_more(other, one)
 
 
 def writable_local_volumes(mounts: Iterable[Mount]) -> list[str]:

@@ -11,6 +11,7 @@ from typing import Final, NamedTuple
 
 from api.types.base import Record
 from api.types.ca import JoinTokens, RootCA, RootRotation
+from api.types.datarecords import DataRecord
 from api.types.genericresource import GenericResource
 from api.types.levels import OLDEST_LEVEL
 from api.types.swarm import IPAMPool, NetworkSpec, NodeSpec, PinnedImage, PortConfig, ServiceSpec, SwarmSpec, TaskSpec
@@ -347,7 +348,7 @@ class SlotStatus(Record, frozen=True, kw_only=True):
     always_pinned: bool = False
     """Whether the slot has had a label that keeps it with its volumes since its creation."""
     has_shared_node: bool = False
-    """Whether the slot has had a task on the node of another one, although `shoal.exclusive` was in force."""
+    """Release 0.4.0's form of `DataRecord.replicas_share`. It is kept for a manager that goes back to that release."""
 
 
 class ScheduledRun(Record, frozen=True, kw_only=True):
@@ -411,6 +412,8 @@ class Service(Record, frozen=True, kw_only=True):
     relabelings: list[Relabeling] = []
     started_digest: str = ""
     """With the label `shoal.after`: identifies the template of the last task that was let start."""
+    data: DataRecord | None = None
+    """None if it has never written to a volume or a directory. A leader of release 0.4.0 drops it."""
 
 
 class TaskStatus(Record, frozen=True, kw_only=True):

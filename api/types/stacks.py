@@ -6,6 +6,8 @@ import enum
 from typing import Final
 
 from api.types.base import Api, Record
+from api.types.dataplan import DataRequest
+from api.types.datarecords import DataRecord
 from api.types.objects import Meta
 from api.types.swarm import ServiceSpec
 
@@ -45,6 +47,8 @@ class StackLock(Record, frozen=True, kw_only=True):
     expires_at: int = 0
     revision: int = 0
     """The revision that the holder has begun."""
+    records: dict[str, DataRecord] = {}
+    """By name, the records of the services that this revision creates."""
 
 
 class StackRevision(Record, frozen=True, kw_only=True):
@@ -63,6 +67,10 @@ class StackRevision(Record, frozen=True, kw_only=True):
     """Of `services`, in bytes."""
     unpromoted: list[str] = []
     """The services whose spec ran only as a canary, as far as the next revision found (`unpromoted_by_revision`)."""
+    declared: dict[str, int] = {}
+    """The services of its file, each with the count there; empty if a release before 0.5.0 has made it."""
+    replaces: dict[str, str] = {}
+    """By service: the one whose data it has continued since this revision."""
 
 
 class LockBody(Api, kw_only=True):
@@ -79,6 +87,8 @@ class RevisionBody(Api, kw_only=True):
     services: list[ServiceSpec] = []
     """Those that the deployment creates or updates."""
     removed: list[str] = []
+    data: DataRequest | None = None
+    """As sent for the plan. Clients before 0.5.0 send none."""
 
 
 class ResultBody(Api, kw_only=True):

@@ -33,7 +33,7 @@ class Claim(Record, frozen=True, kw_only=True):
     epoch: int = 0
     """`VolumeSet.epoch`. Of two claims of one set, the later one marks the newer copy."""
     in_use: bool = True
-    """One of the services exists, so a prune keeps the volume."""
+    """One of the services exists, or `shoal deploy` has deployed it, so a prune keeps the volume."""
     stays: bool = False
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from api.types.base import Api, Record
+from api.types.datarecords import DataRecord
 from api.types.objects import Meta
 
 LOCATION_LABEL: Final = "com.docker.stack.data"
@@ -27,6 +28,9 @@ class DataLocation(Record, frozen=True, kw_only=True):
     shared: bool = False
     """All replicas of the services that refer to it must run on this node. Otherwise it is the data of the first
     replica. Whether two replicas may write to one volume is a separate question (`SHARE_LABEL`)."""
+    removed: DataRecord | None = None
+    """The record of the removed service `name`, whose first replica was on this node. No service refers to such a row.
+    It is in this table because a manager of release 0.4.0 could not start with a further one."""
 
 
 class Location(Api, kw_only=True):

@@ -138,6 +138,9 @@ class VolumeSet(Record, frozen=True, kw_only=True):
     generation: int = 0
     """The start time of the transfer that made the current copy; 0 for the original volumes."""
     transfer: Transfer | None = None
+    superseded: list[Transfer] = []
+    """The transfers whose target was down when a user began `transfer`. The last one goes on if that fails, because its
+    target may have installed some volumes."""
     outcomes: list[Outcome] = []
     """Of the last transfers, oldest first."""
     blocked: str = ""

@@ -205,18 +205,18 @@ class Control:
     async def get_service(self, ref: str) -> Service:
         return find_service(await self._view(), ref)
 
-    async def create_service(self, spec: ServiceSpec, auth: str = "") -> str:
+    async def create_service(self, spec: ServiceSpec, auth: str = "", *, command: str = "") -> str:
         self._check_level(max(need(spec), needed(spec.labels)))
-        return str(await self._leader.execute(ops.CreateService(spec=spec, auth=auth)))
+        return str(await self._leader.execute(ops.CreateService(spec=spec, auth=auth, command=command)))
 
     async def update_service(
-        self, ref: str, spec: ServiceSpec, version: int, auth: str = "", *, roll_back: bool = False
+        self, ref: str, spec: ServiceSpec, version: int, auth: str = "", *, roll_back: bool = False, command: str = ""
     ) -> None:
         """`roll_back`: the service gets its previous spec again, and `spec` is ignored."""
         if not roll_back:
             self._check_level(max(need(spec), needed(spec.labels)))
         await self._leader.execute(
-            ops.UpdateService(ref=ref, spec=spec, version=version, auth=auth, roll_back=roll_back)
+            ops.UpdateService(ref=ref, spec=spec, version=version, auth=auth, roll_back=roll_back, command=command)
         )
 
     async def promote_service(self, ref: str) -> None:

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from api.errors import NotSupported
-from api.types.levels import Need, need
+from api.types.levels import SUPERSEDED_TRANSFERS, Need, need
 from api.types.objects import Node, Service, SwarmNetwork
+from api.types.volumesets import VolumeSet
 from manager.labels.validate import needed as needed_by_labels
 from manager.store.tables import TABLES
 from manager.store.view import View
@@ -39,4 +40,6 @@ def kept(view: View) -> Need:
         found.append(need(cluster.spec))
     found += [max(need(service.spec), needed_by_labels(service.spec.labels)) for service in view.all(Service)]
     found += [need(network.spec) for network in view.all(SwarmNetwork)]
+    if any(volume_set.superseded for volume_set in view.all(VolumeSet)):
+        found.append(Need(SUPERSEDED_TRANSFERS, "a replaced transfer of volumes"))
     return max(found, default=Need(), key=lambda each: each.level)

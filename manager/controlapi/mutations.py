@@ -26,6 +26,7 @@ from manager.controlapi.featurelevel import check_joiner
 from manager.controlapi.lookup import find_node, find_service
 from manager.controlapi.names import random_name
 from manager.controlapi.rootca import check_external, rotated
+from manager.data import records
 from manager.httpproxy.checks import check_service as check_routes
 from manager.labels import volumelabels
 from manager.store.store import SPEC_BYTES_MAX, Batch, Store
@@ -87,7 +88,8 @@ class Mutations:
             check_routes(batch.view, found, "", batch.now)
             volumelabels.check_repository(batch.view, found.labels)
             service = Service(id=swarm_id(), spec=found, registry_auth=operation.auth)
-            batch.put(revisions.created(batch.view, service, batch.now))
+            service = revisions.created(batch.view, service, batch.now)
+            batch.put(records.admitted(batch.view, None, service, operation.command))
             return service.id
 
         return await self._update(change)
@@ -101,7 +103,7 @@ class Mutations:
                 networks.check_ingress(batch.view, before.spec)
                 secrets.check_references(batch.view, before.spec)
                 check_routes(batch.view, before.spec, service.id, batch.now)
-                batch.put(before)
+                batch.put(records.admitted(batch.view, service, before, operation.command))
                 return
             name = operation.spec.name or service.spec.name
             spec = _service_spec(counted(operation.spec, service.spec), name, service.spec)
@@ -118,6 +120,7 @@ class Mutations:
             check_routes(batch.view, spec, service.id, batch.now)
             volumelabels.check_repository(batch.view, spec.labels)
             updated = revisions.updated(batch.view, service, spec, batch.now)
+            updated = records.admitted(batch.view, service, updated, operation.command)
             batch.put(msgspec.structs.replace(updated, registry_auth=operation.auth or service.registry_auth))
 
         await self._update(change)
@@ -129,7 +132,13 @@ class Mutations:
         await self._update(change)
 
     async def remove_service(self, operation: ops.RemoveService) -> None:
-        await self._update(lambda batch: batch.delete(find_service(batch.view, operation.ref)))
+        def change(batch: Batch) -> None:
+            service = find_service(batch.view, operation.ref)
+            batch.delete(service)
+            if (row := records.after_removal(batch.view, service)) is not None:
+                batch.put(row)
+
+        await self._update(change)
 
     # --- networks -----------------------------------------------------------------------------------------------
 

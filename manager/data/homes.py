@@ -19,22 +19,16 @@ from api.types.objects import Node, Service, SlotStatus, Task, TaskState
 from api.types.swarm import Placement, TaskSpec
 from api.types.volumelocations import LOCATION_LABEL, DataLocation
 from api.wire import constraints
+from manager.data.places import SLOTS_MAX
 from manager.data.unprotected import with_left_volumes
-from manager.data.writers import may_share, slots_that_share_a_node
+from manager.data.writers import allows_sharing, slots_that_share_a_node
 from manager.labels.definitions import is_pinned, volume_policy
 from manager.labels.volumelabels import moves, volume_names
 
-SLOTS_MAX: Final = 1000
-"""Slots with higher numbers are not recorded, which bounds the size of a service. Their tasks pass the home on."""
 DROPPED_VOLUMES_MAX: Final = 4
 """A slot remembers the nodes of so many volumes that it no longer mounts."""
 HOSTNAME_MAX: Final = 50
 """Leaves room for the slot's number."""
-
-
-def predates_upgrade(service: Service) -> bool:
-    """Whether the service has run while a node had release 0.3.1 or an earlier one."""
-    return not service.slots or not all(slot.upgraded for slot in service.slots.values())
 
 
 def is_tracked(service: Service) -> bool:
@@ -199,10 +193,7 @@ def recorded(
     for number, task in newest.items():
         slot = slots.get(number)
         if slot is None:
-            # This release records such a slot before its task runs.
-            is_from_earlier_release = bool(task.status.ran_at) and _has_exclusive_directory(task.labels, task.spec)
-            upgraded = not is_migration and not is_from_earlier_release
-            slot = SlotStatus(created_at=now, home=task.home, hostname=task.hostname, upgraded=upgraded)
+            slot = SlotStatus(created_at=now, home=task.home, hostname=task.hostname, upgraded=not is_migration)
             slot = replace(slot, always_pinned=slot.upgraded and is_pinned(task.labels))
         if slot.always_pinned and not is_pinned(service.spec.labels):
             slot = replace(slot, always_pinned=False)
@@ -218,21 +209,18 @@ def recorded(
     for number, slot in slots.items():
         if (number in present) == bool(slot.removed_at):
             slots[number] = replace(slot, removed_at=0 if slot.removed_at else now)
-    slots = _with_sharing(service, slots, tasks)
-    return service if slots == service.slots else replace(service, slots=slots)
+    return _with_sharing(service if slots == service.slots else replace(service, slots=slots), tasks)
 
 
-def _with_sharing(service: Service, slots: dict[int, SlotStatus], tasks: Sequence[Task]) -> dict[int, SlotStatus]:
-    """Exclusive replicas that share a node may do so again after scaling or a drain. Sharing at other times is not
-    recorded: a user may have added `shoal.exclusive` after a second writer, to prevent the next one."""
-    is_in_force = is_exclusive(service.spec.labels) and not may_share(service)
-    sharing = slots_that_share_a_node(tasks) if is_in_force and not _may_end_sharing(service, tasks) else set()
-    changed = {}
-    for number, slot in slots.items():
-        has_shared = is_in_force and (slot.has_shared_node or number in sharing)
-        if has_shared != slot.has_shared_node:
-            changed[number] = replace(slot, has_shared_node=has_shared)
-    return slots | changed
+def _with_sharing(service: Service, tasks: Sequence[Task]) -> Service:
+    """Exclusive replicas that share a node may do so again after scaling or a drain. The scheduler has allowed that, or
+    they did so when the label was added."""
+    record = service.data
+    if record is None or record.replicas_share or not is_exclusive(service.spec.labels) or allows_sharing(service.spec):
+        return service
+    if not slots_that_share_a_node(tasks) or _may_end_sharing(service, tasks):
+        return service
+    return replace(service, data=replace(record, replicas_share=True))
 
 
 def _may_end_sharing(service: Service, tasks: Sequence[Task]) -> bool:

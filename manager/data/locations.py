@@ -15,8 +15,9 @@ from api.types.swarm import Placement, ServiceSpec
 from api.types.volumelocations import LOCATION_LABEL, SHARE_LABEL, DataLocation, location_id
 from api.types.volumesets import Member, VolumeSet
 from api.wire import constraints, httplabels
-from manager.data.homes import predates_upgrade
-from manager.data.writers import exclusive_rivals
+from manager.data.places import shown
+from manager.data.records import record_of
+from manager.data.writers import allows_sharing, exclusive_rivals
 from manager.labels.definitions import PREFER, STAY, is_pinned, volume_policy
 from manager.labels.volumelabels import moves
 from manager.store.view import View
@@ -204,30 +205,36 @@ def _apart_from_writers(view: View, service: Service, task: Task) -> NodeLimit |
         if other.service_id == service.id:
             # A replica that restarts or moves needs the node with its data. If both have data there, the first gets it.
             nodes[other.id] |= _nodes_with_data(view, service, other.slot) - own_nodes
-    rivals = [(other, use) for other, use in rivals if nodes[other.id]]
+    rivals = [(other, files) for other, files in rivals if nodes[other.id]]
     if not rivals:
         return NodeLimit(alone=alone)
-    rival, use = rivals[0]
+    rival, files = rivals[0]
     if rival.service_id == service.id:
         hint = "For data per replica, put {{.Task.Slot}} into its name"
     else:
-        hint = f"After a rename, run docker service rm {rival.service_name}"
+        hint = removal_hint(service, rival)
     return NodeLimit(
         excluded=frozenset().union(*nodes.values()),
         alone=alone,
-        reason=f"{rival.service_name}.{rival.slot} writes to {use.shown}, and {EXCLUSIVE} allows no second writer. "
-        f"{hint}. To share it, run docker service update --label-add {SHARE_LABEL}=true {service.spec.name}",
+        reason=f"{rival.service_name}.{rival.slot} writes to {shown(files.place)}, and {EXCLUSIVE} allows no "
+        f"second writer. {hint}. To share it, run docker service update --label-add {SHARE_LABEL}=true "
+        f"{service.spec.name}",
     )
+
+
+def removal_hint(service: Service, rival: Task) -> str:
+    """Only a service of the same stack can be an earlier name of this one."""
+    if rival.labels.get(STACK_LABEL) != service.spec.labels.get(STACK_LABEL):
+        return "Give each service its own data"
+    return f"After a rename, run docker service rm {rival.service_name}"
 
 
 def _replicas_may_share(service: Service) -> bool:
     labels = service.spec.labels
     homes = [slot.home for slot in service.slots.values() if slot.home]
-    if labels.get(SHARE_LABEL) == "true" or len(set(homes)) < len(homes):
+    if allows_sharing(service.spec) or record_of(service).replicas_share or len(set(homes)) < len(homes):
         return True
     if moves(labels) or is_exclusive(labels):
         return False
-    if BACKUP not in labels:
-        return True  # as in Docker
-    # Uploads are backed up as well as databases, and earlier releases let all replicas share them.
-    return httplabels.HOST in labels or predates_upgrade(service)
+    # Without a label they share as in Docker. A web application's uploads are backed up as well as databases.
+    return BACKUP not in labels or httplabels.HOST in labels

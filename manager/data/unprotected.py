@@ -30,10 +30,10 @@ def reports_left_volumes(service: Service, slot: SlotStatus) -> bool:
 
 def _may_miss_data(service: Service) -> bool:
     """A global service's task belongs to its node, a job's task has no successor that needs its data, and a location
-    is the copy that a deployment has chosen."""
+    is the copy that a deployment has chosen, if all nodes have responded to it."""
     if service.spec.mode.replicated is None or service.schedule is not None:
         return False
-    return LOCATION_LABEL not in service.spec.labels
+    return LOCATION_LABEL not in service.spec.labels or (service.data is not None and service.data.is_unconfirmed)
 
 
 def written_volumes(service: Service, number: int, *, with_shared_names: bool = True) -> list[str]:

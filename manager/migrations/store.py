@@ -6,10 +6,13 @@ come before them: `manager.releasegate` holds it until the nodes have reported t
 
 from __future__ import annotations
 
+from msgspec.structs import replace
+
 from api.types.objects import Node, Service
 from manager.cron import runs
 from manager.data import homes
 from manager.migrations import canaries
+from manager.migrations.datarecords import Migration
 from manager.spec.releases import blockers
 from manager.store.store import Batch, Store
 from manager.store.transitions import Component
@@ -22,6 +25,7 @@ async def migrate(store: Store) -> None:
         nodes = batch.view.all(Node)
         # The nodes' records still name the release that ran last.
         is_from_earlier_release = bool(blockers(nodes))
+        data = Migration(batch.view)
         while left and not batch.full:
             if (stored := batch.view.get(Service, left.pop())) is None:
                 continue
@@ -33,6 +37,7 @@ async def migrate(store: Store) -> None:
                 # It stored no slots either, and releases up to 0.3.1 stored them for fewer services.
                 if is_from_earlier_release:
                     service = homes.recorded(service, tasks, batch.now, nodes, is_migration=True)
+                service = replace(service, data=data.record(service))
                 if service != stored:
                     batch.put_state(service)
 

@@ -34,6 +34,7 @@ from manager.orchestrator.slots import meets
 from manager.problems import failures, stalls
 from manager.problems.alertproblems import alert_problems
 from manager.problems.datapaths import path_problems
+from manager.problems.datarules import data_problems
 from manager.problems.failures import TOLERANCE_NS
 from manager.problems.hostfindings import host_problems
 from manager.problems.ignoredlabels import HINT, label_problems
@@ -42,7 +43,6 @@ from manager.problems.leaderless import Contacts, leaderless_problems
 from manager.problems.localvolumes import left_behind, moves, services_with_data
 from manager.problems.planned import awaits_move_from, awaits_reboot
 from manager.problems.publishedports import port_problems
-from manager.problems.secondwriters import writer_problems
 from manager.site.report import SUSPENDED_CHECKS, site_problems
 from manager.spec import releases, updatestatus
 from manager.spec.checks import as_warning, check_of, key, node_problem, service_problem, swarm_problem
@@ -117,7 +117,7 @@ def judge(view: View, services: Sequence[Service], observations: Observations, n
     found += path_problems(view, reports, now)
     found += port_problems(view, observations.usages)
     found += label_problems(view)
-    found += writer_problems(view)
+    found += data_problems(view)
     found += deployment_problems(view, now)
     found += alert_problems(view)
     found += site_problems(view, now)

@@ -22,6 +22,7 @@ from api.types.stacks import StackRevision
 from api.types.volumelocations import DataLocation
 from api.types.volumesets import Member, VolumeSet
 from manager import revisions
+from manager.migrations.datarecords import Migration
 from manager.site import contents
 from manager.site.successors import Successors
 from manager.store.tables import StoreObject
@@ -55,7 +56,9 @@ def groups(old: View, new: View, successors: Successors, now: int) -> Iterator[l
         yield [replace(config, constraints=successors.constraints(config.constraints))]
     for location in old.all(DataLocation):
         yield [location]
-    for service in contents.restored_services(old):
+    migration = Migration(old)
+    for stored in contents.restored_services(old):
+        service = replace(stored, data=migration.record(stored))
         # Apart from its service, the volumes' loop would drop a set, or make one that does not know the data.
         yield [_service(old, new, service, successors, now), *_sets(old, new, service)]
     for certificate in old.all(HttpCertificate):
@@ -80,6 +83,7 @@ def _service(old: View, new: View, service: Service, successors: Successors, now
         registry_auth=service.registry_auth,
         slots={number: _slot(slot) for number, slot in contents.kept_slots(service).items()},
         newest_build=service.newest_build,
+        data=service.data,
     )
     created = revisions.created(new, created, now)
     if created.schedule is None or service.schedule is None:
@@ -121,6 +125,7 @@ def _sets(old: View, new: View, service: Service) -> Iterator[VolumeSet]:
                 volume_set,
                 id=set_id,
                 transfer=None,
+                superseded=[],
                 outcomes=[],
                 blocked="",
                 standby=None,

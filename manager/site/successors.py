@@ -37,7 +37,7 @@ def chosen(old: View, new: View, given: Mapping[str, str]) -> dict[str, str]:
             ranks = [(uses[node.id], node.spec.role != lost.spec.role, node.shown_name, node.id) for node in usable]
             successors[lost.id] = min(ranks)[-1]
     # Data may be recorded on a node that had left the old swarm.
-    homes |= {location.node_id for location in old.all(DataLocation)}
+    homes |= {location.node_id for location in old.all(DataLocation) if location.removed is None}
     for node_id in sorted(homes - successors.keys()):
         successors[node_id] = usable[0].id
     return successors

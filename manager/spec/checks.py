@@ -75,6 +75,7 @@ CHECKS: Final = HOST_CHECKS | {
     "schedule": Check("tasks", FAULT),
     "volume-left": Check("volumes", FAULT),
     "two-writers": Check("volumes", FAULT, 10),
+    "volume-changed": Check("volumes", FAULT),
     "volume-shared": Check("volumes", WARNING),
     "volume-lost": Check("volumes", FAULT),
     "volume-move": Check("volumes", FAULT),
@@ -96,6 +97,7 @@ DAMAGE: Final = (
     "volume-lost",
     "volume-left",
     "two-writers",
+    "volume-changed",
     "no-success",
     "no-backup",
 )

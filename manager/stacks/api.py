@@ -46,6 +46,7 @@ class StackApi:
             rollback_to=body.rollback_to,
             services=history.with_services(history.new(stack, 0, 0, Result.RUNNING), body.services).services,
             removed=body.removed,
+            data=body.data,
         )
         return int(await self._execute(stack, operation))
 

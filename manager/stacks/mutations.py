@@ -9,8 +9,12 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from api.errors import Conflict
+from api.types.dataplan import DataRequest, DataService
+from api.types.datarecords import DataRecord
 from api.types.stacks import Result, StackLock, StackRevision
 from manager import operations as ops
+from manager.data import records
+from manager.data.plan import admit
 from manager.labels import canary
 from manager.spec import updatestatus
 from manager.spec.versionkey import initial_key
@@ -75,6 +79,8 @@ def _begin(operation: ops.BeginRevision, batch: Batch) -> int:
         number += 1
     planned = {spec.name: spec for spec in (*present, *operation.services) if spec.name not in operation.removed}
     revision = history.with_services(history.new(stack, number, now, Result.RUNNING), list(planned.values()))
+    admission = _admission(operation, batch)
+    revision = replace(revision, declared=admission.declared, replaces=admission.plan.replaces)
     added.append(replace(revision, user=lock.holder, commit=operation.commit, rollback_to=operation.rollback_to))
     # After this deployment, the services no longer show which earlier canaries were promoted. A revision that does not
     # fit into the transaction stays marked, so a rollback goes back too far rather than to a version that nobody chose.
@@ -84,9 +90,32 @@ def _begin(operation: ops.BeginRevision, batch: Batch) -> int:
         if unpromoted[earlier.number] != earlier.unpromoted and earlier.size <= room:
             added.append(replace(earlier, unpromoted=unpromoted[earlier.number]))
             room -= earlier.size
-    batch.put(replace(lock, revision=number))
+    batch.put(replace(lock, revision=number, records=_store_records(batch, admission)))
     _store(batch, added)
     return number
+
+
+def _admission(operation: ops.BeginRevision, batch: Batch) -> admit.Admission:
+    """Raises Conflict as `admit.begin`."""
+    request = operation.data or DataRequest(
+        services=[DataService(spec=spec) for spec in operation.services],
+        leaving=operation.removed,
+        removed=operation.removed,
+        rollback_to=operation.rollback_to,
+    )
+    return admit.begin(batch.view, operation.stack, request, has_file=operation.data is not None)
+
+
+def _store_records(batch: Batch, admission: admit.Admission) -> dict[str, DataRecord]:
+    """Returns those of the services that do not exist yet."""
+    new = {}
+    for name, record in admission.records.items():
+        service = batch.view.service_named(name)
+        if service is None:
+            new[name] = record
+        elif service.data != record:
+            batch.put_state(replace(service, data=record))
+    return new
 
 
 def _finish(operation: ops.FinishRevision, batch: Batch) -> int:
@@ -135,6 +164,9 @@ def _clear(operation: ops.ClearHistory, batch: Batch) -> None:
         batch.delete(revision)
     if (lock := batch.view.get(StackLock, operation.stack)) is not None:
         batch.delete(lock)
+    if not history.services_of(batch.view, operation.stack):  # as after `shoal rm --volumes`
+        for row in records.removed_records(batch.view, operation.stack).values():
+            batch.delete(row)
     for service in history.services_of(batch.view, operation.stack):
         paused = service.update_status is not None and service.update_status.state in updatestatus.PAUSES
         needed = paused or updatestatus.under_way(service) or canary.promoted_spec(service) is not None

@@ -18,10 +18,11 @@ from api.types.volumeorders import ClaimOrder
 from api.types.volumesets import OtherCopy, Phase, TransferKind, VolumeSet
 from api.wire.volumenames import old_copy_name
 from base.clock import NS
+from manager.data.records import is_remembered
 from manager.labels.definitions import is_pinned, volume_policy
 from manager.store.view import View
 from manager.volumes import transfers
-from manager.volumes.membership import services_of, slot_volumes
+from manager.volumes.membership import left_volumes, services_of, slot_volumes
 from manager.volumes.targets import is_ready
 
 Inventories = Mapping[str, Inventory]
@@ -37,7 +38,10 @@ def claim_order(view: View, volume_set: VolumeSet) -> ClaimOrder:
         set_id=volume_set.id,
         members=volume_set.members,
         epoch=volume_set.epoch,
-        in_use=next(services_of(view, volume_set), None) is not None,
+        in_use=any(
+            view.service_named(member.service) is not None or is_remembered(view, member.service)
+            for member in volume_set.members
+        ),
         stays=volume_set.stays,
     )
     identities = volume_set.identities if volume_set.members else {}
@@ -137,8 +141,12 @@ class Copies:
                     self._set_aside.setdefault(volume.old_copy_of, []).append(OtherCopy(node_id=node_id, name=name))
 
     def _elsewhere(self, volume_set: VolumeSet) -> Iterator[tuple[str, str, Claim]]:
+        # A volume that the members have left keeps its claim, so that a prune spares it.
+        left = left_volumes(self._view, volume_set)
         for member in volume_set.members:
-            yield from (claimed for claimed in self._claimed.get(member, ()) if claimed[0] != volume_set.node_id)
+            for node_id, name, claim in self._claimed.get(member, ()):
+                if node_id != volume_set.node_id and name not in left:
+                    yield node_id, name, claim
 
     def with_others(self, volume_set: VolumeSet) -> VolumeSet:
         """The set with the copies that nothing else accounts for."""

@@ -18,7 +18,6 @@ from api.types.volumesets import VolumeSet
 from api.wire import templates
 from base.clock import NS
 from manager import revisions
-from manager.data.homes import predates_upgrade
 from manager.data.locations import location_of
 from manager.labels.definitions import is_pinned
 from manager.labels.volumelabels import volume_names
@@ -75,17 +74,21 @@ def first_used(view: View, services: Iterable[Service]) -> list[DataLocation]:
 
 
 def expired(view: View, now: int) -> list[DataLocation]:
-    """Those to which no service refers, and to which `docker service rollback` cannot return."""
+    """Those to which no service refers, and to which `docker service rollback` cannot return. The record of a
+    removed service lasts as long as a node has its volumes."""
     specs = [spec for service in view.all(Service) for spec in (service.spec, service.previous_spec) if spec]
     used = {location_id(spec.labels.get(STACK_LABEL, ""), spec.labels.get(LOCATION_LABEL, "")) for spec in specs}
     old = (location for location in view.all(DataLocation) if location.meta.updated_at + UNUSED_NS < now)
-    return [location for location in old if location.id not in used]
+    owners = {member.service for volume_set in view.all(VolumeSet) for member in volume_set.members}
+    return [row for row in old if row.id not in used and (row.removed is None or row.name not in owners)]
 
 
 def following(view: View, source: str, volume_set: VolumeSet, now: int) -> Iterator[DataLocation | Service]:
     """What changes in the same transaction when a set's current copy has left the node `source`."""
     members = [location_of(view, service.spec.labels) for service, _ in services_of(view, volume_set)]
     for location in view.all(DataLocation):
+        if location.removed is not None:
+            continue
         is_member = location in members
         left_source = location.node_id == source and (is_member or location.name in volume_set.volumes)
         # A restore for a service that has never started makes a new set, which had no node before.
@@ -113,7 +116,8 @@ def has_earlier_constraint(view: View, service: Service, node_id: str) -> bool:
     template = service.spec.task_template
     if template.placement is None or template.placement.constraints[-1:] != [NODE_IS + node_id]:
         return False
-    if LOCATION_LABEL in service.spec.labels or not predates_upgrade(service):
+    is_upgraded = bool(service.slots) and all(slot.upgraded for slot in service.slots.values())
+    if LOCATION_LABEL in service.spec.labels or is_upgraded:
         return False  # later deployments add no constraint, so it is the user's
     binds = (mount.source for mount in template.container_spec.mounts if mount.type == "bind")
     if view.get(Node, node_id) is not None and not all(map(is_system_path, binds)):

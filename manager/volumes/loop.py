@@ -13,6 +13,7 @@ from api.rpc.methods import Method
 from api.rpc.server import Handler, Peer
 from api.rpc.swarm_methods import NODES, VOLUMES_REPORT
 from api.types.objects import Node, Service
+from api.types.stacks import StackLock
 from api.types.volumeidentity import Inventory
 from api.types.volumelocations import LOCATION_LABEL
 from api.types.volumeorders import VolumeOrders, VolumeReport, VolumeReported
@@ -23,7 +24,7 @@ from base.clock import NS
 from base.ids import swarm_id
 from base.taskhealth import RETRY_OBJECT_S
 from manager import operations as ops
-from manager.data import homes
+from manager.data import homes, records
 from manager.labels.definitions import volume_policy
 from manager.store.memory import Change
 from manager.store.store import Batch, Store
@@ -177,8 +178,12 @@ class VolumeController:
     async def transfer(self, operation: ops.TransferVolumes) -> VolumeSet:
         def change(batch: Batch) -> VolumeSet:
             after = requests.with_transfer(batch.view, operation.request, batch.now, swarm_id)
-            if not operation.dry_run:
-                _put(batch, after)
+            if operation.dry_run:
+                return after
+            _put(batch, after)
+            service = batch.view.service_named(operation.request.service)
+            if operation.request.adopts and service is not None and any(records.unaccepted_changes(service)):
+                batch.put_state(records.adopted(service))
             return after
 
         return await self._store.update(Component.CONTROL_API, change)
@@ -192,10 +197,10 @@ class VolumeController:
 
     async def record_locations(self, operation: ops.RecordLocations) -> None:
         def change(batch: Batch) -> None:
-            records = locations.recorded(batch.view, operation.request)
-            for record in records:
-                batch.put(record)
-            renewed = {record.id for record in records}
+            rows = locations.recorded(batch.view, operation.request)
+            for row in rows:
+                batch.put(row)
+            renewed = {row.id for row in rows}
             for old in locations.expired(batch.view, batch.now):
                 if old.id not in renewed and not batch.full:
                     batch.delete(old)
@@ -207,9 +212,19 @@ def _transfers(by_node: dict[str, VolumeOrders]) -> set[tuple[str, Phase]]:
     return {(order.id, order.phase) for each in by_node.values() for order in each.transfers}
 
 
+def _awaits_its_data(service: Service) -> bool:
+    return service.data is not None and service.data.accepted is not None
+
+
+def _is_being_deployed(view: View, service: Service, now: int) -> bool:
+    """Until a deployment has ended, `--atomic` may return the service to its earlier data."""
+    lock = view.get(StackLock, records.stack_of(service.spec))
+    return lock is not None and bool(lock.revision) and now < lock.expires_at
+
+
 def _is_relevant(service: Service) -> bool:
     labels = service.spec.labels
-    if volume_policy(labels) or LOCATION_LABEL in labels:
+    if volume_policy(labels) or LOCATION_LABEL in labels or _awaits_its_data(service):
         return True
     return any(slot.backup is not None for slot in service.slots.values())
 
@@ -254,6 +269,10 @@ def plan(
             service = backups.following_moves(membership.with_homes(view, stored_service, sets, now), new_id)
             service, wake_at = backups.planned(view, service, now, new_id)
             wakes.append(wake_at)
+            if _awaits_its_data(service) and _is_being_deployed(view, service, now):
+                wakes.append(now + NS)
+            else:
+                service = records.settled(view, service)
             if service != stored_service and not batch.full:
                 batch.put_state(service)
             for task in locations.misplaced(view, service):

@@ -1,6 +1,7 @@
 """Which slots and volumes belong to which set. Pure.
 
-A set only grows. A volume that a new spec drops still moves with the others, so a rollback finds it.
+A volume that a new spec drops still moves with the others, so a rollback finds it. It leaves its set only when a user
+has accepted another one in its place.
 """
 
 from __future__ import annotations
@@ -11,6 +12,7 @@ from msgspec.structs import replace
 
 from api.types.objects import Node, Service, Task, TaskState
 from api.types.volumesets import Member, Phase, VolumeSet
+from manager.data import records
 from manager.data.homes import has_present_volume, may_have_written, predates_data
 from manager.data.volumesets import binds, find_set
 from manager.labels.definitions import volume_policy
@@ -32,7 +34,7 @@ def reconciled(view: View, services: Sequence[Service], now: int, new_id: Callab
                     found = VolumeSet(id=new_id(), members=[], volumes=[], node_id=home, since=now)
                 if found is not None:
                     sets[found.id] = _joined(found, [member], volumes)
-    return [_with_policy(view, each) for each in _merged(list(sets.values()))]
+    return [_with_policy(view, _without_left_volumes(view, each)) for each in _merged(list(sets.values()))]
 
 
 def _started_on(view: View, service: Service, number: int, since: int) -> str:
@@ -43,6 +45,26 @@ def _started_on(view: View, service: Service, number: int, since: int) -> str:
         return ""
     runs = last.wanted and last.status.state is TaskState.RUNNING and has_present_volume(service, last)
     return last.node_id if runs or last.meta.created_at >= since else ""
+
+
+def left_volumes(view: View, volume_set: VolumeSet) -> set[str]:
+    """Those that a member has left with consent, and that no member uses."""
+    members = list(services_of(view, volume_set))
+    left = {name for service, slot in members for name in records.left_volumes(service, slot)}
+    return left - {name for service, slot in members for name in slot_volumes(view, service, slot)} if left else left
+
+
+def _without_left_volumes(view: View, volume_set: VolumeSet) -> VolumeSet:
+    """They stay on their node, and are no longer moved or copied."""
+    left = left_volumes(view, volume_set)
+    if volume_set.transfer is not None or left.isdisjoint(volume_set.volumes):
+        return volume_set
+    return replace(
+        volume_set,
+        volumes=[name for name in volume_set.volumes if name not in left],
+        identities={name: identity for name, identity in volume_set.identities.items() if name not in left},
+        missing={name: wrong for name, wrong in volume_set.missing.items() if name not in left},
+    )
 
 
 def _with_policy(view: View, volume_set: VolumeSet) -> VolumeSet:

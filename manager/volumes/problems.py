@@ -18,10 +18,10 @@ from manager.labels import volumelabels as labels
 from manager.labels.definitions import volume_policy
 from manager.spec.checks import key, service_problem
 from manager.store.view import View
-from manager.volumes import backups, standby
+from manager.volumes import backups, standby, transfers
 from manager.volumes.locations import needed_directory
 from manager.volumes.membership import services_of
-from manager.volumes.targets import is_intact, is_ready
+from manager.volumes.targets import is_intact, is_ready, nodes_that_block_a_failover
 
 OVERDUE_NS: Final = 3600 * NS
 """A backup is overdue this long after its scheduled time."""
@@ -46,6 +46,7 @@ def of_service(view: View, service: Service, now: int) -> Iterator[Problem]:
             of_set = [
                 *_lost(view, each, name),
                 *_transfer(view, each),
+                *_stranded(view, each, service),
                 *_standby(view, each, now),
                 *_old_copies(view, each),
                 *_replaced_copies(view, each),
@@ -181,6 +182,19 @@ def _transfer(view: View, volume_set: VolumeSet) -> Iterator[Finding]:
         )
 
 
+def _stranded(view: View, volume_set: VolumeSet, service: Service) -> Iterator[Finding]:
+    transfer = volume_set.transfer
+    if transfer is None or not transfers.is_stranded(view, volume_set):
+        return
+    target, arguments = view.node_name(transfer.target), arguments_for(volume_set, service)
+    hint = f"start {target}, or replace it by another failover, restore or adoption"
+    if is_intact(view, volume_set):
+        source = view.node_name(volume_set.node_id)
+        hint = f"start {target}. To stay on the present data: shoal volume adopt {arguments} {source}"
+    what = f"The {transfer.kind.value} of {', '.join(volume_set.volumes)} cannot finish"
+    yield "volume-home", "stranded", what, f"node {target} is down", hint
+
+
 def _standby(view: View, volume_set: VolumeSet, now: int) -> Iterator[Finding]:
     state, volumes = volume_set.standby, ", ".join(volume_set.volumes)
     if state is None or volume_set.transfer is not None or volume_set.missing:
@@ -209,6 +223,9 @@ def _standby(view: View, volume_set: VolumeSet, now: int) -> Iterator[Finding]:
         yield "standby", "", what, age, "bring it back; otherwise another node takes over"
     elif late:
         yield "standby", "", f"The standby copy of {volumes} is late", age, "shoal volume ls shows its progress"
+    elif state.taken_at and (reason := nodes_that_block_a_failover(view, volume_set).get(state.node_id)):
+        what = f"A failover could not use the standby copy of {volumes}"
+        yield "volume-notice", "unusable", what, reason, "the copy goes to a suitable node as soon as there is one"
 
 
 def _refresh_hint(view: View, volume_set: VolumeSet, state: Standby) -> str:

@@ -8,9 +8,11 @@ from msgspec.structs import replace
 
 from api.errors import Conflict, InvalidArgument, NotFound
 from api.types.labels import STANDBY, VOLUMES
+from api.types.levels import SUPERSEDED_TRANSFERS, Need
 from api.types.objects import BackupStatus, Node, Service
 from api.types.volumeorders import TransferRequest
 from api.types.volumesets import Member, OldCopyKind, TransferKind, VolumeSet
+from manager.controlapi.featurelevel import check_level
 from manager.controlapi.lookup import find_node, find_service
 from manager.data.volumesets import ways_back
 from manager.labels.definitions import MOVE, volume_policy
@@ -23,12 +25,11 @@ from manager.volumes.membership import may_run
 def with_transfer(view: View, request: TransferRequest, now: int, new_id: Callable[[], str]) -> VolumeSet:
     """The set with the requested transfer. Raises NotFound, InvalidArgument or Conflict with the reason."""
     if request.kind is TransferKind.RESTORE:
-        volume_set, target = _restore(view, request, new_id)
+        volume_set, target = _restore(view, request, now, new_id)
     else:
         if request.kind is TransferKind.FAILOVER:
             _require_standby_label(view, find_service(view, request.service))
-        volume_set = set_of(view, request.service, request.slot)
-        _require_idle(volume_set)
+        volume_set = _idle(view, set_of(view, request.service, request.slot), now)
         target = (_move_target if request.kind is TransferKind.MOVE else _failover_target)(view, volume_set, request)
     after = transfers.begun(volume_set, request.kind, target, now, new_id())
     assert after.transfer is not None
@@ -87,9 +88,14 @@ def _require_standby_label(view: View, service: Service) -> None:
             raise Conflict(f"service {name} has no standby copy (label {STANDBY}). {ways_back(view, volume_set, name)}")
 
 
-def _require_idle(volume_set: VolumeSet) -> None:
-    if volume_set.transfer is not None:
+def _idle(view: View, volume_set: VolumeSet, now: int) -> VolumeSet:
+    """The set, ready for a new transfer. Raises Conflict while another one can go on."""
+    if volume_set.transfer is None:
+        return volume_set
+    if not transfers.is_stranded(view, volume_set):
         raise Conflict(f"a {volume_set.transfer.kind.value} of these volumes is under way; see shoal volume ls")
+    check_level(view, Need(SUPERSEDED_TRANSFERS, f"replacing a {volume_set.transfer.kind.value}"), "")
+    return transfers.superseded(volume_set, now)
 
 
 def _move_target(view: View, volume_set: VolumeSet, request: TransferRequest) -> str:
@@ -162,7 +168,7 @@ def _name_conflict(view: View, volume_set: VolumeSet, other: VolumeSet, *, is_fa
     return ". ".join([reason, *hints])
 
 
-def _restore(view: View, request: TransferRequest, new_id: Callable[[], str]) -> tuple[VolumeSet, str]:
+def _restore(view: View, request: TransferRequest, now: int, new_id: Callable[[], str]) -> tuple[VolumeSet, str]:
     """For a service that does not exist or has not started, the new set tells its first task where the data is."""
     target, member = find_node(view, request.node).id, Member(service=request.service, slot=request.slot)
     mounted: list[str] = []
@@ -173,8 +179,7 @@ def _restore(view: View, request: TransferRequest, new_id: Callable[[], str]) ->
         if not request.adopts and set(mounted).isdisjoint(request.restored):
             raise Conflict(f"service {request.service} mounts none of the volumes {', '.join(request.restored)}")
     found = next((each for each in view.all(VolumeSet) if member in each.members), None)
-    volume_set = found or VolumeSet(id=new_id(), members=[member], volumes=[], node_id=target)
-    _require_idle(volume_set)
+    volume_set = _idle(view, found or VolumeSet(id=new_id(), members=[member], volumes=[], node_id=target), now)
     for each in view.all(VolumeSet):
         taken = set(each.volumes) & set(request.restored.values()) if each.node_id == target else ()
         if each.members and taken:

@@ -161,7 +161,7 @@ def _has_better_node(view: View, volume_set: VolumeSet, standby: Standby, now: i
         blocked = targets.nodes_that_block_a_failover(view, volume_set)
         if standby.target not in blocked:
             return False
-        unsuitable |= blocked
+        unsuitable.update(blocked)
     free, _ = _free_nodes(view, volume_set)
     return any(node_id not in unsuitable for node_id in free)
 

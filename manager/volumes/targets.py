@@ -13,6 +13,8 @@ from api.types.objects import EvictionCause, Node, NodeState, Service, Task, Tas
 from api.types.volumelocations import SHARE_LABEL
 from api.types.volumesets import OldCopyKind, VolumeSet
 from api.wire.constraints import parse, satisfied
+from manager.data.locations import removal_hint
+from manager.data.places import shown
 from manager.data.volumesets import loss
 from manager.data.writers import exclusive_rivals
 from manager.labels import canary
@@ -124,23 +126,24 @@ def _nodes_of_other_writers(view: View, tasks: Iterable[Task]) -> dict[str, str]
     for task in tasks:
         service = view.get(Service, task.service_id)
         assert service is not None
-        for rival, use in exclusive_rivals(view, service, task):
+        for rival, files in exclusive_rivals(view, service, task):
             if not rival.node_id:
                 continue
             if rival.service_id == service.id:
                 hint = f"Move replica {rival.slot} to a node without a replica; add a node if there is none"
             else:
-                hint = f"After a rename, run docker service rm {rival.service_name}"
+                hint = removal_hint(service, rival)
             refused[rival.node_id] = (
-                f"{rival.service_name}.{rival.slot} writes to {use.shown} there, and {EXCLUSIVE} allows no second "
-                f"writer. {hint}. To share it, run docker service update --label-add {SHARE_LABEL}=true "
+                f"{rival.service_name}.{rival.slot} writes to {shown(files.place)} there, and {EXCLUSIVE} allows no "
+                f"second writer. {hint}. To share it, run docker service update --label-add {SHARE_LABEL}=true "
                 f"{service.spec.name}"
             )
     return refused
 
 
-def nodes_that_block_a_failover(view: View, volume_set: VolumeSet) -> set[str]:
-    return set(_nodes_of_other_writers(view, _next_tasks(view, volume_set, recovery=True)))
+def nodes_that_block_a_failover(view: View, volume_set: VolumeSet) -> dict[str, str]:
+    """Each with the reason."""
+    return _nodes_of_other_writers(view, _next_tasks(view, volume_set, recovery=True))
 
 
 def other_set_on(view: View, volume_set: VolumeSet, node_id: str) -> VolumeSet | None:

@@ -65,7 +65,8 @@ def _with(volume_set: VolumeSet, **changes: object) -> VolumeSet:
 
 def begun(volume_set: VolumeSet, kind: TransferKind, target: str, now: int, transfer_id: str) -> VolumeSet:
     # The generation names old copies to the second, and must grow also when the clock goes back.
-    latest = max([volume_set.epoch, *(old.generation for old in volume_set.old_copies)])
+    earlier = [*volume_set.old_copies, *volume_set.superseded]
+    latest = max([volume_set.epoch, *(found.generation for found in earlier)])
     transfer = Transfer(
         id=transfer_id,
         kind=kind,
@@ -74,7 +75,36 @@ def begun(volume_set: VolumeSet, kind: TransferKind, target: str, now: int, tran
         started_at=now,
         generation=max(now, latest + NS),
     )
-    return replace(volume_set, transfer=transfer, blocked="")
+    after = replace(volume_set, transfer=transfer, blocked="")
+    # During a move the tasks write to the current copy again, so no earlier transfer may replace it afterwards.
+    return _without_superseded(after) if kind is TransferKind.MOVE else after
+
+
+def is_stranded(view: View, volume_set: VolumeSet) -> bool:
+    """Whether its transfer can neither go on nor be cancelled, because the target went down in the last phase."""
+    transfer = volume_set.transfer
+    if transfer is None or transfer.kind is TransferKind.MOVE or transfer.phase is not Phase.FINISHING:
+        return False
+    return not targets.is_ready(view.get(Node, transfer.target))
+
+
+def superseded(volume_set: VolumeSet, now: int) -> VolumeSet:
+    """The set without its stranded transfer, so that another one can begin."""
+    assert volume_set.transfer is not None
+    ended = _ended(volume_set, "another command has replaced it", now, cancelled=True)
+    return replace(ended, superseded=[*volume_set.superseded, volume_set.transfer])
+
+
+def _without_superseded(volume_set: VolumeSet) -> VolumeSet:
+    """When their targets return, they set aside whatever they have installed. Only a user removes that."""
+    transfer = volume_set.transfer
+    assert transfer is not None
+    nodes = {earlier.target for earlier in volume_set.superseded} - {volume_set.node_id, transfer.target}
+    old_copies = [
+        replace(_old_copy(volume_set, OldCopyKind.REPLACED, node_id), id=f"{transfer.id}-{node_id}")
+        for node_id in sorted(nodes)
+    ]
+    return replace(volume_set, superseded=[], old_copies=[*volume_set.old_copies, *old_copies])
 
 
 def _start_if_needed(view: View, volume_set: VolumeSet, now: int, new_id: Callable[[], str]) -> Step:
@@ -182,11 +212,17 @@ def failed(volume_set: VolumeSet, error: str, now: int, *, cancelled: bool = Fal
     old_copies = volume_set.old_copies
     if transfer.kind is TransferKind.MOVE and transfer.phase is Phase.FINISHING:
         old_copies = [*old_copies, _old_copy(volume_set, OldCopyKind.ABORTED, transfer.target)]
-    return _ended(replace(volume_set, old_copies=old_copies), error, now, cancelled=cancelled)
+    after = _ended(replace(volume_set, old_copies=old_copies), error, now, cancelled=cancelled)
+    if not after.superseded:
+        return after
+    # With another ID, its target reports again if it has finished meanwhile.
+    *earlier, resumed = after.superseded
+    return replace(after, transfer=replace(resumed, id=f"{transfer.id}-resumed"), superseded=earlier)
 
 
 def finished(view: View, volume_set: VolumeSet, identities: dict[str, VolumeIdentity], now: int) -> VolumeSet:
     """The target's copy becomes the current one."""
+    volume_set = _without_superseded(volume_set)
     transfer = volume_set.transfer
     assert transfer is not None
     old = _old_copy(volume_set, OldCopyKind.REPLACED, volume_set.node_id)

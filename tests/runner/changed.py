@@ -25,9 +25,7 @@ RULES = {
     "worker/engine/plugin*": "e2e/plugin/* integration/plugins/*",
     "api/server/* api/wire/versions.py": "integration/api/* integration/clients/* differential/test_[vg]*",
     "manager/orchestrator/* manager/scheduler/* manager/labels/* manager/controlapi/* manager/cron/* worker/exec/* "
-    "manager/data/* manager/revisions.py manager/pendingtasks.py": (
-        "e2e/orchestration/* integration/swarm/*"
-    ),
+    "manager/data/* manager/revisions.py manager/pendingtasks.py": ("e2e/orchestration/* integration/swarm/*"),
     "raft/* ca/* manager/cluster/* manager/store/* manager/manager.py manager/leadership.py daemon/swarm/*": (
         "e2e/cluster/*"
     ),

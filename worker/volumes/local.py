@@ -14,7 +14,7 @@ from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from pathlib import Path
 
 from api.errors import Conflict, NotFound, ShoalError, Unavailable
-from api.types.container import ContainerSummary
+from api.types.container import TASK_ID_LABEL, ContainerSummary
 from base import faultpoint
 from base.clock import NS
 from base.supervise import to_its_end
@@ -63,6 +63,15 @@ class LocalVolumes:
     async def require_unused(self, names: Collection[str]) -> None:
         for user in await self.users(names):
             raise Conflict(f"container {container_name(user)} on node {socket.gethostname()} uses the volume")
+
+    async def remove(self, name: str) -> None:
+        """With the containers of ended tasks, which the task history keeps. Any other container refuses the removal."""
+        holders = await self._containers.list(all=True, filters={"volume": [name]})
+        if all(holder.state == "exited" and TASK_ID_LABEL in holder.labels for holder in holders):
+            for holder in holders:
+                with suppress(NotFound):
+                    await self._containers.remove(holder.id)
+        await self.store.remove(name)
 
     async def rename(self, name: str, new: str, generation: int, labels: Mapping[str, str]) -> None:
         """Idempotent. Raises Conflict while a container runs on the volume, or if `new` is another volume."""

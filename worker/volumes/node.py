@@ -60,7 +60,7 @@ class NodeVolumes:
                 )
                 return QueryResult(snapshots=[made], freeze_ns=report.freeze_ns, notice=report.notice)
             if query.remove:
-                await self.local.store.remove(query.remove)
+                await self.local.remove(query.remove)
                 return QueryResult()
             if query.images:
                 return QueryResult(images=[image for image in query.images if self._has_image(image)])

@@ -129,6 +129,7 @@ ADMINS: Final = frozenset(
         "POST /swarm/missing-images",
         "POST /swarm/plan",
         "POST /swarm/site/snapshots",
+        "POST /swarm/stacks/{name}/data-plan",
         "POST /swarm/version-key",
         "POST /swarm/volumes/directories",
         "POST /swarm/volumes/snapshots",

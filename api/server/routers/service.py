@@ -11,6 +11,7 @@ from aiohttp import web
 from api.errors import InvalidArgument
 from api.server.access.notes import notes_of
 from api.server.backends import ClusterBackend, ControlBackend, ImagePinner
+from api.server.connection import Connection
 from api.server.convert.oldclients import with_unknown_fields
 from api.server.convert.swarm import service_view
 from api.server.http import Route, body_of, empty, filters, flag, is_first, read_json, reply, text, version_of
@@ -41,6 +42,11 @@ def _auth(request: web.Request) -> str:
     except InvalidArgument as error:
         log.warning("ignoring invalid registry credentials path=%s error=%s", request.path, error.message)
         return ""
+
+
+def _command(request: web.Request) -> str:
+    """The API has no request for a whole stack, but the docker CLI keeps one connection for each command."""
+    return request.protocol.id if isinstance(request.protocol, Connection) else ""
 
 
 async def warnings_of(control: ControlBackend, spec: ServiceSpec, more: Sequence[str] = ()) -> list[str] | None:
@@ -79,7 +85,7 @@ def routes(backend: ClusterBackend, images: ImagePinner) -> list[Route]:
         spec, auth = await read_json(request, ServiceSpec), _auth(request)
         notes_of(request).specs = ServiceSpec(name=spec.name), spec
         spec, warnings = await images.pin(spec, None, auth, local=flag(request, "localImage"))
-        service_id = await control.create_service(spec, auth)
+        service_id = await control.create_service(spec, auth, command=_command(request))
         await images.stored(spec)
         created = ServiceCreated(id=service_id, warnings=await warnings_of(control, spec, warnings))
         return reply(request, created, status=201)
@@ -132,7 +138,8 @@ def routes(backend: ClusterBackend, images: ImagePinner) -> list[Route]:
             scaling = from_cli and not login_from and not request.headers.get("X-Registry-Auth")
             spec, warnings = await images.pin(spec, before, auth, local=local, read_back=read_back, scaling=scaling)
             notes_of(request).specs = before.spec, spec
-        await control.update_service(request.match_info["id"], spec, version, auth, roll_back=back)
+        ref, command = request.match_info["id"], _command(request)
+        await control.update_service(ref, spec, version, auth, roll_back=back, command=command)
         if not back:
             await images.stored(spec)
         if not is_first(request) or request.headers.get("User-Agent", "").startswith(DECODING_CLIENTS):

@@ -8,6 +8,7 @@ from typing import Protocol
 from aiohttp import web
 
 from api.server.http import Route, empty, flag, read_json, reply, text
+from api.types.dataplan import DataPlan, DataRequest
 from api.types.volumelocations import Locations
 from api.types.volumeviews import (
     BackupBody,
@@ -26,6 +27,8 @@ class SwarmVolumeBackend(Protocol):
     async def volumes(self, service: str, *, sizes: bool) -> SwarmVolumes: ...
 
     async def directories(self, body: PathsBody) -> SwarmVolumes: ...
+
+    async def data_plan(self, stack: str, request: DataRequest) -> DataPlan: ...
 
     async def missing_images(self, body: Images) -> Images: ...
 
@@ -58,6 +61,10 @@ def routes(backend: Callable[[], Awaitable[SwarmVolumeBackend]]) -> list[Route]:
 
     async def directories(request: web.Request) -> web.StreamResponse:
         return reply(request, await (await backend()).directories(await read_json(request, PathsBody)))
+
+    async def data_plan(request: web.Request) -> web.StreamResponse:
+        body = await read_json(request, DataRequest)
+        return reply(request, await (await backend()).data_plan(request.match_info["name"], body))
 
     async def missing_images(request: web.Request) -> web.StreamResponse:
         return reply(request, await (await backend()).missing_images(await read_json(request, Images)))
@@ -96,6 +103,7 @@ def routes(backend: Callable[[], Awaitable[SwarmVolumeBackend]]) -> list[Route]:
     return [
         Route("GET", "/swarm/volumes", volumes),
         Route("POST", "/swarm/volumes/directories", directories),
+        Route("POST", "/swarm/stacks/{name}/data-plan", data_plan),
         Route("POST", "/swarm/missing-images", missing_images),
         Route("GET", "/swarm/volumes/locations", locations),
         Route("POST", "/swarm/volumes/locations", record_locations),

@@ -17,11 +17,11 @@ from api.errors import NotFound, ShoalError
 from api.types.base import Api
 from api.types.container import ContainerBrief, MountPoint
 from api.types.labels import ANONYMOUS_LABEL
-from api.types.mountsharing import is_anonymous
+from api.types.mountsharing import holds_data, is_anonymous
 from api.types.swarm import Mount, ServiceSpec, VolumeOptions
 from cli.swarm.common.services import tasks_of
 from cli.swarm.deploy import images
-from cli.swarm.deploy.model import IMAGE_ID, STACK, StackService, holds_data, service_name
+from cli.swarm.deploy.model import IMAGE_ID, STACK, StackService, service_name
 from cli.swarm.deploy.service import with_data
 from cli.swarm.deploy.swarm import Deployed, replicas_of
 
@@ -59,7 +59,7 @@ def keep(client: Client, service: StackService, current: Deployed | None, last: 
     copied = {
         _path(secret.file.name) for secret in spec.task_template.container_spec.secrets if secret.file is not None
     }
-    paths = {path for path in paths - declared.keys() - copied if holds_data(path) and path not in ("/tmp", "/var/tmp")}
+    paths = {path for path in paths - declared.keys() - copied if holds_data(path)}
     single = not spec.mode.on_each_node and replicas_of(spec, current) <= 1
     if before is None and (paths or anonymous):
         service.risks += _left_in_compose(client, spec, paths | anonymous)

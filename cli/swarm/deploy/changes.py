@@ -51,7 +51,7 @@ class Changes:
         self.priorities: dict[str, dict[str, str]] = {}
         """For services of `removed_last`, the labels with which they keep their routes until then."""
         self.givers: dict[str, dict[str, set[str]]] = {}
-        """By service, as `writers.givers`."""
+        """For each service, those that stay and give data up to it, each with the sources of those mounts."""
         self.taken_over: dict[str, set[str]] = {}
         """By service, the data to which it begins to write."""
         self.ready: set[str] = set()

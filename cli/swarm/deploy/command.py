@@ -23,7 +23,7 @@ from cli.swarm.deploy import differences, hostnetworks, images, kept, pruning, r
 from cli.swarm.deploy.builds import built
 from cli.swarm.deploy.compose import Project
 from cli.swarm.deploy.copies import copy_of
-from cli.swarm.deploy.deployment import Deployment, add_arguments, manager_info, refusal
+from cli.swarm.deploy.deployment import Deployment, add_arguments, manager_info, parse, refusal
 from cli.swarm.deploy.lock import history_of, locked, managers_are_upgraded
 from cli.swarm.deploy.model import IMAGE_ID, Stack, Workstation, service_name
 from cli.swarm.deploy.mounts import NOT_ON_NODES
@@ -74,7 +74,7 @@ def _parser() -> Parser:
 
 def main(words: Sequence[str]) -> str:
     """Prints the plan and the progress, and returns the last line. Raises ShoalError if the deployment fails."""
-    given = _parser().parse(words)
+    given = parse(_parser(), words)
     given.services += given.service
     if given.name is not None and not re.fullmatch(r"[a-z0-9][a-z0-9_-]*", given.name):
         raise InvalidArgument(f"invalid stack name {given.name!r}: use lowercase letters, digits, - and _")
@@ -97,7 +97,7 @@ def _deploy(client: Client, given: argparse.Namespace) -> str:
     config = project.config(given.services)
     name = given.name or config["name"]
     with locked(client, name, timeout_s=given.timeout, dry_run=given.dry_run) as lock:
-        deployment = Deployment(client, name, lock, info.swarm.node_id, given)
+        deployment = Deployment(client, name, lock, given)
         workstation = _workstation(client, project, info, name, given)
         stack = _read(name, config, workstation, deployment.notes, given)
         chosen = {service.spec.name for service in stack.services}
@@ -131,9 +131,7 @@ def _deploy(client: Client, given: argparse.Namespace) -> str:
             ]
             removals = pruning.order(stack, current, orphans if given.prune else [], detach=given.detach)
             deployment.notes += removals.notes
-            changes = deployment.plan(
-                stack, current, removals.first, removals.last, orphans=orphans, inactive=absent - set(orphans)
-            )
+            changes = deployment.plan(stack, current, removals.first, removals.last, orphans=orphans)
             return deployment.carry_out(changes, RevisionBody(commit=project.commit()), atomic=given.atomic)
 
 

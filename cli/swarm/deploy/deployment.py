@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import argparse
 import contextlib
+import shlex
 import sys
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from functools import partial
@@ -11,6 +12,7 @@ from typing import Final
 
 from api.client.client import Client
 from api.errors import Cancelled, Conflict, InvalidArgument, NotInSwarm, NotSupported, ShoalError
+from api.types.dataplan import DataPlan, DataRequest, DataService, RefusalCode
 from api.types.labels import CANARY
 from api.types.stacks import Result, RevisionBody, StackHistory
 from api.types.swarm import PinnedImage, ServiceSpec
@@ -24,21 +26,19 @@ from cli.progress import Progress
 from cli.swarm.common.polling import Poll
 from cli.swarm.common.retry import retried
 from cli.swarm.common.services import tasks_of
-from cli.swarm.deploy import datachanges, datachecks, images, replacement, writers
+from cli.swarm.deploy import dataplan, images, replacement
 from cli.swarm.deploy.changes import Changes, remove_old_versions
-from cli.swarm.deploy.cluster import survey
 from cli.swarm.deploy.handover import has_started
 from cli.swarm.deploy.lock import Lock, history_of
-from cli.swarm.deploy.model import IMAGE_ID, Stack
+from cli.swarm.deploy.model import IMAGE_ID, Stack, StackService
 from cli.swarm.deploy.notes import grouped
-from cli.swarm.deploy.placement.placer import Placer
 from cli.swarm.deploy.readback import changes_by_others
 from cli.swarm.deploy.revert import Present, Revert, before_deployment, is_migration, with_present_protection
 from cli.swarm.deploy.rollout import CONTINUES, Rollout
 from cli.swarm.deploy.selection import with_dependencies
-from cli.swarm.deploy.sources import Cluster
 from cli.swarm.deploy.swarm import Deployed, services_of
 
+ALLOW_EMPTY: Final = "--allow-empty-volumes"
 TIMEOUT_S: Final = 600
 POLL_S: Final = 0.5
 _ACTIVE: Final = ("assigned", "accepted", "preparing", "starting", "running")
@@ -50,7 +50,8 @@ def add_arguments(parser: Parser) -> None:
     add("--dry-run", action="store_true", help="show the plan, but leave the stack unchanged")
     add("--show-values", action="store_true", help="also print the values of variables and arguments in the plan")
     add("--with-registry-auth", action="store_true", help="store your registry logins in the swarm, for nodes to pull")
-    add("--allow-empty-volumes", action="store_true", help="only warn if a service might start without its data")
+    text = f"only warn if a service might start without its data; {ALLOW_EMPTY}=NAME for one volume or path"
+    add(ALLOW_EMPTY, action="store_true", help=text)
     add("-d", "--detach", action="store_true", help="do not wait, except before a service takes over data")
     add(
         "--timeout",
@@ -60,6 +61,16 @@ def add_arguments(parser: Parser) -> None:
         help=f"time limit for the rollout, and for each wait before it (default {TIMEOUT_S})",
     )
     parser.add_target()
+
+
+def parse(parser: Parser, words: Sequence[str]) -> argparse.Namespace:
+    """argparse would take the stack's name for the optional value of `ALLOW_EMPTY`, so only `=` gives it one."""
+    prefix = f"{ALLOW_EMPTY}="
+    given = parser.parse([word for word in words if not word.startswith(prefix)])
+    given.empty_volumes = [word.removeprefix(prefix) for word in words if word.startswith(prefix)]
+    if "" in given.empty_volumes:
+        parser.error(f"{prefix} needs the name of a volume, or a path")
+    return given
 
 
 def manager_info(client: Client, given: argparse.Namespace) -> SystemInfo:
@@ -82,8 +93,11 @@ def refusal(reason: str, entries: Iterable[str], advice: str = "") -> InvalidArg
 class Deployment:
     """Of one stack, while its lock is held."""
 
-    def __init__(self, client: Client, name: str, lock: Lock, node_id: str, given: argparse.Namespace) -> None:
-        self._client, self._name, self._lock, self._node_id, self._given = client, name, lock, node_id, given
+    def __init__(self, client: Client, name: str, lock: Lock, given: argparse.Namespace) -> None:
+        self._client, self._name, self._lock, self._given = client, name, lock, given
+        self.rollback_to = 0
+        """The revision to which it returns."""
+        self._data_request = DataRequest()
         self.notes: list[str] = []
         """Printed together, before the plan."""
         self._locations: list[Location] = []
@@ -99,32 +113,20 @@ class Deployment:
         removed_last: Sequence[str] = (),
         *,
         orphans: Sequence[str] = (),
-        inactive: Collection[str] = (),
         is_restore: bool = False,
     ) -> Changes:
         """Places the services, and prints the plan. Raises ShoalError if any part of it cannot be carried out.
 
         `removed`: the services that may be removed before the rollout. `orphans`: the present services that are not in
-        the file, whether they are removed or not. `inactive`: those of profiles that are not enabled. `is_restore`: it
-        undoes a deployment that has just failed.
+        the file, whether they are removed or not. `is_restore`: it undoes a deployment that has just failed.
         """
         try:
-            cluster = survey(self._client, stack, current, self._node_id)
-            first, last = self._order_removals(stack, current, cluster, removed, removed_last, is_restore=is_restore)
-            found = writers.second_writers(stack, current, cluster, set(orphans) - {*removed, *first})
-            found.refusals.extend(writers.unselected_writers(stack, current, cluster))
-            self._refuse_writers(found, writers.order_handovers(stack, current, cluster))
-            leaving = sorted({*orphans, *removed, *removed_last})
-            gone = datachanges.predecessors(stack, current, cluster, leaving)
-            if shared := writers.replicas_on_one_volume(stack, current, cluster, gone):
-                raise refusal(", because several replicas would write to the same data", shared)
-            placer = Placer(stack, current, cluster, sorted({*removed, *first}))
-            self._locations = placer.place()
-            self.notes += placer.notes
-            if placer.refusals:
-                raise refusal("", placer.refusals)
-            self._refuse_writers(writers.other_writers(stack, current, cluster, placer.nodes(), inactive))
-            self._check_data(placer, datachecks.check(stack, current, cluster, leaving, is_restore=is_restore))
+            data = self._plan_data(
+                stack, sorted({*orphans, *removed, *removed_last}), [*removed, *removed_last], is_restore=is_restore
+            )
+            heirs = dataplan.heirs(data, stack)
+            first, last = self._order_removals(stack, current, heirs, removed, removed_last, is_restore=is_restore)
+            self._refuse_data(data, stack, dataplan.order_handovers(data, stack, current))
             changes, refusals = self._checked_changes(stack, current, first, last)
             if refusals:
                 early = replacement.refused_together(stack, current, [name for name in last if name in removed])
@@ -132,9 +134,10 @@ class Deployment:
                     self._successions |= early
                     last = [name for name in last if name not in early]
                     changes, refusals = self._checked_changes(stack, current, [*first, *early], last)
+            changes.lines += data.lines if changes.lines else []
             for service in stack.services:
-                changes.taken_over[service.spec.name] = writers.taken_over(service, current, cluster)
-                changes.givers[service.spec.name] = writers.givers(service, stack, current, cluster)
+                changes.taken_over[service.spec.name] = set(data.gained.get(service.spec.name, ()))
+                changes.givers[service.spec.name] = dataplan.givers(data, stack, service.spec.name)
             if not is_restore:
                 self._require_successor_images(current)
                 self._note_outages(stack, current, set(orphans) - set(changes.removed_names))
@@ -149,11 +152,32 @@ class Deployment:
             raise refusal("", refusals)
         return changes
 
+    def _plan_data(self, stack: Stack, leaving: list[str], removed: list[str], *, is_restore: bool) -> DataPlan:
+        """Asks the managers, and puts their placement into the specs."""
+        self._data_request = DataRequest(
+            services=[
+                DataService(spec=found.spec, project_paths=found.project_paths, external_volumes=found.external_volumes)
+                for found in stack.services
+            ],
+            unselected=stack.unselected,
+            leaving=leaving,
+            removed=removed,
+            rollback_to=self.rollback_to,
+            is_restore=is_restore,
+            allow_empty=self._given.allow_empty_volumes,
+            allow_empty_volumes=self._given.empty_volumes,
+        )
+        data = dataplan.ask(self._client, stack, self._data_request)
+        dataplan.apply_placements(data, stack)
+        self._locations = data.locations
+        self.notes += data.warnings
+        return data
+
     def _order_removals(
         self,
         stack: Stack,
         current: Mapping[str, Deployed],
-        cluster: Cluster,
+        heirs: Mapping[str, list[StackService]],
         removed: Sequence[str],
         removed_last: Sequence[str],
         *,
@@ -161,7 +185,6 @@ class Deployment:
     ) -> tuple[list[str], list[str]]:
         """The services to remove before the rollout, and after it."""
         names = [*removed, *removed_last]
-        heirs = writers.successors(stack, current, cluster, names)
         candidates = [name for name in names if name in removed or name in heirs or is_restore]
         self._successions = replacement.successions(stack, current, candidates, heirs)
         first = set(self._successions)
@@ -252,18 +275,23 @@ class Deployment:
             return set()
         return replaced
 
-    def _refuse_writers(self, found: writers.Findings, more: Sequence[str] = ()) -> None:
-        self.notes += found.warnings
-        if found.refusals or more:
-            raise refusal(", because two services would write to the same data", [*found.refusals, *more])
-
-    def _check_data(self, placer: Placer, found: datachanges.Findings) -> None:
-        self.notes += found.warnings
-        risks = placer.risks + found.risks
-        if risks and not self._given.allow_empty_volumes:
-            advice = ". ".join([*placer.remedies, "To go on without that data, pass --allow-empty-volumes"])
-            raise refusal(", because these services might start without their data", risks, advice)
-        self.notes += [f"{risk} (ignored)" for risk in risks]
+    def _refuse_data(self, data: DataPlan, stack: Stack, cycles: Sequence[str]) -> None:
+        by_code = {code: [found for found in data.refusals if found.code is code] for code in RefusalCode}
+        if writers := [*(found.text for found in by_code[RefusalCode.SECOND_WRITER]), *cycles]:
+            raise refusal(", because two services would write to the same data", writers)
+        if by_code[RefusalCode.NO_NODE]:
+            raise refusal("", [found.text for found in by_code[RefusalCode.NO_NODE]])
+        risks = [f"{service.spec.name}: {text}" for service in stack.services for text in service.risks]
+        if self._given.allow_empty_volumes:
+            self.notes += [f"{risk} (ignored)" for risk in risks]
+        elif risks or data.refusals:
+            flag = ALLOW_EMPTY
+            if not risks and all(found.place for found in data.refusals):
+                flag = " ".join(dict.fromkeys(f"{ALLOW_EMPTY}={shlex.quote(found.place)}" for found in data.refusals))
+            remedies = dict.fromkeys(remedy for found in data.refusals for remedy in found.remedies)
+            advice = ". ".join([*remedies, f"To go on without that data, pass {flag}"])
+            texts = [*(found.text for found in data.refusals), *risks]
+            raise refusal(", because these services might start without their data", texts, advice)
 
     def plan_return(self, specs: Sequence[ServiceSpec], scaled: Collection[str] = ()) -> Changes:
         """To earlier specs of the whole stack. `scaled`: see `revert.Present`."""
@@ -328,6 +356,7 @@ class Deployment:
                 before_handover = history_of(self._client, self._name)
         self._wait_for_jobs(changes)
         revision.services, revision.removed = changes.changed_specs(), changes.removed_names
+        revision.rollback_to, revision.data = self.rollback_to, self._data_request
         self._lock.begin(revision)
         try:
             self._roll_out(changes)

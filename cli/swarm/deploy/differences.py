@@ -13,7 +13,7 @@ from api.types.labels import MESH
 from api.types.swarm import DIRECTORY, HOST_NETWORK, HealthCheck, ServiceSpec
 from api.wire import httplabels, publishing
 from base.clock import NS
-from cli.swarm.deploy.model import STACK, Stack, pinned_image
+from cli.swarm.deploy.model import STACK, Stack, constraints_of, pinned_image
 from cli.swarm.deploy.swarm import Deployed
 
 HEALTH: Final = (
@@ -194,11 +194,6 @@ def _unreadable_files(spec: ServiceSpec) -> Iterator[str]:
 
 def uses_host_network(spec: ServiceSpec) -> bool:
     return any(attachment.target == HOST_NETWORK for attachment in spec.task_template.networks)
-
-
-def constraints_of(spec: ServiceSpec) -> list[str]:
-    placement = spec.task_template.placement
-    return placement.constraints if placement is not None else []
 
 
 def _health_check(spec: ServiceSpec, image_checks: Mapping[str, HealthCheck]) -> HealthCheck | None:

@@ -1,7 +1,7 @@
 """Waits until services have stopped writing to the data that others take over.
 
-A node of release 0.3.1 holds a task back only for earlier tasks of the same service, and a leader of that release does
-not hold it back either. No node sees a task on another one that writes to the same shared storage.
+A node holds a task back until its own writers have ended, but it does not see one on another node that writes to the
+same shared storage, and does not know whether a failed update brings a writer back.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from api.types.swarm_views import NodeView, ServiceView, TaskView
 from cli.swarm.common.polling import Poll
 from cli.swarm.common.retry import retried
 from cli.swarm.common.services import tasks_of
-from cli.swarm.deploy.sources import mounts_of
+from cli.swarm.deploy.model import mounts_of
 from cli.swarm.deploy.swarm import Deployed, replicas_of, services_of
 
 _ACTIVE: Final = ("assigned", "accepted", "preparing", "ready", "starting", "running")
@@ -35,7 +35,7 @@ def removed_writer(client: Client, sources: Collection[str]) -> str:
 
 
 def wait_for_givers(client: Client, stack: str, givers: Mapping[str, Collection[str]], timeout_s: float) -> None:
-    """`givers`: see `writers.givers`. Their updates have been sent. Raises Conflict if one fails, or is late."""
+    """`givers`: as `Changes.givers`. Their updates have been sent. Raises Conflict if one fails, or is late."""
 
     def awaited() -> str:
         for name, service in _services_among(client, stack, givers).items():

@@ -13,8 +13,8 @@ from api.types.labels import VOLUMES
 from api.types.network import Network
 from api.types.swarm import Placement
 from api.types.volumeviews import SwarmVolumes
-from cli.swarm.deploy.differences import constraints_of, uses_host_network
-from cli.swarm.deploy.model import Stack, StackService
+from cli.swarm.deploy.differences import uses_host_network
+from cli.swarm.deploy.model import Stack, StackService, constraints_of, mounts_of
 from cli.swarm.deploy.swarm import Deployed, replicas_of
 
 GATEWAY_NETWORK: Final = "docker_gwbridge"
@@ -48,7 +48,8 @@ def _may_have_data_elsewhere(client: Client, stack: Stack, service: StackService
     """The place of the data counts first, also that of a service with which it shares a volume."""
     if service.directories:
         return True
-    users = stack.services if service.shared_volume else [service]
+    own = {mount.source for mount in mounts_of(service.spec) if mount.type == "volume"}
+    users = [user for user in stack.services if any(mount.source in own for mount in mounts_of(user.spec))]
     mounts = [mount for user in users for mount in user.spec.task_template.container_spec.mounts]
     names = tuple(mount.source.partition("{{")[0] for mount in mounts if mount.type == "volume" and mount.source)
     if not names:

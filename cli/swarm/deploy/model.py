@@ -2,17 +2,21 @@
 
 from __future__ import annotations
 
+import contextlib
 from collections.abc import Callable
-from pathlib import PurePosixPath
 from typing import Final
 
 import msgspec
+from msgspec.structs import replace
 
+from api.errors import InvalidArgument
 from api.types.labels import STACK_LABEL
+from api.types.mountsharing import holds_data, is_local_volume
 from api.types.network import NetworkCreate
 from api.types.secret import DependencySpec, Kind
 from api.types.stacks import ONE_OFF_LABEL
-from api.types.swarm import IMAGE_ID_LABEL, ServiceSpec
+from api.types.swarm import IMAGE_ID_LABEL, Mount, Placement, ServiceSpec
+from api.wire import templates
 from api.wire.references import VERSION_OF
 
 STACK: Final = STACK_LABEL
@@ -23,7 +27,6 @@ IMAGE_ID: Final = IMAGE_ID_LABEL
 SOURCE: Final = VERSION_OF
 ONE_OFF: Final = ONE_OFF_LABEL
 """On the temporary services of `shoal run`."""
-_WITHOUT_DATA: Final = ("/dev", "/proc", "/sys", "/run", "/var/run", "/etc/localtime", "/etc/timezone")
 
 
 class Copy(msgspec.Struct, frozen=True, kw_only=True):
@@ -95,17 +98,13 @@ class StackService(msgspec.Struct, kw_only=True):
     """The file sets `shoal.volumes`."""
     copied_files: list[str] = []
     """The paths in the container that have a copy of a project's file."""
-    needs_project: bool = False
-    """It bind-mounts a path of the project, which only this node has."""
+    project_paths: list[str] = []
+    """The paths of the project that it bind-mounts. Only this node has them."""
     directories: list[str] = []
     """The other paths of a node in which it keeps data."""
-    read_directories: list[str] = []
-    """The paths of a node that it only reads."""
     external_volumes: list[str] = []
     risks: list[str] = []
-    """Why it might start without its data, wherever it runs."""
-    shared_volume: str = ""
-    """A local volume that another service also mounts."""
+    """Why it might start without the data that it had under Compose."""
 
 
 class Stack(msgspec.Struct, kw_only=True):
@@ -133,11 +132,29 @@ def tagged(image: str) -> str:
     return image if ":" in image.rpartition("/")[2] else f"{image}:latest"
 
 
-def holds_data(path: str) -> bool:
-    """False for sockets, devices, the kernel's files and the time zone."""
-    return not path.endswith(".sock") and not any(
-        PurePosixPath(path).is_relative_to(directory) for directory in _WITHOUT_DATA
-    )
+def mounts_of(spec: ServiceSpec) -> list[Mount]:
+    return spec.task_template.container_spec.mounts
+
+
+def written(spec: ServiceSpec) -> dict[str, str]:
+    """By path in the container, the local volumes and the directories in which the first replica keeps data."""
+    found = {}
+    for mount in mounts_of(spec):
+        keeps_data = is_local_volume(mount) or (mount.type == "bind" and holds_data(mount.source))
+        if keeps_data and not mount.read_only:
+            with contextlib.suppress(InvalidArgument):  # the manager refuses such a template
+                known = templates.names(service_name=spec.name, labels=spec.labels, slot=1)
+                found[mount.target] = templates.expand(mount.source, known, "volume")
+    return found
+
+
+def constraints_of(spec: ServiceSpec) -> list[str]:
+    return (spec.task_template.placement or Placement()).constraints
+
+
+def with_constraints(spec: ServiceSpec, constraints: list[str]) -> ServiceSpec:
+    placement = replace(spec.task_template.placement or Placement(), constraints=constraints)
+    return replace(spec, task_template=replace(spec.task_template, placement=placement))
 
 
 def pinned_image(spec: ServiceSpec) -> str:

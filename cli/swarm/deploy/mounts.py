@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import posixpath
 from collections.abc import Iterator
 from pathlib import PurePosixPath
 from typing import Final
 
+from api.types.mountsharing import holds_data
 from api.types.swarm import (
     DIRECTORY,
     BindOptions,
@@ -20,7 +22,7 @@ from api.types.swarm import (
 from base.text import size
 from cli.swarm.deploy.document import Section
 from cli.swarm.deploy.files import Files
-from cli.swarm.deploy.model import STACK, Copy, Workstation, holds_data
+from cli.swarm.deploy.model import STACK, Copy, Workstation
 
 NOT_ON_NODES: Final = "is on this machine, not on the swarm's nodes"
 
@@ -36,9 +38,8 @@ class Mounts:
         self.secrets: list[SecretReference] = []
         self.configs: list[ConfigReference] = []
         self.copied: list[FileTarget] = []
-        self.needs_project = False
+        self.project_paths: list[str] = []
         self.directories: list[str] = []
-        self.read_directories: list[str] = []
         self.external_volumes: list[str] = []
         kinds = {"volume": self._volume, "bind": self._bind, "tmpfs": self._tmpfs}
         for entry in service.sections("volumes"):
@@ -103,11 +104,10 @@ class Mounts:
     def _use_path(self, entry: Section, path: str, mount: Mount) -> bool:
         """Records what a path of a host means for the placement. Returns False if it is refused."""
         if not self._workstation.is_project_path(path):
-            # Every host has files in its temporary directories, and none is a service's data.
-            if holds_data(path) and path.rstrip("/") not in ("/tmp", "/var/tmp"):
-                (self.read_directories if mount.read_only else self.directories).append(path)
+            if holds_data(path) and not mount.read_only:
+                self.directories.append(path)
         elif self._workstation.is_manager:
-            self.needs_project = True
+            self.project_paths.append(posixpath.normpath(path))
         else:
             reason = "is missing, empty or too large to copy" if self._is_copy(mount) else "is mounted without :ro"
             if self._is_copy(mount) and self._workstation.copy_of(path) is not None:

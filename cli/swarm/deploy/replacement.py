@@ -10,8 +10,7 @@ from api.types.mountsharing import is_same_program
 from api.types.swarm import Resources, ServiceSpec
 from api.wire import accesscontrol, httplabels
 from api.wire.httplabels import HttpLabels
-from cli.swarm.deploy.model import Stack, StackService
-from cli.swarm.deploy.sources import written
+from cli.swarm.deploy.model import Stack, StackService, written
 from cli.swarm.deploy.swarm import Deployed
 
 
@@ -25,7 +24,7 @@ class Succession(NamedTuple):
 def successions(
     stack: Stack, current: Mapping[str, Deployed], names: Sequence[str], heirs: Mapping[str, list[StackService]]
 ) -> dict[str, Succession]:
-    """For those of `names` that cannot run beside a service of the stack. `heirs`: see `writers.successors`."""
+    """For those of `names` that cannot run beside a service of the stack. `heirs`: those that get their data."""
     found = {name: Succession("they write to the same data", heirs[name]) for name in names if name in heirs}
     # The predecessor of these is known, so no other service is taken for it.
     with_predecessor = {service.spec.name for services in heirs.values() for service in services}

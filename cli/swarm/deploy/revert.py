@@ -22,11 +22,18 @@ from api.types.swarm import NODE_NETWORKS, PinnedImage, ServiceSpec
 from api.types.volumelocations import LOCATION_LABEL, NODE_IS
 from api.wire import accesscontrol, httplabels, secretenv
 from api.wire.specform import normal_task
-from cli.swarm.deploy.locations import constraints_of, with_constraints
-from cli.swarm.deploy.model import IMAGE_ID, File, Stack, StackService, holds_data
+from cli.swarm.deploy.model import (
+    IMAGE_ID,
+    File,
+    Stack,
+    StackService,
+    constraints_of,
+    mounts_of,
+    with_constraints,
+    written,
+)
 from cli.swarm.deploy.replacement import is_periodic_or_job, shares_data, shares_entrance, shares_route
 from cli.swarm.deploy.selection import only
-from cli.swarm.deploy.sources import mounts_of, written
 
 _COUNTED_BY_THE_SWARM: Final = {SCALE, SCHEDULE}
 
@@ -374,12 +381,10 @@ def _service(spec: ServiceSpec, after: list[str]) -> StackService:
     task, container = spec.task_template, spec.task_template.container_spec
     if task.pinned_image is not None:
         container = replace(container, labels=container.labels | {IMAGE_ID: task.pinned_image.id})
-    binds = (mount.source for mount in container.mounts if mount.type == "bind" and not mount.read_only)
     return StackService(
         spec=replace(spec, task_template=replace(task, container_spec=container, pinned_image=None)),
         after=after,
         build=task.pinned_image is not None,
-        directories=list(filter(holds_data, binds)),
     )
 
 

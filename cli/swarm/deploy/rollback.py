@@ -15,7 +15,7 @@ from cli.parser import STACK, Parser
 from cli.swarm.common import project
 from cli.swarm.common.connection import connect
 from cli.swarm.deploy import passwords
-from cli.swarm.deploy.deployment import Deployment, add_arguments, manager_info
+from cli.swarm.deploy.deployment import Deployment, add_arguments, manager_info, parse
 from cli.swarm.deploy.lock import history_of, locked
 from cli.swarm.deploy.revert import scaled_since, stopped_by_hand, target_of, updated_by_hand, without_canaries
 
@@ -35,21 +35,22 @@ def main(words: Sequence[str]) -> str:
         help="a number (default: the last good one before this one)",
     )
     add_arguments(parser)
-    given = parser.parse(words)
+    given = parse(parser, words)
     with connect(given, changes=not given.dry_run) as client:
         numbers = [] if given.revision is None else [given.revision]
         given.name, numbers = project.stack_and_numbers(client, given.name, numbers)
         if len(numbers) > 1:
             raise InvalidArgument("name at most one revision")
         given.revision = numbers[0] if numbers else None
-        node_id = manager_info(client, given).swarm.node_id
+        manager_info(client, given)
         with locked(client, given.name, timeout_s=given.timeout, dry_run=given.dry_run) as lock:
             history = history_of(client, given.name)
             target = target_of(given.name, history.revisions, given.revision)
             output.say(
                 f"revision {target.number}: {target.result}, {output.moment(target.time)} {target.user}".rstrip()
             )
-            deployment = Deployment(client, given.name, lock, node_id, given)
+            deployment = Deployment(client, given.name, lock, given)
+            deployment.rollback_to = target.number
             recorded = [spec for revision in reversed(history.revisions) for spec in revision.services]
             specs = target.services
             if given.revision is None:
@@ -65,7 +66,7 @@ def main(words: Sequence[str]) -> str:
             if given.revision is None:  # the end of maintenance must not be undone with the release that followed it
                 keep_count |= stopped_by_hand(history, target)
             changes = deployment.plan_return(specs, keep_count)
-            return deployment.carry_out(changes, RevisionBody(commit=target.commit, rollback_to=target.number))
+            return deployment.carry_out(changes, RevisionBody(commit=target.commit))
 
 
 def _sources(client: Client, stack: str) -> dict[str, str]:

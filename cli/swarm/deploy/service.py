@@ -120,9 +120,8 @@ def translate(stack: str, name: str, document: Section, files: Files, workstatio
         build=service.get("build") is not None,
         pull=service.text("pull_policy") not in ("", "missing", "if_not_present", "never", "build"),
         has_order="order" in deploy.section("update_config"),
-        needs_project=mounts.needs_project,
+        project_paths=sorted(set(mounts.project_paths)),
         directories=mounts.directories,
-        read_directories=mounts.read_directories,
         external_volumes=mounts.external_volumes,
     )
 

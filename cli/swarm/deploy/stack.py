@@ -2,13 +2,11 @@
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Mapping
 from graphlib import CycleError, TopologicalSorter
 from typing import Any
 
 from api.errors import InvalidArgument
-from api.types.mountsharing import is_local_volume
 from api.types.network import IPAM, IPAMConfig, NetworkCreate
 from api.types.swarm import NODE_NETWORKS
 from cli.swarm.deploy import service
@@ -30,7 +28,6 @@ def translate(name: str, config: Mapping[str, Any], workstation: Workstation) ->
     ]
     if not services:
         raise InvalidArgument("cannot deploy: the file has no services, or none in the enabled profiles")
-    _mark_shared_volumes(services)
     built = {tagged(translated.spec.labels[IMAGE]) for translated in services if translated.build}
     for member in services:
         member.build = tagged(member.spec.labels[IMAGE]) in built
@@ -58,16 +55,6 @@ def _ordered(services: list[StackService]) -> list[StackService]:
         ]
     except CycleError as error:
         raise InvalidArgument(f"cannot deploy: depends_on has a cycle: {' -> '.join(error.args[1])}") from None
-
-
-def _mark_shared_volumes(services: list[StackService]) -> None:
-    volumes = [
-        sorted({mount.source for mount in member.spec.task_template.container_spec.mounts if is_local_volume(mount)})
-        for member in services
-    ]
-    users = Counter(name for names in volumes for name in names)
-    for member, names in zip(services, volumes, strict=True):
-        member.shared_volume = next((name for name in names if users[name] > 1 and "{{" not in name), "")
 
 
 def _network(stack: str, name: str, network: Section) -> NetworkCreate:

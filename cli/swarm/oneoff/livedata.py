@@ -23,7 +23,7 @@ from api.types.mountsharing import repository_of
 from api.types.swarm import ServiceSpec
 from api.wire import httplabels
 from cli.swarm.common.services import tasks_of
-from cli.swarm.deploy.sources import written
+from cli.swarm.deploy.model import written
 from cli.swarm.deploy.swarm import Deployed, replicas_of
 
 _SERVERS: Final = frozenset(

@@ -19,7 +19,7 @@ from cli.parser import STACK, Parser
 from cli.swarm.common.connection import connect
 from cli.swarm.common.retry import retried
 from cli.swarm.deploy.lock import Lock, history_of, locked, stack_path
-from cli.swarm.deploy.sources import mounts_of
+from cli.swarm.deploy.model import mounts_of
 from cli.swarm.nodes.swarm import confirm, wait
 
 TIMEOUT_S: Final = 600

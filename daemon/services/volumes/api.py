@@ -10,6 +10,7 @@ from collections.abc import Callable, Collection, Sequence
 from msgspec.structs import replace
 
 from api.errors import InvalidArgument, NotFound, NotInSwarm, ShoalError, Unavailable
+from api.types.dataplan import DataPlan, DataRequest
 from api.types.objects import Node, Service
 from api.types.volumelocations import DataLocation, Location, Locations
 from api.types.volumeorders import BackupOrder, Repository, TransferRequest
@@ -30,12 +31,14 @@ from api.types.volumeviews import (
 from api.wire import backups as settings
 from api.wire.volumenames import is_bind_name, old_copy_name
 from base.ids import swarm_id
-from daemon.services.volumes import adoption, listing
+from daemon.services.volumes import adoption, listing, survey
 from daemon.services.volumes.directories import require_files
 from daemon.services.volumes.removal import check_removal
 from daemon.swarm.node import SwarmMember
 from manager import operations as ops
 from manager.controlapi.lookup import find_node, find_service
+from manager.data.plan.admit import admit
+from manager.data.plan.state import Survey
 from manager.labels.volumelabels import MAX_FREEZE, duration_of, volume_names
 from manager.manager import Manager
 from manager.spec.peers import address_of
@@ -107,18 +110,18 @@ class VolumeApi:
             raise InvalidArgument(f"Paths: must be 1 to {PATHS_MAX} absolute paths")
         view = await self._manager().current_view()
         found, warnings = await self._inventories(view, [node.id for node in view.all(Node)], Query(paths=body.paths))
-        rows = [
-            SwarmVolume(
-                name=directory.name,
-                node_id=node_id,
-                node=view.node_name(node_id),
-                driver=directory.driver,
-                path=directory.path,
-            )
-            for node_id, paths in sorted(found.items())
-            for directory in paths
-        ]
-        return SwarmVolumes(volumes=rows, warnings=warnings)
+        return SwarmVolumes(volumes=survey.directory_rows(view, found), warnings=warnings)
+
+    async def data_plan(self, stack: str, request: DataRequest) -> DataPlan:
+        view = await self._manager().current_view()
+        names, node_ids = survey.places(view, stack, request), [node.id for node in view.all(Node)]
+        found = Survey()
+        if names:
+            paths = [name for name in names if name.startswith("/") and "\0" not in name][:PATHS_MAX]
+            volumes, _ = await self._inventories(view, node_ids, Query())
+            directories = (await self._inventories(view, list(volumes), Query(paths=paths)))[0] if paths else None
+            found = survey.of_responses(view, volumes, directories)
+        return admit(view, found, stack, request, self._node_id).plan
 
     async def _inventories(
         self, view: View, node_ids: Sequence[str], query: Query
@@ -168,7 +171,7 @@ class VolumeApi:
         found = [
             Location(name=record.name, node_id=record.node_id, shared=record.shared)
             for record in view.all(DataLocation)
-            if record.stack == stack
+            if record.stack == stack and record.removed is None
         ]
         return Locations(stack=stack, locations=found)
 

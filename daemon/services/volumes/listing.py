@@ -86,11 +86,17 @@ def listed(view: View, inventories: Mapping[str, Sequence[VolumeInfo]]) -> list[
                 entry.status = f"the volume {wrong}"
         for other in volume_set.other_copies:
             row(other.node_id, other.name).status = f"other data of {', '.join(_names(volume_set))}, not in use"
-        for old in volume_set.old_copies:
-            if old.kind in (OldCopyKind.MOVED, OldCopyKind.REPLACED):
-                for name in old.volumes:
-                    row(old.node_id, old_copy_name(name, old.generation) if old.set_aside else name).status = _old(old)
+        for old, name in old_copies(volume_set):
+            row(old.node_id, name).status = _old(old)
     return sorted(rows.values(), key=lambda entry: (not entry.slots, entry.name, entry.node))
+
+
+def old_copies(volume_set: VolumeSet) -> Iterator[tuple[OldCopy, str]]:
+    """Each volume that a transfer has replaced, under the name that it has now."""
+    for old in volume_set.old_copies:
+        if old.kind in (OldCopyKind.MOVED, OldCopyKind.REPLACED):
+            for name in old.volumes:
+                yield old, old_copy_name(name, old.generation) if old.set_aside else name
 
 
 def _places(view: View, service: Service) -> Iterator[tuple[str, int, str]]:

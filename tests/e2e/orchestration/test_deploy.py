@@ -77,7 +77,7 @@ def test_a_service_starts_where_its_data_is(tmp_path: Path) -> None:
         (project / "compose.yaml").write_text(text.replace("  db:", "  renamed:"))
         assert "shop_db is not in the file, and still writes" in shoald("deploy", "shop", status=1)
         shoald("run", "shop_db", "--", "touch", "/rows/row")
-        assert "shop_db has /rows in the volume" in shoald("deploy", "--prune", "shop", status=1)
+        assert "the data of shop_db is in volume" in shoald("deploy", "--prune", "shop", status=1)
         shoald("run", "shop_db", "--", "rm", "/rows/row")
         shoald("deploy", "--prune", "shop")
         assert shoald("run", "shop_renamed", "--", "ls", "/data") == "row\n"

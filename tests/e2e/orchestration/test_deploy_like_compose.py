@@ -172,7 +172,7 @@ def test_a_service_starts_where_its_directory_has_data(lab: Lab, tmp_path: Path)
     project.write({"compose.yaml": WITH_A_DIRECTORY})
     for host in ("m2", "m3"):
         lab.run(host, "sh", "-c", f"mkdir /var/lib/app; echo {host} >/var/lib/app/row")
-    assert "the directory /var/lib/app is on m2 and m3" in project.deploy("bind", status=1)
+    assert "directory /var/lib/app is on m2 and m3" in project.deploy("bind", status=1)
     lab.run("m2", "rm", "/var/lib/app/row")
     project.deploy("bind")
     assert in_tasks(lab, "bind")("db", "cat /data/row") == "m3\n"

@@ -298,7 +298,7 @@ def test_options_of_one_host_and_pruning(api: Api, project: Project) -> None:
     options = "    devices: ['/dev/full:/dev/xfull']\n    shm_size: 128m\n    volumes: ['./site:/site', '../up:/up']\n"
     once = "  once: {image: busybox, command: 'true', restart: 'no'}\n"
     project.write({"compose.yaml": SLEEPER + options + once, "site/page": "text\n", "../up/page": "above\n"})
-    assert "host_app: runs only on node" in project.deploy("host")
+    assert "run host_app on " in project.deploy("host")
     shown = project.run("host_app", "--", "sh", "-c", "cat /site/page /up/page; ls /dev/xfull; df -m /dev/shm")
     assert shown.startswith("text\nabove\n/dev/xfull\n")
     assert " 128 " in shown

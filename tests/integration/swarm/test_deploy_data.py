@@ -11,7 +11,7 @@ import pytest
 from api.types.volumelocations import LOCATION_LABEL
 from tests.integration.shoald import running
 from tests.integration.swarm import test_deploy_history
-from tests.releases import V0_2_0, V0_3_1, unpack
+from tests.releases import V0_2_0, V0_3_1, V0_4_0, unpack
 from tests.support.deploy import Project
 from tests.support.waiting import until
 
@@ -55,7 +55,7 @@ def test_an_empty_volume_of_an_older_client_does_not_replace_the_data(project, t
     project.deploy("undone")
     project.run("undone_app", "--", "touch", "/data/row")
     deploy_with(V0_2_0, project, tmp_path, "undone")
-    assert "the last deployment kept /data in the volume undone_app_data-" in project.deploy("undone", status=1)
+    assert "its data is in volume undone_app_data-" in project.deploy("undone", status=1)
 
 
 def test_a_renamed_volume_is_refused_also_after_its_service_was_removed(project):
@@ -97,7 +97,7 @@ def test_a_checkout_with_only_a_placeholder_does_not_replace_the_data(project):
     write_file(project, db={"volumes": ["./second:/data"]})
     assert "second, which is empty" in project.deploy("keep", status=1)
     (project.directory / "second/row").touch()
-    assert "Whatever you have not copied there stays behind" in project.deploy("keep")
+    assert "/first -> " in project.deploy("keep")
 
 
 def test_a_restored_stack_is_not_said_to_continue(project):
@@ -165,20 +165,16 @@ def test_a_backup_reports_its_own_run_after_a_replica_was_removed(project, tmp_p
     assert "the backup of bk_web.1 failed" in project.command("volume", "backup", "bk_web", status=1)
 
 
-def test_a_daemon_of_the_last_release_gets_constraints(tmp_path):
+def test_a_daemon_of_the_last_release_gets_no_stack_with_data(tmp_path):
     (tree := tmp_path / "tree").mkdir()
-    unpack(V0_3_1, tree)
+    unpack(V0_4_0, tree)
     with running(checkout=tree) as old:
         old.ok("POST", "/swarm/init", {"AdvertiseAddr": "127.0.0.1", "ListenAddr": "127.0.0.1"})
         project = Project(old, tmp_path)
-        write_file(
-            project, web={"volumes": ["data:/data"], "build": ".", "image": "web"}, worker={"volumes": ["data:/data"]}
-        )
-        for version in "12":
-            project.write({"Dockerfile": f"FROM busybox\nENV VERSION={version}\n"})
-            project.deploy("old")
-        project.command("rollback", "old")
-        assert "node.id==" in json.dumps(old.ok("GET", "/services/old_web")["Spec"])
+        write_file(project, web={})
+        project.deploy("old")
+        write_file(project, web={"volumes": ["data:/data"]})
+        assert "Run shoal node upgrade" in project.deploy("old", status=1)
 
 
 @pytest.fixture

@@ -27,6 +27,7 @@ from daemon.services.volumes import listing
 from daemon.services.volumes.api import VolumeApi
 from manager import operations as ops
 from manager.configrollout import ConfigRollout
+from manager.migrations.store import migrate
 from manager.volumes import locations
 from tests.simulation.services import test_volume_identity
 from tests.simulation.services.scenarios import spec_of
@@ -192,7 +193,8 @@ def test_replicas_that_share_a_volume_may_become_more(swarm):
 def as_of_an_earlier_release(swarm, name="web"):
     service = swarm.service(name)
     slots = {number: replace(slot, upgraded=False, has_shared_node=False) for number, slot in service.slots.items()}
-    swarm.write(lambda batch: batch.put(replace(service, slots=slots)))
+    swarm.write(lambda batch: batch.put(replace(service, slots=slots, data=None)))
+    swarm.run(migrate(swarm.store))
 
 
 def with_label(spec, text):

@@ -9,11 +9,18 @@ import pytest
 from msgspec.structs import replace
 
 from api.errors import Conflict
+from api.types.dataplan import DataRequest, DataService
+from api.types.labels import ANONYMOUS_LABEL
+from api.types.objects import Service
 from api.types.overview import FAULT
-from api.types.stacks import Result, StackRevision
+from api.types.stacks import Result
+from api.types.swarm import VolumeOptions
 from api.types.volumelocations import LOCATION_LABEL
 from api.types.volumesets import Phase
+from manager import operations as ops
+from manager.migrations.store import migrate
 from manager.problems.rules import Observations, judge
+from manager.stacks.mutations import handlers
 from tests.simulation.services import test_volume_identity
 from tests.simulation.services.scenarios import spec_of
 from tests.simulation.services.specs import LOCAL, STACK, with_image, with_replicas
@@ -26,19 +33,38 @@ EXCLUSIVE = {"shoal.exclusive": "true"}
 ON_N1 = "node.id==n1"
 NODES = ["n1", "n2", "n3"]
 SEEDS = 4
-OWN_VOLUME = replace(LOCAL, source="own-{{.Task.Slot}}", target="/own")
+NAMED_VOLUME = replace(LOCAL, source="own-{{.Task.Slot}}", target="/own")
+OWN_VOLUME = replace(NAMED_VOLUME, volume_options=VolumeOptions(labels={ANONYMOUS_LABEL: "/own"}))
+"""As `shoal deploy` makes one for each `VOLUME` of the image."""
 NODE_VOLUME = replace(LOCAL, source="data-{{.Node.ID}}")
 
 
-def faults(swarm):
+def reported(swarm, check="two-writers"):
     found = judge(swarm.store.view(), [], Observations("n1"), swarm.clock.now_ns())
-    return [problem for problem in found if problem.key.startswith("two-writers/") and problem.severity == FAULT]
+    return [problem for problem in found if problem.key.startswith(f"{check}/")]
+
+
+def faults(swarm):
+    return [problem for problem in reported(swarm) if problem.severity == FAULT]
 
 
 def record_deployment(swarm, *names):
-    specs = [swarm.service(name).spec for name in names]
-    revision = StackRevision(id="app.1", stack="app", number=1, result=Result.SUCCEEDED, services=specs)
-    swarm.write(lambda batch: batch.put(revision))
+    """As `shoal deploy` of a file that has these services as they are."""
+    request = DataRequest(services=[DataService(spec=swarm.service(name).spec) for name in names])
+    for operation in (
+        ops.LockStack(stack="app", token="t", holder="me"),
+        ops.BeginRevision(stack="app", token="t", data=request),
+        ops.FinishRevision(stack="app", token="t", result=Result.SUCCEEDED),
+        ops.UnlockStack(stack="app", token="t"),
+    ):
+        swarm.run(handlers(swarm.store)[type(operation)](operation))
+
+
+def upgrade(swarm):
+    """From a leader of release 0.4.0, which stores no records."""
+    for service in swarm.store.view().all(Service):
+        swarm.write(lambda batch, service=service: batch.put(replace(service, data=None)))
+    swarm.run(migrate(swarm.store))
 
 
 def with_mounts(spec, *mounts):
@@ -65,14 +91,23 @@ def test_scaling_a_service_with_a_directory_is_a_warning_and_a_fault(swarm):
 
 def test_the_workers_of_a_web_application_share_its_directory(swarm):
     swarm.create(spec_of(STACK, mount=DIRECTORY, constraint=ON_N1))
-    swarm.create(spec_of(STACK, name="site", mount=DIRECTORY, replicas=0))
-    record_deployment(swarm, "web", "site")
+    record_deployment(swarm, "web")
     swarm.update(with_replicas, 2)
     assert faults(swarm)
-    # This world has no ingress network, so the route does not go through the control API.
-    site = swarm.service("site")
-    swarm.write(lambda batch: batch.put(replace(site, spec=with_label(site.spec, "shoal.http.host=example.com"))))
-    assert not faults(swarm)
+    swarm.update(with_replicas, 1)
+    swarm.create(spec_of(STACK, name="site", mount=DIRECTORY, constraint=ON_N1))
+    record_deployment(swarm, "web", "site")
+    swarm.update(with_replicas, 2)
+    assert not reported(swarm)
+
+
+def test_the_deployment_of_another_service_leaves_the_fault_open(swarm):
+    swarm.create(spec_of(STACK, mount=LOCAL, constraint=ON_N1))
+    swarm.create(spec_of(STACK, name="site"))
+    record_deployment(swarm, "web", "site")
+    swarm.update(with_replicas, 2)
+    record_deployment(swarm, "site")
+    assert faults(swarm)
 
 
 def test_replicas_of_the_file_are_no_fault(swarm):
@@ -101,7 +136,7 @@ def test_exclusive_replicas_that_share_a_directory_may_become_more(swarm):
     assert swarm.nodes() == ["n1"] * 3
 
 
-@pytest.mark.parametrize(("labels", "mount"), [(MOVE, LOCAL), ({}, LOCAL), ({}, DIRECTORY)])
+@pytest.mark.parametrize(("labels", "mount"), [(MOVE, LOCAL), (STACK, LOCAL), (STACK, DIRECTORY)])
 def test_a_rename_that_leaves_the_old_service_is_a_fault(swarm, labels, mount):
     swarm.create(spec_of(labels, name="db", mount=mount, constraint=ON_N1), wait_s=30)
     swarm.create(spec_of(labels, mount=mount, constraint=ON_N1))
@@ -112,13 +147,37 @@ def test_a_rename_that_leaves_the_old_service_is_a_fault(swarm, labels, mount):
     assert not faults(swarm)
 
 
-def test_services_of_one_file_and_other_programs_share_without_a_fault(swarm):
-    swarm.create(spec_of(STACK, name="db", mount=LOCAL, constraint=ON_N1), wait_s=30)
-    swarm.create(spec_of(STACK, name="dump", mount=LOCAL, constraint=ON_N1, sleep_s=9999), wait_s=30)
-    assert not faults(swarm)
-    swarm.create(spec_of(STACK, mount=LOCAL, constraint=ON_N1))
-    record_deployment(swarm, "db", "web")
-    assert not faults(swarm)
+def test_services_of_one_file_share_without_a_problem(swarm):
+    for name in ("db", "dump"):
+        swarm.run(swarm.control.create_service(spec_of(STACK, name=name, mount=LOCAL, constraint=ON_N1), command="a"))
+        swarm.wait(30)
+    assert not reported(swarm)
+    swarm.run(swarm.control.create_service(spec_of(STACK, mount=LOCAL, constraint=ON_N1), command="b"))
+    swarm.wait(30)
+    assert faults(swarm)
+    record_deployment(swarm, "db", "dump", "web")
+    assert not reported(swarm)
+
+
+def test_two_stacks_on_unguarded_data_get_a_warning_that_removes_no_service(swarm):
+    for name in ("db", "web"):
+        swarm.create(spec_of({"com.docker.stack.namespace": name}, name=name, mount=DIRECTORY, constraint=ON_N1))
+    (problem,) = reported(swarm)
+    assert problem.severity != FAULT
+    assert "docker service rm" not in problem.hint
+    upgrade(swarm)
+    assert not reported(swarm)
+
+
+@pytest.mark.parametrize("labels", [MOVE, STACK], ids=["guarded", "one stack"])
+def test_the_upgrade_restarts_nothing_and_keeps_only_the_fault_about_a_second_server(swarm, labels):
+    for name, sleep_s in (("db", 0), ("dump", 9999), ("web", 0)):
+        swarm.create(spec_of(labels, name=name, mount=LOCAL, constraint=ON_N1, sleep_s=sleep_s), wait_s=30)
+    before = swarm.running("db") + swarm.running("dump") + swarm.running()
+    upgrade(swarm)
+    swarm.wait(30)
+    assert [problem.what.partition(" both")[0] for problem in reported(swarm)] == ["db and web"]
+    assert swarm.running("db") + swarm.running("dump") + swarm.running() == before
 
 
 @pytest.mark.parametrize(
@@ -137,24 +196,24 @@ def test_a_renamed_exclusive_service_waits_until_the_old_one_is_removed(swarm, l
 
 
 def without_slots(swarm, name):
-    """As release 0.3.1 stores a service that has only a directory."""
+    """As release 0.3.1 stores a service that has only a directory. Its tasks show the rest."""
     service = swarm.service(name)
-    swarm.write(lambda batch: batch.put(replace(service, slots={})))
+    swarm.write(lambda batch: batch.put(replace(service, slots={}, data=None)))
+    swarm.run(migrate(swarm.store))
     swarm.wait(10)
 
 
-@pytest.mark.parametrize(("mount", "make_old"), [(LOCAL, as_of_an_earlier_release), (DIRECTORY, without_slots)])
+@pytest.mark.parametrize("mount", [LOCAL, DIRECTORY], ids=["volume", "directory"])
 @pytest.mark.parametrize(("is_from_earlier_release", "nodes"), [(True, ["n1"]), (False, [])])
 def test_exclusive_services_that_an_earlier_release_ran_together_return_after_scaling(
-    swarm, mount, make_old, is_from_earlier_release, nodes
+    swarm, mount, is_from_earlier_release, nodes
 ):
-    for name in ("db", "web"):
-        swarm.create(spec_of(name=name, mount=mount, constraint=ON_N1), wait_s=30)
+    for name, sleep_s in (("db", 0), ("web", 9999)):
+        swarm.create(spec_of(name=name, mount=mount, constraint=ON_N1, sleep_s=sleep_s), wait_s=30)
     for name in ("db", "web"):
         swarm.update(with_label, "shoal.exclusive=true", name=name, wait_s=60)
     if is_from_earlier_release:
-        for name in ("db", "web"):
-            make_old(swarm, name)
+        upgrade(swarm)
     swarm.update(with_replicas, 0, wait_s=60)
     swarm.update(with_replicas, 1, wait_s=60)
     assert swarm.nodes() == nodes
@@ -418,6 +477,24 @@ def test_an_exclusive_service_of_an_earlier_release_does_not_join_its_successor(
     assert swarm.nodes() == []
 
 
+def test_exclusive_replicas_with_a_volume_each_move_and_fail_over_beside_a_log_directory(swarm):
+    swarm.create(with_mounts(spec_of(EXCLUSIVE | STANDBY, replicas=3), DIRECTORY, NAMED_VOLUME), wait_s=200)
+    homes = nodes_by_slot(swarm)
+    swarm.request("move", slot=2, node=homes[3])
+    swarm.wait(200)
+    swarm.lose_node(homes[1], power=True)
+    swarm.request("failover", slot=1)
+    swarm.wait(120)
+    assert (len(swarm.nodes()), reported(swarm)) == (3, [])
+
+
+def test_a_standby_copy_that_no_failover_may_use_is_a_problem(swarm):
+    swarm.create(with_mounts(spec_of(EXCLUSIVE | STANDBY, replicas=3), DIRECTORY, OWN_VOLUME), wait_s=200)
+    assert "A failover could not use the standby copy of own-1" in problems(swarm)
+    swarm.update(with_label, "shoal.share-volumes=true", wait_s=30)
+    assert not problems(swarm)
+
+
 def test_a_failover_without_a_standby_copy_names_what_helps(swarm):
     swarm.create(spec_of(MOVE, mount=replace(LOCAL, source="other"), name="side"), wait_s=30)
     swarm.create(spec_of(BACKUP, mount=LOCAL), wait_s=30)
@@ -456,7 +533,7 @@ def test_the_old_copy_of_a_move_is_not_called_newer_after_a_failover(swarm):
 
 def with_own_volume(name, labels):
     spec = spec_of(labels, name=name, constraint=ON_N1)
-    return with_mounts(spec, DIRECTORY, replace(OWN_VOLUME, source=f"{name}-data"))
+    return with_mounts(spec, DIRECTORY, replace(NAMED_VOLUME, source=f"{name}-data"))
 
 
 def test_two_servers_with_their_own_data_may_share_a_directory(swarm):

@@ -9,9 +9,8 @@ import pytest
 
 from api.errors import Conflict, Unavailable
 from cli.swarm import volume, volumestart
-from cli.swarm.deploy import handover, writers
-from tests.unit.cli.deploy.test_placement import mounting, present, stack_of
-from tests.unit.cli.deploy.test_writers import cluster_with
+from cli.swarm.deploy import handover
+from tests.unit.data.stacks import mounting, plan, stack_of
 
 
 class Manager:
@@ -32,9 +31,7 @@ class Manager:
 
 
 def test_a_renamed_service_waits_until_the_old_task_has_ended() -> None:
-    sources = writers.taken_over(
-        stack_of({"new": mounting("v")}).services[0], present({"old": mounting("v")}), cluster_with()
-    )
+    sources = plan({"new": mounting("v")}, before={"old": mounting("v")}).gained["s_new"]
     manager = Manager("running", "running", "shutdown", "unread")
     handover.wait_for_removed_writers(manager, sources, 60)
     assert manager.states == ["unread"]

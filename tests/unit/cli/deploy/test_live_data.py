@@ -8,7 +8,7 @@ import pytest
 
 from api.wire import httplabels
 from cli.swarm.oneoff.livedata import protection_beside
-from tests.unit.cli.deploy.test_placement import mounting, stack_of
+from tests.unit.data.stacks import mounting, stack_of
 
 BACKUP = {"shoal.backup": "@daily"}
 

@@ -130,16 +130,6 @@ def test_tasks_overlap_only_where_that_is_safe() -> None:
     assert site.update_config.order == "start-first"
 
 
-def test_only_local_volumes_count_as_shared() -> None:
-    mounts = {
-        name: {"volumes": [{"type": "volume", "source": name[0], "target": "/v"}]}
-        for name in ("l1", "l2", "n1", "n2", "x")
-    }
-    nfs = {"name": "s_n", "driver_opts": {"type": "nfs", "o": "addr=10.0.0.1"}}
-    stack, _ = stack_of(mounts, volumes={"l": {"name": "s_l"}, "n": nfs, "x": {"name": "s_x"}})
-    assert [each.shared_volume for each in stack.services] == ["s_l", "s_l", "", "", ""]
-
-
 def bind(source: str, *, read_only: bool) -> dict[str, Any]:
     return {"type": "bind", "source": source, "target": f"/t{source}", "read_only": read_only, "bind": {}}
 
@@ -149,9 +139,9 @@ def test_paths_of_the_project() -> None:
     stack, findings = stack_of({"a": {"volumes": copied}}, is_manager=False)
     assert [(file.kind, file.spec.data) for file in stack.files] == [("config", b"a"), ("secret", b"b")]
     assert [mount.source for mount in stack.services[0].spec.task_template.container_spec.mounts] == ["/etc"]
-    assert (findings.unsupported, stack.services[0].needs_project) == ([], False)
+    assert (findings.unsupported, stack.services[0].project_paths) == ([], [])
     written = {"a": {"volumes": [bind("/p/public", read_only=False)]}}
-    assert stack_of(written)[0].services[0].needs_project
+    assert stack_of(written)[0].services[0].project_paths == ["/p/public"]
     assert "/p/public is on this machine" in stack_of(written, is_manager=False)[1].data_loss[0]
 
 
@@ -214,7 +204,7 @@ def test_a_copied_file_keeps_its_mode_and_owner() -> None:
 def test_a_directory_is_copied_unless_it_has_to_stay_a_mount() -> None:
     def is_copied(services: dict[str, Any], **more: Any) -> bool:
         stack, _ = stack_of(services, **more)
-        assert stack.services[0].needs_project != bool(stack.files)
+        assert bool(stack.services[0].project_paths) != bool(stack.files)
         return bool(stack.files)
 
     reader = {"volumes": [bind("/p/conf", read_only=True)]}

@@ -8,61 +8,18 @@ import pytest
 from msgspec.structs import replace
 
 from api.types.labels import ANONYMOUS_LABEL
-from api.types.objects import Node, NodeDescription
-from api.types.swarm import NodeSpec
+from api.types.objects import SlotStatus
 from api.types.volumelocations import LOCATION_LABEL, SHARE_LABEL, Location
 from api.types.volumeviews import SwarmVolume
-from cli.swarm.deploy import datachecks
-from cli.swarm.deploy.model import Stack, Workstation
-from cli.swarm.deploy.placement.placer import Placer
-from cli.swarm.deploy.sources import Cluster
-from cli.swarm.deploy.stack import translate
-from cli.swarm.deploy.swarm import Deployed
-
-NODES = {
-    name: Node(id=name, role=role, spec=NodeSpec(availability="active"), description=NodeDescription(hostname=name))
-    for name, role in {"m1": "manager", "w1": "worker", "w2": "worker"}.items()
-}
+from cli.swarm.deploy.model import Stack
+from tests.unit.data import stacks
+from tests.unit.data.stacks import NODES, copy, mounting, reading, stack_of, swarm_with, texts
 
 
-def mounting(*sources: str, on: str = "", replicas: int = 1, **keys: Any) -> dict[str, Any]:
-    mounts = [
-        {"type": "bind" if each[0] == "/" else "volume", "source": each, "target": f"/{each}"} for each in sources
-    ]
-    deploy = {"replicas": replicas, "placement": {"constraints": [on] if on else []}}
-    return {"image": "app", "volumes": mounts, "deploy": deploy, **keys}
-
-
-def stack_of(services: dict[str, Any]) -> Stack:
-    client = Workstation(
-        read=bytes,
-        variable={}.get,
-        is_project_path=lambda path: path.startswith("/p/"),
-        copy_of={}.get,
-        is_manager=True,
-    )
-    bound = {"driver_opts": {"o": "bind", "type": "none", "device": "/p/dir"}}
-    return translate("s", {"services": services, "volumes": {"bound": bound}}, client)[0]
-
-
-def copy(name: str, node: str, *slots: str, status: str = "") -> SwarmVolume:
-    return SwarmVolume(name=name, node_id=node, node=node, slots=list(slots), status=status)
-
-
-def present(services: dict[str, Any] | Stack | None) -> dict[str, Deployed]:
-    stack = stack_of(services) if isinstance(services, dict) else services
-    return {each.spec.name: Deployed("id", 1, each.spec) for each in stack.services} if stack else {}
-
-
-def plan(
-    stack: Stack, *volumes: SwarmVolume, before: dict[str, Any] | Stack | None = None, **facts: Any
-) -> tuple[dict[str, Location], list[str]]:
-    """The locations by name, and the risks."""
-    cluster, current = Cluster(**{"this_node": "m1", "nodes": NODES, "volumes": list(volumes)} | facts), present(before)
-    leaving = current.keys() - {each.spec.name for each in stack.services}
-    placer = Placer(stack, current, cluster, leaving)
-    locations = {location.name: location for location in placer.place()}
-    return locations, placer.risks + datachecks.check(stack, current, cluster, leaving).risks
+def plan(stack: Stack, *volumes: SwarmVolume, **facts: Any) -> tuple[dict[str, Location], list[str]]:
+    """The locations by name, and the refusals."""
+    found = stacks.plan(stack, *volumes, **facts)
+    return {location.name: location for location in found.locations}, texts(found)
 
 
 def placed(services: dict[str, Any], *volumes: SwarmVolume, **facts: Any) -> dict[str, str] | list[str]:
@@ -82,7 +39,6 @@ def test_a_new_service_goes_to_its_volume() -> None:
     db = {"db": mounting("v")}
     assert placed(db) == {}
     assert placed(db, copy("v", "w2"), copy("other", "w1")) == {"s_db": "w2"}
-    assert placed(db, copy("v", "w2"), copy("v", "w1", status="old copy, kept until you remove it")) == {"s_db": "w2"}
     assert placed(db, copy("v", "w2"), copy("v", "w1", "s_old.1")) == {"s_db": "w1"}
     assert placed({"db": mounting("v{{.Task.Slot}}")}, copy("v1", "w2")) == {"s_db": "w2"}
 
@@ -105,14 +61,22 @@ def test_data_that_a_service_cannot_reach_is_refused() -> None:
     assert "present data of s_db is on w2" in placed({"db": mounting("v")}, copy("v", "w1"), **running)[0]
 
 
-def test_a_silent_node_may_have_the_volume() -> None:
-    assert "did not respond (w2: timeout)" in placed({"db": mounting("v")}, unanswered=["w2: timeout"])[0]
-    assert placed({"db": mounting("v")}, copy("v", "w1"), unanswered=["w2: timeout"]) == {"s_db": "w1"}
+def test_a_silent_node_holds_up_only_data_that_a_record_or_the_history_names() -> None:
+    db = {"db": mounting("v")}
+    assert placed(db, silent=["w2"]) == {}
+    assert placed(db, copy("v", "w1"), silent=["w2"]) == {"s_db": "w1"}
+    swarm = swarm_with(db, {"s_db": ["w2"]})
+    swarm.remove("s_db")
+    assert [found.node_id for found in swarm.admit(stack_of(db), silent=["w2"]).plan.locations] == ["w2"], "it waits"
+    assert not swarm.admit(stack_of(db), silent=["w1"]).plan.locations, "its node has responded, so it was removed"
+    earlier = swarm_with()
+    earlier.record_deployment(stacks.specs_of(db))
+    assert "may be on w2, which did not respond" in texts(earlier.admit(stack_of(db), silent=["w2"]).plan)[0]
 
 
 def test_a_running_service_keeps_its_place_and_its_spec() -> None:
     db, copies = {"db": mounting("v", "new")}, (copy("v", "w1", "s_db.1"), copy("v", "w2"))
-    facts = {"homes": {"s_db": {"w1"}}, "unanswered": ["m2: timeout"]}
+    facts = {"homes": {"s_db": {"w1"}}, "silent": ["w2"]}
     assert placed(db, *copies, before=db, **facts) == {}
     pinned = {"db": mounting("v", on="node.id==w1")}
     assert placed(db, *copies, before=pinned, **facts) == {"s_db": "w1"}
@@ -123,6 +87,10 @@ def test_services_that_share_a_volume_go_together() -> None:
     services = {"a": mounting("x"), "b": mounting("y"), "c": mounting("x", "y"), "d": mounting("z"), "e": mounting("z")}
     assert placed(services, copy("y", "w2")) == {"s_a": "w2", "s_b": "w2", "s_c": "w2", "s_d": "m1", "s_e": "m1"}
     assert placed({"a": mounting("x"), "b": mounting("x", on="node.hostname==w2")}) == {"s_a": "w2"}
+
+
+def test_a_volume_on_shared_storage_keeps_no_services_together() -> None:
+    assert placed({"a": mounting("nfs"), "b": mounting("nfs")}) == {}
 
 
 def test_services_that_move_a_shared_volume_are_tied_only_to_data_that_exists() -> None:
@@ -137,7 +105,8 @@ def test_services_that_move_a_shared_volume_are_tied_only_to_data_that_exists() 
 def test_a_writable_directory_keeps_its_service_on_one_node() -> None:
     services = {"app": mounting("/srv/app"), "proxy": mounting("/var/run/docker.sock", "/etc/localtime")}
     assert [each.spec.labels.get("shoal.volumes") for each in stack_of(services).services] == ["stay", None]
-    assert placed(services) == {"s_app": "m1"}
+    assert placed(services) == {"s_app": "m1", "s_proxy": "m1"}
+    assert placed({"app": mounting("/etc/localtime")}) == {}
     assert placed(services, before=services, homes={"s_app": {"w1"}}) == {"s_app": "w1"}
     assert placed({"renamed": mounting("/srv/app")}, before=services, homes={"s_app": {"w1"}}) == {"s_renamed": "w1"}
     assert placed({"app": mounting("/srv/app", labels={"shoal.volumes": "prefer"})}) == {}
@@ -147,11 +116,11 @@ def test_a_writable_directory_keeps_its_service_on_one_node() -> None:
 def test_a_service_goes_to_the_node_on_which_its_directory_has_data() -> None:
     app, both = {"app": mounting("/srv/app")}, [copy("/srv/app", "w1"), copy("/srv/app", "w2")]
     assert placed(app, directories=both[1:]) == {"s_app": "w2"}
-    assert placed(app, directories=both) == ["s_app: the directory /srv/app is on w1 and w2"]
+    assert placed(app, directories=both) == ["s_app: directory /srv/app is on w1 and w2"]
     assert placed({"app": mounting("/srv/app", labels={"shoal.volumes": "prefer"})}, directories=both) == {}
-    assert "did not respond (w2: timeout)" in placed(app, unsearched=["w2: timeout"])[0]
+    assert placed(app, silent=["w2"]) == {"s_app": "m1"}
     running = {"before": app, "homes": {"s_app": {"m1"}}}
-    assert placed(app, directories=both, unsearched=["w2: timeout"], **running) == {"s_app": "m1"}
+    assert placed(app, directories=both, silent=["w2"], **running) == {"s_app": "m1"}
     other = {"before": {"app": mounting("/srv/other")}, "directories": both}
     assert placed(app, homes={"s_app": {"w1"}}, **other) == {"s_app": "w1"}
     assert "the present data of s_app is on m1" in placed(app, homes={"s_app": {"m1"}}, **other)[0]
@@ -162,15 +131,8 @@ def test_new_replicas_do_not_start_on_empty_volumes_of_other_nodes() -> None:
     refusal = "s_db: volume v is on w1, and new replicas may run on other nodes"
     assert placed({"db": mounting("v", replicas=3)}, data, **running) == [refusal]
     assert placed({"db": mounting("v", replicas=3, on="node.hostname==w1")}, data, **running) == {}
-    placer = Placer(stack_of({"db": mounting("v", replicas=2)}), {}, Cluster(this_node="m1", nodes=NODES, volumes=[]))
-    placer.place()
-    assert [note.partition(".")[0] for note in placer.notes] == ["s_db: each node has its own volume v"]
-
-
-def reading(path: str, **keys: Any) -> dict[str, Any]:
-    service = mounting(path, **keys)
-    service["volumes"][0]["read_only"] = True
-    return service
+    (warning,) = stacks.plan({"db": mounting("v", replicas=2)}).warnings
+    assert warning.startswith("s_db: each node has its own volume v.")
 
 
 def test_a_reader_runs_where_the_files_are() -> None:
@@ -179,16 +141,16 @@ def test_a_reader_runs_where_the_files_are() -> None:
     assert placed(web, directories=on_w1) == {"s_web": "w1"}
     assert "cannot run" in placed({"web": reading("/media", on="node.role==manager")}, directories=on_w1)[0]
     assert placed(web | {"app": mounting("/media")}) == {"s_web": "m1", "s_app": "m1"}
-    assert placed(web, directories=on_w1, unsearched=["w2: timeout"]) == {}
+    assert placed(web, directories=on_w1, silent=["w2"]) == {}
     pinned = {"web": reading("/media", on="node.id==w1")}
-    assert placed(web, before=pinned, unsearched=["w1: timeout"]) == {"s_web": "w1"}
+    assert placed(web, before=pinned, silent=["w1"]) == {"s_web": "w1"}
 
 
 def test_a_bind_mount_does_not_change_to_an_empty_path() -> None:
     before, after = mounting("/p/1/data"), mounting("/p/1/data")
     after["volumes"][0]["source"] = "/p/2/data"
     facts = {"before": {"db": before}, "homes": {"s_db": {"m1"}}}
-    assert "data is in /p/1/data" in placed({"db": after}, directories=[copy("/p/1/data", "m1")], **facts)[0]
+    assert "data is in directory /p/1/data" in placed({"db": after}, directories=[copy("/p/1/data", "m1")], **facts)[0]
     assert placed({"db": after}, directories=[copy("/p/2/data", "m1")], **facts) == {"s_db": "m1"}
 
 
@@ -249,12 +211,6 @@ def test_new_replicas_with_their_own_volumes_are_not_tied_to_the_first_ones() ->
     assert (locations["v1"].shared, again["v1"].shared) == (True, False)
 
 
-def test_managers_of_an_earlier_release_get_a_constraint() -> None:
-    stack = stack_of({"db": mounting("v")})
-    assert plan(stack, copy("v", "w2"), locations=None) == ({}, [])
-    assert constraints(stack) == {"s_db": ["node.id==w2"]}
-
-
 def test_a_task_that_has_ended_keeps_an_earlier_constraint_until_its_image_changes() -> None:
     before = {"seed": mounting("v", on="node.id==w1", restart="no")}
     for image, expected in (("app", ["node.id==w1"]), ("app:2", [])):
@@ -281,7 +237,7 @@ def test_data_on_a_node_that_has_left_is_not_replaced_by_an_empty_copy() -> None
     lost = replace(copy("v", "gone", "s_web.1", "s_worker.1"), current=True)
     assert placed(services, lost, before=services) == {"s_web": "gone", "s_worker": "gone"}
     before = {"app": mounting("/srv/app", on="node.id==gone")}
-    assert "has left the swarm" in placed({"app": mounting("/srv/app")}, before=before)[0]
+    assert "has left the swarm" in placed({"app": mounting("/srv/app")}, before=before, homes={"s_app": ["gone"]})[0]
 
 
 def test_a_renamed_volume_is_refused() -> None:
@@ -303,10 +259,10 @@ def anonymous(name: str, **keys: Any) -> dict[str, Any]:
 
 def test_a_renamed_service_does_not_lose_its_anonymous_volume() -> None:
     before, data = {"db": anonymous("s_db-{{.Task.Slot}}")}, copy("s_db-1", "w1", "s_db.1")
-    assert "s_db has /data in the volume s_db-1" in placed({"pg": anonymous("s_pg-1")}, data, before=before)[0]
+    assert "the data of s_db is in volume s_db-1" in placed({"pg": anonymous("s_pg-1")}, data, before=before)[0]
     assert placed({"cache": anonymous("s_cache-1", image="other")}, data, before=before) == {}
     other_program = {"db": mounting(image="other"), "pg": anonymous("s_pg-1")}
-    assert "s_db has /data in the volume s_db-1" in placed(other_program, data, before=before)[0]
+    assert "the data of s_db is in volume s_db-1" in placed(other_program, data, before=before)[0]
 
 
 def test_an_adopted_volume_gets_no_second_replica() -> None:
@@ -338,11 +294,8 @@ def test_a_renamed_service_takes_over_the_copies_of_its_slots(exists) -> None:
 
 def test_the_advice_fits_the_refusal() -> None:
     def remedies(services, *volumes, before=None) -> str:
-        placer = Placer(
-            stack_of(services), present(before), Cluster(this_node="m1", nodes=NODES, volumes=list(volumes))
-        )
-        placer.place()
-        return ". ".join(placer.remedies)
+        (refusal,) = stacks.plan(services, *volumes, before=before, homes={"s_app": ["gone"]}).refusals
+        return ". ".join(refusal.remedies)
 
     assert remedies({"db": mounting("v")}, copy("v", "w1"), copy("v", "w2")).startswith("Among several copies")
     lost = remedies({"app": mounting("/srv/app")}, before={"app": mounting("/srv/app", on="node.id==gone")})
@@ -355,7 +308,7 @@ def test_a_lost_directory_is_missed_after_a_rename_or_the_removal_of_the_stack()
     assert placed(db, restored, locations=lost) == ["s_pg: the directory /srv/up was on a node that has left the swarm"]
     assert placed(db, restored, locations=lost, directories=[copy("/srv/up", "w1")]) == {"s_pg": "w1"}
     down = {"/srv/up": Location(name="/srv/up", node_id="w2")}
-    assert "/srv/up was on w2" in placed(db, restored, locations=down, unsearched=["w2 is down"])[0]
+    assert "directory /srv/up is on w2" in placed(db, restored, locations=down, silent=["w2"])[0]
 
 
 def app_on(constraint: str, *sources: str, **keys: Any) -> dict[str, Any]:
@@ -369,7 +322,6 @@ def test_a_constrained_service_gets_a_location_for_its_directory() -> None:
     assert placed(app_on("node.hostname==w1")) == {"s_app": "w1"}
     assert placed(app_on("node.hostname==w1"), directories=[copy("/srv/app", "w1")]) == {"s_app": "w1"}
     assert placed(app_on("node.role==worker"), **ON_W1) == placed(app_on(""), **ON_W1) == {"s_app": "w1"}
-    assert placed(app_on("node.hostname==w1"), locations=None) == {}
 
 
 def test_the_scheduler_chooses_among_the_nodes_that_a_constraint_allows() -> None:
@@ -415,13 +367,30 @@ def test_a_constraint_takes_a_service_to_the_copy_of_its_directory() -> None:
     app, both = app_on("node.hostname!=w1"), [copy("/srv/app", "w1"), copy("/srv/app", "w2")]
     assert placed(app, directories=both, **ON_W1) == {"s_app": "w2"}
     assert placed(app, **ON_W1) == {"s_app": "m1"}, "it has no files"
-    assert "constraints exclude" in placed(app, unsearched=["w1: timeout"], **ON_W1)[0]
+    assert "constraints exclude" in placed(app, silent=["w1"], **ON_W1)[0]
 
 
 def test_a_constraint_may_exclude_a_node_for_which_no_replica_would_wait() -> None:
-    facts = {"before": app_on("", "v"), "homes": {"s_app": {"w1", "w2"}}, "replica_homes": {"s_app": ["w1"]}}
-    volumes = copy("v", "w1", "s_app.1"), copy("v", "w2", "s_app.2")
-    assert placed(app_on("node.hostname==w1", "v"), *volumes, **facts) == {}
-    assert placed(app_on("node.hostname==m1", "v", labels=MOVE), *volumes, **facts) == {}
-    assert "its data is on w1" in placed(app_on("node.hostname==m1", "v", replicas=0), *volumes, **facts)[0]
-    assert "its data is on w1" in placed(app_on("node.hostname==w2", "v"), *volumes, **facts)[0]
+    swarm = swarm_with(app_on("", "v"), {"s_app": ["w1"]})
+    service = swarm.view.service_named("s_app")
+    swarm.put(replace(service, slots=service.slots | {2: SlotStatus(home="w2", removed_at=1)}))
+
+    def refusals(services) -> list[str]:
+        return texts(swarm.admit(stack_of(services), copy("v", "w1", "s_app.1"), copy("v", "w2", "s_app.2")).plan)
+
+    assert not refusals(app_on("node.hostname==w1", "v"))
+    assert not refusals(app_on("node.hostname==m1", "v", labels=MOVE))
+    assert "its data is on w1" in refusals(app_on("node.hostname==m1", "v", replicas=0))[0]
+    assert "its data is on w1" in refusals(app_on("node.hostname==w2", "v"))[0]
+
+
+@pytest.mark.parametrize("path", ["/var/run/mysqld", "/var/run/docker.sock", "/proc", "/var/log"])
+def test_a_new_single_replica_with_a_bind_mount_runs_on_the_home_node_of_its_stack(path) -> None:
+    services = {"a": reading(path), "b": reading(path)}
+    assert placed(services) == {"s_a": "m1", "s_b": "m1"}
+    locations, _ = plan(first := stack_of(services))
+    later = {"this_node": "w1", "before": first, "locations": locations, "homes": {"s_a": ["m1"], "s_b": ["m1"]}}
+    assert placed(services | {"c": reading(path)}, **later) == {"s_a": "m1", "s_b": "m1", "s_c": "m1"}
+    assert placed(services, before=services, homes={"s_a": ["w1"], "s_b": ["w2"]}) == {}, "they run already"
+    for keys in ({"replicas": 2}, {"on": "node.role==worker"}, {"labels": {"shoal.volumes": "prefer"}}):
+        assert placed({"a": reading(path, **keys)}) == {}

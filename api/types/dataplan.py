@@ -1,0 +1,86 @@
+"""The bodies of `POST /swarm/stacks/{name}/data-plan`: what a deployment would do to the data of a stack."""
+
+from __future__ import annotations
+
+import enum
+
+from api.types.base import Api
+from api.types.swarm import ServiceSpec
+from api.types.volumelocations import Location
+
+
+class DataService(Api, kw_only=True):
+    spec: ServiceSpec
+    project_paths: list[str] = []
+    """Those of its paths that are in the project's directory on the manager."""
+    external_volumes: list[str] = []
+
+
+class DataRequest(Api, kw_only=True):
+    services: list[DataService] = []
+    """Those to create or update."""
+    unselected: list[ServiceSpec] = []
+    """The other services of the file."""
+    leaving: list[str] = []
+    """The present services that are not in the file."""
+    removed: list[str] = []
+    """Those of them that the deployment removes."""
+    rollback_to: int = 0
+    """The revision that has the specs, if no file has them."""
+    is_restore: bool = False
+    """It undoes a deployment that has just failed."""
+    allow_empty: bool = False
+    allow_empty_volumes: list[str] = []
+    """As `allow_empty`, for these volumes or paths only."""
+
+    @property
+    def is_rollback(self) -> bool:
+        return self.is_restore or bool(self.rollback_to)
+
+
+class RefusalCode(enum.StrEnum):
+    NO_NODE = "no-node"
+    SECOND_WRITER = "second-writer"
+    LEFT_DATA = "left-data"
+    """A service would return to data that it has left."""
+    MISSING_DATA = "missing-data"
+
+
+class Refusal(Api, kw_only=True):
+    code: RefusalCode
+    text: str
+    remedies: list[str] = []
+    place: str = ""
+    """The volume or path that `allow_empty_volumes` must name to allow it; empty if that cannot."""
+
+
+class Handover(Api, kw_only=True):
+    """One service stops writing to data, and another one begins."""
+
+    giver: str
+    taker: str
+    place: str
+    sources: list[str] = []
+    """The sources of the giver's mounts that must be gone first; empty if only some of its replicas give data up."""
+
+
+class DataPlacement(Api, kw_only=True):
+    """What the client must put into a service's spec."""
+
+    labels: dict[str, str] = {}
+    constraints: list[str] = []
+
+
+class DataPlan(Api, kw_only=True):
+    placements: dict[str, DataPlacement] = {}
+    """By service."""
+    locations: list[Location] = []
+    """They must be stored before the specs are sent."""
+    handovers: list[Handover] = []
+    gained: dict[str, list[str]] = {}
+    """By service: the sources under which an earlier task may still write to the data that it gets."""
+    replaces: dict[str, str] = {}
+    """By service: the one whose data it continues."""
+    lines: list[str] = []
+    warnings: list[str] = []
+    refusals: list[Refusal] = []

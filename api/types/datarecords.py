@@ -1,0 +1,50 @@
+"""What the managers store about the data of a service (docs/design/data.md)."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from api.types.base import Record
+
+SLOT: Final = "{{.Task.Slot}}"
+"""Stands for the replica's number in the name of a place."""
+
+
+class RecordedMount(Record, frozen=True, kw_only=True):
+    """The data that the replicas of a service have at one path."""
+
+    target: str
+    """The path in the container."""
+    place: str
+    """The name of a local volume, or the path of a directory. It can contain `SLOT`, and no other placeholder."""
+    is_anonymous: bool = False
+    """`shoal deploy` has chosen the volume's name."""
+    left: list[str] = []
+    """The places that had this data before, the latest first. They lack what was written since."""
+
+
+class Grant(Record, frozen=True, kw_only=True):
+    """Another service may write to this place at the same time. The record of either service can have it."""
+
+    place: str
+    service: str
+
+
+class DataRecord(Record, frozen=True, kw_only=True):
+    mounts: list[RecordedMount] = []
+    """A spec does not change these by itself: one that names another place is refused, or is a fault."""
+    accepted: list[RecordedMount] | None = None
+    """The mounts that a deployment has accepted. They replace `mounts` once its update has succeeded."""
+    grants: list[Grant] = []
+    replicas: int = 1
+    """The count in the service's file, or else at its creation. Scaling does not change it."""
+    replicas_share: bool = False
+    """Replicas have shared a node with consent, so they may do so again after scaling or a drain."""
+    is_from_file: bool = False
+    """`shoal deploy` has declared the service."""
+    image: str = ""
+    """The last part of the image's name; empty for a build, which is named after its service."""
+    command: str = ""
+    """Identifies the connection that sent the last spec. `docker stack deploy` sends a whole file on one."""
+    is_unconfirmed: bool = False
+    """A node was down when the service's data was found to be new, so that node may have older data."""

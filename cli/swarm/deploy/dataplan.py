@@ -1,0 +1,86 @@
+"""Asks the managers what a deployment does to the data of a stack, and orders the rollout by their response."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from graphlib import CycleError, TopologicalSorter
+
+from msgspec.structs import replace
+
+from api.client.client import Client
+from api.errors import NotFound, NotSupported
+from api.types.dataplan import DataPlan, DataRequest
+from api.types.labels import CANARY
+from api.types.volumelocations import LOCATION_LABEL
+from cli.swarm.common.retry import retried
+from cli.swarm.deploy.lock import stack_path
+from cli.swarm.deploy.model import Stack, StackService, constraints_of, mounts_of, with_constraints
+from cli.swarm.deploy.swarm import Deployed, replicas_of
+
+
+def ask(client: Client, stack: Stack, request: DataRequest) -> DataPlan:
+    """Raises NotSupported if the stack has data, and the manager runs a release that cannot decide about it."""
+    try:
+        return retried(lambda: client.post(f"{stack_path(stack.name)}/data-plan", DataPlan, request))
+    except (NotFound, NotSupported):
+        if not any(mount.type != "tmpfs" for service in stack.services for mount in mounts_of(service.spec)):
+            return DataPlan()
+    raise NotSupported(
+        f"nothing was deployed: {client.target.name} runs a release before 0.5.0, and this client leaves the checks of "
+        "data to the manager. Run shoal node upgrade, or deploy with the client of that release"
+    )
+
+
+def apply_placements(data: DataPlan, stack: Stack) -> None:
+    for service in stack.services:
+        if (placement := data.placements.get(service.spec.name)) is None:
+            continue
+        labels = {name: value for name, value in service.spec.labels.items() if name != LOCATION_LABEL}
+        service.spec = replace(service.spec, labels=labels | placement.labels)
+        if placement.constraints != constraints_of(service.spec):
+            service.spec = with_constraints(service.spec, placement.constraints)
+
+
+def heirs(data: DataPlan, stack: Stack) -> dict[str, list[StackService]]:
+    """For each service that gives data up, those that get it."""
+    pairs = {(handover.giver, handover.taker) for handover in data.handovers}
+    return {giver: [found for found in stack.services if (giver, found.spec.name) in pairs] for giver, _ in pairs}
+
+
+def givers(data: DataPlan, stack: Stack, taker: str) -> dict[str, set[str]]:
+    """As `Changes.givers`, for one service."""
+    staying = {service.spec.name for service in stack.services}
+    found: dict[str, set[str]] = {}
+    for handover in data.handovers:
+        if handover.taker == taker and handover.giver in staying and handover.sources:
+            found.setdefault(handover.giver, set()).update(handover.sources)
+    return found
+
+
+def order_handovers(data: DataPlan, stack: Stack, current: Mapping[str, Deployed]) -> list[str]:
+    """Changes the stack so that a service gives data up before another one gets it. Returns why that is impossible."""
+    named = {service.spec.name: service for service in stack.services}
+    handovers = [handover for handover in data.handovers if handover.giver in named]
+    texts = [f"{handover.taker}: takes over {handover.place} from {handover.giver}" for handover in handovers]
+    refusals = []
+    for handover, text in zip(handovers, texts, strict=True):
+        old = named[handover.giver]
+        if not replicas_of(old.spec, current[handover.giver]):
+            old.after = []  # a service that only stops needs none of its dependencies
+        elif stack.is_rollback:
+            # Its tasks can start beside the present version of a dependency, but not without one.
+            old.after = [name for name in old.after if name not in stack.running]
+        elif CANARY in old.spec.labels:
+            refusals.append(
+                f"{text}, whose other tasks keep it during a canary. First deploy and promote that service alone"
+            )
+    if refusals or not handovers:
+        return refusals
+    for handover in handovers:  # only now, so that none is dropped with the dependencies
+        named[handover.taker].after = list(dict.fromkeys([*named[handover.taker].after, handover.giver]))
+    try:
+        order = TopologicalSorter({name: service.after for name, service in named.items()}).static_order()
+        stack.services = [named[name] for name in order]
+    except CycleError:
+        return [f"{text}, which cannot be updated first. Scale that service to 0" for text in texts]
+    return []

@@ -1,0 +1,122 @@
+"""Which nodes have the data that the services of a deployment need. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Sequence
+
+from api.types.mountsharing import is_local_volume
+from api.types.objects import Node
+from api.types.swarm import Placement, ServiceSpec
+from api.types.volumelocations import DataLocation, location_id
+from api.types.volumeviews import SwarmVolume
+from api.wire import constraints
+from manager.data import records
+from manager.data.locations import location_of
+from manager.data.places import is_path, of_slot, places_of, slots_of
+from manager.data.plan.state import Plan, Planned
+
+
+def constraints_of(spec: ServiceSpec) -> list[str]:
+    return (spec.task_template.placement or Placement()).constraints
+
+
+def allowed(plan: Plan, group: Iterable[Planned]) -> set[str]:
+    """The nodes that meet the constraints of all these services."""
+    wanted = constraints.parse(text for service in group for text in constraints_of(service.spec))
+    return {node.id for node in plan.view.all(Node) if constraints.satisfied(wanted, node)}
+
+
+def volumes(service: Planned) -> list[str]:
+    """The local ones of all its replicas, also those that it only reads."""
+    places = [place for place in service.places if is_local_volume(place.mount) and not is_path(place.name)]
+    return sorted({of_slot(place.name, slot) for place in places for slot in slots_of(service.replicas)})
+
+
+def directories(service: Planned, *, read_only: bool = False) -> list[str]:
+    """The paths of a node that it writes to, or that it only reads. Those of the project do not count."""
+    places = [place for place in service.places if place.mount.read_only == read_only and is_path(place.name)]
+    return [place.name for place in places if place.name not in service.given.project_paths]
+
+
+def has_run_with(service: Planned, name: str) -> bool:
+    if service.before is None or not service.homes:
+        return False
+    numbers = service.before.slots or [1]
+    return any(of_slot(place.name, slot) == name for place in places_of(service.before.spec) for slot in numbers)
+
+
+def nodes_with_volume(plan: Plan, name: str, group: Sequence[Planned]) -> set[str]:
+    """A copy that is in use counts before the others."""
+    rows = [row for row in plan.copies(name) if plan.view.get(Node, row.node_id) is not None]
+    names = {service.name for service in group}
+    own = [row for row in rows if not names.isdisjoint(_services(row.slots))]
+    chosen = own or [row for row in rows if row.slots] or [row for row in rows if row.current] or rows
+    # A replica that was scaled away has left a copy too. The file's constraints may still choose that one.
+    inherited = [row for row in chosen if any(inherited_slots(plan, row, service) for service in group)]
+    if inherited and {row.node_id for row in inherited} <= allowed(plan, group):
+        chosen = [row for row in chosen if row in inherited or not row.owners or _is_kept(plan, row.slots)]
+    if unused := [row.node_id for row in rows if row not in chosen and not row.slots]:
+        plan.warn(group[0], f"volume {name} also exists on {plan.node_names(unused)}, where no service uses it")
+    return {row.node_id for row in chosen} or _silent_nodes(plan, name)
+
+
+def inherited_slots(plan: Plan, row: SwarmVolume, service: Planned) -> set[int]:
+    """The replicas of this service that take the copy over from a removed one."""
+    if _is_kept(plan, row.owners):
+        return set()
+    return {int(owner.rpartition(".")[2]) for owner in row.owners} & set(slots_of(service.replicas))
+
+
+def _services(slots: Iterable[str]) -> set[str]:
+    return {slot.partition(".")[0] for slot in slots}
+
+
+def _is_kept(plan: Plan, slots: Iterable[str]) -> bool:
+    return any(plan.view.service_named(name) and name not in plan.request.removed for name in _services(slots))
+
+
+def nodes_with_files(plan: Plan, path: str) -> set[str]:
+    """A node on which the stack has used the directory counts before the others."""
+    filled, recorded = {row.node_id for row in plan.copies(path)}, recorded_nodes(plan, path)
+    return filled & recorded or filled or _silent_nodes(plan, path)
+
+
+def recorded_nodes(plan: Plan, place: str) -> set[str]:
+    """Where the stack's services have had it, also those that were removed. Such a node may have left the swarm."""
+    location = plan.view.get(DataLocation, location_id(plan.stack, place))
+    nodes = {location.node_id} if location is not None and is_path(place) else set()
+    for name in _owners(plan, place):
+        if (service := plan.view.service_named(name)) is not None:
+            nodes.update(plan.homes_of(service, 1), (slot.home for slot in service.slots.values()))
+            if (location := location_of(plan.view, service.spec.labels)) is not None:
+                nodes.add(location.node_id)
+        elif name in plan.removed:
+            nodes.add(plan.removed[name].node_id)
+    return nodes - {""}
+
+
+def _owners(plan: Plan, place: str) -> list[str]:
+    mounts = ((name, mount) for name, record in plan.records.items() for mount in record.mounts)
+    return [name for name, mount in mounts if records.is_same(mount.place, place)]
+
+
+def _silent_nodes(plan: Plan, place: str) -> set[str]:
+    """For data that no responding node has. It is new, unless a record says that it is on a node which is silent."""
+    return recorded_nodes(plan, place) & set(plan.survey.silent)
+
+
+def is_only_in_history(plan: Plan, place: str) -> bool:
+    """Whether an earlier release has removed its service, and so left no record of the node."""
+    owners = _owners(plan, place)
+    return bool(owners) and not any(name in plan.removed or plan.view.service_named(name) for name in owners)
+
+
+def has_directories_of(plan: Plan, service: Planned, home: str, nodes: Collection[str]) -> set[str]:
+    """Those of `nodes` that have files in each directory in which the service has files on `home`."""
+    found = set(nodes)
+    for path in [*directories(service), *service.given.project_paths]:
+        filled = {row.node_id for row in plan.copies(path)}
+        # Nodes do not expand a template.
+        if home in filled or home in plan.survey.silent or "{{" in path:
+            found &= filled
+    return found

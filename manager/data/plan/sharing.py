@@ -1,0 +1,176 @@
+"""Data has one writer, unless its sharing was declared. A service gives data up before another one gets it. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from msgspec.structs import replace
+
+from api.types.dataplan import Handover, RefusalCode
+from api.types.datarecords import SLOT, Grant
+from api.types.labels import SCHEDULE, STACK_LABEL
+from api.types.mountsharing import overlap
+from api.types.objects import Service
+from api.types.swarm import ServiceSpec
+from api.types.volumelocations import SHARE_LABEL
+from manager.data import records
+from manager.data.places import Place, is_path, of_slot, replicas_of, shown, written_places
+from manager.data.plan.state import Plan, Planned
+from manager.data.writers import Writer, allows_sharing, may_share
+from manager.labels.volumelabels import moves
+from manager.spec import updatestatus
+
+
+def check(plan: Plan, declared: Mapping[str, ServiceSpec] | None, nodes: Mapping[str, set[str]]) -> None:
+    """Also gives each service's record its grants.
+
+    Args:
+        declared: the services of the file. None for a client before 0.5.0, which has checked its file itself.
+        nodes: by service, those on which it may run.
+    """
+    present = [(other, _in_use(plan, other)) for other in plan.others]
+    for service in plan.services:
+        had = {name for other, used in present if other is service.before for _, names in used for name in names}
+        # A grant ends with its partner, unless that is of another stack and may return.
+        grants = [
+            grant
+            for grant in service.record.grants
+            if grant.service not in plan.records or plan.view.service_named(grant.service) is not None
+        ]
+        for place in written_places(service.spec):
+            own = plan.identities(place.name, service.replicas)
+            partners = declared if declared is not None else {other.name: other.spec for other in plan.services}
+            for name, spec in partners.items():
+                if name != service.name and not own.isdisjoint(plan.written_by(spec, replicas_of(spec))):
+                    grants.append(Grant(place=place.name, service=name))
+            if not service.replicas:
+                continue
+            is_new = not own <= had
+            if is_new:
+                plan.result.gained.setdefault(service.name, []).extend({*own, place.mount.source})
+                _check_replicas(plan, service, place)
+            for other, used in present:
+                for theirs, names in used if other is not service.before else ():
+                    meeting = _Meeting(plan, service, place, other, theirs, nodes[service.name])
+                    if not own.isdisjoint(names):
+                        grants += meeting.judge(own & names, declared, is_new=is_new)
+                    elif is_new and overlap(plan.identity(place.name), plan.identity(theirs.name)):
+                        meeting.judge_nested()
+        service.record = replace(service.record, grants=list(dict.fromkeys(grants)))
+
+
+def _in_use(plan: Plan, service: Service) -> list[tuple[Place, set[str]]]:
+    """The places to which its tasks keep writing, each with its identities. A job ends by itself."""
+    specs = [service.spec]
+    status = service.update_status
+    # During an unfinished update, tasks of the previous spec may run, or return.
+    if service.previous_spec is not None and status is not None and status.state not in updatestatus.OVER:
+        specs.append(service.previous_spec)
+    running = [spec for spec in specs if replicas_of(spec) and not spec.mode.is_job]
+    return [
+        (place, plan.identities(place.name, replicas_of(spec))) for spec in running for place in written_places(spec)
+    ]
+
+
+class _Meeting:
+    """A service of the deployment, and a present one that writes to its data."""
+
+    def __init__(
+        self, plan: Plan, service: Planned, place: Place, other: Service, theirs: Place, nodes: set[str]
+    ) -> None:
+        self._plan, self._service, self._place, self._other, self._theirs = plan, service, place, other, theirs
+        self._name, self._where = other.spec.name, shown(of_slot(place.name, 1))
+        self._is_granted = may_share(
+            Writer(service.spec, service.record, place), Writer(other.spec, records.record_of(other), theirs)
+        )
+        tasks = plan.view.tasks_of_service(other.id)
+        self._meets = any(task.wanted and task.node_id in nodes for task in tasks)
+
+    def judge(self, shared: set[str], declared: Mapping[str, ServiceSpec] | None, *, is_new: bool) -> list[Grant]:
+        """Returns the grant that the two get beyond those of their file."""
+        plan, name, request = self._plan, self._name, self._plan.request
+        grant = Grant(place=self._place.name, service=name)
+        after = plan.spec_after(self._other)
+        if after is None and name not in request.removed:
+            # A grant may be from a file in which only one of them had replicas.
+            if is_new or (self._meets and not self._is_granted):
+                text = f"{name} is not in the file, and still writes to {self._where}"
+                self._refuse(f"{text}. Deploy with --prune, or run docker service rm {name}")
+        elif after is None or not self._keeps(after, shared):
+            if is_new or after is None:
+                self._hand_over(after)
+        elif is_new and declared is not None and name in declared:
+            if not request.is_rollback and not self._keeps(declared[name], shared):
+                key = name.removeprefix(f"{plan.stack}_")
+                self._refuse(
+                    f"takes over {self._where} from {name}, which still writes to it. Also pass --service {key}"
+                )
+        elif is_new and not self._is_granted and (declared is None or self._judge_stranger()):
+            return [grant]
+        return []
+
+    def judge_nested(self) -> None:
+        """One of the two directories contains the other."""
+        if self._name in self._plan.request.removed:
+            self._hand_over(None)
+        elif self._name in self._plan.request.leaving:
+            text = f"may write to the same files as {self._name}, which is not in the file and still writes to"
+            self._plan.warn(self._service, f"{text} {shown(self._theirs.name)}")
+
+    def _keeps(self, spec: ServiceSpec, shared: set[str]) -> bool:
+        replicas = replicas_of(spec, replicas_of(self._other.spec))
+        return replicas > 0 and shared <= self._plan.written_by(spec, replicas)
+
+    def _hand_over(self, after: ServiceSpec | None) -> None:
+        plan, source = self._plan, self._theirs.mount.source
+        # The other replicas keep a template. The scheduler makes a task wait for one that is scaled away.
+        is_kept = after is not None and any(place.mount.source == source for place in written_places(after))
+        sources = [] if is_kept and after is not None and replicas_of(after) else [source]
+        handover = Handover(giver=self._name, taker=self._service.name, place=self._where, sources=sources)
+        plan.result.handovers.append(handover)
+        plan.result.gained.setdefault(self._service.name, []).append(source)
+
+    def _judge_stranger(self) -> bool:
+        """For a service of another stack, or of a profile that is not enabled. Returns whether both may write."""
+        service, name, stack = self._service, self._name, records.stack_of(self._other.spec)
+        text = f"writes to {self._where}, which {name} uses too"
+        # A stored revision cannot get the label that would allow it, and a job ends by itself.
+        is_exempt = self._plan.request.is_rollback or service.spec.mode.is_job or SCHEDULE in service.spec.labels
+        if is_exempt or not self._is_one_owners():
+            if self._meets:
+                self._plan.warn(service, f"{text}. Two servers on the same files corrupt a database")
+            return True
+        if self._meets:
+            way_out = f"To replace that service, first run docker service rm {name}"
+            if stack not in ("", self._plan.stack):
+                way_out = f"To update that service, use the stack name {stack}. {way_out}"
+            consent = f'If both may write at once, give this service the label {SHARE_LABEL}: "true" in the file'
+            self._refuse(f"{text}. {way_out}. {consent}")
+        return False
+
+    def _is_one_owners(self) -> bool:
+        """An absolute path and an `external` volume belong to no stack, unless a label guards them."""
+        if self._place.is_guarded or self._theirs.is_guarded or self._place.name in self._service.given.project_paths:
+            return True
+        options = [place.mount.volume_options for place in (self._place, self._theirs)]
+        return not is_path(self._place.name) and all(found and STACK_LABEL in found.labels for found in options)
+
+    def _refuse(self, text: str) -> None:
+        self._plan.refuse(self._service, RefusalCode.SECOND_WRITER, text)
+
+
+def _check_replicas(plan: Plan, service: Planned, place: Place) -> None:
+    """The scheduler keeps replicas apart that are added later, but not those that are created together."""
+    if service.before is not None or service.replicas < 2 or SLOT in place.name or plan.request.is_rollback:
+        return
+    if not moves(service.spec.labels) or allows_sharing(service.given.spec) or not plan.has_data(place.name):
+        return
+    owner = plan.result.replaces.get(service.name, service.name)
+    record = plan.records.get(owner)
+    if record is not None and record.replicas == 1 and not is_path(place.name):
+        plan.refuse(
+            service,
+            RefusalCode.SECOND_WRITER,
+            f"all its replicas would mount {shown(place.name)}, which has the data of one replica of {owner}. Deploy "
+            f'it with one replica first. If they may write at once, set the label {SHARE_LABEL}: "true"',
+        )

@@ -1,0 +1,154 @@
+"""The facts that all steps of a plan read, and the results that they add. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Sequence
+from dataclasses import dataclass, field
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from api.types.dataplan import DataPlan, DataRequest, DataService, Refusal, RefusalCode
+from api.types.datarecords import DataRecord
+from api.types.objects import Node, Service, TaskState
+from api.types.stacks import ONE_OFF_LABEL
+from api.types.swarm import ServiceSpec
+from api.types.volumeviews import SwarmVolume
+from manager.data import records
+from manager.data.places import Place, of_slot, places_of, replicas_of, slots_of, written_places
+from manager.store.view import View
+
+
+class Survey(NamedTuple):
+    """What the nodes have."""
+
+    copies: Sequence[SwarmVolume] = ()
+    """The volumes, without outdated copies, and the directories that have files."""
+    silent: Collection[str] = ()
+    """The nodes that have not responded."""
+
+
+@dataclass(eq=False)
+class Planned:
+    """A service that the deployment creates or updates."""
+
+    given: DataService
+    spec: ServiceSpec
+    before: Service | None
+    replicas: int
+    homes: list[str]
+    """The node of each replica that has run with mounts, without those that stay scaled away."""
+    record: DataRecord
+    """The stored one at first. The steps make it the one that the deployment stores."""
+    places: list[Place] = field(default_factory=list)
+
+    @property
+    def name(self) -> str:
+        return self.spec.name
+
+
+class Plan:
+    def __init__(self, view: View, survey: Survey, stack: str, request: DataRequest) -> None:
+        self.view, self.survey, self.stack, self.request = view, survey, stack, request
+        self.result = DataPlan()
+        self.others = [
+            service
+            for service in view.all(Service)
+            if service.spec.task_template.container_spec.mounts or service.data is not None
+            if ONE_OFF_LABEL not in service.spec.labels
+        ]
+        """The present services of all stacks that have or had data."""
+        self.removed = records.removed_records(view, stack)
+        self.records = self._records()
+        """By service: those of the stack. The present services come first, and then the one that was removed last."""
+        self.services = [self._planned(given) for given in request.services]
+        self._copies: dict[str, list[SwarmVolume]] = {}
+        for row in survey.copies:
+            self._copies.setdefault(row.name, []).append(row)
+
+    def _records(self) -> dict[str, DataRecord]:
+        present = [service for service in self.others if records.stack_of(service.spec) == self.stack]
+        found = {service.spec.name: records.record_of(records.settled(self.view, service)) for service in present}
+        found |= {name: row.removed for name, row in self.removed.items() if row.removed is not None}
+        # Only the history knows a service that an earlier release has removed.
+        last = records.last_deployment(self.view, self.stack)
+        for spec in last.services if last is not None else ():
+            if self.view.service_named(spec.name) is None:
+                found.setdefault(spec.name, records.record_of_spec(spec))
+        return found
+
+    def _planned(self, given: DataService) -> Planned:
+        spec, before = given.spec, self.view.service_named(given.spec.name)
+        # Without a count in the file, a service keeps its own.
+        replicas = replicas_of(spec, replicas_of(before.spec) if before is not None else 1)
+        homes = self.homes_of(before, replicas) if before is not None else []
+        return Planned(given, spec, before, replicas, homes, self.records.get(spec.name, DataRecord()), places_of(spec))
+
+    def homes_of(self, service: Service, replicas: int) -> list[str]:
+        if not service.spec.task_template.container_spec.mounts:
+            return []
+        slots = [slot for _, slot in sorted(service.slots.items()) if self.view.get(Node, slot.home) is not None]
+        if not slots:  # a service with only bind mounts may record none
+            tasks = self.view.tasks_of_service(service.id)
+            return [task.node_id for task in tasks if task.status.state is TaskState.RUNNING and task.wanted]
+        # A replica that was scaled away returns to its node: with this deployment, or when the service leaves scale 0.
+        present = [slot.home for slot in slots if not slot.removed_at]
+        absent = [slot.home for slot in slots if slot.removed_at]
+        return present + absent[: max(max(replicas, 1) - len(present), 0)]
+
+    def spec_after(self, service: Service) -> ServiceSpec | None:
+        """Of a present service, with its count. None if it leaves the stack."""
+        for planned in self.services:
+            if planned.name == service.spec.name:
+                has_count = replicas_of(planned.spec, -1) >= 0
+                return planned.spec if has_count else replace(planned.spec, mode=service.spec.mode)
+        return None if service.spec.name in self.request.leaving else service.spec
+
+    # --- what the nodes have ----------------------------------------------------------------------------------------
+
+    def copies(self, place: str) -> list[SwarmVolume]:
+        return self._copies.get(place, [])
+
+    def has_data(self, place: str) -> bool:
+        return any(not row.empty for row in self.copies(place))
+
+    def identity(self, place: str) -> str:
+        """The same for all names of a directory: a symbolic link, or a volume with the option `bind`."""
+        for _ in range(2):  # a volume's device may be a link
+            place = min((row.path for row in self.copies(place) if row.path), default=place)
+        return place
+
+    def identities(self, place: str, replicas: int) -> set[str]:
+        return {self.identity(name) for name in {of_slot(place, slot) for slot in slots_of(replicas)}}
+
+    def written_by(self, spec: ServiceSpec, replicas: int) -> set[str]:
+        return {name for place in written_places(spec) for name in self.identities(place.name, replicas)}
+
+    # --- results ----------------------------------------------------------------------------------------------------
+
+    def node_names(self, nodes: Iterable[str]) -> str:
+        return " and ".join(sorted(map(self.view.node_name, set(nodes))))
+
+    def warn(self, service: Planned, text: str) -> None:
+        self.result.warnings.append(f"{service.name}: {text}")
+
+    def refuse(self, service: Planned, code: RefusalCode, text: str) -> None:
+        """No flag allows this."""
+        self.result.refusals.append(Refusal(code=code, text=f"{service.name}: {text}"))
+
+    def risk(
+        self,
+        group: Sequence[Planned],
+        text: str,
+        *remedies: str,
+        places: Sequence[str] = (),
+        code: RefusalCode = RefusalCode.MISSING_DATA,
+    ) -> None:
+        """Refuses unless the user has named one of `places`. By default these are all that the services write to."""
+        places = places or [of_slot(place.name, 1) for service in group for place in written_places(service.spec)]
+        text = f"{', '.join(service.name for service in group)}: {text}"
+        if self.request.allow_empty or not set(places).isdisjoint(self.request.allow_empty_volumes):
+            self.result.warnings.append(f"{text} (ignored)")
+        else:
+            place = places[0] if places else ""
+            self.result.refusals.append(Refusal(code=code, text=text, remedies=list(remedies), place=place))

@@ -1,0 +1,236 @@
+"""The record of a service's data through the service's creation, its changes and its removal. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from typing import Final
+
+from msgspec.structs import replace
+
+from api.types.datarecords import DataRecord, Grant, RecordedMount
+from api.types.labels import STACK_LABEL
+from api.types.lease import is_exclusive
+from api.types.mountsharing import is_anonymous, repository_of
+from api.types.objects import Service
+from api.types.stacks import ONE_OFF_LABEL, Result, StackLock, StackRevision
+from api.types.swarm import IMAGE_ID_LABEL, ServiceSpec
+from api.types.volumelocations import DataLocation, location_id
+from api.types.volumesets import VolumeSet
+from manager.data.places import is_path, of_slot, replicas_of, written_places
+from manager.labels.definitions import is_pinned
+from manager.labels.volumelabels import moves
+from manager.spec import updatestatus
+from manager.store.view import View
+
+KEPT_MAX: Final = 20
+"""Of the places that a mount has left, and of the mounts that a spec has dropped."""
+
+
+def mounts_of(spec: ServiceSpec) -> list[RecordedMount]:
+    """Only the nodes' own disks can be asked whether they have data, so shared storage is not recorded."""
+    places = [place for place in written_places(spec) if place.is_local and ONE_OFF_LABEL not in spec.labels]
+    return [
+        RecordedMount(target=place.target, place=place.name, is_anonymous=is_anonymous(place.mount)) for place in places
+    ]
+
+
+def image_of(spec: ServiceSpec) -> str:
+    """As `DataRecord.image`."""
+    template = spec.task_template
+    is_built = template.pinned_image is not None or IMAGE_ID_LABEL in template.container_spec.labels
+    return "" if is_built else repository_of(template)
+
+
+def record_of_spec(spec: ServiceSpec) -> DataRecord:
+    """All that a spec shows by itself."""
+    return DataRecord(mounts=mounts_of(spec), replicas=replicas_of(spec), image=image_of(spec))
+
+
+def record_of(service: Service) -> DataRecord:
+    """A service without data has no stored record. Neither has any service under a leader of release 0.4.0."""
+    return service.data or record_of_spec(service.spec)
+
+
+def stack_of(spec: ServiceSpec) -> str:
+    return spec.labels.get(STACK_LABEL, "")
+
+
+def last_deployment(view: View, stack: str) -> StackRevision | None:
+    """The last one that has not failed. A revision that a deployment has only found is none."""
+    deployments = [
+        revision
+        for revision in view.all(StackRevision)
+        if revision.stack == stack and revision.result in (Result.SUCCEEDED, Result.SUBMITTED)
+    ]
+    return max(deployments, key=lambda revision: revision.number, default=None)
+
+
+def continued(mount: RecordedMount, earlier: RecordedMount) -> RecordedMount:
+    """`mount` as the present form of the data that `earlier` has recorded."""
+    left = dict.fromkeys([earlier.place, *earlier.left])
+    return replace(mount, left=[place for place in left if not is_same(place, mount.place)][:KEPT_MAX])
+
+
+def is_same(place: str, other: str) -> bool:
+    """A name may get or lose its template while the first replica keeps its data."""
+    return of_slot(place, 1) == of_slot(other, 1)
+
+
+# --- changes of a service ---------------------------------------------------------------------------------------------
+
+
+def admitted(view: View, before: Service | None, after: Service, command: str) -> Service:
+    """`after` with its record. Every command that creates or updates a service goes through here.
+
+    Nothing is refused: `shoal deploy` has been checked before, and `docker` commands keep Docker's meaning.
+    """
+    spec, is_new = after.spec, before is None
+    if before is None:
+        record = _of_new_service(view, spec)
+    elif before.data is None and mounts_of(before.spec):
+        return after  # the migration has yet to make its record
+    else:
+        record = before.data or DataRecord(replicas=replicas_of(spec))
+        if _strictness(spec) > _strictness(before.spec):
+            # A user may add the label after a second writer, to prevent the next one.
+            record = replace(record, replicas_share=False)
+    if not mounts_of(spec) and (is_new or after.data is None):
+        return after
+    record = _following(record, spec, accepts=False)
+    if stack_of(spec):
+        grants = dict.fromkeys([*record.grants, *_grants_of_command(view, spec, command)])
+        record = replace(record, grants=list(grants), command=command)
+    return replace(after, data=replace(record, image=image_of(spec)))
+
+
+def _strictness(spec: ServiceSpec) -> tuple[bool, bool]:
+    return is_exclusive(spec.labels), moves(spec.labels)
+
+
+def _of_new_service(view: View, spec: ServiceSpec) -> DataRecord:
+    lock = view.get(StackLock, stack_of(spec))
+    record = lock.records.get(spec.name) if lock is not None else None
+    if record is None:
+        removed = removed_records(view, stack_of(spec))
+        own = removed[spec.name].removed if spec.name in removed else None
+        earlier = [mount for location in removed.values() if location.removed for mount in location.removed.mounts]
+        mounts = [_inherited(mount, earlier) for mount in mounts_of(spec)]
+        record = replace(own or DataRecord(), mounts=mounts, accepted=None, replicas=replicas_of(spec))
+    return replace(record, replicas_share=_has_shared_volume(view, spec))
+
+
+def _inherited(mount: RecordedMount, earlier: Sequence[RecordedMount]) -> RecordedMount:
+    """A service that mounts the data of a removed one continues it, also if it names a place that the data has left."""
+    for other in earlier:
+        if is_same(other.place, mount.place):
+            return continued(mount, other)
+        if mount.place in other.left and mount.target == other.target:
+            return other
+    return mount
+
+
+def _has_shared_volume(view: View, spec: ServiceSpec) -> bool:
+    """Whether several replicas of one earlier service have had one of its volumes."""
+    volumes = {mount.place for mount in mounts_of(spec)}
+    for volume_set in view.all(VolumeSet):
+        services = [member.service for member in volume_set.members]
+        if not volumes.isdisjoint(volume_set.volumes) and len(set(services)) < len(services):
+            return True
+    return False
+
+
+def _grants_of_command(view: View, spec: ServiceSpec, command: str) -> Iterator[Grant]:
+    """Services of a stack that one command starts on the same data are in one file."""
+    own = {mount.place for mount in mounts_of(spec)}
+    if not command or not replicas_of(spec):
+        return
+    for other in view.all(Service):
+        if other.data is None or other.data.command != command or other.spec.name == spec.name:
+            continue
+        if stack_of(other.spec) == stack_of(spec) and replicas_of(other.spec):
+            shared = own.intersection(mount.place for mount in mounts_of(other.spec))
+            yield from (Grant(place=place, service=other.spec.name) for place in sorted(shared))
+
+
+def _following(record: DataRecord, spec: ServiceSpec, *, accepts: bool) -> DataRecord:
+    """The record with the paths that the spec adds. A path that it drops stays, so two commands cannot do what one may
+    not. `accepts`: the user has named the data of the spec."""
+    recorded = {mount.target: mount for mount in record.mounts}
+    for mount in mounts_of(spec):
+        earlier = recorded.get(mount.target)
+        same = next((other for other in record.mounts if is_same(other.place, mount.place)), None)
+        if same is not None:
+            recorded[mount.target] = continued(mount, same)
+        elif earlier is None:
+            recorded[mount.target] = mount
+        elif accepts or not _needs_consent(record, spec, mount):
+            recorded[mount.target] = continued(mount, earlier)
+    return replace(record, mounts=list(recorded.values())[-KEPT_MAX - len(mounts_of(spec)) :])
+
+
+def _needs_consent(record: DataRecord, spec: ServiceSpec, mount: RecordedMount) -> bool:
+    """Only `shoal deploy` and `shoal volume adopt` can give it. Services for which neither works are as in Docker."""
+    return record.is_from_file or (is_pinned(spec.labels) and not is_path(mount.place))
+
+
+def adopted(service: Service) -> Service:
+    """The service once a user has named the volumes of its spec as its data."""
+    if service.data is None:
+        return service
+    return replace(service, data=replace(_following(service.data, service.spec, accepts=True), accepted=None))
+
+
+def unaccepted_changes(service: Service) -> Iterator[tuple[RecordedMount, RecordedMount]]:
+    """For each path at which the spec has other data than the record: the recorded mount, and that of the spec."""
+    record = record_of(service)
+    known = [mount.place for mount in (*record.mounts, *(record.accepted or ()))]
+    recorded = {mount.target: mount for mount in record.mounts}
+    for mount in mounts_of(service.spec):
+        if mount.target in recorded and not any(is_same(mount.place, place) for place in known):
+            yield recorded[mount.target], mount
+
+
+def settled(view: View, service: Service) -> Service:
+    """The service with its accepted mounts as the present ones, if its update has succeeded. Until then, a rollback
+    returns to data that it has not left."""
+    record, status = service.data, service.update_status
+    if record is None or record.accepted is None or (status is not None and status.state not in updatestatus.OVER):
+        return service
+    wanted = [task.spec for task in view.tasks_of_service(service.id) if task.wanted]
+    specs = [service.spec, *(replace(service.spec, task_template=template) for template in wanted)]
+    accepted = {mount.place for mount in record.accepted}
+    if any({mount.place for mount in mounts_of(spec)} != accepted for spec in specs):
+        return service
+    return replace(service, data=replace(record, mounts=record.accepted, accepted=None))
+
+
+# --- removed services -------------------------------------------------------------------------------------------------
+
+
+def after_removal(view: View, service: Service) -> DataLocation | None:
+    """The row that keeps the record of a service that is being removed; None if it had no data."""
+    record = settled(view, service).data
+    if record is None or not record.mounts:
+        return None
+    stack, name, first = stack_of(service.spec), service.spec.name, service.slots.get(1)
+    identifier = location_id(stack, f"service {name}")  # no volume has a space in its name
+    row = view.get(DataLocation, identifier) or DataLocation(id=identifier, stack=stack, name=name, node_id="")
+    return replace(row, node_id=first.home if first is not None else "", removed=replace(record, command=""))
+
+
+def removed_records(view: View, stack: str) -> dict[str, DataLocation]:
+    """By the names of the stack's removed services, the latest first."""
+    rows = [row for row in view.all(DataLocation) if row.stack == stack and row.removed is not None]
+    rows.sort(key=lambda row: row.meta.version, reverse=True)
+    return {row.name: row for row in rows if view.service_named(row.name) is None}
+
+
+def is_remembered(view: View, service: str) -> bool:
+    """Whether a removed service was one of `shoal deploy`, whose data stays until a user names it for removal."""
+    return any(row.name == service and row.removed and row.removed.is_from_file for row in view.all(DataLocation))
+
+
+def left_volumes(service: Service, slot: int) -> set[str]:
+    """Those that the slot has left with consent, and does not mount again."""
+    left = {of_slot(place, slot) for mount in record_of(service).mounts for place in mount.left}
+    return left - {of_slot(mount.place, slot) for mount in mounts_of(service.spec)}

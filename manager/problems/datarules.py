@@ -1,0 +1,130 @@
+"""The rules about data that plain `docker` commands have broken: a second writer, or a change of data. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from typing import Final
+
+from api.types.labels import SCALE, SCHEDULE
+from api.types.objects import Service, TaskState
+from api.types.overview import Problem
+from api.types.stacks import ONE_OFF_LABEL
+from api.types.volumelocations import SHARE_LABEL
+from api.wire import httplabels
+from manager.data.places import Place, is_path, of_slot, shown, written_places
+from manager.data.records import record_of, stack_of, unaccepted_changes
+from manager.data.writers import Files, Writer, allows_sharing, may_share, written_files
+from manager.labels.definitions import volume_policy
+from manager.spec.checks import as_warning, service_problem
+from manager.store.view import View
+
+WHY: Final = "two servers on the same files corrupt a database"
+
+
+def data_problems(view: View) -> Iterator[Problem]:
+    # A leader of release 0.4.0 stores no records, and without them nothing shows what was declared.
+    services = [service for service in view.all(Service) if service.data is not None]
+    services.sort(key=lambda service: service.meta.created_at)
+    for service in services:
+        yield from _of_changed_data(service)
+    yield from _of_second_writers(view, [service for service in services if _keeps_writing(service)])
+
+
+def _of_changed_data(service: Service) -> Iterator[Problem]:
+    name = service.spec.name
+    for recorded, mount in unaccepted_changes(service):
+        old, new = of_slot(recorded.place, 1), of_slot(mount.place, 1)
+        accept = f"shoal volume adopt {name} NODE"
+        if is_path(new) or not volume_policy(service.spec.labels):
+            accept = f"shoal deploy --allow-empty-volumes={new}"
+        has_left = mount.place in recorded.left
+        yield service_problem(
+            "volume-changed",
+            service,
+            f"{name} has {shown(new)} at {mount.target}, but its data is in {shown(old)}",
+            "it lacks what was written since the service left it" if has_left else "no deployment has checked it",
+            f"mount {shown(old)} again. If the service has the right data: {accept}",
+            part=mount.target,
+        )
+
+
+def _keeps_writing(service: Service) -> bool:
+    spec = service.spec
+    return spec.mode.replicated is not None and SCHEDULE not in spec.labels and ONE_OFF_LABEL not in spec.labels
+
+
+def _of_second_writers(view: View, services: Sequence[Service]) -> Iterator[Problem]:
+    """`services`: the oldest first."""
+    writing: dict[tuple[str, Files], dict[str, tuple[Service, Place, set[int]]]] = {}
+    for service in services:
+        for task in view.tasks_of_service(service.id):
+            if task.status.state is TaskState.RUNNING and task.wanted and not task.unreachable:
+                for files, place in written_files(task).items():
+                    users = writing.setdefault((task.node_id, files), {})
+                    users.setdefault(service.id, (service, place, set()))[2].add(task.slot)
+    for (node_id, files), users in writing.items():
+        where = f"{shown(files.place)} on {view.node_name(node_id)}"
+        earlier: list[tuple[Service, Writer]] = []
+        for service, place, slots in users.values():
+            writer = Writer(service.spec, record_of(service), place)
+            if len(slots) > 1 and _was_declared_single(writer, services):
+                yield _of_replicas(service, where)
+            rivals = [(other, theirs) for other, theirs in earlier if not may_share(writer, theirs)]
+            if rivals:
+                other, theirs = max(rivals, key=lambda rival: _is_fault(writer, rival[1]))
+                problem = _of_services(service, other, where)
+                yield problem if _is_fault(writer, theirs) else as_warning(problem)
+            earlier.append((service, writer))
+
+
+def _was_declared_single(writer: Writer, services: Sequence[Service]) -> bool:
+    """Whether nothing says that the data can have several writers. Without a file or a label, Docker's rules hold."""
+    spec, record = writer.spec, writer.record
+    if record.replicas > 1 or not (record.is_from_file or writer.place.is_guarded):
+        return False
+    # Web applications and autoscaled services are made to run in several replicas.
+    if allows_sharing(spec) or httplabels.HOST in spec.labels or SCALE in spec.labels:
+        return False
+    for other in services:
+        for place in written_places(other.spec):
+            is_partner = place.name == writer.place.name and other.spec.name != spec.name
+            if is_partner and may_share(writer, Writer(other.spec, record_of(other), place)):
+                return False
+    return True
+
+
+def _is_fault(one: Writer, other: Writer) -> bool:
+    """Services that have no file in common cannot declare their sharing in one, so only a label makes it a fault."""
+    is_one_stack = stack_of(one.spec) != "" and stack_of(one.spec) == stack_of(other.spec)
+    return is_one_stack or one.place.is_guarded or other.place.is_guarded
+
+
+def _of_replicas(service: Service, where: str) -> Problem:
+    name = service.spec.name
+    return service_problem(
+        "two-writers",
+        service,
+        f"Several replicas of {name} write to {where}",
+        f"it was deployed with one replica, and {WHY}",
+        f"docker service scale {name}=1. {_consent(name)}",
+        part="replicas",
+    )
+
+
+def _of_services(service: Service, other: Service, where: str) -> Problem:
+    name = service.spec.name
+    hint = "give each service its own data"
+    if stack_of(service.spec) == stack_of(other.spec):
+        hint = f"after a rename, remove the old service: docker service rm {other.spec.name}"
+    return service_problem(
+        "two-writers",
+        service,
+        f"{other.spec.name} and {name} both write to {where}",
+        f"no file or label says that they share it, and {WHY}",
+        f"{hint}. {_consent(name)}",
+        part=other.id,
+    )
+
+
+def _consent(name: str) -> str:
+    return f"If the program supports several writers: docker service update -d --label-add {SHARE_LABEL}=true {name}"

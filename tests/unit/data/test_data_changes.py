@@ -1,0 +1,193 @@
+"""A deployment or rollback that leaves data behind is refused, or says so."""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+import pytest
+from msgspec.structs import replace
+
+from api.types.dataplan import RefusalCode
+from api.types.labels import ANONYMOUS_LABEL
+from cli.swarm.deploy.model import IMAGE_ID
+from tests.unit.data.stacks import Swarm, at, copy, mounting, plan, specs_of, stack_of, swarm_with, texts
+
+OLD, NEW = copy("old", "w1", "s_db.1"), copy("new", "w1")
+
+
+class Findings(NamedTuple):
+    risks: list[str]
+    warnings: list[str]
+
+
+def check(services, *volumes, before=None, rollback=False, **facts):
+    stack, before = stack_of(services), before or {"db": at("old")}
+    stack.is_rollback = rollback
+    found = plan(stack, OLD, *volumes, before=before, **facts)
+    # The placement has its own tests.
+    risks = [text for text in texts(found) if "would mount" in text]
+    return Findings(risks, [text for text in found.warnings if "each node has its own" not in text])
+
+
+@pytest.mark.parametrize("key", ["db", "pg"])
+@pytest.mark.parametrize("target", ["/data", "/data/18"])
+def test_a_renamed_volume_is_refused_whatever_else_changes(key, target) -> None:
+    (risk,) = check({key: at("new", target)}).risks
+    assert "is in volume old, but it would mount volume new, which is empty" in risk
+    assert "give the volume name: old" in risk
+    assert check({key: at("old", target)}) == ([], [])
+
+
+def test_a_new_volume_at_an_unrelated_path_is_no_change() -> None:
+    warning = "s_db: no longer writes to volume old, which keeps the data of /data"
+    assert check({"db": at("new", "/var/cache")}) == ([], [warning])
+    assert check({"pg": at("new", "/var/cache")}) == ([], [])
+
+
+def test_the_name_of_a_build_says_nothing_about_its_program() -> None:
+    def built(name, source):
+        return {name: at(source, image=name) | {"labels": {IMAGE_ID: f"sha256:{name}"}}}
+
+    assert check(built("pg", "new"), before=built("db", "old")).risks
+
+
+def test_that_also_holds_after_the_stack_was_removed() -> None:
+    def refusals(last_deployed):
+        swarm = swarm_with({"db": at("old")})
+        swarm.record_deployment(specs_of(last_deployed))
+        swarm.remove("s_db")
+        return texts(swarm.admit(stack_of({"pg": at("new")}), OLD).plan)
+
+    assert "the data of s_db is in volume old" in refusals({"db": at("old")})[0]
+    assert not refusals({"web": mounting()}), "an earlier deployment has removed it"
+
+
+def test_that_also_holds_if_the_old_name_stays_for_another_program() -> None:
+    (risk,) = check({"pg": at("new"), "db": mounting(image="redis")}).risks
+    assert risk.startswith("s_pg: the data of s_db is in volume old, but it would mount volume new, which is empty")
+    assert check({"pg": at("old"), "db": mounting(image="redis")}) == ([], [])
+    assert check({"pg": at("new"), "db": at("old")}) == ([], []), "a second database"
+    other_program = {"pg": at("new"), "db": at("cache", image="redis")}
+    assert check(other_program, copy("cache", "w1")).risks == [risk]
+    reader = at("old")
+    reader["volumes"][0]["read_only"] = True
+    assert not check({"pg": at("new"), "db": reader}).risks
+
+
+def test_another_program_gets_its_own_volume() -> None:
+    risks, (warning,) = check({"cache": at("new", image="redis")})
+    assert not risks
+    assert "the data of s_db is in volume old" in warning
+    assert check({"cache": at("new", "/cache", image="redis")}) == ([], [])
+
+
+def test_a_volume_that_the_user_has_prepared_is_shown_in_the_plan() -> None:
+    found = plan({"db": at("new")}, OLD, NEW, before={"db": at("old")})
+    assert (found.refusals, found.warnings) == ([], [])
+    assert "change the data of s_db at /data: old -> new" in found.lines
+    risks, (warning,) = check({"db": at("new")}, replace(NEW, empty=True))
+    assert not risks
+    assert warning.endswith("but it would mount volume new, which is empty")
+
+
+def after_an_upgrade(name="db"):
+    """The database has changed from the volume `old` to `new`."""
+    swarm = Swarm()
+    swarm.deploy({"db": at("old")})
+    swarm.deploy({name: at("new")}, OLD, allow_empty_volumes=["new"])
+    return swarm
+
+
+@pytest.mark.parametrize("name", ["db", "pg"])
+@pytest.mark.parametrize("is_removed", [False, True])
+def test_an_older_file_does_not_return_to_the_volume_that_the_service_has_left(name, is_removed) -> None:
+    swarm = after_an_upgrade(name)
+    if is_removed:
+        swarm.remove(f"s_{name}")
+    (refusal,) = swarm.admit(stack_of({"db": at("old")}), OLD, NEW).plan.refusals
+    assert (refusal.code, refusal.place) == (RefusalCode.LEFT_DATA, "old")
+    assert not swarm.admit(stack_of({name: at("new")}), OLD, NEW).plan.refusals
+
+
+def test_a_user_can_name_the_volume_that_was_left_and_then_the_other_one_is_outdated() -> None:
+    swarm = after_an_upgrade()
+    swarm.deploy({"db": at("old")}, OLD, NEW, allow_empty_volumes=["old"])
+    swarm.deploy({"db": at("old")}, OLD, NEW)
+    assert texts(swarm.admit(stack_of({"db": at("new")}), OLD, NEW).plan, RefusalCode.LEFT_DATA)
+
+
+def test_a_volume_that_was_left_is_free_for_another_service_and_once_the_new_one_is_gone() -> None:
+    swarm = after_an_upgrade()
+    assert not swarm.admit(stack_of({"db": at("new"), "dump": at("old")}), OLD, NEW).plan.refusals
+    swarm.remove("s_db")
+    assert not swarm.admit(stack_of({"db": at("old")}), OLD).plan.refusals
+
+
+def test_a_named_volume_allows_no_other_change() -> None:
+    before, after = {"db": at("old"), "kv": at("keys")}, {"db": at("new"), "kv": at("typo")}
+    found = plan(after, OLD, copy("keys", "w1"), before=before, allow_empty_volumes=["new"])
+    assert [refusal.place for refusal in found.refusals] == ["typo"]
+
+
+def test_a_volume_of_the_image_above_the_data_gets_a_warning() -> None:
+    service = at("old", "/var/lib/pg/data")
+    above = {"type": "volume", "source": "pg-1", "target": "/var/lib/pg", "volume": {"labels": {ANONYMOUS_LABEL: "/"}}}
+    after = {"db": service | {"volumes": [*service["volumes"], above]}}
+    (warning,) = check(after, before={"db": service}).warnings
+    assert "gets an empty volume at /var/lib/pg, above its data in volume old" in warning
+    assert check(after, before=after) == ([], [])
+
+
+@pytest.mark.parametrize("key", ["db", "pg"])
+def test_a_rollback_does_not_return_to_an_outdated_volume(key) -> None:
+    (risk,) = check({key: at("new")}, NEW, rollback=True).risks
+    assert "volume new, which lacks what was written since" in risk
+    assert check({key: at("new")}, NEW, rollback=True, is_restore=True) == ([], [])
+
+
+def test_a_rollback_returns_to_the_directory_of_a_release() -> None:
+    stack = stack_of({"db": at("/srv/1")})
+    stack.is_rollback = True
+    found = plan(stack, copy("/srv/1", "w1"), copy("/srv/2", "w1"), before={"db": at("/srv/2")})
+    assert not found.refusals
+    assert "change the data of s_db at /data: /srv/2 -> /srv/1" in found.lines
+
+
+def test_a_dropped_mount_gets_a_warning() -> None:
+    assert check({"db": mounting()}) == ([], ["s_db: no longer writes to volume old, which keeps the data of /data"])
+
+
+@pytest.mark.parametrize("source", ["bound", "/srv/link"])
+def test_another_name_of_a_directory_is_no_change(source) -> None:
+    directories = [copy("/p/dir", "m1"), copy("/srv/link", "m1", path="/p/dir")]
+    assert check({"db": at(source)}, before={"db": at("/p/dir")}, directories=directories) == ([], [])
+
+
+PER_SLOT = "d{{.Task.Slot}}"
+SLOTS = [copy("d1", "w1", "s_db.1"), copy("d2", "w2", "s_db.2")]
+
+
+@pytest.mark.parametrize("key", ["db", "pg"])
+@pytest.mark.parametrize("source", ["new{{.Task.Slot}}", "d1", "d2"])
+def test_every_slot_keeps_its_volume_and_the_hint_names_the_template(key, source) -> None:
+    before = {"db": at(PER_SLOT, replicas=2)}
+    (risk,) = check({key: at(source, replicas=2)}, *SLOTS, before=before).risks
+    assert f'give the volume name: "{PER_SLOT}" in the file' in risk
+    assert check({key: at(PER_SLOT, replicas=2)}, *SLOTS, before=before) == ([], [])
+
+
+def test_the_hint_has_the_earlier_name_of_a_renamed_service() -> None:
+    service = at("{{.Service.Name}}-{{.Task.Slot}}", replicas=2)
+    (risk,) = check({"pg": service}, copy("s_db-2", "w1"), before={"db": service}).risks
+    assert 'name: "s_db-{{.Task.Slot}}"' in risk
+
+
+def test_a_rollback_does_not_return_the_second_slot_to_an_outdated_volume() -> None:
+    before = {"db": at("d1", replicas=2)}
+    (risk,) = check({"db": at(PER_SLOT, replicas=2)}, *SLOTS, before=before, rollback=True).risks
+    assert "volume d2, which lacks what was written since" in risk
+
+
+def test_slots_that_come_or_go_lose_no_data() -> None:
+    assert check({"db": at(PER_SLOT, replicas=2)}, SLOTS[0], before={"db": at("d1")}) == ([], [])
+    assert check({"db": at("d1")}, *SLOTS, before={"db": at(PER_SLOT, replicas=2)}) == ([], [])
