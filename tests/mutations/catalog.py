@@ -223,23 +223,32 @@ MUTATIONS = (
     # The data checks of a deployment
     Mutation(
         name="deploy-accepts-a-renamed-volume",
-        file="cli/swarm/deploy/datachanges.py",
-        old="found.risks.extend(of_service.risks)",
-        new="found.warnings.extend(of_service.risks)",
+        file="manager/data/plan/changes.py",
+        old='    if not plan.copies(new):\n        why = "is empty"',
+        new="    if not plan.copies(new):\n        return False",
         loses="a database's rows, because it starts on an empty volume",
+        test="tests/unit/data/test_data_changes.py::test_a_renamed_volume_is_refused_whatever_else_changes[/data-db]",
+        fails_with="not enough values to unpack (expected 1, got 0)",
+    ),
+    Mutation(
+        name="deploy-forgets-the-volume-that-was-left",
+        file="manager/data/records.py",
+        old="dict.fromkeys([earlier.place, *earlier.left])",
+        new="dict.fromkeys(earlier.left)",
+        loses="the rows since a change of volume, because an older file returns to the outdated one",
         test=(
-            "tests/unit/cli/deploy/test_data_changes.py::"
-            "test_a_renamed_volume_is_refused_whatever_else_changes[/data-db]"
+            "tests/unit/data/test_data_changes.py::"
+            "test_an_older_file_does_not_return_to_the_volume_that_the_service_has_left[False-db]"
         ),
         fails_with="not enough values to unpack (expected 1, got 0)",
     ),
     Mutation(
         name="deploy-accepts-a-second-writer",
-        file="cli/swarm/deploy/writers.py",
-        old="if taken:\n                found.refusals.append(",
-        new="if taken:\n                found.warnings.append(",
+        file="manager/data/plan/sharing.py",
+        old="if is_new or (self._meets and not self._is_granted):",
+        new="if self._meets and self._is_granted:",
         loses="the database of a renamed service, to two writers",
-        test="tests/unit/cli/deploy/test_writers.py::test_a_service_that_has_left_the_file_must_not_keep_writing[v-v]",
+        test="tests/unit/data/test_writers.py::test_a_service_that_has_left_the_file_must_not_keep_writing[v-v]",
         fails_with="list index out of range",
     ),
 )

@@ -42,6 +42,8 @@ def _run(client, words, stdin):
             _update(client, name, _force)
         case ["service", "update", "--detach", "--label-add", label, name]:
             _update(client, name, lambda spec: spec["Labels"].update([label.split("=")]))
+        case ["service", "update", "--detach", "--mount-add", text, name]:
+            _update(client, name, lambda spec: _add_mount(spec, dict(field.split("=") for field in text.split(","))))
         case ["service", "rollback", "--detach", name]:
             _update(client, name, lambda spec: None, rollback="previous")
         case ["service", "rm", name]:
@@ -78,7 +80,15 @@ def _deploy_stack(client, stack, config):
             "Env": sorted(f"{variable}={value}" for variable, value in entry["environment"].items()),
             "Privileges": {"CredentialSpec": None, "SELinuxContext": None, "NoNewPrivileges": False},
         }
+        for volume in entry.get("volumes", ()):
+            source, target = volume.split(":")
+            mount = {"Type": "volume", "Source": f"{stack}_{source}", "VolumeOptions": {"Labels": labels}}
+            if source.startswith("/"):
+                mount = {"Type": "bind", "Source": source}
+            container.setdefault("Mounts", []).append(mount | {"Target": target})
         template = {"ContainerSpec": container, "Resources": {}, "Placement": {}, "ForceUpdate": 0}
+        if placement := entry["deploy"].get("placement"):
+            template["Placement"] = {"Constraints": placement["constraints"]}
         spec = {
             "Name": f"{stack}_{name}",
             "Labels": entry["deploy"]["labels"] | labels | {"com.docker.stack.image": entry["image"]},
@@ -91,6 +101,13 @@ def _deploy_stack(client, stack, config):
         else:
             spec["TaskTemplate"]["ForceUpdate"] = before["Spec"]["TaskTemplate"]["ForceUpdate"]
             client.request("POST", f"/services/{before['ID']}/update", spec, version=before["Version"]["Index"])
+
+
+def _add_mount(spec, fields):
+    """It replaces a mount with the same target."""
+    container = spec["TaskTemplate"]["ContainerSpec"]
+    others = [mount for mount in container.get("Mounts", ()) if mount["Target"] != fields["dst"]]
+    container["Mounts"] = [*others, {"Type": fields["type"], "Source": fields["src"], "Target": fields["dst"]}]
 
 
 def _force(spec):

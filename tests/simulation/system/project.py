@@ -77,6 +77,8 @@ class Service:
     """It is published."""
     memory: int = 0
     """Reserved bytes."""
+    has_time_zone: bool = False
+    """It mounts the host's, without `:ro`."""
 
     @property
     def full_name(self):
@@ -144,6 +146,8 @@ class Service:
             entry["volumes"] = [{"type": "volume", **source, "target": DATA_PATH, "volume": {}}]
         if self.uploads:
             entry.setdefault("volumes", []).append(_bind_entry(self.uploads, "/uploads"))
+        if self.has_time_zone:
+            entry.setdefault("volumes", []).append(_bind_entry("/etc/localtime", "/etc/localtime"))
         secrets = [name for name, used in (("token", self.has_secret), ("admins", self.has_admin)) if used]
         if secrets:
             entry["secrets"] = [{"source": name, "target": f"/run/secrets/{name}"} for name in secrets]

@@ -77,7 +77,7 @@ class User:
 
     # --- deployments ------------------------------------------------------------------------------------------------
 
-    async def deploy(self, *options, host=None, accident=None):
+    async def deploy(self, *options, host=None, accident=None, **client):
         for service in self.world.project.with_role("db"):
             if await self._is_new_database(service):
                 self.world.project = self.world.project.with_changed(service, dataset=service.name)
@@ -96,7 +96,7 @@ class User:
             await checks.enter_async_context(self.spreading())
             was_calm, self.deployed = self.is_calm(), None
             self._passwords.append(project.password)
-            command = await self.world.shoal("deploy", TIMEOUT, *options, host=host, accident=accident)
+            command = await self.world.shoal("deploy", TIMEOUT, *options, host=host, accident=accident, **client)
             # A failed deployment may end before it stores the password, and one without a route does not need it.
             if command.status == 0 and any(service.has_admin for service in project.services):
                 self._passwords = [project.password]
@@ -231,7 +231,7 @@ class User:
 
     # --- checks around any command ----------------------------------------------------------------------------------
 
-    async def _is_steady(self):
+    async def is_steady(self):
         waits_for_promotion = self.deployed is not None and any(service.canary for service in self.deployed.services)
         if self.deployed is None or waits_for_promotion or not self.is_calm():
             return False
@@ -243,7 +243,7 @@ class User:
     @contextlib.asynccontextmanager
     async def without_side_effects(self, what, *, replaced="", resized=""):
         """No container ends, and no other build starts. `replaced`, `resized`: the service that the command names."""
-        steady = await self._is_steady()
+        steady = await self.is_steady()
         before = self._services()
         yield
         if not (steady and self.is_calm()):
@@ -265,7 +265,7 @@ class User:
         was_calm, uneven = self.is_calm() and not self.drained, self._uneven()
         was_quiet = self.world.now_s - self.world.observer.changed_s > 1
         yield
-        if was_calm and was_quiet and self._uneven().keys() - uneven.keys() and await self._is_steady():
+        if was_calm and was_quiet and self._uneven().keys() - uneven.keys() and await self.is_steady():
             for name, counts in self._uneven().items():
                 self.require(name in uneven, "spread", f"{name} has these replicas on the nodes: {counts}")
 

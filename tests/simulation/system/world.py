@@ -154,11 +154,11 @@ class World:
     def default_manager(self):
         return (self.working_managers() or [self.hosts[MANAGERS[0]]])[0]
 
-    async def shoal(self, *words, host=None, accident=None):
+    async def shoal(self, *words, host=None, accident=None, client=shoal_main):
         self.project.write(self.project_directory)
         command = Command(host or self.default_manager(), self.project, accident)
         target = f"--host=tcp://{command.host.address}:2375"
-        return await self._run(command, ["shoal", *words], lambda: _exit_status(shoal_main, [target, *words]))
+        return await self._run(command, ["shoal", *words], lambda: _exit_status(client, [target, *words]))
 
     async def docker(self, *words, host=None, stdin=""):
         command = Command(host or self.default_manager())
