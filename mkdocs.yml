@@ -67,6 +67,7 @@ nav:
           - http-proxy.md
           - https-options.md
           - wireguard.md
+          - data.md
           - volume-rules.md
           - site-backup.md
       - Monitoring and access:
@@ -99,6 +100,7 @@ nav:
           - DEPENDENCIES.md
       - Design notes:
           - design/background-tasks.md
+          - design/data.md
           - design/failover.md
           - design/http-proxy.md
           - design/ipv6.md
