@@ -49,6 +49,8 @@ class StackLock(Record, frozen=True, kw_only=True):
     """The revision that the holder has begun."""
     records: dict[str, DataRecord] = {}
     """By name, the records of the services that this revision creates."""
+    accepting: list[str] = []
+    """The services whose data this revision changes."""
 
 
 class StackRevision(Record, frozen=True, kw_only=True):

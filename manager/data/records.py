@@ -11,9 +11,9 @@ from api.types.datarecords import DataRecord, Grant, RecordedMount
 from api.types.labels import STACK_LABEL
 from api.types.lease import is_exclusive
 from api.types.mountsharing import is_anonymous, repository_of
-from api.types.objects import Service
+from api.types.objects import Service, TaskState
 from api.types.stacks import ONE_OFF_LABEL, Result, StackLock, StackRevision
-from api.types.swarm import IMAGE_ID_LABEL, ServiceSpec
+from api.types.swarm import IMAGE_ID_LABEL, MONITOR_NS, ServiceSpec
 from api.types.volumelocations import DataLocation, location_id
 from api.types.volumesets import VolumeSet
 from manager.data.places import is_path, of_slot, replicas_of, written_places
@@ -190,18 +190,32 @@ def unaccepted_changes(service: Service) -> Iterator[tuple[RecordedMount, Record
             yield recorded[mount.target], mount
 
 
-def settled(view: View, service: Service) -> Service:
-    """The service with its accepted mounts as the present ones, if its update has succeeded. Until then, a rollback
-    returns to data that it has not left."""
+def settled(view: View, service: Service, *, has_run: bool) -> Service:
+    """The service once its update is over. The accepted mounts become the present ones if it `has_run` with them. Until
+    then, a rollback returns to data that it has not left, and ends the consent."""
     record, status = service.data, service.update_status
     if record is None or record.accepted is None or (status is not None and status.state not in updatestatus.OVER):
         return service
     wanted = [task.spec for task in view.tasks_of_service(service.id) if task.wanted]
     specs = [service.spec, *(replace(service.spec, task_template=template) for template in wanted)]
     accepted = {mount.place for mount in record.accepted}
-    if any({mount.place for mount in mounts_of(spec)} != accepted for spec in specs):
+    have_them = [{mount.place for mount in mounts_of(spec)} == accepted for spec in specs]
+    if not any(have_them):
+        return replace(service, data=replace(record, accepted=None))
+    if not has_run or not all(have_them):
         return service
-    return replace(service, data=replace(record, mounts=record.accepted, accepted=None))
+    # A path that the file drops is remembered for the places that it has left.
+    targets = {mount.target for mount in record.accepted}
+    dropped = [mount for mount in record.mounts if mount.target not in targets and mount.place not in accepted]
+    mounts = [*[mount for mount in dropped if mount.left][-KEPT_MAX:], *record.accepted]
+    return replace(service, data=replace(record, mounts=mounts, accepted=None))
+
+
+def proven_at(view: View, service: Service) -> int | None:
+    """When a task that runs now has run for longer than one that fails at its start. None if no task runs."""
+    tasks = view.tasks_of_service(service.id)
+    running = [task.status.ran_at for task in tasks if task.wanted and task.status.state is TaskState.RUNNING]
+    return min(running) + MONITOR_NS if running else None
 
 
 # --- removed services -------------------------------------------------------------------------------------------------
@@ -209,13 +223,15 @@ def settled(view: View, service: Service) -> Service:
 
 def after_removal(view: View, service: Service) -> DataLocation | None:
     """The row that keeps the record of a service that is being removed; None if it had no data."""
-    record = settled(view, service).data
+    record = service.data
     if record is None or not record.mounts:
         return None
     stack, name, first = stack_of(service.spec), service.spec.name, service.slots.get(1)
     identifier = location_id(stack, f"service {name}")  # no volume has a space in its name
     row = view.get(DataLocation, identifier) or DataLocation(id=identifier, stack=stack, name=name, node_id="")
-    return replace(row, node_id=first.home if first is not None else "", removed=replace(record, command=""))
+    return replace(
+        row, node_id=first.home if first is not None else "", removed=replace(record, command="", accepted=None)
+    )
 
 
 def removed_records(view: View, stack: str) -> dict[str, DataLocation]:

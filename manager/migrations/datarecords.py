@@ -20,7 +20,7 @@ from api.types.swarm import ServiceSpec
 from api.wire import httplabels
 from base.clock import NS
 from manager.data import records
-from manager.data.places import Place, replicas_of, written_places
+from manager.data.places import Place, of_slot, replicas_of, slots_of, written_places
 from manager.labels.volumelabels import moves
 from manager.store.view import View
 
@@ -36,7 +36,16 @@ class Migration:
         self._writers: dict[str, list[tuple[Service, Place]]] = {}
         for service in view.all(Service):
             for place in written_places(service.spec):
-                self._writers.setdefault(place.name, []).append((service, place))
+                for name in _names(service, place):
+                    self._writers.setdefault(name, []).append((service, place))
+
+    def _writers_of(self, service: Service, place: Place) -> list[tuple[Service, Place]]:
+        found = {
+            (other.id, theirs.name): (other, theirs)
+            for name in sorted(_names(service, place))
+            for other, theirs in self._writers[name]
+        }
+        return list(found.values())
 
     def record(self, service: Service) -> DataRecord | None:
         """The stored one, if there is one. None for a service without data."""
@@ -67,7 +76,7 @@ class Migration:
 
     def _grants(self, service: Service) -> Iterator[Grant]:
         for place in written_places(service.spec):
-            for other, theirs in self._writers[place.name]:
+            for other, theirs in self._writers_of(service, place):
                 # One of the two records is enough.
                 is_earlier = (other.meta.created_at, other.id) < (service.meta.created_at, service.id)
                 if is_earlier and not self._is_second_writer(service, place, other, theirs):
@@ -78,7 +87,7 @@ class Migration:
         one, two = service.spec, other.spec
         if place.target != theirs.target or not is_same_program(one.task_template, two.task_template):
             return False
-        if any(httplabels.HOST in writer.spec.labels for writer, _ in self._writers[place.name]):
+        if any(httplabels.HOST in writer.spec.labels for writer, _ in self._writers_of(service, place)):
             return False
         own, others = ({found.name for found in written_places(spec)} for spec in (one, two))
         if own - others and others - own:
@@ -90,6 +99,10 @@ class Migration:
         is_copy = one.task_template.container_spec.env == two.task_template.container_spec.env
         is_one_stack = records.stack_of(one) != "" and records.stack_of(one) == records.stack_of(two)
         return place.is_guarded or theirs.is_guarded or (is_copy and is_one_stack)
+
+
+def _names(service: Service, place: Place) -> set[str]:
+    return {of_slot(place.name, slot) for slot in slots_of(replicas_of(service.spec))}
 
 
 def _first_replicas(service: Service) -> int:

@@ -90,7 +90,8 @@ def _begin(operation: ops.BeginRevision, batch: Batch) -> int:
         if unpromoted[earlier.number] != earlier.unpromoted and earlier.size <= room:
             added.append(replace(earlier, unpromoted=unpromoted[earlier.number]))
             room -= earlier.size
-    batch.put(replace(lock, revision=number, records=_store_records(batch, admission)))
+    accepting = [name for name, record in admission.records.items() if record.accepted is not None]
+    batch.put(replace(lock, revision=number, records=_store_records(batch, admission), accepting=accepting))
     _store(batch, added)
     return number
 
@@ -128,6 +129,11 @@ def _finish(operation: ops.FinishRevision, batch: Batch) -> int:
         return 0  # a repeated request, after the first one has deleted the revision below
     *earlier, revision = revisions
     revision = replace(revision, result=operation.result)
+    for service in history.services_of(batch.view, operation.stack):
+        # At once, because the next deployment may begin before the volumes' loop looks.
+        has_run = operation.result is Result.SUCCEEDED and service.spec.name in lock.accepting
+        if (settled := records.settled(batch.view, service, has_run=has_run)) != service:
+            batch.put_state(settled)
     if operation.result is Result.SUBMITTED:
         # An update can fail before a client that does not wait has reported. The swarm then has the earlier spec again,
         # which must not be recorded as that of this commit.

@@ -271,8 +271,11 @@ def plan(
             wakes.append(wake_at)
             if _awaits_its_data(service) and _is_being_deployed(view, service, now):
                 wakes.append(now + NS)
-            else:
-                service = records.settled(view, service)
+            elif _awaits_its_data(service):
+                proven_at = records.proven_at(view, service)
+                has_run = proven_at is not None and proven_at <= now
+                service = records.settled(view, service, has_run=has_run)
+                wakes.append(None if has_run else proven_at)
             if service != stored_service and not batch.full:
                 batch.put_state(service)
             for task in locations.misplaced(view, service):

@@ -65,8 +65,8 @@ def _with(volume_set: VolumeSet, **changes: object) -> VolumeSet:
 
 def begun(volume_set: VolumeSet, kind: TransferKind, target: str, now: int, transfer_id: str) -> VolumeSet:
     # The generation names old copies to the second, and must grow also when the clock goes back.
-    earlier = [*volume_set.old_copies, *volume_set.superseded]
-    latest = max([volume_set.epoch, *(found.generation for found in earlier)])
+    earlier = [old.generation for old in volume_set.old_copies] + [found.generation for found in volume_set.superseded]
+    latest = max([volume_set.epoch, *earlier])
     transfer = Transfer(
         id=transfer_id,
         kind=kind,

@@ -225,7 +225,7 @@ MUTATIONS = (
         name="deploy-accepts-a-renamed-volume",
         file="manager/data/plan/changes.py",
         old='    if not plan.copies(new):\n        why = "is empty"',
-        new="    if not plan.copies(new):\n        return False",
+        new="    if not plan.copies(new):\n        return False\n        why = ''",
         loses="a database's rows, because it starts on an empty volume",
         test="tests/unit/data/test_data_changes.py::test_a_renamed_volume_is_refused_whatever_else_changes[/data-db]",
         fails_with="not enough values to unpack (expected 1, got 0)",

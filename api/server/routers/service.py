@@ -138,7 +138,8 @@ def routes(backend: ClusterBackend, images: ImagePinner) -> list[Route]:
             scaling = from_cli and not login_from and not request.headers.get("X-Registry-Auth")
             spec, warnings = await images.pin(spec, before, auth, local=local, read_back=read_back, scaling=scaling)
             notes_of(request).specs = before.spec, spec
-        ref, command = request.match_info["id"], _command(request)
+        # A command that edits or scales several services has no file.
+        ref, command = request.match_info["id"], "" if back or await _was_read_back(request) else _command(request)
         await control.update_service(ref, spec, version, auth, roll_back=back, command=command)
         if not back:
             await images.stored(spec)

@@ -6,7 +6,7 @@ import argparse
 import re
 import socket
 from collections.abc import Collection, Mapping, Sequence
-from functools import partial
+from functools import cache, partial
 
 from api.client.client import Client
 from api.errors import Cancelled, InvalidArgument, NotSupported
@@ -109,13 +109,13 @@ def _deploy(client: Client, given: argparse.Namespace) -> str:
             if not current and given.name in config["services"] and given.name != project.directory.name:
                 output.warn(f"this creates a stack named {name}. To deploy only that service, use --service {name}")
             deployment.notes += _check_references(client, name, to_build, config, current)
-            last = _last_specs(client, name) if chosen - current.keys() else {}
+            last = cache(partial(_last_specs, client, name))
             for service in stack.services:
                 before = current.get(service.spec.name)
                 deployment.notes.append(images.pin(client, service, before, builds, pull=given.pull))
                 deployment.notes += kept.file_modes(service, before)
                 with kept.container_labels(service, before):
-                    deployment.notes += kept.volumes(client, service, before, last.get(service.spec.name))
+                    deployment.notes += kept.volumes(client, service, before, last)
                 if before is not None:
                     lost = accesscontrol.lost_protections(before.spec, service.spec)
                     deployment.notes += [f"{service.spec.name}: {text}" for text in lost]

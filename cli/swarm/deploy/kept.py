@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import contextlib
 import copy
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator, Mapping
 from typing import Final, TypeVar
 
 from msgspec.structs import replace
@@ -16,7 +16,7 @@ from msgspec.structs import replace
 from api.client.client import Client
 from api.errors import ShoalError
 from api.types.labels import VOLUMES
-from api.types.mountsharing import is_persistent
+from api.types.mountsharing import is_anonymous, is_persistent
 from api.types.swarm import DIRECTORY, ConfigReference, FileTarget, Mount, SecretReference, ServiceSpec
 from api.wire.specform import normal_task
 from cli.swarm.deploy import anonymous, images
@@ -96,15 +96,19 @@ def _set_container_labels(service: StackService, labels: dict[str, str]) -> None
     service.spec = replace(service.spec, task_template=replace(task, container_spec=container))
 
 
-def volumes(client: Client, service: StackService, current: Deployed | None, last: ServiceSpec | None) -> list[str]:
+def volumes(
+    client: Client, service: StackService, current: Deployed | None, last: Callable[[], Mapping[str, ServiceSpec]]
+) -> list[str]:
     """`anonymous.keep`, unless that would take its failover or its update order from a running service. Changes the
-    service's spec, and returns notes."""
+    service's spec, and returns notes. `last`: by name, the newest specs in the stack's history."""
     if current is None:
-        return list(anonymous.keep(client, service, current, last))
+        return list(anonymous.keep(client, service, current, last().get(service.spec.name)))
     trial = copy.deepcopy(service)
-    notes = list(anonymous.keep(client, trial, current, last))
+    notes = list(anonymous.keep(client, trial, current, None))
     adopted = {mount.target for mount in _mounts(trial.spec) if mount not in _mounts(service.spec)}
-    if trial.risks != service.risks:  # it had such a volume, and an older client has dropped the mount
+    earlier = last().get(service.spec.name) if adopted else None
+    # An older client has dropped the mount, so the managers must compare the present volume with the recorded one.
+    if earlier is not None and any(is_anonymous(mount) and mount.target in adopted for mount in _mounts(earlier)):
         service.spec, service.risks = trial.spec, trial.risks
         return notes
     if not _had_failover(service, current.spec):

@@ -81,9 +81,10 @@ def _declared_record(service: Planned, replicas: int | None) -> DataRecord:
     record = replace(service.record, is_from_file=True)
     if replicas is not None:
         record = replace(record, replicas=replicas)
-    if service.before is None or record.accepted == record.mounts:
-        return replace(record, mounts=record.accepted or [], accepted=None)
-    return record
+    is_unchanged = all(mount in record.mounts for mount in record.accepted or ()) and all(
+        mount in (record.accepted or ()) or mount.left for mount in record.mounts
+    )
+    return replace(record, accepted=None) if is_unchanged else record
 
 
 def begin(view: View, stack: str, request: DataRequest, *, has_file: bool) -> Admission:
@@ -108,8 +109,10 @@ def begin(view: View, stack: str, request: DataRequest, *, has_file: bool) -> Ad
     admission = admit(view, Survey(copies, down), stack, request, has_file=has_file)
     for refusal in admission.plan.refusals:
         if refusal.code is RefusalCode.LEFT_DATA:
-            raise Conflict(
-                f"nothing was deployed: {refusal.text}. To use that volume, pass --allow-empty-volumes={refusal.place} "
-                "to a client of release 0.5.0 or later"
-            )
+            way = f"pass --allow-empty-volumes={refusal.place}"
+            if not has_file:  # such a client does not send its flag
+                way += (
+                    " to a client of release 0.5.0, or mount it with docker service update, and run shoal volume adopt"
+                )
+            raise Conflict(f"nothing was deployed: {refusal.text}. To use that volume, {way}")
     return admission

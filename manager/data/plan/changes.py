@@ -8,10 +8,11 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from api.types.dataplan import RefusalCode
-from api.types.datarecords import SLOT, RecordedMount
+from api.types.datarecords import SLOT, DataRecord, Grant, RecordedMount
 from api.types.mountsharing import is_local_volume, overlap
 from manager.data import records
 from manager.data.places import is_path, of_slot, places_of, replicas_of, shown, slots_of
+from manager.data.plan import copies
 from manager.data.plan.state import Plan, Planned
 
 
@@ -31,27 +32,42 @@ def check(plan: Plan) -> None:
         if records.stack_of(other.spec) == plan.stack and (spec := plan.spec_after(other)) is not None:
             in_use |= plan.written_by(spec, replicas_of(spec))
     for service in plan.services:
-        accepted, continued = [], []
+        accepted, continued, until_it_runs = [], [], []
         for mount in records.mounts_of(service.spec):
             earlier = _earlier(plan, service, mount, in_use)
             if earlier is not None:
                 _compare(plan, service, mount, earlier)
                 continued.append(earlier.mount)
-            accepted.append(_accepted(plan, service, mount, earlier, in_use))
+            accepted.append(_accepted(plan, service, mount, earlier))
+            has_changed = earlier is not None and earlier.mount.place in accepted[-1].left
+            until_it_runs.append(
+                replace(earlier.mount, target=mount.target) if earlier and has_changed else accepted[-1]
+            )
         _note_other_changes(plan, service, continued, in_use)
         _check_new_volumes(plan, service)
         service.record = replace(service.record, accepted=accepted)
+        if service.before is None:  # if it fails, its predecessor returns to data that was not left
+            service.record = _as_successor(plan, service, replace(service.record, mounts=until_it_runs))
 
 
-def _accepted(
-    plan: Plan, service: Planned, mount: RecordedMount, earlier: _Earlier | None, in_use: Collection[str]
-) -> RecordedMount:
+def _as_successor(plan: Plan, service: Planned, record: DataRecord) -> DataRecord:
+    """A renamed service keeps the grants of its predecessor, whichever of the two partners has recorded them."""
+    name = plan.result.replaces.get(service.name)
+    if name is None:
+        return record
+    grants = [*record.grants, *plan.records[name].grants]
+    for other in plan.others:
+        theirs = records.record_of(other).grants
+        grants += [Grant(place=grant.place, service=other.spec.name) for grant in theirs if grant.service == name]
+    # Within the stack, only the file declares sharing.
+    return replace(record, grants=[grant for grant in grants if grant.service not in plan.records])
+
+
+def _accepted(plan: Plan, service: Planned, mount: RecordedMount, earlier: _Earlier | None) -> RecordedMount:
     if earlier is None or not earlier.is_certain:
         return mount
     if earlier.service != service.name and not _keeps(plan, earlier.service, earlier.mount):
         plan.result.replaces[service.name] = earlier.service
-    if not records.is_same(mount.place, earlier.mount.place) and not _is_given_up(plan, earlier.mount, 1, in_use):
-        return mount  # another service goes on with that data, so it does not become outdated
     return records.continued(mount, earlier.mount)
 
 
@@ -73,6 +89,12 @@ def _earlier(plan: Plan, service: Planned, mount: RecordedMount, in_use: Collect
     names = list(plan.records)
     if service.before is not None and service.name in plan.records:
         names.insert(0, service.name)
+        own = plan.records[service.name].mounts
+        # The path decides, also if the service keeps the earlier data at another one, as for a major upgrade.
+        is_elsewhere = any(records.is_same(other.place, mount.place) for other in own)
+        for earlier in own:
+            if earlier.target == mount.target and (mount.place in earlier.left or not is_elsewhere):
+                return _Earlier(service.name, earlier)
     for name in names:
         mounts = plan.records[name].mounts
         for earlier in mounts:
@@ -112,7 +134,8 @@ def _compare(plan: Plan, service: Planned, mount: RecordedMount, earlier: _Earli
     for slot in slots_of(service.replicas or len(had)):
         old, new = of_slot(earlier.mount.place, slot), of_slot(mount.place, slot)
         # A replica that does not exist now can have left data only under a name of its own.
-        had_data = plan.has_data(old) and (slot in had or SLOT in earlier.mount.place)
+        may_have_data = plan.has_data(old) or bool(copies.silent_nodes(plan, old))
+        had_data = may_have_data and (slot in had or SLOT in earlier.mount.place)
         if had_data and plan.identity(old) != plan.identity(new):
             of_others = plan.identity(new) in plan.identities(earlier.mount.place, len(had))
             if _judge(plan, service, mount, earlier, slot, of_others=of_others):
@@ -130,13 +153,15 @@ def _judge(
         plan.warn(service, text)
         return False
     plan.result.lines.append(f"change the data of {service.name} at {mount.target}: {old} -> {new}")
-    if any(mount.place == accepted.place for accepted in service.record.accepted or ()) or plan.request.is_restore:
+    is_accepted = any(mount.place == accepted.place for accepted in service.record.accepted or ())
+    is_mounted = service.before is not None and mount in records.mounts_of(service.before.spec)
+    if (is_accepted and is_mounted) or plan.request.is_restore:
         return False  # the user has named it before, or its version has just failed
     # Directories often hold a release's files, to which a rollback is meant to return.
     has_left = not is_path(new) if plan.request.is_rollback else mount.place in earlier.mount.left
     code = RefusalCode.MISSING_DATA
     if not plan.copies(new):
-        why = "is empty"
+        why = "is empty" if plan.has_data(old) else "may be empty, because the node with its data did not respond"
     elif has_left:
         why, code = "lacks what was written since", RefusalCode.LEFT_DATA
     elif of_others:

@@ -57,7 +57,7 @@ def nodes_with_volume(plan: Plan, name: str, group: Sequence[Planned]) -> set[st
         chosen = [row for row in chosen if row in inherited or not row.owners or _is_kept(plan, row.slots)]
     if unused := [row.node_id for row in rows if row not in chosen and not row.slots]:
         plan.warn(group[0], f"volume {name} also exists on {plan.node_names(unused)}, where no service uses it")
-    return {row.node_id for row in chosen} or _silent_nodes(plan, name)
+    return {row.node_id for row in chosen} or silent_nodes(plan, name)
 
 
 def inherited_slots(plan: Plan, row: SwarmVolume, service: Planned) -> set[int]:
@@ -78,7 +78,7 @@ def _is_kept(plan: Plan, slots: Iterable[str]) -> bool:
 def nodes_with_files(plan: Plan, path: str) -> set[str]:
     """A node on which the stack has used the directory counts before the others."""
     filled, recorded = {row.node_id for row in plan.copies(path)}, recorded_nodes(plan, path)
-    return filled & recorded or filled or _silent_nodes(plan, path)
+    return filled & recorded or filled or silent_nodes(plan, path)
 
 
 def recorded_nodes(plan: Plan, place: str) -> set[str]:
@@ -100,7 +100,7 @@ def _owners(plan: Plan, place: str) -> list[str]:
     return [name for name, mount in mounts if records.is_same(mount.place, place)]
 
 
-def _silent_nodes(plan: Plan, place: str) -> set[str]:
+def silent_nodes(plan: Plan, place: str) -> set[str]:
     """For data that no responding node has. It is new, unless a record says that it is on a node which is silent."""
     return recorded_nodes(plan, place) & set(plan.survey.silent)
 

@@ -46,6 +46,11 @@ class Placer:
         self._plan, self._this_node = plan, this_node
         self._locations: dict[str, Location] = {}
         """By service. The node is empty if the scheduler chooses it."""
+        self._users: dict[str, set[str]] = {}
+        """The file's services, by the source of a mount."""
+        for spec in (*(service.spec for service in plan.services), *plan.request.unselected):
+            for mount in _mounts(spec):
+                self._users.setdefault(mount.source, set()).add(spec.name)
 
     def place(self) -> dict[str, set[str]]:
         """Adds the placements and locations to the result. Returns the nodes on which each service may run."""
@@ -69,22 +74,21 @@ class Placer:
 
     def _groups(self) -> list[list[Planned]]:
         """Services that share a volume are in one."""
-        groups: list[list[Planned]] = []
+        groups: list[tuple[set[str], list[Planned]]] = []
         for service in self._plan.services:
             names = set(volumes(service))
             if not service.spec.mode.on_each_node and (names or service.given.project_paths or directories(service)):
-                joined = [group for group in groups if any(not names.isdisjoint(volumes(other)) for other in group)]
-                groups = [group for group in groups if group not in joined]
-                groups.append([*(member for group in joined for member in group), service])
+                joined = [group for group in groups if not names.isdisjoint(group[0])]
+                groups = [group for group in groups if names.isdisjoint(group[0])]
+                members = [*(member for _, group in joined for member in group), service]
+                groups.append((names.union(*(theirs for theirs, _ in joined)), members))
             elif service.given.project_paths or self._shared_volume(service):
                 self._plan.warn(service, "each node has its own copy of its data; check that its placement fits")
-        return groups
+        return [group for _, group in groups]
 
     def _shared_volume(self, service: Planned) -> str:
         """One that another service of the file mounts too."""
-        specs = [*(other.spec for other in self._plan.services), *self._plan.request.unselected]
-        mounts = (mount for spec in specs if spec.name != service.name for mount in _mounts(spec))
-        return min({mount.source for mount in mounts}.intersection(volumes(service)), default="")
+        return min((name for name in volumes(service) if self._users.get(name, set()) - {service.name}), default="")
 
     def _homes(self, service: Planned) -> set[str]:
         """The nodes that its tasks cannot leave."""
@@ -190,6 +194,12 @@ class Placer:
             if named := [name for name in unknown if copies.is_only_in_history(plan, name)]:
                 text = f"{shown(named[0])} may be on {plan.node_names(plan.survey.silent)}, which did not respond"
                 plan.risk(group, text, "Start that node, or remove it with docker node rm", places=named)
+            elif paths := [name for name in unknown if is_path(name)]:
+                # When that node returns, it reports its volumes, but not its directories.
+                silent = plan.node_names(plan.survey.silent)
+                plan.warn(
+                    group[0], f"starts on an empty {paths[0]}. {silent} did not respond, and may have files there"
+                )
         return {name: nodes for name, nodes in needs.items() if nodes}
 
     def _has_its_data(self, service: Planned, needs: Mapping[str, set[str]]) -> bool:

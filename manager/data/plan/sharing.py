@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 
 from msgspec.structs import replace
 
@@ -28,9 +28,18 @@ def check(plan: Plan, declared: Mapping[str, ServiceSpec] | None, nodes: Mapping
         declared: the services of the file. None for a client before 0.5.0, which has checked its file itself.
         nodes: by service, those on which it may run.
     """
-    present = [(other, _in_use(plan, other)) for other in plan.others]
+    present = {other.id: (other, _in_use(plan, other)) for other in plan.others}
+    users: dict[str, dict[str, None]] = {}
+    for other, used in present.values():
+        for name in (name for _, names in used for name in names):
+            users.setdefault(name, {})[other.id] = None
+    partners: dict[str, list[str]] = {}
+    for spec in declared.values() if declared is not None else (other.spec for other in plan.services):
+        for name in plan.written_by(spec, replicas_of(spec)):
+            partners.setdefault(name, []).append(spec.name)
     for service in plan.services:
-        had = {name for other, used in present if other is service.before for _, names in used for name in names}
+        used = present[service.before.id][1] if service.before is not None and service.before.id in present else []
+        had = {name for _, names in used for name in names}
         # A grant ends with its partner, unless that is of another stack and may return.
         grants = [
             grant
@@ -39,24 +48,28 @@ def check(plan: Plan, declared: Mapping[str, ServiceSpec] | None, nodes: Mapping
         ]
         for place in written_places(service.spec):
             own = plan.identities(place.name, service.replicas)
-            partners = declared if declared is not None else {other.name: other.spec for other in plan.services}
-            for name, spec in partners.items():
-                if name != service.name and not own.isdisjoint(plan.written_by(spec, replicas_of(spec))):
-                    grants.append(Grant(place=place.name, service=name))
+            in_file = {partner for name in own for partner in partners.get(name, ())} - {service.name}
+            grants += [Grant(place=place.name, service=partner) for partner in sorted(in_file)]
             if not service.replicas:
                 continue
             is_new = not own <= had
             if is_new:
                 plan.result.gained.setdefault(service.name, []).extend({*own, place.mount.source})
                 _check_replicas(plan, service, place)
-            for other, used in present:
+            # Only a new directory can lie inside another one, or around it.
+            ids = present if is_new and is_path(plan.identity(place.name)) else _users_of(own, users)
+            for other, used in (present[identifier] for identifier in ids):
                 for theirs, names in used if other is not service.before else ():
-                    meeting = _Meeting(plan, service, place, other, theirs, nodes[service.name])
                     if not own.isdisjoint(names):
+                        meeting = _Meeting(plan, service, place, other, theirs, nodes[service.name])
                         grants += meeting.judge(own & names, declared, is_new=is_new)
                     elif is_new and overlap(plan.identity(place.name), plan.identity(theirs.name)):
-                        meeting.judge_nested()
+                        _Meeting(plan, service, place, other, theirs, nodes[service.name]).judge_nested()
         service.record = replace(service.record, grants=list(dict.fromkeys(grants)))
+
+
+def _users_of(names: set[str], users: Mapping[str, Iterable[str]]) -> dict[str, None]:
+    return dict.fromkeys(identifier for name in sorted(names) for identifier in users.get(name, ()))
 
 
 def _in_use(plan: Plan, service: Service) -> list[tuple[Place, set[str]]]:

@@ -62,13 +62,14 @@ class Plan:
         self.records = self._records()
         """By service: those of the stack. The present services come first, and then the one that was removed last."""
         self.services = [self._planned(given) for given in request.services]
+        self._by_name = {service.name: service for service in self.services}
         self._copies: dict[str, list[SwarmVolume]] = {}
         for row in survey.copies:
             self._copies.setdefault(row.name, []).append(row)
 
     def _records(self) -> dict[str, DataRecord]:
         present = [service for service in self.others if records.stack_of(service.spec) == self.stack]
-        found = {service.spec.name: records.record_of(records.settled(self.view, service)) for service in present}
+        found = {service.spec.name: records.record_of(service) for service in present}
         found |= {name: row.removed for name, row in self.removed.items() if row.removed is not None}
         # Only the history knows a service that an earlier release has removed.
         last = records.last_deployment(self.view, self.stack)
@@ -98,10 +99,9 @@ class Plan:
 
     def spec_after(self, service: Service) -> ServiceSpec | None:
         """Of a present service, with its count. None if it leaves the stack."""
-        for planned in self.services:
-            if planned.name == service.spec.name:
-                has_count = replicas_of(planned.spec, -1) >= 0
-                return planned.spec if has_count else replace(planned.spec, mode=service.spec.mode)
+        if (planned := self._by_name.get(service.spec.name)) is not None:
+            has_count = replicas_of(planned.spec, -1) >= 0
+            return planned.spec if has_count else replace(planned.spec, mode=service.spec.mode)
         return None if service.spec.name in self.request.leaving else service.spec
 
     # --- what the nodes have ----------------------------------------------------------------------------------------

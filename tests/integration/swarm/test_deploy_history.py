@@ -188,6 +188,9 @@ def test_a_daemon_of_the_last_release_gets_no_lock_and_no_history(tmp_path: Path
         old.ok("POST", "/swarm/init", {"AdvertiseAddr": "127.0.0.1", "ListenAddr": "127.0.0.1"})
         project = Project(old, tmp_path)
         project.write({"compose.yaml": RELEASE})
+        project.environment["VERSION"] = "1"
+        assert "Run shoal node upgrade" in project.deploy("old", status=1)  # such a manager cannot decide about data
+        project.replace("compose.yaml", 'volumes: ["data:/data"]', "tmpfs: [/data]")
         for version in "12":
             project.environment["VERSION"] = version
             assert "no lock and no history" in project.deploy("old")

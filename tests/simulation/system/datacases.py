@@ -107,6 +107,40 @@ async def a_failed_change_of_volume_returns_without_a_fault(user):
 
 
 @case
+async def a_failed_rename_to_a_new_volume_leaves_the_data_with_the_old_service(user):
+    crashing = replace(UPGRADED, name="pg", build=2, broken=True)
+    for options in (["--atomic"], []):
+        await _deploy(user, DB, options=["--prune"])
+        await user.world.sleep(70)
+        await _deploy(user, crashing, options=["--prune", "--allow-empty-volumes=shop_data17", *options], status=1)
+        await user.world.sleep(30)
+        assert not await problems_about_data(user.world)
+    await _deploy(user, DB, options=["--prune"])
+    assert _volumes(user.world) == ["shop_data"]
+
+
+@case
+async def consent_ends_with_the_deployment_that_has_failed(user):
+    await _upgrade(user)
+    await _deploy(user, replace(DB, build=2, broken=True), options=["--allow-empty-volumes=shop_data"], status=1)
+    assert "lacks what was written since" in await _deploy(user, DB, status=1)
+
+
+@case
+async def a_restart_of_both_writers_does_not_end_their_fault(user):
+    world, worker = user.world, Service("db", "worker", volume="data")
+    await world.build(world.default_manager(), worker, PLAIN_IMAGE)
+    entry = {"image": PLAIN_IMAGE, "environment": worker.variables(), "volumes": [f"data:{DATA_PATH}"]}
+    entry["deploy"] = {"replicas": 1, "labels": {}, "placement": {"constraints": ["node.hostname==m1"]}}
+    for name in ("db", "pg"):
+        config = json.dumps({"services": {name: entry}})
+        await world.docker("stack", "deploy", "--detach", "--compose-file", "-", STACK, stdin=config)
+    assert (await world.shoal("restart", "shop_db", "shop_pg")).status == 0
+    await world.sleep(30)
+    assert any(key.startswith("two-writers/") for key in await problems_about_data(world))
+
+
+@case
 async def a_prune_spares_the_data_of_a_removed_stack(user):
     world = user.world
     await _deploy(user, DB)

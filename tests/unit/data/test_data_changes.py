@@ -191,3 +191,42 @@ def test_a_rollback_does_not_return_the_second_slot_to_an_outdated_volume() -> N
 def test_slots_that_come_or_go_lose_no_data() -> None:
     assert check({"db": at(PER_SLOT, replicas=2)}, SLOTS[0], before={"db": at("d1")}) == ([], [])
     assert check({"db": at("d1")}, *SLOTS, before={"db": at(PER_SLOT, replicas=2)}) == ([], [])
+
+
+def with_both():
+    service = at("new")
+    service["volumes"] += at("old", "/old")["volumes"]
+    return service
+
+
+@pytest.mark.parametrize(
+    "between",
+    [[{"db": at("new"), "dump": at("old")}], [{"db": with_both()}], [{"db": at("new")}, {"db": {"image": "app"}}]],
+    ids=["another service keeps it", "another path keeps it", "a file has no volume"],
+)
+def test_a_volume_stays_outdated_whatever_is_deployed_in_between(between) -> None:
+    swarm = Swarm()
+    swarm.deploy({"db": at("old")})
+    for services in between:
+        swarm.deploy(services, OLD, NEW)
+    assert texts(swarm.admit(stack_of({"db": at("old")}), OLD, NEW).plan, RefusalCode.LEFT_DATA)
+
+
+def test_a_path_does_not_get_an_empty_volume_because_its_data_moves_to_another_path() -> None:
+    assert "which is empty" in check({"db": with_both()}).risks[0]
+
+
+def test_a_change_of_directory_is_refused_while_the_node_with_the_data_is_down() -> None:
+    swarm = Swarm()
+    swarm.deploy({"db": at("/srv/a")})
+    (text,) = texts(swarm.admit(stack_of({"db": at("/srv/b")}), silent=["w1"]).plan)
+    assert "its data is in directory /srv/a" in text
+    assert not texts(swarm.admit(stack_of({"db": at("/srv/a")}), silent=["w1"]).plan)
+
+
+def test_a_new_directory_deploys_with_the_name_of_a_node_that_may_have_files() -> None:
+    found = plan({"db": at("/srv/a")}, silent=["w1"])
+    assert (found.refusals, found.warnings) == (
+        [],
+        ["s_db: starts on an empty /srv/a. w1 did not respond, and may have files there"],
+    )

@@ -10,6 +10,8 @@ from api.types.datarecords import Grant
 from api.types.objects import UpdateStatus
 from api.types.volumelocations import SHARE_LABEL
 from cli.swarm.deploy import dataplan
+from manager.data import records
+from manager.migrations.datarecords import Migration
 from tests.unit.data.stacks import Swarm, at, copy, mounting, plan, present, specs_of, stack_of, swarm_with, texts
 
 LINKS = [copy("/srv/link", "m1", path="/p/dir"), copy("external", "m1", path="/p/dir")]
@@ -194,3 +196,20 @@ def test_replicas_of_a_protected_service_do_not_get_the_volume_of_one_slot(key) 
     assert not on_one_volume(key, at("d1", replicas=2), MOVE)
     assert bool(on_one_volume(key, at("d1"), MOVE)) == (key == "pg")
     assert not on_one_volume(key, at("d1"), MOVE | {SHARE_LABEL: "true"})
+
+
+def test_a_renamed_service_keeps_its_grant_to_share_with_another_stack() -> None:
+    swarm, logs = Swarm(), copy("/p/logs", "m1")
+    swarm.run(specs_of(stack_of({"app": at("/p/logs")}, "t"))[0], ["m1"])
+    (web,) = specs_of({"web": at("/p/logs")})
+    swarm.run(web, ["m1"], replace(records.record_of_spec(web), grants=[Grant(place="/p/logs", service="t_app")]))
+    assert not texts(swarm.admit(stack_of({"proxy": at("/p/logs")}), logs).plan)
+
+
+def test_the_migration_grants_a_volume_that_one_service_names_by_its_slot() -> None:
+    swarm = Swarm()
+    for spec in specs_of({"db": at("d-{{.Task.Slot}}"), "backup": at("d-1", "/b", image="other")}):
+        swarm.run(spec, ["w1"])
+        swarm.put(replace(swarm.view.service_named(spec.name), data=None))
+    record = Migration(swarm.view).record(swarm.view.service_named("s_db"))
+    assert record.grants == [Grant(place="d-{{.Task.Slot}}", service="s_backup")]
