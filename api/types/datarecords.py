@@ -48,3 +48,5 @@ class DataRecord(Record, frozen=True, kw_only=True):
     """Identifies the connection that sent the last spec. `docker stack deploy` sends a whole file on one."""
     is_unconfirmed: bool = False
     """A node was down when the service's data was found to be new, so that node may have older data."""
+    hostname: str = ""
+    """The host name under which the first replica has written the data (`manager.data.hostnames`)."""

@@ -14,6 +14,7 @@ from api.types.ca import JoinTokens, RootCA, RootRotation
 from api.types.datarecords import DataRecord
 from api.types.genericresource import GenericResource
 from api.types.levels import OLDEST_LEVEL
+from api.types.readiness import PortCheck
 from api.types.swarm import IPAMPool, NetworkSpec, NodeSpec, PinnedImage, PortConfig, ServiceSpec, SwarmSpec, TaskSpec
 from api.types.volumeidentity import VolumeIdentity
 from api.types.wireguard import CONFIG_ID as WIREGUARD_ID
@@ -429,6 +430,8 @@ class TaskStatus(Record, frozen=True, kw_only=True):
     ran_at: int = 0
     """The time of the first status RUNNING, by the node's clock; 0: none. Nodes of earlier releases don't send
     the time. A manager then notes the time itself, and misses a run whose status RUNNING never arrived."""
+    port_check: PortCheck = PortCheck.NONE
+    """Of a task that is starting, or was stopped meanwhile. `err` has the details."""
 
 
 class EvictionCause(enum.StrEnum):
@@ -487,10 +490,13 @@ class Task(Record, frozen=True, kw_only=True):
     volumes: dict[str, VolumeIdentity] = {}
     """By name, the volumes that have the slot's data. The node rejects the task if it has other ones."""
     hostname: str = ""
-    """For a spec without a host name (`manager.data.homes.hostname_of`)."""
+    """For a spec without a host name (`manager.data.hostnames`)."""
     stop_first: bool = False
     """The task must not run beside an earlier task of its slot. False for the order `start-first`, for jobs, and for
     tasks that a release before 0.2.0 created."""
+    requires_ports: bool = False
+    """The task is of a version that has not run yet, so it does not run until the ports of its routes accept
+    connections. Any other task waits for them only for a while (`worker.exec.readiness`)."""
     eviction: Eviction | None = None
     reconnected_at: int = 0
     """When the task's node last came back after it was down; 0: never."""

@@ -216,6 +216,8 @@ class TaskStatusView(Api, kw_only=True):
     err: str | UnsetType = UNSET
     container_status: ContainerStatusView | UnsetType = UNSET
     port_status: Annotated[PortStatusView, since("1.25")] = msgspec.field(default_factory=PortStatusView)
+    port_check: Annotated[str | UnsetType, since("1.25")] = UNSET
+    """A `PortCheck`; dockerd has no such field."""
 
 
 class NetworkView(ObjectView, kw_only=True):

@@ -6,7 +6,6 @@ every service with local volumes, so that the label also works when it is added 
 
 from __future__ import annotations
 
-import re
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from itertools import count
 from typing import Final
@@ -23,12 +22,10 @@ from manager.data.places import SLOTS_MAX
 from manager.data.unprotected import with_left_volumes
 from manager.data.writers import allows_sharing, slots_that_share_a_node
 from manager.labels.definitions import is_pinned, volume_policy
-from manager.labels.volumelabels import moves, volume_names
+from manager.labels.volumelabels import volume_names
 
 DROPPED_VOLUMES_MAX: Final = 4
 """A slot remembers the nodes of so many volumes that it no longer mounts."""
-HOSTNAME_MAX: Final = 50
-"""Leaves room for the slot's number."""
 
 
 def is_tracked(service: Service) -> bool:
@@ -54,26 +51,10 @@ def home_of(service: Service, number: int, default: str = "") -> str:
     return slot.home if slot is not None and slot.home else default
 
 
-def hostname_of(service: Service, number: int) -> str:
-    """The host name of the slot's tasks if their spec has none; empty for the container's ID.
-
-    A program such as RabbitMQ files its data under its host name. The name is that of a volume, so it also outlasts a
-    rename and a restore. A slot that has had the containers' IDs keeps them, because its program may rely on that.
-    """
-    slot = service.slots.get(number)
-    if slot is not None:
-        return slot.hostname
-    volumes = volume_names(service, number) if moves(service.spec.labels) else []
-    if not volumes:
-        return ""
-    name = re.sub(r"[^a-z0-9]+", "-", volumes[0].lower())[:HOSTNAME_MAX].strip("-")
-    return f"{name}-{number}"
-
-
 def may_have_written(task: Task) -> bool:
     """Whether the task's container has been started, as far as the managers can tell."""
     status = task.status
-    if status.ran_at or status.state in (TaskState.RUNNING, TaskState.COMPLETE):
+    if status.ran_at or status.port_check or status.state in (TaskState.RUNNING, TaskState.COMPLETE):
         return True
     if status.state is TaskState.STARTING:  # once its node is lost, the outcome of the start may never be known
         return task.desired_state > TaskState.RUNNING

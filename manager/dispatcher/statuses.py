@@ -32,7 +32,7 @@ def merged(task: Task, status: TaskStatus) -> Task | None:
     if status.state is TaskState.RUNNING and not status.ran_at:
         status = msgspec.structs.replace(status, ran_at=status.timestamp)
     if status.state is TaskState.SHUTDOWN and not status.err:  # the managers' reason for the order to stop
-        status = msgspec.structs.replace(status, err=before.err)
+        status = msgspec.structs.replace(status, err=before.err, port_check=before.port_check)
     if before.state is status.state:
         return None if before == status else msgspec.structs.replace(task, status=status)
     if (before.state, status.state) not in TRANSITIONS[Component.DISPATCHER]:

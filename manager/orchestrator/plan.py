@@ -20,7 +20,7 @@ from api.types.swarm import Placement
 from base.clock import NS
 from manager import revisions
 from manager.cron import runs
-from manager.data import homes
+from manager.data import homes, hostnames
 from manager.labels import canary, exclusive
 from manager.labels.definitions import volume_policy
 from manager.orchestrator.canaries import Targets, holds_canary, targets_of
@@ -80,7 +80,7 @@ def plan_service(context: Context, tasks: Sequence[Task], steady: Collection[int
 
 def _plan_service(context: Context, tasks: Sequence[Task], steady: Collection[int]) -> ServicePlan:
     stored, nodes = context.service, context.nodes.values()
-    context = replace(context, service=homes.recorded(stored, tasks, context.now, nodes))
+    context = replace(context, service=hostnames.recorded(homes.recorded(stored, tasks, context.now, nodes), tasks))
     plan = _plan_tasks(context, tasks, steady)
     service = plan.service or context.service
     puts = {task.id: task for group in plan.groups for task in group}

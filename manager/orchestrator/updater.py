@@ -12,6 +12,7 @@ from collections.abc import Sequence
 import msgspec
 
 from api.types.objects import Task, TaskState, UpdateStatus
+from api.types.readiness import PortCheck
 from api.types.swarm import UpdateConfig
 from manager.labels import canary
 from manager.orchestrator.canaries import Targets
@@ -110,7 +111,7 @@ def _is_small(context: Context) -> bool:
 
 def _fails_canary(context: Context, task: Task, status: UpdateStatus) -> bool:
     state = context.service.canary
-    if state is None or task.status.state not in SELF_ENDED or lost_with_node(task):
+    if state is None or not _has_failed(task):
         return False
     fresh = task.desired_state <= TaskState.RUNNING or task.meta.created_at >= status.started_at
     return fresh and task.spec_version > state.after_version and canary.has_template(task, context.service)
@@ -212,6 +213,11 @@ def _runs_once(slot: Slot, ended: Task) -> bool:
 
 
 def _ended(context: Context, slot: Slot, status: UpdateStatus) -> Task | None:
-    """The slot's first task of the new spec with an end of its own since the update began."""
-    ended = (task for task in slot.tasks if task.status.state in SELF_ENDED and not lost_with_node(task))
-    return next((task for task in ended if _made_now(context, task, status)), None)
+    """The slot's first task of the new spec that has failed since the update began."""
+    return next((task for task in slot.tasks if _has_failed(task) and _made_now(context, task, status)), None)
+
+
+def _has_failed(task: Task) -> bool:
+    """Whether it has ended by itself, or keeps refusing the connections of the HTTP proxy."""
+    has_ended = task.status.state in SELF_ENDED and not lost_with_node(task)
+    return has_ended or task.status.port_check is PortCheck.FAILED

@@ -38,6 +38,7 @@ from api.types.endpoint import EndpointSettings
 from api.types.lease import STOP_GRACE_S
 from api.types.logs import LogPiece, LogsWanted
 from api.types.objects import Task
+from api.types.readiness import ClosedPort
 from api.types.swarm import NetworkSpec, PortConfig
 from api.types.usage import CounterSample, NetworkUsage, ProxyUsage
 from api.wire import publishing
@@ -113,6 +114,8 @@ class NetworkApi(Protocol):
     def unreachable_nodes(self) -> list[str]: ...
 
     def network_usage(self) -> NetworkUsage: ...
+
+    async def closed_port(self, container_id: str, ports: Sequence[int]) -> ClosedPort | None: ...
 
     async def require_encryption(self, network_ids: Iterable[str]) -> None: ...
 
@@ -194,6 +197,9 @@ class EngineAdapter:
 
     def network_usage(self) -> NetworkUsage:
         return self._networks.network_usage()
+
+    async def closed_port(self, container_id: str, ports: Sequence[int]) -> ClosedPort | None:
+        return await self._networks.closed_port(container_id, ports)
 
     async def files_of(self, container_id: str) -> Sequence[SecretFile]:
         """For the engine, at each start of a container with secrets or configs."""

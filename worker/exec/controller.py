@@ -20,14 +20,16 @@ from api.types.dataplane import OverlayChange
 from api.types.lease import is_exclusive
 from api.types.logs import LogPiece, LogsWanted
 from api.types.objects import Task, TaskState, TaskStatus
+from api.types.readiness import ClosedPort
 from api.types.usage import CounterSample, NetworkUsage, ProxyUsage
 from api.wire.logins import without_logins
 from base import diskerrors
 from base.clock import Clock
+from worker.exec import readiness
 from worker.exec.barrier import StartBarrier
 from worker.exec.dependencies import DependencyStore
 from worker.exec.lease import Lease
-from worker.exec.step import Action, Observation, Phase, about_to_start, failure, step, stop_grace_ns
+from worker.exec.step import Action, Observation, Phase, about_to_start, awaits_ports, failure, step, stop_grace_ns
 
 log = logging.getLogger(__name__)
 
@@ -35,7 +37,7 @@ RETRY_S = 1.0
 """After the engine failed to show, stop or remove a container."""
 OBSERVE_S = 60.0
 """A running container is observed again after this time, even if the engine has announced no change."""
-_INTERRUPTIBLE = frozenset({Action.PREPARE, Action.HOLD, Action.WAIT})
+_INTERRUPTIBLE = frozenset({Action.PREPARE, Action.HOLD, Action.WAIT, Action.PAUSE})
 """A request to stop the task interrupts these actions; all others are quick or must be finished."""
 
 
@@ -63,6 +65,10 @@ class TaskEngine(Protocol):
 
     async def observe(self, task: Task) -> Observation:
         """The task's container, found by its label."""
+        ...
+
+    async def closed_port(self, container_id: str, ports: Sequence[int]) -> ClosedPort | None:
+        """The first one that refuses a connection from the HTTP proxy's side."""
         ...
 
     async def prepare(self, task: Task) -> None:
@@ -160,6 +166,8 @@ class Controller:
             self._changed.clear()
             try:
                 seen = await self._engine.observe(self.task)
+                if awaits_ports(self.task, self.status, seen) and (ports := readiness.ports(self.task)):
+                    seen = replace(seen, closed=await self._engine.closed_port(seen.container_id, ports))
             except ShoalError as error:
                 log.warning("container not observed task_id=%s error=%s", self.task.id, error)
                 await self._pause()
@@ -244,6 +252,8 @@ class Controller:
                 with contextlib.suppress(TimeoutError):
                     async with asyncio.timeout(OBSERVE_S):
                         await self._engine.wait(seen.container_id)
+            case Action.PAUSE:
+                await asyncio.sleep(readiness.pause_s(self.status, self._clock.now_ns()))
             case Action.STOP:
                 await self._engine.stop(seen.container_id, stop_grace_ns(self.task))
             case Action.REMOVE:

@@ -13,8 +13,10 @@ import msgspec
 from msgspec.structs import replace
 
 from api.types.objects import Task, TaskState, TaskStatus
+from api.types.readiness import ClosedPort, PortCheck
 from api.types.swarm import STOP_GRACE_NS, PortConfig
 from api.wire.taskerrors import non_zero_exit
+from worker.exec import readiness
 
 STARTING, HEALTHY, UNHEALTHY = "starting", "healthy", "unhealthy"
 """The results of a health check (v1.24 section 3.1, `Health.Status`)."""
@@ -42,6 +44,8 @@ class Observation(msgspec.Struct, frozen=True):
     """`starting`, `healthy` or `unhealthy`; empty without a health check."""
     ports: tuple[PortConfig, ...] = ()
     """Ports of the host in use by the running container."""
+    closed: ClosedPort | None = None
+    """A route's port that refuses connections. Checked only if `awaits_ports`."""
 
 
 class Action(enum.Enum):
@@ -54,6 +58,8 @@ class Action(enum.Enum):
     START = "start"
     WAIT = "wait"
     """Until the container has ended or its health has changed."""
+    PAUSE = "pause"
+    """Until the next check of the routes' ports."""
     STOP = "stop"
     """By signal, then by force after the grace period."""
     REMOVE = "remove"
@@ -105,10 +111,16 @@ def about_to_start(task: Task, status: TaskStatus, seen: Observation) -> bool:
     return prepared and task.desired_state is TaskState.RUNNING and seen.phase is Phase.CREATED
 
 
+def awaits_ports(task: Task, status: TaskStatus, seen: Observation) -> bool:
+    """Whether the task would run now, if the ports of its routes accept connections."""
+    has_started = seen.phase is Phase.RUNNING and seen.health not in (STARTING, UNHEALTHY)
+    return has_started and status.state is TaskState.STARTING and task.desired_state is TaskState.RUNNING
+
+
 def failure(status: TaskStatus, error: str, now_ns: int) -> TaskStatus:
     """The status after an action failed: rejected before the start was tried, failed from then on."""
     state = TaskState.FAILED if status.state >= TaskState.STARTING else TaskState.REJECTED
-    return replace(status, state=state, err=error, timestamp=now_ns, pid=0, ports=[])
+    return replace(status, state=state, err=error, timestamp=now_ns, pid=0, ports=[], port_check=PortCheck.NONE)
 
 
 def stop_grace_ns(task: Task) -> int:
@@ -162,7 +174,8 @@ def _starting(task: Task, status: TaskStatus, seen: Observation, now_ns: int) ->
     if seen.phase is Phase.RUNNING:
         if seen.health == STARTING:
             return Step(action=Action.WAIT)  # the container runs; the task runs after a successful health check
-        return _unhealthy(status, seen, now_ns) or _reach(TaskState.RUNNING, status, seen, now_ns)
+        held = _unhealthy(status, seen, now_ns) or _closed(task, status, seen, now_ns)
+        return held or _reach(TaskState.RUNNING, status, seen, now_ns)
     return _over(status, seen, now_ns)
 
 
@@ -201,6 +214,18 @@ def _unhealthy(status: TaskStatus, seen: Observation, now_ns: int) -> Step | Non
         return None
     ended = failure(status, "task: dockerexec: unhealthy container", now_ns)
     return Step(status=replace(ended, container_id=seen.container_id))
+
+
+def _closed(task: Task, status: TaskStatus, seen: Observation, now_ns: int) -> Step | None:
+    """The task is not stopped: a program that sets up its data may refuse connections for a long time."""
+    if seen.closed is None:
+        return None
+    waiting = readiness.while_closed(task, status, seen.closed, now_ns, healthy=seen.health == HEALTHY)
+    if waiting is None:
+        return None
+    if waiting == status:
+        return Step(action=Action.PAUSE)
+    return Step(status=replace(waiting, container_id=seen.container_id))
 
 
 def _vanished(status: TaskStatus, now_ns: int) -> Step:

@@ -12,6 +12,7 @@ from typing import Any, Final
 import msgspec
 
 from api.types import lenient
+from api.types.readiness import PortCheck
 from api.types.servicestatus import ServiceReport
 from api.types.swarm import TaskSpec
 from api.types.swarm_views import TaskView
@@ -70,6 +71,12 @@ def judge(
     failures = [task for task in failures if not (ends and _state(task) == "complete")]
     state = report.rollout.state if report.rollout is not None else ""
     last = failures[-1] if failures else None
+    if sent and state.startswith("rollback") and last is None:
+        last = next((task for task in reversed(current) if task.status.port_check), None)
+    elif refusing := [task for task in slots.values() if _state(task) == "starting" and _has_failed_check(task)]:
+        last = refusing[-1]
+        if state != "updating":  # during an update, the managers decide what follows
+            return Progress(Phase.FAILED, "failed, update paused" if state == "paused" else "failed", last)
     if sent and state == "rollback_started":
         return Progress(Phase.ROLLING_BACK, "failed, rolling back", last)
     if sent and state.startswith("rollback"):
@@ -91,7 +98,7 @@ def judge(
     given_up = [
         waiting_task for waiting_task in report.waiting if any(waiting_task.task_id == task.id for task in failures)
     ]
-    if last is not None and (restarts == "none" or given_up or max(counts.values()) >= FAILURES_MAX):
+    if failures and (restarts == "none" or given_up or max(counts.values()) >= FAILURES_MAX):
         return Progress(Phase.FAILED, "failed", last)
     # A node rejects the same task again, as for a missing image. During an update, the managers decide what follows.
     if last is not None and _state(last) == "rejected" and state != "updating":
@@ -102,7 +109,8 @@ def judge(
         return Progress(Phase.WORKING, text, last)
     error = waiting.status.err or ""
     phase = Phase.UNSCHEDULABLE if error.startswith(NO_SUITABLE_NODE) else Phase.WORKING
-    return Progress(phase, f"{text}, {error or ('restarting' if last else _word(waiting))}", last or waiting)
+    explaining = waiting if waiting.status.port_check else last or waiting
+    return Progress(phase, f"{text}, {error or ('restarting' if last else _word(waiting))}", explaining)
 
 
 def _ready(
@@ -136,6 +144,10 @@ def _normal(template: str) -> TaskSpec:
 
 def _state(task: TaskView) -> str:
     return task.status.state
+
+
+def _has_failed_check(task: TaskView) -> bool:
+    return task.status.port_check == PortCheck.FAILED
 
 
 def _word(task: TaskView) -> str:

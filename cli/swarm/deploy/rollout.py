@@ -43,6 +43,7 @@ BESIDE_OLD_TASK: Final = (
     "deploy.update_config.order: stop-first"
 )
 UNSCHEDULABLE_S: Final = 20.0
+ROLLBACK_S: Final = 120.0
 LOG_LINES: Final = 20
 TRIES: Final = 5
 CONTINUES: Final = ", and continues in the background"
@@ -133,6 +134,8 @@ class Rollout:
                 raise self._failure(failed, "failed")
             if not active and not self._waiting and self._is_deployed():
                 return
+            if poll.expired and self._roll_back_closed():
+                poll = Poll(max(timeout_s, ROLLBACK_S))
             if poll.expired:
                 if not failed:
                     for service in self._waiting:  # a writer that has not ended is the better explanation
@@ -140,6 +143,28 @@ class Rollout:
                 late = [name for name, watch in self._watches.items() if not watch.finished]
                 raise self._failure([*failed, *late], f"is not ready after {timeout_s:g} s{CONTINUES}")
             poll.pause(min(max(POLL_S, poll.elapsed_s / 50), POLL_MAX_S))
+
+    def _roll_back_closed(self) -> bool:
+        """At the time limit. The managers cannot tell a program that never opens its port from a slow one, and its
+        update would wait for ever. Returns whether a rollback has begun."""
+        has_begun = False
+        for name in self._in(Phase.WORKING):
+            watch = self._watches[name]
+            task, config = watch.progress.task, watch.planned.update_config
+            if task is None or not task.status.port_check or config is None or config.failure_action != "rollback":
+                continue
+            if watch.sent and name in self._changes.current:
+                self._confirm()
+                retried(partial(self._roll_back, watch))
+                has_begun = True
+        return has_begun
+
+    def _roll_back(self, watch: _Watch) -> None:
+        view = self._view(watch.id)
+        if not _is_rolled_back(view) and same_template(view.spec["TaskTemplate"], watch.template):
+            with contextlib.suppress(OutOfSequence):  # the next time limit tries again
+                path = f"/services/{watch.id}/update"
+                self._client.request("POST", path, view.spec, version=view.version.index, rollback="previous")
 
     def _is_deployed(self) -> bool:
         """Reads everything back: a service that was ready early may have failed, or been changed, since. Raises

@@ -51,7 +51,7 @@ def check(plan: Plan) -> None:
 
 
 def _as_successor(plan: Plan, service: Planned, record: DataRecord) -> DataRecord:
-    """A renamed service keeps the grants of its predecessor, whichever of the two partners has recorded them."""
+    """A renamed service keeps the host name of its predecessor, and its grants, whichever partner has recorded them."""
     name = plan.result.replaces.get(service.name)
     if name is None:
         return record
@@ -60,7 +60,8 @@ def _as_successor(plan: Plan, service: Planned, record: DataRecord) -> DataRecor
         theirs = records.record_of(other).grants
         grants += [Grant(place=grant.place, service=other.spec.name) for grant in theirs if grant.service == name]
     # Within the stack, only the file declares sharing.
-    return replace(record, grants=[grant for grant in grants if grant.service not in plan.records])
+    grants = [grant for grant in grants if grant.service not in plan.records]
+    return replace(record, grants=grants, hostname=plan.records[name].hostname)
 
 
 def _accepted(plan: Plan, service: Planned, mount: RecordedMount, earlier: _Earlier | None) -> RecordedMount:

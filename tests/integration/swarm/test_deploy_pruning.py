@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.integration.swarm.test_deploy import SLEEPER, api, project
+from tests.integration.swarm.test_deploy import SERVER, api, project
 from tests.support.waiting import until
 
 __all__ = ["api", "project"]
@@ -14,7 +14,7 @@ LOGIN = """      shoal.http.forward-auth: service:auth/check
   auth: {image: busybox, init: true, command: sleep 1d, deploy: {update_config: {monitor: 300ms}}}
 """
 SITE = (
-    SLEEPER
+    SERVER
     + """    labels:
       shoal.http.host: shop.test
       shoal.http.port: "80"
@@ -58,7 +58,7 @@ def test_a_dry_run_is_not_audited_as_an_unlock(project):
     def unlocked():
         return [line for line in project.command("audit").splitlines() if "stack.unlock" in line]
 
-    project.write({"compose.yaml": SLEEPER})
+    project.write({"compose.yaml": SERVER})
     project.deploy("previewed", "--dry-run")
     project.deploy("deployed")
     until(lambda: any("deployed" in line for line in unlocked()), what="the audit entry")

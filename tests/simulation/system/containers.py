@@ -2,6 +2,7 @@
 
 The variable ROLE says what the program does. `db` appends a row to its volume when it starts and when it stops. `job`
 ends after a moment, unless HANG is set. Every other role serves until it is stopped. A BROKEN build exits at once.
+LISTENS makes a server open its port `late`, or only on `loopback`.
 """
 
 from __future__ import annotations
@@ -34,6 +35,7 @@ STOP_S = {"db": 4.0}
 """By role. A database takes its time, so a successor that does not wait overlaps it."""
 HEALTHY_S = 1.0
 JOB_S = 2.0
+LATE_S = 20.0
 
 
 _fields_of = functools.cache(msgspec.structs.fields)
@@ -68,6 +70,7 @@ class Container:
     exit_code: int = 0
     error: str = ""
     stopping: bool = False
+    has_waited: bool = False
     fence: tuple | None = None
     changed: asyncio.Event = field(default_factory=asyncio.Event)
     thawed: asyncio.Event = field(default_factory=asyncio.Event)
@@ -79,7 +82,11 @@ class Container:
 
     @property
     def serving(self):
-        return self.running and not self.stopping and self.health != "starting"
+        return self.running and not self.stopping and self.health != "starting" and self.accepts
+
+    @property
+    def accepts(self):
+        return self.env.get("LISTENS") != "loopback" and (self.has_waited or self.env.get("LISTENS") != "late")
 
     @property
     def service(self):
@@ -272,6 +279,9 @@ class Containers:
             if container.health:
                 container.health = "healthy"
                 container.notify()
+            if container.env.get("LISTENS") == "late":
+                await asyncio.sleep(LATE_S)
+                container.has_waited = True
 
     async def _stop_when_lease_ends(self, container, lease, grace_s):
         """As the container's monitor does."""

@@ -25,7 +25,7 @@ async def problems_about_data(world):
     return {problem["Key"]: problem["What"] for problem in problems if problem["Key"].startswith(ABOUT_DATA)}
 
 
-async def _is_sound(user):
+async def is_sound(user):
     """Whether the file is deployed and all is well, so that nothing else can explain a refusal or a fault."""
     world = user.world
     if user.deployed != world.project or user.drained or user.lost_volumes or not await user.is_steady():
@@ -39,7 +39,7 @@ async def _is_sound(user):
 @contextlib.asynccontextmanager
 async def harmless(user, what):
     """Each command succeeds, no task waits afterwards, and no problem about data opens."""
-    world, was_sound = user.world, await _is_sound(user)
+    world, was_sound = user.world, await is_sound(user)
     first = len(world.transcript)
     yield
     if not was_sound or not await world.until_quiet() or not user.is_calm():
@@ -72,7 +72,7 @@ async def _running_database(user, rng):
     """One with a named volume of the stack, and one replica. None unless all is well."""
     databases = [found for found in user.world.project.with_role("db") if found.volume != ANONYMOUS]
     databases = [found for found in databases if not found.volume.startswith(EXTERNAL)]
-    if not databases or user.has_switched_databases or not await _is_sound(user):
+    if not databases or user.has_switched_databases or not await is_sound(user):
         return None
     service = rng.choice(databases)
     stored = await user.world.inspect(f"/services/{service.full_name}")
@@ -139,7 +139,7 @@ async def mount_other_volume(user, rng):
     """`docker service update` gives a worker other data, which is a fault until it is undone."""
     world, number = user.world, rng.randrange(1000)
     service = Service(f"cache{number}", "worker", volume=f"cache{number}")
-    if not await _is_sound(user):
+    if not await is_sound(user):
         return
     _edit(world, f"add {service.name}", *world.project.services, service)
     if (await user.deploy()).status != 0:
@@ -160,7 +160,7 @@ async def mount_other_volume(user, rng):
 async def docker_stack_with_volume(user, rng):
     """Its file shares a volume, which is harmless. A rename leaves the old service, which is a fault."""
     world, stack = user.world, f"plain{rng.randrange(1000)}"
-    if not await _is_sound(user):
+    if not await is_sound(user):
         return
     await world.build(world.default_manager(), Service("api", "worker"), PLAIN_IMAGE)
     labels = rng.choice([{}, {"shoal.volumes": "stay"}, {"shoal.volumes": "move"}])

@@ -74,6 +74,15 @@ class Networks:
         names = {task.name for task in service.tasks if task.serving}
         return bool(names) and not any(container.name in names for container in self._world.containers())
 
+    async def closed_port(self, container_id, ports):
+        from api.types.readiness import ClosedPort, Listener  # the simulation also runs release 0.3.1
+
+        container = self._host.containers.get(container_id)
+        if container.accepts:
+            return None
+        own = [Listener(protocol="tcp", address="127.0.0.1", port=80)] if container.env["LISTENS"] == "loopback" else []
+        return ClosedPort(ports[0], own)
+
     def unreachable_nodes(self):
         """What the probes between nodes find."""
         network = self._host.network

@@ -6,7 +6,7 @@ import hashlib
 import json
 from dataclasses import dataclass, replace
 
-from tests.simulation.system.containers import DATA_PATH, JOB_S, ROWS, STOP_S
+from tests.simulation.system.containers import DATA_PATH, JOB_S, LATE_S, ROWS, STOP_S
 
 STACK = "shop"
 SITE = "shop.example.com"
@@ -31,7 +31,8 @@ PROGRAM = f"""\
 row() {{ [ "$ROLE" != db ] || echo "$DATASET $(date +%s) $(hostname)" >>{DATA_PATH}/{ROWS}; }}
 case "$ROLE" in
     job) sleep {JOB_S:g}; [ -n "$HANG" ] || exit 0 ;;
-    web) httpd -h /tmp ;;
+    web) [ "$LISTENS" != late ] || sleep {LATE_S:g}
+        if [ "$LISTENS" = loopback ]; then httpd -h /tmp -p 127.0.0.1:80; else httpd -h /tmp; fi ;;
 esac
 row
 trap '[ "$ROLE" != db ] || sleep {STOP_S["db"]:g}; row; exit 143' TERM
@@ -79,6 +80,8 @@ class Service:
     """Reserved bytes."""
     has_time_zone: bool = False
     """It mounts the host's, without `:ro`."""
+    listens: str = ""
+    """`loopback` or `late`."""
 
     @property
     def full_name(self):
@@ -89,7 +92,7 @@ class Service:
 
     def variables(self):
         values = {"ROLE": self.role, "SETTING": self.setting, "DATASET": self.dataset}
-        values |= {"ADMIN": int(self.has_admin), "HANG": int(self.hangs)}
+        values |= {"ADMIN": int(self.has_admin), "HANG": int(self.hangs), "LISTENS": self.listens}
         return {name: str(value) for name, value in values.items() if value}
 
     def labels(self):

@@ -9,7 +9,7 @@ import sys
 import traceback
 from dataclasses import dataclass
 
-from tests.simulation.system import convergence, datasteps, disasters, kernel  # noqa: F401 - some register steps
+from tests.simulation.system import convergence, datasteps, disasters, kernel, portsteps  # noqa: F401 - they add steps
 from tests.simulation.system.faults import FAULTS
 from tests.simulation.system.observer import INTERNAL_ERROR
 from tests.simulation.system.outages import Monitor

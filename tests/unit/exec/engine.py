@@ -14,6 +14,7 @@ from api.server.app import App
 from api.types.dataplane import OverlayChange
 from api.types.logs import LogPiece, LogsWanted
 from api.types.objects import Task
+from api.types.readiness import ClosedPort
 from api.types.stream import LogOptions
 from api.types.usage import CounterSample, NetworkUsage
 from base.clock import NS, rfc3339nano
@@ -54,6 +55,7 @@ class FakeEngine:
         """Of a container that could not be started."""
         self.health = ""
         """Of new containers; empty: they have no health check."""
+        self.closed: ClosedPort | None = None
         self.busy = 0.0
         self.reading = 0
         """So many logs are being read now."""
@@ -83,6 +85,9 @@ class FakeEngine:
         """The container's health check comes to another opinion."""
         self.boxes[task_id].health = health
         self.boxes[task_id].changed.set()
+
+    async def closed_port(self, container_id: str, ports: Sequence[int]) -> ClosedPort | None:
+        return self.closed
 
     def unreachable_nodes(self) -> list[str]:
         return []

@@ -9,11 +9,12 @@ import logging
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from pathlib import Path
 
-from api.errors import Conflict, Forbidden, NotFound
+from api.errors import Conflict, Forbidden, NotFound, Unavailable
 from api.types.dataplane import OverlayChange
 from api.types.endpoint import EndpointSettings
 from api.types.network import Network, NetworkCreate, NetworkCreated
 from api.types.objects import Encryption
+from api.types.readiness import ClosedPort, Listener
 from api.types.swarm import NetworkSpec
 from api.types.usage import NetworkUsage
 from api.types.wireguard import WireGuardPlan
@@ -32,6 +33,7 @@ from worker.engine.networks.dns.resolvwatch import ResolverFiles
 from worker.engine.networks.firewall.rules import table_name
 from worker.engine.networks.httpproxy import logfiles
 from worker.engine.networks.httpproxy.supervisor import HttpProxy
+from worker.engine.networks.kernel import listeners
 from worker.engine.networks.kernel.hostaddresses import by_interface, host_addresses
 from worker.engine.networks.model import NetworkRecord, PublishedPort, SandboxRecord
 from worker.engine.networks.overlay.attachments import Attachments, Managers
@@ -42,7 +44,7 @@ from worker.engine.networks.overlay.learning import Standby
 from worker.engine.networks.overlay.overlays import Overlays, Report
 from worker.engine.networks.predefined import Predefined
 from worker.engine.networks.probes.prober import Prober
-from worker.engine.networks.sandbox import views
+from worker.engine.networks.sandbox import httpport, views
 from worker.engine.networks.sandbox.attach import Attacher
 from worker.engine.networks.sandbox.connect import LiveEndpoints
 from worker.engine.networks.sandbox.join import Joiner
@@ -231,6 +233,20 @@ class NetworkController:
     async def interfaces(self) -> Mapping[str, Sequence[str]]:
         """The addresses of the host's interfaces."""
         return by_interface(await asyncio.to_thread(host_addresses, self._kernel.table))
+
+    async def closed_port(self, container_id: str, ports: Sequence[int]) -> ClosedPort | None:
+        """See `httpport.closed_port`. Raises Unavailable if the container has just ended."""
+        record = self._sandbox_store.get(container_id)
+        try:
+            if record is not None:
+                return await asyncio.to_thread(httpport.closed_port, record, self._overlays.path, ports)
+        except OSError:  # its namespace is gone
+            pass
+        raise Unavailable(f"container {container_id} has no network")
+
+    async def host_listeners(self) -> list[Listener]:
+        """Those of other programs on the host."""
+        return await asyncio.to_thread(listeners.of_other_programs)
 
     async def check_encryption(self) -> None:
         """Raises NotSupported if this host can't encrypt."""

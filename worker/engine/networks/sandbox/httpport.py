@@ -1,21 +1,27 @@
-"""Lets the HTTP proxy reach a program that listens only on the address of its host name.
+"""The ports of a task's routes, as the HTTP proxy sees them.
 
-That address is on the task's own network, while the proxy connects to the task's address on the ingress network. A rule
-in the task's namespace redirects those connections, only for the routes' ports, and only if nothing listens for them.
+A program may listen only on the address of its host name. That address is on the task's own network, while the proxy
+connects to the task's address on the ingress network. A rule in the task's namespace redirects those connections, only
+for the routes' ports, and only if nothing listens for them.
 """
 
 from __future__ import annotations
 
 import asyncio
 import logging
+from collections.abc import Callable, Sequence
 from ipaddress import ip_network
 from pathlib import Path
 
 from api.errors import Internal
+from api.types.readiness import ClosedPort
 from api.wire import httplabels
 from base.text import whole
+from worker.engine.networks.dns.etcfiles import EMBEDDED_DNS
 from worker.engine.networks.dns.files import where_found
 from worker.engine.networks.firewall import quote
+from worker.engine.networks.httpproxy.probe import accepts
+from worker.engine.networks.kernel.listeners import listeners
 from worker.engine.networks.kernel.nft import apply_here
 from worker.engine.networks.model import SandboxRecord
 from worker.engine.syscalls import netns
@@ -56,3 +62,18 @@ async def redirect(record: SandboxRecord) -> None:
             log.warning(
                 "the HTTP proxy cannot reach a task's own address container=%s error=%s", record.container_name, error
             )
+
+
+def closed_port(record: SandboxRecord, namespace_of: Callable[[str], Path], ports: Sequence[int]) -> ClosedPort | None:
+    """The first port that refuses a connection over the ingress network. Blocking. Raises OSError.
+
+    The connection comes from the bridge's namespace (`namespace_of`), because a node may run no proxy.
+    """
+    ingress = next((made for made in record.endpoints if made.ingress), None)
+    if ingress is None:
+        return None  # the swarm has no ingress network, which is not the task's fault
+    for port in ports:
+        if not accepts(namespace_of(ingress.network_id), f"{ingress.address}:{port}"):
+            found = netns.call(Path(record.netns), lambda: listeners(["tcp"]))
+            return ClosedPort(port, [listener for listener in found if listener.address != EMBEDDED_DNS])
+    return None

@@ -6,10 +6,9 @@ import base64
 import contextlib
 import errno
 import socket
-import struct
 import subprocess
 from collections.abc import Iterable
-from ipaddress import IPv4Address, IPv4Interface, IPv4Network, IPv6Address
+from ipaddress import IPv4Interface, IPv4Network
 from pathlib import Path
 from typing import Final
 
@@ -18,6 +17,7 @@ from api.types.wireguard import LINK, is_part_of
 from api.wire.ipam import parse_routes
 from base.atomicfile import write_durably
 from worker.engine.networks.kernel.links import index_of
+from worker.engine.networks.kernel.listeners import socket_address, sockets
 from worker.engine.networks.kernel.rtnl import RouteSocket
 from worker.engine.networks.kernel.sysctls import sysctl
 
@@ -90,26 +90,10 @@ def connections_into(subnet: IPv4Network) -> list[str]:
     """The other ends in `subnet` of the host's TCP connections from addresses outside it. They show users of the subnet
     that only the default route leads to, such as an administrator in a VPN."""
     found = set()
-    for name in ("tcp", "tcp6"):
-        try:
-            lines = Path("/proc/thread-self/net", name).read_text().splitlines()
-        except FileNotFoundError:  # a kernel without IPv6
-            continue
-        for line in lines[1:]:
-            _, local_text, remote_text, state, *_ = line.split()
-            if state != _ESTABLISHED:
-                continue
-            local, remote = _socket_address(local_text), _socket_address(remote_text)
-            if local is not None and remote is not None and remote in subnet and local not in subnet:
-                found.add(str(remote))
-    return sorted(found)
-
-
-def _socket_address(text: str) -> IPv4Address | None:
-    """Of /proc/net/tcp or tcp6, which print 32-bit words in the host's byte order. None for IPv6."""
-    digits = text.partition(":")[0]
-    packed = b"".join(struct.pack("=I", int(digits[at : at + 8], 16)) for at in range(0, len(digits), 8))
-    return IPv4Address(packed) if len(packed) == 4 else IPv6Address(packed).ipv4_mapped
+    for _, local_text, remote_text, state, *_ in (*sockets("tcp"), *sockets("tcp6")):
+        if state == _ESTABLISHED and socket_address(local_text) not in subnet:
+            found.add(socket_address(remote_text))
+    return sorted(str(remote) for remote in found if remote in subnet)
 
 
 def has_address() -> bool:

@@ -1,0 +1,52 @@
+"""Whether the ports of tasks accept connections, which ports the hosts use, and whether a route responds."""
+
+from __future__ import annotations
+
+import enum
+from typing import Final, NamedTuple
+
+from api.types.base import Api
+
+LISTENERS_SERVICE: Final = "listeners"
+"""On the peer channel. The node sends its `NodeListeners`."""
+
+
+class PortCheck(enum.StrEnum):
+    NONE = ""
+    """The task has no route, has not been checked yet, or has passed."""
+    CLOSED = "closed"
+    """A port has not accepted a connection yet. The program may still be starting."""
+    FAILED = "failed"
+    """The program has started, and a port keeps refusing. The task runs on, and its update fails."""
+
+
+class Listener(Api, kw_only=True):
+    """A socket that waits for connections, or for datagrams from anyone."""
+
+    protocol: str
+    address: str
+    port: int
+
+
+class ClosedPort(NamedTuple):
+    port: int
+    listeners: list[Listener]
+    """The task's own."""
+
+
+class NodeListeners(Api, kw_only=True):
+    """An item of `GET /swarm/listeners`."""
+
+    node: str = ""
+    listeners: list[Listener] = []
+    """Those of the host's programs, and of its containers that are no tasks."""
+
+
+class UrlResponse(Api, kw_only=True):
+    """An item of `POST /services/{id}/responses`."""
+
+    url: str
+    host: str
+    status: int = 0
+    error: str = ""
+    """Why there is no status."""

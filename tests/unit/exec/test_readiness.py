@@ -1,0 +1,79 @@
+"""A task with a route runs once its port accepts the proxy's connections."""
+
+from __future__ import annotations
+
+import pytest
+from msgspec.structs import replace
+
+from api.types.objects import Task, TaskState, TaskStatus
+from api.types.readiness import ClosedPort, Listener, PortCheck
+from api.types.swarm import ContainerSpec, HealthCheck, TaskSpec
+from base.clock import NS
+from worker.exec import readiness
+from worker.exec.step import HEALTHY, Observation, Phase, step
+
+ROUTE = {"shoal.http.host": "shop.test", "shoal.http.port": "8000"}
+NEW_VERSION = Task(id="t1", labels=ROUTE, requires_ports=True)
+
+
+def listening(*addresses):
+    pairs = (address.rpartition(":") for address in addresses)
+    return ClosedPort(8000, [Listener(protocol="tcp", address=host, port=int(port)) for host, _, port in pairs])
+
+
+def status_after(seconds, task, closed, health="", status=None):
+    """The task's port refuses for so long."""
+    status = status or TaskStatus(state=TaskState.STARTING)
+    start_ns = status.timestamp
+    for second in range(seconds + 1):
+        seen = Observation(Phase.RUNNING, "c1", health=health, closed=closed)
+        status = step(task, status, seen, start_ns + second * NS).status or status
+    return status
+
+
+@pytest.mark.parametrize(
+    ("closed", "health", "text"),
+    [
+        (listening("127.0.0.1:8000"), "", "listens on 127.0.0.1:8000. Let it listen on 0.0.0.0:8000"),
+        (listening("::1:8000"), HEALTHY, "listens on [::1]:8000"),
+        (listening("0.0.0.0:80"), HEALTHY, "listens on 0.0.0.0:80. Check the label shoal.http.port"),
+    ],
+)
+def test_a_program_that_has_started_and_keeps_refusing_fails_its_check(closed, health, text):
+    assert status_after(20, NEW_VERSION, closed, health).port_check is PortCheck.CLOSED
+    status = status_after(40, NEW_VERSION, closed, health)
+    assert (status.state, status.port_check, text in status.err) == (TaskState.STARTING, PortCheck.FAILED, True)
+
+
+@pytest.mark.parametrize("closed", [listening(), listening("0.0.0.0:9090")])
+def test_a_slow_start_is_no_failure(closed):
+    waiting = status_after(1000, NEW_VERSION, closed)
+    assert (waiting.state, waiting.port_check) == (TaskState.STARTING, PortCheck.CLOSED)
+    running = status_after(0, NEW_VERSION, None, status=waiting)
+    assert (running.state, running.err, running.port_check) == (TaskState.RUNNING, "", PortCheck.NONE)
+
+
+def test_a_start_period_delays_the_failure():
+    check = HealthCheck(test=["CMD", "true"], start_period=120 * NS)
+    task = replace(NEW_VERSION, spec=TaskSpec(container_spec=ContainerSpec(healthcheck=check)))
+    checks = [status_after(seconds, task, listening(), HEALTHY).port_check for seconds in (100, 130)]
+    assert checks == [PortCheck.CLOSED, PortCheck.FAILED]
+
+
+def test_a_version_that_has_run_before_serves_its_other_ports_after_a_while():
+    restarted = replace(NEW_VERSION, requires_ports=False)
+    states = [status_after(seconds, restarted, listening(), HEALTHY).state for seconds in (20, 40)]
+    assert states == [TaskState.STARTING, TaskState.RUNNING]
+
+
+@pytest.mark.parametrize(
+    ("labels", "ports"),
+    [
+        ({}, []),
+        (ROUTE | {"shoal.http.route.a.path": "/a", "shoal.http.route.a.port": "81"}, [81, 8000]),
+        (ROUTE | {"shoal.http.redirect": "https://other.test"}, []),
+        (ROUTE | {"shoal.http.maintenance": "true"}, []),
+    ],
+)
+def test_only_a_route_that_reaches_the_task_needs_its_port(labels, ports):
+    assert readiness.ports(Task(id="t1", labels=labels)) == ports

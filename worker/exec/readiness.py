@@ -1,0 +1,77 @@
+"""When a started task with a route counts as running. Pure.
+
+A health check runs inside the container, so it also passes for a program that listens on 127.0.0.1, or on another port
+than its route names. Only a connection from the proxy's side shows that the task can serve.
+"""
+
+from __future__ import annotations
+
+from ipaddress import ip_address
+from typing import Final
+
+from msgspec.structs import replace
+
+from api.types.objects import Task, TaskStatus
+from api.types.readiness import ClosedPort, Listener, PortCheck
+from api.wire import httplabels
+from base.clock import NS
+
+QUIET_NS: Final = 2 * NS
+"""Most programs open their port within this time, and their start needs no further status."""
+LIMIT_NS: Final = 30 * NS
+LISTENERS_MAX: Final = 5
+
+
+def ports(task: Task) -> list[int]:
+    """The proxy itself responds to a redirect and during maintenance, so such a route needs no port."""
+    if task.job_iteration is not None:
+        return []
+    routes = httplabels.routes(task.labels)
+    return sorted(
+        {route.backend.port for route in routes if not route.policy.redirect and not route.policy.maintenance}
+    )
+
+
+def while_closed(
+    task: Task, status: TaskStatus, closed: ClosedPort, now_ns: int, *, healthy: bool
+) -> TaskStatus | None:
+    """The status of a task whose port refuses; None if it counts as running all the same."""
+    waited_ns, text = now_ns - status.timestamp, _text(closed)
+    if not status.port_check:
+        if waited_ns < QUIET_NS:
+            return status
+        return replace(status, timestamp=now_ns, err=text, port_check=PortCheck.CLOSED)
+    if not task.requires_ports:
+        # Its other routes and ports have served without this one, and must do so again after a restart.
+        return None if waited_ns >= LIMIT_NS else status
+    if text != status.err:  # the program has opened or closed a socket, so it may still be starting
+        return replace(status, timestamp=now_ns, err=text, port_check=PortCheck.CLOSED)
+    check = task.spec.container_spec.healthcheck
+    has_started = healthy or any(listener.port == closed.port for listener in closed.listeners)
+    if has_started and waited_ns >= max(LIMIT_NS, check.start_period if check is not None else 0):
+        return replace(status, port_check=PortCheck.FAILED)
+    return status
+
+
+def pause_s(status: TaskStatus, now_ns: int) -> float:
+    """Until the next check: short at first, because a deployment waits for it."""
+    if status.port_check:
+        return 0.5
+    return min(max((now_ns - status.timestamp) / NS / 5, 0.02), 0.5)
+
+
+def _text(closed: ClosedPort) -> str:
+    text = f"port {closed.port} refuses the HTTP proxy's connections"
+    if same := [listener for listener in closed.listeners if listener.port == closed.port]:
+        return f"{text}: the program listens on {_listed(same)}. Let it listen on 0.0.0.0:{closed.port}"
+    if closed.listeners:
+        return f"{text}: the program listens on {_listed(closed.listeners)}. Check the label {httplabels.PORT}"
+    return f"{text}: the program listens on no port yet"
+
+
+def _listed(listeners: list[Listener]) -> str:
+    texts = []
+    for listener in listeners[:LISTENERS_MAX]:
+        is_ipv6 = ip_address(listener.address).version == 6
+        texts.append(f"[{listener.address}]:{listener.port}" if is_ipv6 else f"{listener.address}:{listener.port}")
+    return ", ".join(texts)
