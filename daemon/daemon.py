@@ -22,6 +22,7 @@ from api.server.routers import (
     buildkit,
     container,
     debug,
+    deploychecks,
     disk,
     history,
     httpproxy,
@@ -82,6 +83,8 @@ from daemon.selftest import SelfTest
 from daemon.services.accesslog import AccessLogs
 from daemon.services.audit.log import AuditLog
 from daemon.services.containers.api import SwarmWideApi
+from daemon.services.deploychecks import responses
+from daemon.services.deploychecks.listeners import SwarmListeners
 from daemon.services.history.service import SwarmHistory
 from daemon.services.history.store import HistoryStore
 from daemon.services.hostchecks.loop import HostChecks
@@ -136,6 +139,7 @@ class Daemon:
         self._images = SwarmImages(self._engine, config)
         swarm_wide = SwarmWideApi(self._engine.containers, authz)
         access_logs = AccessLogs(self._engine.networks.access_log)
+        listeners = SwarmListeners(self._engine)
         log_search = SwarmLogSearch(LogSearcher(self._engine.task_logs.root, self._engine.containers.log_files))
         self._history = HistoryStore(config.data_root, clock)
         swarm_history = SwarmHistory(self._engine, self._history, clock)
@@ -156,6 +160,7 @@ class Daemon:
                 (self._images.run, "images", OnFailure.RESTART),
                 (swarm_wide.run, "swarm-wide-api", OnFailure.RESTART),
                 (access_logs.run, "access-logs", OnFailure.RESTART),
+                (listeners.run, "listeners", OnFailure.RESTART),
                 (log_search.run, "log-search", OnFailure.RESTART),
                 (swarm_history.run, "history", OnFailure.RESTART),
                 (self._audit.serve, "audit", OnFailure.RESTART),
@@ -202,6 +207,7 @@ class Daemon:
             *access.routes(lambda: self._swarm.manager().access, self._access_port.apply_now),
             *overview.routes(self._swarm),
             *plan.routes(self._swarm, networks, self._images),
+            *deploychecks.routes(self._swarm, listeners.of_nodes, partial(responses.of_service, self._swarm)),
             *wireguard.routes(self._swarm),
             *httpproxy.routes(self._swarm, access_logs),
             *node.routes(self._swarm),

@@ -204,6 +204,7 @@ class FinishRevision(Operation, frozen=True, kw_only=True):
     stack: str
     token: str
     result: Result
+    warnings: list[str] | None = None
 
 
 class ClearHistory(Operation, frozen=True, kw_only=True):

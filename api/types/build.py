@@ -195,3 +195,9 @@ class BuildPruneReport(Api, kw_only=True):
 
 class CommitResponse(Api, kw_only=True):
     id: str = msgspec.field(name="Id")
+
+
+class BuildKey(Api, kw_only=True):
+    """`GET /build/key`."""
+
+    key: str = ""

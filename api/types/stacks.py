@@ -73,6 +73,8 @@ class StackRevision(Record, frozen=True, kw_only=True):
     """The services of its file, each with the count there; empty if a release before 0.5.0 has made it."""
     replaces: dict[str, str] = {}
     """By service: the one whose data it has continued since this revision."""
+    warnings: list[str] | None = None
+    """A digest of each warning that applied to its file. None if no file was read, as for a rollback."""
 
 
 class LockBody(Api, kw_only=True):
@@ -96,6 +98,8 @@ class RevisionBody(Api, kw_only=True):
 class ResultBody(Api, kw_only=True):
     token: str = ""
     result: str = ""
+    warnings: list[str] | None = None
+    """As `StackRevision.warnings`."""
 
 
 class RevisionNumber(Api, kw_only=True):
@@ -132,3 +136,5 @@ class StackHistory(Api, kw_only=True):
     """The stack's services now, in the form of a revision. Only on request."""
     promoted: list[ServiceSpec] = []
     """As `present`, for the services whose canary waits: the specs of their other tasks."""
+    warnings: list[str] = []
+    """The latest `StackRevision.warnings`."""

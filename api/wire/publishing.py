@@ -15,6 +15,8 @@ from api.types.swarm import ServiceSpec
 from base.text import whole
 
 PREFIX: Final = "shoal.publish."
+TAKE_PORTS: Final = "shoal.take-ports"
+"""The published ports that may take the connections of a host's own program, with commas."""
 OF_NODE: Final = "node.labels."
 _INTERFACE: Final = re.compile(r"[^\s/:,]{1,15}")
 _RIGHT: Final = f"10.0.0.5, eth1 or {OF_NODE}NAME"
@@ -24,6 +26,17 @@ def wanted(labels: Mapping[str, str]) -> dict[int, str]:
     """The values by published port."""
     found = {name.removeprefix(PREFIX): value for name, value in labels.items() if name.startswith(PREFIX)}
     return {port: value for text, value in found.items() if (port := whole(text)) is not None}
+
+
+def taken_ports(labels: Mapping[str, str]) -> set[int]:
+    return {port for word in words(labels.get(TAKE_PORTS, "")) if (port := whole(word)) is not None}
+
+
+def check_taken_ports(spec: ServiceSpec) -> None:
+    """Raises InvalidArgument."""
+    for word in words(spec.labels.get(TAKE_PORTS, "")):
+        if whole(word) is None:
+            raise InvalidArgument(f"label {TAKE_PORTS}: {word[:80]!r} is not a port number (example: 22,53)")
 
 
 def words(value: str) -> list[str]:

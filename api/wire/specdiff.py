@@ -35,7 +35,29 @@ _URL_LOGIN: Final = re.compile(r"(?<=://)[^/\s]*(?=@)|(?<=sftp:)[^/\s:@]+:\S*(?=
 def differences(before: Spec, after: Spec, *, show_values: bool = False) -> Iterator[str]:
     """An indented line for each field, label, variable, mount, secret and config that differs."""
     for name, _, change in _differences(before, after, show_values=show_values):
-        yield f"    {name}: {change}"
+        if name == "Mounts" and isinstance(before, ServiceSpec) and isinstance(after, ServiceSpec):
+            yield from (f"    {line}" for line in _mount_differences(before, after, show_values))
+        else:
+            yield f"    {name}: {change}"
+
+
+def _mount_differences(before: ServiceSpec, after: ServiceSpec, show_values: bool) -> Iterator[str]:
+    old, new = _mounts(before), _mounts(after)
+    if old == new:
+        yield "Mounts: their order has changed"
+    for target in sorted(old.keys() | new.keys()):
+        pair = old.get(target), new.get(target)
+        if pair[0] != pair[1]:
+            texts = [_source_text(mount) for mount in pair]
+            if texts[0] == texts[1]:  # only options differ
+                texts = [_text(mount, show_values) for mount in pair]
+            yield f"{target}: {_change(*texts)}"
+
+
+def _source_text(mount: Mount | None) -> str:
+    if mount is None:
+        return "none"
+    return (mount.source or mount.type) + (" (read-only)" if mount.read_only else "")
 
 
 def _differences(before: Spec, after: Spec, *, show_values: bool) -> Iterator[tuple[str, str, str]]:

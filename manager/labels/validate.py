@@ -47,6 +47,7 @@ SERVICE_LABELS: Final = (
     ServiceLabel(SCHEDULE, cron.check_cron_schedule),
     ServiceLabel(SCALE, autoscaling.check_scale),
     ServiceLabel(publishing.PREFIX, publishing.check),
+    ServiceLabel(publishing.TAKE_PORTS, publishing.check_taken_ports),
     ServiceLabel(runoptions.PREFIX, runoptions.check),
     ServiceLabel(secretenv.PREFIX, secretenv.check),
     ServiceLabel(httplabels.PREFIX, httplabels.check),

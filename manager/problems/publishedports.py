@@ -7,7 +7,8 @@ from collections.abc import Iterator, Mapping
 from api.types.objects import Node, NodeState, Service
 from api.types.overview import Problem
 from api.types.usage import NetworkUsage, NodeUsage
-from api.wire.publishing import PREFIX
+from api.wire.publishing import PREFIX, TAKE_PORTS, taken_ports
+from base.text import whole
 from manager.problems.datapaths import listed
 from manager.spec.checks import service_problem
 from manager.store.view import View
@@ -22,13 +23,15 @@ def port_problems(view: View, usages: Mapping[str, NodeUsage]) -> Iterator[Probl
             for port in ports:
                 shared.setdefault((service_id, port), []).append(node.shown_name)
     for (service_id, port), nodes in sorted(shared.items()):
-        if (service := view.get(Service, service_id)) is not None:
+        service = view.get(Service, service_id)
+        if service is not None and whole(port.partition("/")[0]) not in taken_ports(service.spec.labels):
             yield service_problem(
                 "port",
                 service,
                 f"{service.spec.name} publishes port {port[:20]}, which another program uses on {listed(nodes)}",
                 "only one of them gets the connections",
-                f"stop that program, publish another port, or choose the addresses with the label {PREFIX}PORT",
+                f"stop that program, publish another port, or choose the addresses with the label {PREFIX}PORT. "
+                f"If this is intended, list the port in the label {TAKE_PORTS}",
                 part=port[:20],
             )
     if reports:

@@ -15,6 +15,8 @@ from manager.stacks import history, locks
 from manager.store.store import Store
 
 TEXT_MAX: Final = 200
+WARNINGS_MAX: Final = 500
+DIGEST_MAX: Final = 16
 _REPORTED: Final = (Result.SUCCEEDED, Result.SUBMITTED, Result.FAILED, Result.REVERTED)
 
 
@@ -53,7 +55,8 @@ class StackApi:
     async def finish(self, stack: str, body: ResultBody) -> int:
         if body.result not in _REPORTED:
             raise InvalidArgument(f"Result: must be one of {', '.join(_REPORTED)}")
-        operation = ops.FinishRevision(stack=stack, token=body.token, result=Result(body.result))
+        warnings = body.warnings and [digest[:DIGEST_MAX] for digest in body.warnings[:WARNINGS_MAX]]
+        operation = ops.FinishRevision(stack=stack, token=body.token, result=Result(body.result), warnings=warnings)
         return int(await self._execute(stack, operation))
 
     async def clear(self, stack: str) -> None:
@@ -94,6 +97,8 @@ class StackApi:
                     services=revision.services if specs else [],
                 )
             )
+            if revision.warnings is not None:
+                found.warnings = revision.warnings
             # Changes are shown against the last good revision.
             if revision.result.is_good:
                 before = revision.services

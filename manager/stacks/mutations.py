@@ -142,9 +142,12 @@ def _finish(operation: ops.FinishRevision, batch: Batch) -> int:
             revision = replace(revision, result=Result.FAILED)
     if revision.result.is_good:
         revision = history.with_services(revision, history.present(batch.view, operation.stack))
-        revision = replace(revision, unpromoted=history.waiting_canaries(batch.view, operation.stack))
+        unpromoted = history.waiting_canaries(batch.view, operation.stack)
+        revision = replace(revision, unpromoted=unpromoted, warnings=operation.warnings)
         if earlier and earlier[-1].result.is_good and history.is_same_release(earlier[-1].services, revision.services):
             batch.delete(revision)  # the deployment has changed nothing
+            if operation.warnings not in (None, earlier[-1].warnings):
+                batch.put(replace(earlier[-1], warnings=operation.warnings))
             return 0
     _store(batch, [revision])
     return revision.number

@@ -219,7 +219,7 @@ FIELDS: Final[dict[str, Fields]] = {
     "servicestatus.WaitReport": Fields("TaskID Slot Node Since Deadline", Reason=error, Hint=own_text, Cause=error),
     "stacks.LockView": Fields("Holder Since ExpiresAt"),
     "stacks.RevisionView": Fields("Number Time User Commit RollbackTo Result Changed Unpromoted Services"),
-    "stacks.StackHistory": Fields("Lock Revisions Present Promoted"),
+    "stacks.StackHistory": Fields("Lock Revisions Present Promoted", Warnings=hidden),
     "swarm.AppArmorOptions": Fields("Mode"),
     "swarm.BindOptions": Fields(
         "Propagation NonRecursive CreateMountpoint ReadOnlyNonRecursive ReadOnlyForceRecursive"
@@ -320,7 +320,9 @@ FIELDS: Final[dict[str, Fields]] = {
         Spec=SwarmSpec,
     ),
     "swarm_views.TLSInfoView": Fields("TrustRoot CertIssuerSubject CertIssuerPublicKey"),
-    "swarm_views.TaskStatusView": Fields("Timestamp State ContainerStatus PortStatus", Message=error, Err=error),
+    "swarm_views.TaskStatusView": Fields(
+        "Timestamp State ContainerStatus PortStatus PortCheck", Message=error, Err=error
+    ),
     "swarm_views.TaskView": Fields(
         "ID Version CreatedAt UpdatedAt Name ServiceID Slot NodeID Status DesiredState NetworksAttachments "
         "JobIteration GenericResources Volumes",

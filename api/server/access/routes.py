@@ -92,6 +92,7 @@ ADMINS: Final = frozenset(
     {
         "GET /audit",
         "GET /containers/task/{id}/{what:json|logs|stats|top}",
+        "GET /build/key",
         "GET /containers/{name}/changes",
         "GET /containers/{name}/checkpoints",
         "GET /containers/{name}/top",  # `ps e` prints the environment
@@ -114,6 +115,7 @@ ADMINS: Final = frozenset(
         "GET /plugins/{name:.+}/json",
         "GET /swarm/access",
         "GET /swarm/alerts",
+        "GET /swarm/listeners",
         "GET /system/df",
         "GET /tasks/{id}/container/{what:json|logs|stats|top}",
         "GET /tasks/{id}/exec/{exec}/{what:json}",
@@ -124,6 +126,7 @@ ADMINS: Final = frozenset(
         "POST /debug/network-check",
         "POST /exec/task/{id}/{exec}/{what:resize}",
         "POST /exec/{id}/resize",
+        "POST /services/{id}/responses",
         "POST /session",
         "GET /swarm/volumes/locations",
         "POST /swarm/missing-images",

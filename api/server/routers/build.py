@@ -21,6 +21,7 @@ from api.types.build import (
     CONTEXT,
     DOCKERFILE,
     SANDBOXES,
+    BuildKey,
     BuildLimits,
     BuildOutput,
     BuildPruneReport,
@@ -54,6 +55,8 @@ class BuildBackend(Protocol):
 
     async def commit(self, options: CommitOptions) -> str: ...
 
+    async def key_of_image(self, name: str) -> str: ...
+
 
 class SessionBackend(Protocol):
     """Builds with a session, through which the client is asked for files and logins: used by docker CLIs without
@@ -76,6 +79,9 @@ def routes(backend: BuildBackend, sessions: SessionBackend, drives: Drives) -> l
             return await streamed(request, drives, lambda report: sessions.build(parsed, session, outputs, report))
         body = request.content.iter_chunked(_CHUNK)
         return await streamed(request, drives, lambda report: backend.build(parsed, body, report))
+
+    async def key(request: web.Request) -> web.StreamResponse:
+        return reply(request, BuildKey(key=await backend.key_of_image(text(request, "image"))))
 
     async def prune(request: web.Request) -> web.StreamResponse:
         # Before 1.39 there was nothing to choose: the cache was emptied.
@@ -118,6 +124,7 @@ def routes(backend: BuildBackend, sessions: SessionBackend, drives: Drives) -> l
 
     return [
         Route("POST", "/build", build, cancellable=True),
+        Route("GET", "/build/key", key),
         Route("POST", "/build/prune", prune),
         Route("POST", "/build/cancel", cancel),
         Route("POST", "/commit", commit),

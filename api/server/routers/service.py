@@ -54,6 +54,19 @@ async def warnings_of(control: ControlBackend, spec: ServiceSpec, more: Sequence
     return [*filter(None, [start_first_warning(spec)]), *of_labels, *more] or None
 
 
+def _canary_warnings(service: Service) -> list[str]:
+    """The docker CLI waits until all tasks have the newest spec."""
+    if service.canary is None or service.canary.promoted_spec is None:
+        return []
+    replicated = service.spec.mode.replicated
+    if replicated is not None and (replicated.replicas or 0) <= service.canary.count:
+        return []
+    return [
+        f"{service.spec.name} has a canary, so without --detach this command waits until you run shoal promote "
+        f"{service.spec.name}. Ctrl-C ends only the wait"
+    ]
+
+
 def _rollback_warnings(before: Service, restored: ServiceSpec) -> list[str] | None:
     notes = accesscontrol.notes(before.spec, restored)
     files = accesscontrol.password_files(before.previous_spec or restored)
@@ -147,6 +160,8 @@ def routes(backend: ClusterBackend, images: ImagePinner) -> list[Route]:
             if back:
                 restored = await control.get_service(before.id)
                 return reply(request, ServiceUpdated(warnings=_rollback_warnings(before, restored.spec)))
+            if from_cli:
+                warnings = [*warnings, *_canary_warnings(await control.get_service(before.id))]
             return reply(request, ServiceUpdated(warnings=await warnings_of(control, spec, warnings)))
         return empty(200)
 

@@ -25,10 +25,6 @@ from cli.swarm.deploy.model import IMAGE_ID, STACK, StackService, service_name
 from cli.swarm.deploy.service import with_data
 from cli.swarm.deploy.swarm import Deployed, replicas_of
 
-KEPT: Final = (
-    "keeps its anonymous volumes, so it stays on its node: it has no failover, and is down during each update. Only "
-    "if that data is disposable, mount a tmpfs there"
-)
 _COMPOSE: Final = "com.docker.compose"
 _GENERATED_NAME: Final = re.compile(r"[0-9a-f]{64}")
 
@@ -69,7 +65,9 @@ def keep(client: Client, service: StackService, current: Deployed | None, last: 
             kept[path] = named[path]
         elif single and in_use is not None:
             kept[path] = in_use.get(path) or _name(spec.name, path)
-            yield f"{spec.name}: {KEPT}"
+            service.plan_lines.append(
+                f"keep {path} of {spec.name} in a volume, so it stays on its node and stops for each update"
+            )
         else:
             yield f"{spec.name}: each new task starts with an empty {path}. Mount a named volume there to keep its data"
     if kept:

@@ -10,21 +10,24 @@ from functools import cache, partial
 
 from api.client.client import Client
 from api.errors import Cancelled, InvalidArgument, NotSupported
+from api.types.labels import STACK_LABEL
 from api.types.network import Network
-from api.types.stacks import RevisionBody
+from api.types.stacks import RevisionBody, StackHistory
 from api.types.swarm import ServiceSpec
-from api.types.swarm_views import NodeView
+from api.types.swarm_views import NodeView, ServiceView
 from api.types.system import SystemInfo
 from api.wire import accesscontrol
+from api.wire.publishing import TAKE_PORTS
 from cli import output
 from cli.parser import STACK, Parser
 from cli.swarm.common.connection import connect
-from cli.swarm.deploy import differences, hostnetworks, images, kept, pruning, references, selection
+from cli.swarm.common.retry import retried
+from cli.swarm.deploy import differences, hostnetworks, images, kept, pruning, references, selection, unset, usedports
 from cli.swarm.deploy.builds import built
 from cli.swarm.deploy.compose import Project
 from cli.swarm.deploy.copies import copy_of
 from cli.swarm.deploy.deployment import Deployment, add_arguments, manager_info, parse, refusal
-from cli.swarm.deploy.lock import history_of, locked, managers_are_upgraded
+from cli.swarm.deploy.lock import history_of, locked, managers_are_upgraded, stack_path
 from cli.swarm.deploy.model import IMAGE_ID, Stack, Workstation, service_name
 from cli.swarm.deploy.mounts import NOT_ON_NODES
 from cli.swarm.deploy.stack import translate
@@ -96,33 +99,37 @@ def _deploy(client: Client, given: argparse.Namespace) -> str:
     )
     config = project.config(given.services)
     name = given.name or config["name"]
+    if given.name in config["services"] and not services_of(client, name):
+        _refuse_second_copy(client, given, config)
     with locked(client, name, timeout_s=given.timeout, dry_run=given.dry_run) as lock:
         deployment = Deployment(client, name, lock, given)
         workstation = _workstation(client, project, info, name, given)
         stack = _read(name, config, workstation, deployment.notes, given)
         chosen = {service.spec.name for service in stack.services}
         to_build = {key: entry for key, entry in config["services"].items() if service_name(name, key) in chosen}
+        _refuse_mistakes(client, project, config, stack)
         options = [flag for flag, is_given in (("--pull", given.pull), ("--no-cache", given.no_cache)) if is_given]
         options += [f"--build-arg={argument}" for argument in given.build_arg]
         with built(client, project, name, {} if given.no_build else to_build, options, dry_run=given.dry_run) as builds:
             current = services_of(client, name)
-            if not current and given.name in config["services"] and given.name != project.directory.name:
-                output.warn(f"this creates a stack named {name}. To deploy only that service, use --service {name}")
             deployment.notes += _check_references(client, name, to_build, config, current)
             last = cache(partial(_last_specs, client, name))
             for service in stack.services:
                 before = current.get(service.spec.name)
                 deployment.notes.append(images.pin(client, service, before, builds, pull=given.pull))
                 deployment.notes += kept.file_modes(service, before)
+                kept.selinux_options(service, before)
                 with kept.container_labels(service, before):
                     deployment.notes += kept.volumes(client, service, before, last)
+                    is_fresh = given.pull or given.no_cache or given.no_build
+                    deployment.notes.append(images.keep_equal_build(client, service, before, is_fresh=is_fresh))
                 if before is not None:
                     lost = accesscontrol.lost_protections(before.spec, service.spec)
                     deployment.notes += [f"{service.spec.name}: {text}" for text in lost]
                 if service.may_be_one_shot and before is None:
                     deployment.notes.append(f"{service.spec.name}: {RESTARTED}")
                 if given.no_build and service.build and before and _build_of(before.spec) == _build_of(service.spec):
-                    deployment.notes.append(f"{service.spec.name}: {NOT_BUILT}")
+                    output.warn(f"{service.spec.name}: {NOT_BUILT}")  # each time, because the flag causes it
             deployment.notes += _fit_to_nodes(client, stack, current, info.swarm.node_id)
             absent = current.keys() - {service_name(name, key) for key in config["services"]}
             orphans = _orphans(project, name, absent)
@@ -130,9 +137,49 @@ def _deploy(client: Client, given: argparse.Namespace) -> str:
                 f"{orphan}: is not in the file; --prune removes it" for orphan in orphans if not given.prune
             ]
             removals = pruning.order(stack, current, orphans if given.prune else [], detach=given.detach)
-            deployment.notes += removals.notes
+            output.warn(*removals.notes)  # each time, because --prune has asked for more
+            deployment.known_warnings = _known_warnings(client, name) if current else set()
+            if not current:
+                output.note(differences.GENERAL)
+            if stack.unselected:  # their warnings are not found again
+                deployment.warnings = sorted(deployment.known_warnings)
             changes = deployment.plan(stack, current, removals.first, removals.last, orphans=orphans)
             return deployment.carry_out(changes, RevisionBody(commit=project.commit()), atomic=given.atomic)
+
+
+def _refuse_second_copy(client: Client, given: argparse.Namespace, config: Json) -> None:
+    """For a new stack with the name of a service, as when the command is typed like `docker compose up web`."""
+    own = Project(None, client.environment, files=given.file, env_files=given.env_file, profiles=given.profile).name()
+    if own == given.name:
+        return
+    stacks: dict[str, set[str]] = {}
+    for view in client.get("/services", list[ServiceView], filters={"label": [STACK_LABEL]}):
+        stacks.setdefault(view.spec["Labels"][STACK_LABEL], set()).add(view.spec["Name"])
+    for stack, services in sorted(stacks.items(), key=lambda entry: entry[0] != own):
+        if stack == own or services == {service_name(stack, key) for key in config["services"]}:
+            raise InvalidArgument(
+                f"nothing was deployed: {given.name} is a service of the file, but this would create a second copy of "
+                f"the stack {stack}. To deploy that service, run {output.program} deploy {stack} {given.name}. To "
+                f"create a stack named {given.name}, set COMPOSE_PROJECT_NAME={given.name}"
+            )
+    output.warn(f"this creates a stack named {given.name}. To deploy only that service, use --service {given.name}")
+
+
+def _refuse_mistakes(client: Client, project: Project, config: Json, stack: Stack) -> None:
+    """Before the build, which may take long."""
+    current = services_of(client, stack.name)
+    updated = {
+        service.spec.name: current[service.spec.name] for service in stack.services if service.spec.name in current
+    }
+    if updated and (emptied := unset.refusals(stack.name, [config, *project.with_marks(unset.mark)], updated)):
+        advice = "Set each variable, or pass --env-file. To empty one on purpose, set it to an empty value"
+        raise refusal(", because running services would lose values", emptied, advice)
+    if used := usedports.refusals(client, stack, current):
+        advice = (
+            "A published port opens on every node. Publish another port, or one with mode: host. To take the "
+            f"program's connections on purpose, list the port in the label {TAKE_PORTS}"
+        )
+        raise refusal(", because these ports are in use", used, advice)
 
 
 def _build_of(spec: ServiceSpec) -> str:
@@ -146,7 +193,7 @@ def _fit_to_nodes(client: Client, stack: Stack, current: Mapping[str, Deployed],
         raise refusal("", refusals)
     nodes = client.get("/nodes", list[NodeView])
     availability = {node.id: node.spec["Availability"] for node in nodes}
-    notes += hostnetworks.pin(client, stack, current, this_node, availability)
+    hostnetworks.pin(client, stack, current, this_node, availability)
     return [*notes, *differences.notes(stack, current, len(nodes), images.health_checks(client, stack, current))]
 
 
@@ -177,6 +224,13 @@ def _check_references(
     if refused:
         raise refusal("", refused, "To share a secret or config, declare it as external")
     return notes
+
+
+def _known_warnings(client: Client, stack: str) -> set[str]:
+    try:
+        return set(retried(lambda: client.get(f"{stack_path(stack)}/revisions", StackHistory)).warnings)
+    except NotSupported:
+        return set()
 
 
 def _last_specs(client: Client, stack: str) -> dict[str, ServiceSpec]:
@@ -230,7 +284,7 @@ def _read(name: str, config: Json, workstation: Workstation, notes: list[str], g
             findings.forget(f"services.{key}")
     if findings.data_loss:
         entries = findings.data_loss + ([] if given.ignore_unsupported else findings.unsupported)
-        advice = "Change the file. Without a writable mount, its data would be lost, so no flag ignores one"
+        advice = "Change the file. --ignore-unsupported does not drop a writable mount, because its data would be lost"
         raise refusal(", because a swarm cannot apply these keys", entries, _with_path_advice(entries, advice))
     if findings.unsupported and not given.ignore_unsupported:
         advice = "Change the file, or deploy without them: --ignore-unsupported"

@@ -7,9 +7,8 @@ import json
 import os
 import re
 import subprocess
-import sys
 import tempfile
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from functools import cached_property
 from pathlib import Path
 from typing import Any, Final
@@ -28,6 +27,8 @@ OVERRIDE_NAMES: Final = (
 _EXTRA_SERVICE: Final = "references-in-labels"
 _KEY: Final = re.compile(r"[A-Za-z0-9._-]+")
 _MAPPING_KEY: Final = re.compile(r"""(?<![A-Za-z0-9._-])([A-Za-z0-9._-]+)["']?[ \t]*:""")
+_MESSAGE: Final = re.compile(r'level=warning msg="(.*)"')
+_UNSET: Final = re.compile(r'The "(\w+)" variable is not set')
 READ_BYTES_MAX: Final = 1000 * 1024
 
 
@@ -47,6 +48,8 @@ class Project:
             raise InvalidArgument("cannot read the Compose file from standard input: give the path of a file")
         self._environment, self._has_profiles = environment, bool(profiles)
         self._files = [os.path.abspath(file) for file in files]
+        self._warnings: dict[str, None] = {}
+        """Those of Compose that have been shown."""
         self._command = [docker_program(), "compose", *([f"--project-name={name}"] if name else [])]
         self._command += [f"--file={file}" for file in self._files]
         self._command += [f"--env-file={os.path.abspath(file)}" for file in env_files]
@@ -163,8 +166,31 @@ class Project:
         if done.returncode:
             raise InvalidArgument(f"cannot read the Compose file: {done.stderr.strip()}")
         if show_warnings:  # such as for a variable that is not set
-            sys.stderr.write(done.stderr)
+            self._show_warnings(done.stderr)
         return dict(json.loads(done.stdout.replace("$$", "$")))  # Compose escapes its output for a second reading
+
+    def _show_warnings(self, printed: str) -> None:
+        """Compose repeats a warning for each use of a variable."""
+        for line in printed.splitlines():
+            found = _MESSAGE.search(line)
+            text = re.sub(r"\\(.)", r"\1", found[1]) if found else line
+            if text not in self._warnings:
+                self._warnings[text] = None
+                output.warn(text)
+
+    def with_marks(self, mark: Callable[[str], str]) -> list[dict[str, Any]]:
+        """The file, read with `mark(NAME)` as the value of each variable that Compose has found unset."""
+
+        def read(names: Sequence[str]) -> list[dict[str, Any]]:
+            done = self._run("config", "--format=json", variables={name: mark(name) for name in names})
+            if not done.returncode:
+                return [json.loads(done.stdout.replace("$$", "$"))]
+            # A mark is no valid port or number, so the other variables are read without that one.
+            half = len(names) // 2
+            return [*read(names[:half]), *read(names[half:])] if half else []
+
+        unset = [found[1] for text in self._warnings if (found := _UNSET.match(text))]
+        return read(unset) if unset else []
 
     def build(self, changes: Mapping[str, str], options: Sequence[str]) -> None:
         """`changes`: for each service to build, YAML that overrides its keys. Compose's output goes to the user.

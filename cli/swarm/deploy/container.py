@@ -104,7 +104,7 @@ def _security(service: Section, workstation: Workstation) -> tuple[Privileges, l
             seccomp = SeccompOptions(mode="custom", profile=workstation.read(value))
         elif (name, value) == ("apparmor", "unconfined"):
             app_armor = AppArmorOptions(mode="disabled")
-        else:
+        elif name != "label":  # Shoal gives no container an SELinux label
             others.append(f"{name}={value}" if value else name)
     return Privileges(no_new_privileges=no_new_privileges, seccomp=seccomp, app_armor=app_armor), others
 

@@ -26,12 +26,12 @@ from cli.progress import Progress
 from cli.swarm.common.polling import Poll
 from cli.swarm.common.retry import retried
 from cli.swarm.common.services import tasks_of
-from cli.swarm.deploy import dataplan, images, replacement
+from cli.swarm.deploy import addresses, dataplan, images, replacement
 from cli.swarm.deploy.changes import Changes, remove_old_versions
 from cli.swarm.deploy.handover import has_started
 from cli.swarm.deploy.lock import Lock, history_of
 from cli.swarm.deploy.model import IMAGE_ID, Stack, StackService
-from cli.swarm.deploy.notes import grouped
+from cli.swarm.deploy.notes import digest, grouped
 from cli.swarm.deploy.readback import changes_by_others
 from cli.swarm.deploy.revert import Present, Revert, before_deployment, is_migration, with_present_protection
 from cli.swarm.deploy.rollout import CONTINUES, Rollout
@@ -100,6 +100,10 @@ class Deployment:
         self._data_request = DataRequest()
         self.notes: list[str] = []
         """Printed together, before the plan."""
+        self.known_warnings: set[str] | None = None
+        """The digests of the notes of the last deployment, which are not repeated. None: no file is deployed."""
+        self.warnings: list[str] | None = None
+        """The digests to store with this one."""
         self._locations: list[Location] = []
         """Those to which the services of the last plan refer."""
         self._successions: dict[str, replacement.Succession] = {}
@@ -134,7 +138,8 @@ class Deployment:
                     self._successions |= early
                     last = [name for name in last if name not in early]
                     changes, refusals = self._checked_changes(stack, current, [*first, *early], last)
-            changes.lines += data.lines if changes.lines else []
+            if changes.lines:
+                changes.lines += [*(line for service in stack.services for line in service.plan_lines), *data.lines]
             for service in stack.services:
                 changes.taken_over[service.spec.name] = set(data.gained.get(service.spec.name, ()))
                 changes.givers[service.spec.name] = dataplan.givers(data, stack, service.spec.name)
@@ -144,13 +149,19 @@ class Deployment:
                 self.notes += replacement.skipped_canaries(stack, current, sorted(changes.removed_names))
             self.notes += changes.notes
         finally:
-            output.warn(*grouped(self.notes))
-            self.notes = []
+            self._warn()
         for line in changes.lines:
             output.say(line)
         if refusals:
             raise refusal("", refusals)
         return changes
+
+    def _warn(self) -> None:
+        notes, known = list(filter(None, self.notes)), self.known_warnings
+        if known is not None:
+            self.warnings = sorted({*(self.warnings or ()), *map(digest, notes)})
+        output.warn(*grouped(note for note in notes if digest(note) not in (known or ())))
+        self.notes, self.known_warnings = [], None
 
     def _plan_data(self, stack: Stack, leaving: list[str], removed: list[str], *, is_restore: bool) -> DataPlan:
         """Asks the managers, and puts their placement into the specs."""
@@ -364,10 +375,12 @@ class Deployment:
             raise
         except ShoalError as error:
             raise self._failed(error, changes, before, before_handover) from None
-        self._lock.finish(Result.SUBMITTED if self._given.detach else Result.SUCCEEDED)
+        self._lock.finish(Result.SUBMITTED if self._given.detach else Result.SUCCEEDED, self.warnings)
         self._clean_up()
         if self._given.detach:
             return f"{self._name} is submitted; {output.program} status {self._name} shows its rollout"
+        for line in addresses.report(self._client, changes.stack):
+            output.say(line)
         if revision.rollback_to:
             return f"{self._name} is {'back' if changes.lines else 'already'} at revision {revision.rollback_to}"
         return f"{self._name} is deployed"

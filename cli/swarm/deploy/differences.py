@@ -1,5 +1,6 @@
 """Warnings about what a service does differently in a swarm than under Compose. Pure.
 
+A warning needs evidence in the file or the swarm; the general differences are in the manual.
 Each difference is told once, by the deployment that introduces it, so that an everyday deployment stays quiet.
 """
 
@@ -9,28 +10,18 @@ import re
 from collections.abc import Collection, Iterator, Mapping
 from typing import Final
 
-from api.types.labels import MESH
+from api.types.labels import MESH, VOLUMES
 from api.types.swarm import DIRECTORY, HOST_NETWORK, HealthCheck, ServiceSpec
 from api.wire import httplabels, publishing
 from base.clock import NS
 from cli.swarm.deploy.model import STACK, Stack, constraints_of, pinned_image
 from cli.swarm.deploy.swarm import Deployed
 
-HEALTH: Final = (
-    "takes no connections until its health check passes, and is stopped and replaced whenever it becomes unhealthy, "
-    "unlike under Compose. Let the check test only the service itself, and give a slow start a start_period"
-)
-IMAGE_HEALTH: Final = (
-    "has the HEALTHCHECK of its image. It takes no connections until that passes, and is stopped and replaced whenever "
-    "it becomes unhealthy, unlike under Compose. The key healthcheck changes or disables it"
-)
 COPIED: Final = (
-    "gets copies of its secrets, configs and :ro project files, so it does not see an edit, unlike under Compose. "
-    "Deploy again after one"
+    "gets copies of the project's :ro files, so it does not see an edit, unlike under Compose. Deploy again after one"
 )
 LISTEN: Final = (
-    "must listen on 0.0.0.0, unlike under Compose: ports and routes do not lead to the address of its host name, and "
-    "its service name is a virtual address"
+    "is set to listen on its service name, which is a virtual address, unlike under Compose. Let it listen on 0.0.0.0"
 )
 DOCKER_RANGE: Final = (
     "names addresses in 172.16.0.0/12, which Compose's networks have, but a swarm's are in 10.0.0.0/8 by default. "
@@ -38,9 +29,6 @@ DOCKER_RANGE: Final = (
 )
 LATE_CHECK_S: Final = 30
 """The default interval. A first check that comes later gets a warning."""
-WAITS: Final = (
-    "starts only when its dependencies are healthy, unlike under Compose, so their health checks must not need it"
-)
 SOCKET: Final = (
     "the engine's socket shows only the containers of its own node. A manager's /run/shoal/swarm.sock lists all"
 )
@@ -62,6 +50,12 @@ OWN_NODE: Final = (
     "has the program"
 )
 UDP_OVER_IPV4: Final = "its UDP ports get nothing over IPv6, unlike under Compose. A port with mode: host does"
+GENERAL: Final = 'A swarm differs from Compose in a few general ways: see "Compose files" in the manual.'
+_CLIENT_PORTS: Final = frozenset({25, 80, 443, 465, 587, 993})
+"""Web and mail servers log their clients' addresses, or decide by them."""
+_TRUST: Final = re.compile(r"TRUST|ALLOW|REAL_IP|WHITELIST")
+_NO_ADDRESSES: Final = re.compile(r"HOST|DOMAIN|ORIGIN|URL")
+"""Such a list has the names in requests, which are not resolved."""
 _DOCKER_RANGE: Final = re.compile(r"(?<![\d.])172\.(1[6-9]|2\d|3[01])\.(\d+\.\d+/\d|\*|0\.\*)")
 _PROXY_LABEL: Final = re.compile(r"traefik\.(enable|http\.|tcp\.|udp\.|frontend\.)|caddy(_\d+)?(\.|$)")
 
@@ -71,26 +65,20 @@ def notes(
 ) -> Iterator[str]:
     """`nodes`: how many the swarm has. `image_checks`: from `images.health_checks`."""
     internal = {network.name for network in stack.networks if network.internal}
-    checked = {service.spec.name for service in stack.services if _health_check(service.spec, image_checks)}
+    specs = [*(service.spec for service in stack.services), *stack.unselected]
     readers = [service.spec for service in stack.services if _reads_socket(service.spec)]
     has_new_reader = any(spec.name not in current or not _reads_socket(current[spec.name].spec) for spec in readers)
-    own_files = {file.spec.name for file in stack.files if not file.external}
     with_subnet = {network.name for network in stack.networks if network.ipam and network.ipam.config}
     for service in stack.services:
         spec, before = service.spec, current.get(service.spec.name)
-        known = set(_of_spec(before.spec, nodes, image_checks)) if before is not None else set()
-        found = [text for text in _of_spec(spec, nodes, image_checks) if text not in known]
-        if before is None and checked & set(service.started_after):
-            found.append(WAITS)
+        known = {*_of_spec(before.spec, nodes, image_checks), *_of_names(before.spec, specs)} if before else set()
+        found = [text for text in (*_of_spec(spec, nodes, image_checks), *_of_names(spec, specs)) if text not in known]
         targets = {attachment.target for attachment in spec.task_template.networks}
-        had_files = _files(before.spec) if before is not None else {}
-        if any(name in own_files and path not in had_files for path, name in _files(spec).items()):
+        if set(service.copied_files) - (_files(before.spec) if before is not None else set()):
             found.append(COPIED)
         is_in_pool = bool(targets - with_subnet - {HOST_NETWORK})
         if is_in_pool and _names_docker_range(spec) and not (before and _names_docker_range(before.spec)):
             found.append(DOCKER_RANGE)
-        if _must_listen_everywhere(spec) and not (before and _must_listen_everywhere(before.spec)):
-            found.append(LISTEN)
         if targets and targets <= internal and _is_served(spec) and not (before and _is_served(before.spec)):
             found.append(NOT_INTERNAL)
         is_new = has_new_reader or before is None or not _is_proxied(before.spec)
@@ -114,13 +102,13 @@ def unchanged_jobs(stack: Stack, changed: Collection[str]) -> Iterator[str]:
 
 def _of_spec(spec: ServiceSpec, nodes: int, image_checks: Mapping[str, HealthCheck]) -> Iterator[str]:
     check = _health_check(spec, image_checks)
-    if check is not None:
-        yield HEALTH if spec.task_template.container_spec.healthcheck is not None else IMAGE_HEALTH
-        if not check.start_period and check.interval > LATE_CHECK_S * NS:
-            yield (
-                f"a task that fills an empty volume takes no connections for {check.interval // NS} s, until its "
-                "first regular health check. With a start_period, that check comes after 5 s"
-            )
+    if check is not None and not check.start_period and check.interval > LATE_CHECK_S * NS:
+        yield (
+            f"a task that fills an empty volume takes no connections for {check.interval // NS} s, until its "
+            "first regular health check. With a start_period, that check comes after 5 s"
+        )
+    if _listens_on_own_name(spec):
+        yield LISTEN
     yield from _unreadable_files(spec)
     addresses = publishing.wanted(spec.labels)
     ports = spec.endpoint_spec.ports if spec.endpoint_spec is not None else []
@@ -135,21 +123,48 @@ def _of_spec(spec: ServiceSpec, nodes: int, image_checks: Mapping[str, HealthChe
             continue
         if publishing.is_loopback(addresses.get(port.published_port, "0.0.0.0")):
             yield LOOPBACK
-        elif MESH not in spec.labels:
+        elif MESH not in spec.labels and port.published_port in _CLIENT_PORTS:
             yield CLIENT_ADDRESS
-    if uses_host_network(spec) and not spec.mode.on_each_node and not constraints_of(spec):
+    is_anywhere = not spec.mode.on_each_node and not constraints_of(spec)
+    if uses_host_network(spec) and is_anywhere and VOLUMES not in spec.labels:
         yield ANY_NODE
     names_gateway = any("host-gateway" in entry for entry in spec.task_template.container_spec.hosts)
-    if names_gateway and not spec.mode.on_each_node and not constraints_of(spec):
+    if names_gateway and is_anywhere:
         yield OWN_NODE
 
 
-def _files(spec: ServiceSpec) -> dict[str, str]:
-    """The names of secrets and configs, by path in the container. A copied directory has a warning of its own."""
+def _of_names(spec: ServiceSpec, specs: Collection[ServiceSpec]) -> Iterator[str]:
+    """About settings that name another service of the file."""
     container = spec.task_template.container_spec
-    files = [(secret.file, secret.secret_name) for secret in container.secrets]
-    files += [(config.file, config.config_name) for config in container.configs]
-    return {file.name: name for file, name in files if file is not None and file.mode != DIRECTORY}
+    test = " ".join(container.healthcheck.test) if container.healthcheck and not spec.mode.is_job else ""
+    for other in specs:
+        names = _aliases(other) - _aliases(spec)
+        for name in sorted(names):
+            if re.search(rf"(//|@|-h ?|--host[= ]){re.escape(name)}(?![\w.@-])", test):
+                yield (
+                    f"its health check connects to {name}. A task takes no connections until it is healthy, and is "
+                    "replaced whenever it is unhealthy, unlike under Compose. Let it test only the service itself"
+                )
+        if other.endpoint_spec is not None and other.endpoint_spec.mode == "dnsrr":
+            continue
+        for variable, _, value in (entry.partition("=") for entry in container.env):
+            if _TRUST.search(variable) and not _NO_ADDRESSES.search(variable):
+                for name in sorted(names.intersection(re.split(r"[\s,;]+", value))):
+                    yield (
+                        f"{variable} names {name}, which is a virtual address, and not the one from which that service "
+                        f"connects, unlike under Compose. Write tasks.{name}, or give it deploy.endpoint_mode: dnsrr"
+                    )
+
+
+def _aliases(spec: ServiceSpec) -> set[str]:
+    return {alias for attachment in spec.task_template.networks for alias in attachment.aliases}
+
+
+def _files(spec: ServiceSpec) -> set[str]:
+    """The paths of its secrets and configs in the container."""
+    container = spec.task_template.container_spec
+    files = [*(secret.file for secret in container.secrets), *(config.file for config in container.configs)]
+    return {file.name for file in files if file is not None}
 
 
 def _settings(spec: ServiceSpec) -> list[str]:
@@ -162,15 +177,11 @@ def _names_docker_range(spec: ServiceSpec) -> bool:
     return any(_DOCKER_RANGE.search(text) and "10.0.0.0/8" not in text for text in texts)
 
 
-def _must_listen_everywhere(spec: ServiceSpec) -> bool:
-    """Whether the mesh or the proxy connects to it, or a setting has it listen on one of its names."""
-    if _is_served(spec):
-        return True
+def _listens_on_own_name(spec: ServiceSpec) -> bool:
     if spec.endpoint_spec is not None and spec.endpoint_spec.mode == "dnsrr":
         return False
     # A container's host name is its own address, as under Compose.
-    names = {alias for attachment in spec.task_template.networks for alias in attachment.aliases}
-    names.discard(spec.task_template.container_spec.hostname)
+    names = _aliases(spec) - {spec.task_template.container_spec.hostname}
     return any(
         re.search(rf"(?i)(listen|bind)\S*?[= ](\S*[/,])?{re.escape(name)}(?![\w.-])", text)
         for name in names

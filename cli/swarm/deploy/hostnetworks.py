@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Mapping
 from ipaddress import ip_interface, ip_network
 from typing import Final
 
@@ -25,10 +25,9 @@ _NODE_IS: Final = "node.id=="
 
 def pin(
     client: Client, stack: Stack, current: Mapping[str, Deployed], this_node: str, nodes: Mapping[str, str]
-) -> Iterator[str]:
+) -> None:
     """Keeps a new service with `network_mode: host` on this manager, to which its DNS names point. A running one stays
-    as it is placed, while its node is a member. `nodes`: their availability, by ID. Changes the specs, and yields
-    notes."""
+    as it is placed, while its node is a member. `nodes`: their availability, by ID. Changes the specs."""
     active = [node_id for node_id, availability in nodes.items() if availability == "active"]
     for service in stack.services:
         spec, before = service.spec, current.get(service.spec.name)
@@ -41,7 +40,7 @@ def pin(
             len(active) > 1 and this_node in active and not _may_have_data_elsewhere(client, stack, service, this_node)
         ):
             _constrain(service, [_NODE_IS + this_node])
-            yield f"{spec.name}: runs only on this manager, because it uses the host's network"
+            service.plan_lines.append(f"run {spec.name} on this manager, for its host's network")
 
 
 def _may_have_data_elsewhere(client: Client, stack: Stack, service: StackService, this_node: str) -> bool:

@@ -12,8 +12,10 @@ from msgspec.structs import replace
 from api.client.client import Client
 from api.errors import InvalidArgument, NotFound, NotSupported, ShoalError
 from api.types.auth import LOGIN_REFUSED
+from api.types.build import BuildKey
 from api.types.distribution import Distribution, ImageVolumes
 from api.types.image import ImageBrief
+from api.types.labels import VOLUMES
 from api.types.swarm import HealthCheck, ServiceSpec
 from api.types.volumeviews import Images
 from base.clock import rfc3339nano
@@ -21,6 +23,8 @@ from cli.swarm.common.logins import auth_header
 from cli.swarm.deploy.model import IMAGE, IMAGE_ID, Stack, StackService, pinned_image, tagged
 from cli.swarm.deploy.swarm import Deployed
 
+BUILD_KEY: Final = "com.docker.stack.build-key"
+"""On a service with data: stands for the sources of its image."""
 _DENIED: Final = ("manifest unknown", "unauthorized", "denied", LOGIN_REFUSED)
 
 
@@ -61,6 +65,32 @@ def pin(
         return f"{service.spec.name}: cannot look up {name}, so each node uses its own copy or pulls: {error.message}"
     _set(service, f"{name}@{found.descriptor.digest}")
     return ""
+
+
+def keep_equal_build(client: Client, service: StackService, current: Deployed | None, *, is_fresh: bool) -> str:
+    """A manager without the cache of the last build gets another ID for the same sources, which would restart a
+    database. Changes the pinned spec, and returns a note or "". `is_fresh`: the user has asked for a new image."""
+    if not service.build or VOLUMES not in service.spec.labels or service.spec.mode.is_job:
+        return ""
+    built, present = pinned_image(service.spec), pinned_image(current.spec) if current is not None else ""
+    known = current.spec.labels.get(BUILD_KEY, "") if current is not None else ""
+    key = known if built == present else _build_key(client, built)  # an unchanged service gets no new label
+    if key:
+        service.spec = replace(service.spec, labels=service.spec.labels | {BUILD_KEY: key})
+    # If this manager has built both images, somebody has built the second one without the cache on purpose.
+    if built == present or not key or key != known or is_fresh or service.force or _build_key(client, present):
+        return ""
+    if client.post("/swarm/missing-images", Images, Images(images=[present])).images:
+        return ""
+    _set(service, service.spec.labels[IMAGE], {IMAGE_ID: present})
+    return f"{service.spec.name}: keeps another manager's build of the same sources. --no-cache replaces it"
+
+
+def _build_key(client: Client, image: str) -> str:
+    try:
+        return client.get("/build/key", BuildKey, image=image).key
+    except (NotFound, NotSupported):
+        return ""
 
 
 def why_unavailable(client: Client, image: str) -> str:

@@ -18,6 +18,7 @@ from api.errors import ShoalError
 from api.types.labels import VOLUMES
 from api.types.mountsharing import is_anonymous, is_persistent
 from api.types.swarm import DIRECTORY, ConfigReference, FileTarget, Mount, SecretReference, ServiceSpec
+from api.wire import runoptions
 from api.wire.specform import normal_task
 from cli.swarm.deploy import anonymous, images
 from cli.swarm.deploy.model import StackService
@@ -109,18 +110,18 @@ def volumes(
     earlier = last().get(service.spec.name) if adopted else None
     # An older client has dropped the mount, so the managers must compare the present volume with the recorded one.
     if earlier is not None and any(is_anonymous(mount) and mount.target in adopted for mount in _mounts(earlier)):
-        service.spec, service.risks = trial.spec, trial.risks
+        _adopt(service, trial)
         return notes
     if not _had_failover(service, current.spec):
         has_same_policy = service.spec.labels.get(VOLUMES) == current.spec.labels.get(VOLUMES)
         if adopted and has_same_policy and not _replaces_tasks(service, current.spec):
             return []  # the deployment that next replaces its task keeps those volumes
-        service.spec, service.risks = trial.spec, trial.risks
+        _adopt(service, trial)
         return notes
     if not (adopted or service.directories):
         return notes
     if adopted and _is_new_data(client, adopted, current):
-        service.spec, service.risks = trial.spec, trial.risks
+        _adopt(service, trial)
         return notes
     labels = {name: value for name, value in service.spec.labels.items() if name != VOLUMES}
     config = current.spec.update_config
@@ -132,6 +133,19 @@ def volumes(
     service.spec = replace(trial.spec, labels=labels | {VOLUMES: "prefer", KEPT_PLACEMENT: "kept"})
     service.risks = trial.risks
     return [f"{service.spec.name}: {FAILS_OVER}"]
+
+
+def _adopt(service: StackService, trial: StackService) -> None:
+    service.spec, service.risks, service.plan_lines = trial.spec, trial.risks, trial.plan_lines
+
+
+def selinux_options(service: StackService, current: Deployed | None) -> None:
+    """Release 0.4.0 passed `label=` options on. They have no effect, so their removal must not replace a task."""
+    label = f"{runoptions.PREFIX}security-opt"
+    present = current.spec.labels.get(label, "") if current is not None else ""
+    others = ",".join(option for option in present.split(",") if not option.startswith("label="))
+    if present and others == service.spec.labels.get(label, ""):
+        service.spec = replace(service.spec, labels=service.spec.labels | {label: present})
 
 
 def _had_failover(service: StackService, before: ServiceSpec) -> bool:

@@ -94,9 +94,9 @@ class Lock:
             except InvalidArgument as error:
                 output.warn(f"this deployment is not recorded: {error.message}")
 
-    def finish(self, result: Result) -> None:
+    def finish(self, result: Result, warnings: list[str] | None = None) -> None:
         """A failure here does not change the deployment's result."""
-        body = ResultBody(token=self._token, result=result)
+        body = ResultBody(token=self._token, result=result, warnings=warnings)
         if self._begun:
             try:
                 retried(lambda: self._client.post(f"{self._path}/result", RevisionNumber, body))

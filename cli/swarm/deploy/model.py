@@ -84,8 +84,6 @@ class StackService(msgspec.Struct, kw_only=True):
     """The full names of the services that must be ready first."""
     restarts_with: list[str] = []
     """Those of them whose new tasks make it restart."""
-    started_after: list[str] = []
-    """Those of them that only need to have started under Compose."""
     force: bool = False
     """Its tasks are replaced even if nothing has changed."""
     build: bool = False
@@ -103,6 +101,8 @@ class StackService(msgspec.Struct, kw_only=True):
     directories: list[str] = []
     """The other paths of a node in which it keeps data."""
     external_volumes: list[str] = []
+    plan_lines: list[str] = []
+    """What the deployment has decided for it, beyond its file."""
     risks: list[str] = []
     """Why it might start without the data that it had under Compose."""
 

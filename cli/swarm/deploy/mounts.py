@@ -9,7 +9,6 @@ from typing import Final
 
 from api.types.mountsharing import holds_data
 from api.types.swarm import (
-    DIRECTORY,
     BindOptions,
     ConfigReference,
     Driver,
@@ -141,8 +140,6 @@ class Mounts:
     def _copy(self, entry: Section, mount: Mount, copy: Copy) -> None:
         """A directory, or a file that not all users may read, becomes a secret, whose data the API never shows."""
         target = FileTarget(name=mount.target, uid=str(copy.uid), gid=str(copy.gid), mode=copy.mode)
-        if copy.mode == DIRECTORY:
-            entry.note("source", "the directory is copied to the nodes, so changes in it need a deployment")
         if not mount.read_only:
             entry.note("source", "is copied, so the service cannot write to it")
         self.copied.append(target)
@@ -162,9 +159,8 @@ class Mounts:
 
 
 def _ignore_selinux(options: Section) -> None:
-    """Compose writes `:z` and `:Z` as options of a bind mount, also for a volume."""
-    if "selinux" in options:
-        options.note("selinux", "has no effect, because Shoal does not label files for SELinux")
+    """Shoal labels no files. Compose writes `:z` and `:Z` as options of a bind mount, also for a volume."""
+    options.get("selinux")
 
 
 def _written(document: Section) -> Iterator[str]:

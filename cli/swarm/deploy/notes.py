@@ -1,7 +1,8 @@
-"""Merges warnings that differ only in their subject, so that a rare one is seen among them. Pure."""
+"""Keeps warnings few, so that a rare one is seen: merges those with one text, and recognizes repeated ones. Pure."""
 
 from __future__ import annotations
 
+import hashlib
 from collections.abc import Iterable
 from typing import Final
 
@@ -15,6 +16,10 @@ def grouped(notes: Iterable[str]) -> list[str]:
         subject, _, text = note.partition(": ")
         subjects.setdefault(text or note, {})[subject if text else ""] = None
     return [_line(list(names), text) for text, names in sorted(subjects.items(), key=lambda pair: -len(pair[1]))]
+
+
+def digest(note: str) -> str:
+    return hashlib.sha256(note.encode(errors="replace")).hexdigest()[:16]
 
 
 def _line(names: list[str], text: str) -> str:

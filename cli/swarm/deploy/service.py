@@ -109,11 +109,6 @@ def translate(stack: str, name: str, document: Section, files: Files, workstatio
         restarts_with=[
             service_name(stack, other) for other in after if service.get("depends_on")[other].get("restart")
         ],
-        started_after=[
-            service_name(stack, other)
-            for other in after
-            if service.get("depends_on")[other].get("condition", "service_started") == "service_started"
-        ],
         has_volume_policy=VOLUMES in given,
         copied_files=[file.name for file in mounts.copied],
         may_be_one_shot=_may_be_one_shot(service, spec),
@@ -133,9 +128,10 @@ def _checks_own_name(container: ContainerSpec, name: str, networks: list[Network
 
 
 def _may_be_one_shot(service: Section, spec: ServiceSpec) -> bool:
-    """It has no restart policy, so Compose would leave it stopped. A file with a route is not written for Compose."""
+    """It has no restart policy, so Compose would leave it stopped. It has a command, and nothing of a server."""
     told = "restart" in service or service.section("deploy").section("restart_policy") or spec.mode.is_job
-    return not told and httplabels.HOST not in spec.labels
+    serves = httplabels.HOST in spec.labels or any(key in service for key in ("ports", "expose", "healthcheck"))
+    return not told and not serves and ("command" in service or "entrypoint" in service)
 
 
 def _report(service: Section) -> None:

@@ -60,11 +60,12 @@ def _ordered(services: list[StackService]) -> list[StackService]:
 def _network(stack: str, name: str, network: Section) -> NetworkCreate:
     driver, options = network.text("driver", "overlay"), network.pairs("driver_opts")
     if driver == "bridge":
-        network.note("driver", "bridge is replaced by overlay, which spans all nodes")
         driver = "overlay"
         for option in [option for option in options if option.startswith("com.docker.network.bridge.")]:
             network.note(f"driver_opts.{option}", "has no effect on an overlay network")
             del options[option]
+    if network.flag("enable_ipv6") and not network.flag("internal"):
+        network.note("enable_ipv6", "tasks use IPv6 among themselves, but cannot connect to the internet over it")
     ipam = network.section("ipam")
     pools = [
         IPAMConfig(

@@ -40,13 +40,13 @@ volumes: {data: }
 """
 
 
-def on_the_manager(lab: Lab, project: Path, *words: str, status: int = 0) -> str:
+def on_the_manager(lab: Lab, project: Path, *words: str, status: int = 0, host: str = "m1") -> str:
     """Runs `shoald`. Returns its stdout, or after a failure its stderr."""
     plugins = {"cliPluginsExtraDirs": [str(NEWER / "usr/libexec/docker/cli-plugins")]}
     (project.parent / "config.json").write_text(json.dumps(plugins))
     prologue = f"cd {project}; unset DOCKER_API_VERSION; export DOCKER_CONFIG={project.parent}"
     command = f"{prologue}; PATH={newer('docker').parent}:$PATH {shlex.join([SHOALD, *words])} </dev/null"
-    done = lab.run("m1", "bash", "-ec", command, timeout_s=DEADLINE_S)
+    done = lab.run(host, "bash", "-ec", command, timeout_s=DEADLINE_S)
     assert done.returncode == status, done.stdout + done.stderr
     return done.stderr if status else done.stdout
 
@@ -158,3 +158,18 @@ def test_no_request_fails_when_a_web_service_is_renamed(tmp_path: Path) -> None:
             for node in ("m1", "w1"):
                 until(lambda node=node: not lab.docker(node, "ps", "-q", "--filter=name=shop_w"), what="the old tasks")
         assert lab.docker("m1", "service", "ls", "--format={{.Name}}").split() == ["shop_front"]
+
+
+def test_another_manager_does_not_restart_an_unchanged_database(tmp_path: Path) -> None:
+    (project := tmp_path / "shop").mkdir()
+    (project / "compose.yaml").write_text(DATABASE.replace("image: busybox", "build: ."))
+    (project / "Dockerfile").write_text("FROM busybox\nCOPY setting /\nRUN date +%N >/built\n")
+    (project / "setting").write_text("1")
+    with running(f"{RUN}-builds", managers=2, registry=False) as lab:
+        swarm.form(lab)
+        shoald = partial(on_the_manager, lab, project, "deploy", "shop")
+        shoald()
+        assert "update service" not in shoald(host="m2")
+        assert "its tasks will be replaced" in shoald("--dry-run", "--no-cache", host="m2")
+        (project / "setting").write_text("2")
+        assert "its tasks will be replaced" in shoald("--dry-run", host="m2")

@@ -14,6 +14,7 @@ from pathlib import Path
 
 import pytest
 
+from lab.paths import HTTP_TOOLS
 from tests.integration.shoald import Api, running
 from tests.integration.sshhost import PORT, SshHost
 from tests.support.deploy import SHOALD, Project
@@ -62,6 +63,8 @@ services:
     command: sleep 1d
     deploy: {update_config: {monitor: 300ms}, restart_policy: {delay: 100ms}}
 """
+SERVER = SLEEPER.replace("sleep 1d", "sh -c 'httpd -p 80; exec sleep 1d'")
+"""For routes, whose port must accept connections."""
 BUILT = """
 x-app: &app
   image: plan-app
@@ -78,7 +81,7 @@ services:
 
 @pytest.fixture(scope="module")
 def api() -> Iterator[Api]:
-    with running("--allow-service-options") as found:
+    with running("--allow-service-options", before=f"PATH={HTTP_TOOLS}:$PATH; ") as found:
         found.ok("POST", "/swarm/init", {"AdvertiseAddr": "127.0.0.1", "ListenAddr": "127.0.0.1"})
         yield found.at("1.44")
 

@@ -10,7 +10,7 @@ from lab.paths import TOOLS
 from tests.integration.cli import Cli
 from tests.integration.plugins.test_plugins_api import registry
 from tests.integration.shoald import Api
-from tests.integration.swarm.test_deploy import SLEEPER, api, project
+from tests.integration.swarm.test_deploy import SERVER, SLEEPER, api, project
 from tests.support.deploy import Project
 from tests.support.users import BCRYPT, SHA512
 from tests.support.waiting import until
@@ -170,7 +170,7 @@ def test_a_change_of_privileged_replaces_the_tasks(api: Api, project: Project) -
 
 
 PROTECTED = (
-    SLEEPER
+    SERVER
     + """    labels:
       shoal.http.host: ${COMPOSE_PROJECT_NAME}.test
       shoal.http.port: "80"
@@ -257,7 +257,7 @@ def test_a_shoal_label_under_labels_replaces_no_task(api: Api, project: Project)
         return spec["Labels"].get(name), spec["TaskTemplate"]["ContainerSpec"]["Labels"].get(name)
 
     name = "shoal.http.allow"
-    site = SLEEPER + "    volumes: [/anonymous]\n    ports: ['8099:80']\n"
+    site = SERVER.replace("80", "81") + "    volumes: [/anonymous]\n    ports: ['8099:80']\n"
     site += "    labels:\n      shoal.http.host: s.test\n      shoal.http.port: '81'\n      shoal.http.tls: 'off'\n"
     project.write({"compose.yaml": site})
     project.deploy("s")
@@ -305,11 +305,11 @@ def test_an_external_bridge_network_gets_advice_that_fits(project: Project) -> N
     assert "docker network create -d overlay --attachable proxy" in project.deploy("s", "--dry-run", status=1)
 
 
-def test_the_plan_names_the_health_check_of_an_image_and_a_protection_that_it_removes(project: Project) -> None:
+def test_the_plan_names_the_late_health_check_of_an_image_and_a_protection_that_it_removes(project: Project) -> None:
     route = '{shoal.http.host: shop.test, shoal.http.port: "80", shoal.http.tls: "off"}'
-    compose = f"services: {{app: {{build: ., init: true, command: sleep 1d, deploy: {{labels: {route}}}}}}}"
-    project.write({"compose.yaml": compose, "Dockerfile": "FROM busybox\nHEALTHCHECK --interval=1s CMD true\n"})
-    assert "has the HEALTHCHECK of its image" in project.deploy("shop")
+    compose = f"services: {{app: {{build: ., init: true, command: httpd -f, deploy: {{labels: {route}}}}}}}"
+    project.write({"compose.yaml": compose, "Dockerfile": "FROM busybox\nHEALTHCHECK --interval=1m CMD true\n"})
+    assert "no connections for 60 s" in project.deploy("shop")
     project.docker("service", "update", "--detach", "--label-add", "shoal.http.allow=10.0.0.0/8", "shop_app")
     second = project.deploy("shop")
-    assert ("HEALTHCHECK" in second, "shop.test loses its present allow protection" in second) == (False, True)
+    assert ("no connections" in second, "shop.test loses its present allow protection" in second) == (False, True)

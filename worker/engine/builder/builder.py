@@ -17,7 +17,7 @@ from api.types.disk import CacheRecord
 from api.wire.pruning import Pruning
 from base.clock import Clock, parse_time
 from base.histogram import LONG_S, DurationHistogram
-from worker.engine.builder.cache import chosen, over, steps
+from worker.engine.builder.cache import build_key, chosen, over, steps
 from worker.engine.builder.cancel import RunningBuilds
 from worker.engine.builder.classic import classic_build
 from worker.engine.builder.client import Client
@@ -168,6 +168,10 @@ class Builder:
             await self._store.count_result(image)
         self._store.publish("create", built.image, built.image)
         return built
+
+    async def key_of_image(self, name: str) -> str:
+        """See `cache.build_key`. Raises NotFound."""
+        return build_key(self._store.index, (await self._store.resolve(name)).id)
 
     # --- commit ---
 

@@ -9,8 +9,11 @@ history, so such images count only if the user names them (`--cache-from`).
 
 from __future__ import annotations
 
+import hashlib
 from collections.abc import Collection, Mapping, Sequence
 from typing import Any
+
+import msgspec
 
 from api.errors import InvalidArgument
 from api.types.build import CacheLimits
@@ -43,6 +46,17 @@ def find_cached(
         if key_of(config.container_config) == wanted and (config.created or "") >= best_time:
             best, best_time = image, config.created or ""
     return best
+
+
+def build_key(index: Index, image: str) -> str:
+    """A digest of the base image and of each step, which every host gets for the same sources. Empty for an image that
+    was not built here."""
+    keys = []
+    while image in index.images and index.images[image].built:
+        config = index.configs[image]
+        keys.append([key_of(config.container_config or {}), config.architecture, config.variant])
+        image = index.images[image].parent
+    return hashlib.sha256(msgspec.json.encode([image, keys], order="sorted")).hexdigest()[:32] if keys else ""
 
 
 def steps(index: Index) -> list[CacheRecord]:

@@ -31,7 +31,7 @@ def notes(services: dict, nodes: int = 3, **top) -> list[str]:
 @pytest.mark.parametrize(
     ("keys", "text"),
     [
-        ({"ports": [PORT]}, differences.CLIENT_ADDRESS),
+        ({"ports": [PORT | {"published": "443"}]}, differences.CLIENT_ADDRESS),
         ({"ports": [PORT | {"host_ip": "127.0.0.1"}]}, differences.LOOPBACK),
         ({"volumes": [SOCKET]}, differences.SOCKET),
         ({"network_mode": "host"}, differences.ANY_NODE),
@@ -41,8 +41,7 @@ def notes(services: dict, nodes: int = 3, **top) -> list[str]:
     ],
 )
 def test_what_differs_only_with_several_nodes(keys: dict, text: str) -> None:
-    everywhere = [f"s_a: {differences.LISTEN}"] if "ports" in keys else []
-    assert (notes({"a": keys}), notes({"a": keys}, nodes=1)) == ([f"s_a: {text}", *everywhere], everywhere)
+    assert (notes({"a": keys}), notes({"a": keys}, nodes=1)) == ([f"s_a: {text}"], [])
 
 
 @pytest.mark.parametrize(("port", "warns"), [({}, True), ({"mode": "host"}, False), ({"host_ip": "192.0.2.1"}, False)])
@@ -57,25 +56,45 @@ def test_a_service_on_the_node_of_its_proxy_is_found() -> None:
     assert notes(services) == [f"s_proxy: {differences.SOCKET}"]
 
 
-def test_health_checks() -> None:
-    services = {"db": {"healthcheck": CHECK}, "a": {"depends_on": {"db": {"condition": "service_started"}}}}
-    assert notes(services) == [f"s_db: {differences.HEALTH}", f"s_a: {differences.WAITS}"]
-    services["db"] = {"healthcheck": CHECK | {"start_period": "1m"}}
-    services["a"] = {"depends_on": {"db": {"condition": "service_healthy"}}}
-    assert notes(services) == [f"s_db: {differences.HEALTH}"]
+def test_an_ordinary_file_gets_no_warning() -> None:
+    database = {"healthcheck": CHECK, "security_opt": ["label=disable"], "networks": {"n": None}}
+    web = {"ports": [PORT], "depends_on": {"db": {"condition": "service_started"}}, "networks": {"n": None}}
+    web["volumes"] = [{"type": "volume", "source": "v", "target": "/v", "bind": {"selinux": "z"}}]
+    top = {"networks": {"n": {"driver": "bridge"}}, "volumes": {"v": {}}}
+    stack, findings = stack_of({"db": database, "web": web}, **top)
+    assert [*findings.notes, *notes({"db": database, "web": web}, **top)] == []
+    assert not any(service.may_be_one_shot for service in stack.services)
+    assert "shoal.run.security-opt" not in stack.services[0].spec.labels
+
+
+@pytest.mark.parametrize(
+    ("keys", "text"),
+    [
+        ({"healthcheck": {"test": ["CMD", "curl", "http://proxy:80/"]}}, "its health check connects to proxy"),
+        ({"healthcheck": {"test": ["CMD", "curl", "http://localhost/proxy"]}}, ""),
+        ({"environment": {"TRUSTED_PROXY_ADDRESSES": "proxy"}}, "Write tasks.proxy"),
+        ({"environment": {"ALLOWED_HOSTS": "proxy", "UPSTREAM": "proxy"}}, ""),
+    ],
+)
+def test_settings_that_name_another_service(keys: dict, text: str) -> None:
+    attached = {"networks": {"n": None}}
+    found = notes({"a": keys | attached, "proxy": attached}, networks={"n": {}})
+    assert [text in note for note in found] == ([True] if text else [])
+
+
+def test_a_network_with_ipv6_has_no_way_out() -> None:
+    _, findings = stack_of({"a": {"networks": {"n": None}}}, networks={"n": {"enable_ipv6": True}})
+    assert "cannot connect to the internet" in findings.notes[0]
 
 
 def test_a_late_first_health_check_is_named_with_its_time() -> None:
-    assert "no connections for 300 s" in notes({"a": {"healthcheck": CHECK | {"interval": "5m"}}})[1]
-    assert len(notes({"a": {"healthcheck": CHECK | {"interval": "5m", "start_period": "1m"}}})) == 1
+    assert "no connections for 300 s" in notes({"a": {"healthcheck": CHECK | {"interval": "5m"}}})[0]
+    assert notes({"a": {"healthcheck": CHECK | {"interval": "5m", "start_period": "1m"}}}) == []
 
 
 def test_a_common_warning_is_one_line_for_the_stack() -> None:
-    keys = {"healthcheck": CHECK, "volumes": [bind("/p/public", read_only=True)]}
-    assert grouped(notes({"a": keys, "b": keys})) == [
-        f"s_a, s_b: {differences.HEALTH}",
-        f"s_a, s_b: {differences.COPIED}",
-    ]
+    keys = {"volumes": [bind("/p/public", read_only=True)]}
+    assert grouped(notes({"a": keys, "b": keys})) == [f"s_a, s_b: {differences.COPIED}"]
 
 
 @pytest.mark.parametrize(
@@ -94,7 +113,7 @@ def test_settings_that_rely_on_the_addresses_of_compose(variables: dict, text: s
 
 def test_a_port_of_a_service_on_internal_networks() -> None:
     found = notes({"a": {"ports": [PORT], "networks": {"n": None}}}, nodes=1, networks={"n": {"internal": True}})
-    assert found == [f"s_a: {differences.LISTEN}", f"s_a: {differences.NOT_INTERNAL}"]
+    assert found == [f"s_a: {differences.NOT_INTERNAL}"]
 
 
 @pytest.mark.parametrize(
@@ -116,8 +135,8 @@ def test_an_awaited_job_that_does_not_run_again() -> None:
     assert not [*differences.unchanged_jobs(stack, {"s_a", "s_seed"}), *differences.unchanged_jobs(stack, set())]
 
 
-def test_a_one_shot_service_may_have_the_command_of_its_image() -> None:
-    assert stack_of({"a": {}})[0].services[0].may_be_one_shot
+def test_a_command_without_a_restart_policy_may_be_meant_to_run_once() -> None:
+    assert stack_of({"a": {"command": ["migrate"]}})[0].services[0].may_be_one_shot
 
 
 def test_the_temporary_directory_is_no_data() -> None:
@@ -164,10 +183,10 @@ def test_what_no_node_can_run() -> None:
 @pytest.mark.parametrize(("nodes", "kept"), [({"m1": "drain"}, True), ({"m1": "pause"}, True), ({}, False)])
 def test_a_service_on_the_host_network_stays_on_its_node_while_that_is_a_member(nodes: dict, kept: bool) -> None:
     first, _ = stack_of({"a": {"network_mode": "host"}})
-    assert list(hostnetworks.pin(None, first, {}, "m1", {"m1": "active", "w1": "active"}))
+    hostnetworks.pin(None, first, {}, "m1", {"m1": "active", "w1": "active"})
     second, _ = stack_of({"a": {"network_mode": "host"}})
     current = {"s_a": Deployed("id", 1, first.services[0].spec)}
-    list(hostnetworks.pin(None, second, current, "w1", nodes | {"w1": "active"}))
+    hostnetworks.pin(None, second, current, "w1", nodes | {"w1": "active"})
     assert differences.constraints_of(second.services[0].spec) == (["node.id==m1"] if kept else [])
 
 
@@ -180,9 +199,9 @@ def test_the_health_check_of_an_image_is_named_once_with_its_delay():
         current = {"s_a": Deployed("id", 1, spec_of(image=present_image))} if present_image else {}
         return [note.removeprefix("s_a: ") for note in differences.notes(stack, current, 1, checks)]
 
-    first, second = notes_for("new")
-    assert (first, "no connections for 300 s" in second) == (differences.IMAGE_HEALTH, True)
-    assert notes_for("new", "plain") == [first, second]
+    (note,) = notes_for("new")
+    assert "no connections for 300 s" in note
+    assert notes_for("new", "plain") == [note]
     assert notes_for("new", "old") == []
     assert notes_for("new", healthcheck={"disable": True}) == []
-    assert notes_for("new", healthcheck={"start_period": "1m"}) == [differences.HEALTH]
+    assert notes_for("new", healthcheck={"start_period": "1m"}) == []

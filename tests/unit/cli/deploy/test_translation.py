@@ -78,7 +78,7 @@ def test_options_of_docker_run() -> None:
         mem_limit="67108864",
         memswap_limit="-1",
         cpus=0.5,
-        security_opt=["no-new-privileges:true", "seccomp:unconfined", "label:disable"],
+        security_opt=["no-new-privileges:true", "seccomp:unconfined", "label:disable", "apparmor:own"],
         extra_hosts=["one=1.2.3.4", "six=::1"],
         ulimits={"nproc": 5, "nofile": {"soft": 1, "hard": 2}},
         tmpfs=["/run:size=1m,mode=700,exec"],
@@ -89,7 +89,7 @@ def test_options_of_docker_run() -> None:
         "shoal.run.devices": "/dev/a:/dev/b:r,/dev/c",
         "shoal.run.privileged": "true",
         "shoal.run.memory-swap": "-1",
-        "shoal.run.security-opt": "label=disable",
+        "shoal.run.security-opt": "apparmor=own",
     }
     container, resources = spec.task_template.container_spec, spec.task_template.resources
     assert resources is not None
@@ -185,7 +185,7 @@ def test_no_key_is_dropped_silently() -> None:
         "services.a.networks.n.priority",
         "services.a.volumes_from",
     ]
-    assert [each.partition(":")[0] for each in findings.notes] == ["services.a.develop", "networks.n.driver"]
+    assert [each.partition(":")[0] for each in findings.notes] == ["services.a.develop"]
 
 
 def test_other_names_of_a_service_become_aliases() -> None:
@@ -214,12 +214,6 @@ def test_a_directory_is_copied_unless_it_has_to_stay_a_mount() -> None:
     assert not is_copied({"a": reader | {"tmpfs": ["/t/p/conf/cache"]}})
 
 
-def test_selinux_flags_on_a_volume_are_only_a_warning() -> None:
-    mount = {"type": "volume", "source": "v", "target": "/v", "bind": {"selinux": "z"}}
-    _, findings = stack_of({"a": {"volumes": [mount]}})
-    assert (findings.unsupported, len(findings.notes)) == ([], 1)
-
-
 @pytest.mark.parametrize("keys", [{"volumes_from": ["b"]}, {"volumes": [{"type": "cluster", "target": "/v"}]}])
 def test_a_writable_mount_cannot_be_ignored(keys: dict[str, Any]) -> None:
     _, findings = stack_of({"a": keys})
@@ -239,7 +233,7 @@ def test_a_health_check_by_name_reaches_its_own_task(url: str, label: str | None
 def test_a_possible_one_shot_service_is_marked() -> None:
     keys = {"a": {}, "b": {"restart": "no"}, "c": {"ports": [{"target": 80}]}}
     stack, _ = stack_of({name: {"command": ["seed"], **each} for name, each in keys.items()})
-    assert [each.may_be_one_shot for each in stack.services] == [True, False, True]
+    assert [each.may_be_one_shot for each in stack.services] == [True, False, False]
 
 
 def test_selected_services_come_with_their_dependencies_and_files() -> None:

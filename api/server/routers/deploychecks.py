@@ -1,0 +1,29 @@
+"""Endpoints with which a deployment looks at the hosts (docs/endpoints.md)."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+
+from aiohttp import web
+
+from api.server.backends import ClusterBackend
+from api.server.http import Route, reply
+from api.types.objects import Service
+from api.types.readiness import NodeListeners, UrlResponse
+
+
+def routes(
+    backend: ClusterBackend,
+    listeners: Callable[[], Awaitable[list[NodeListeners]]],
+    responses: Callable[[Service], Awaitable[list[UrlResponse]]],
+) -> list[Route]:
+    """The routes of this area."""
+
+    async def list_listeners(request: web.Request) -> web.StreamResponse:
+        backend.control()  # raises on a node that is no manager
+        return reply(request, await listeners())
+
+    async def request_urls(request: web.Request) -> web.StreamResponse:
+        return reply(request, await responses(await backend.control().get_service(request.match_info["id"])))
+
+    return [Route("GET", "/swarm/listeners", list_listeners), Route("POST", "/services/{id}/responses", request_urls)]

@@ -1,0 +1,67 @@
+"""Finds published ports that would take the connections of a host's own program, such as those of SSH."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from ipaddress import ip_address
+
+from api.client.client import Client
+from api.errors import NotFound, NotSupported
+from api.types.readiness import Listener, NodeListeners
+from api.types.swarm import PortConfig, ServiceSpec
+from api.wire import publishing
+from cli.swarm.common.retry import retried
+from cli.swarm.deploy.model import Stack
+from cli.swarm.deploy.swarm import Deployed
+
+NODES_MAX = 3
+
+
+def refusals(client: Client, stack: Stack, current: Mapping[str, Deployed]) -> list[str]:
+    """Only for new ports, so that what already runs keeps deploying."""
+    present = {entry for service in current.values() for entry in _entries(service.spec)}
+    new = {service.spec.name: set(_entries(service.spec)) - present for service in stack.services}
+    if not any(new.values()):
+        return []
+    try:
+        nodes = retried(lambda: client.get("/swarm/listeners", list[NodeListeners]))
+    except (NotFound, NotSupported):  # a manager of release 0.4.0
+        return []
+    return [text for service in stack.services for text in collisions(service.spec, new[service.spec.name], nodes)]
+
+
+def _entries(spec: ServiceSpec) -> Iterator[tuple[str, int, str]]:
+    """The protocol, number and addresses of each port of the mesh. A task with a port of its host fails by itself."""
+    ports: Sequence[PortConfig] = spec.endpoint_spec.ports if spec.endpoint_spec is not None else ()
+    addresses = publishing.wanted(spec.labels)
+    for port in ports:
+        if port.published_port and not port.on_host:
+            yield port.protocol or "tcp", port.published_port, addresses.get(port.published_port, "")
+
+
+def collisions(
+    spec: ServiceSpec, entries: Iterable[tuple[str, int, str]], nodes: Sequence[NodeListeners]
+) -> Iterator[str]:
+    taken = publishing.taken_ports(spec.labels)
+    for protocol, number, addresses in sorted(entries):
+        users = [
+            node.node
+            for node in nodes
+            if any(
+                (listener.protocol, listener.port) == (protocol, number) and _overlaps(listener, addresses)
+                for listener in node.listeners
+            )
+        ]
+        if users and number not in taken:
+            more = f" and {len(users) - NODES_MAX} more" if len(users) > NODES_MAX else ""
+            yield f"{spec.name}: a program listens on port {number}/{protocol} on {', '.join(users[:NODES_MAX])}{more}"
+
+
+def _overlaps(listener: Listener, addresses: str) -> bool:
+    """`addresses`: as in the label; empty for all. Only a node knows the addresses of an interface."""
+    address = ip_address(listener.address)
+    if address.is_unspecified:
+        return True
+    if not addresses or publishing.is_everywhere(addresses):
+        return address.version == 4 or listener.protocol == "tcp"  # the mesh has no UDP over IPv6
+    return any(publishing.is_address(word) and ip_address(word) == address for word in publishing.words(addresses))

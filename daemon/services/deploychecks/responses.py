@@ -1,0 +1,76 @@
+"""Requests the URLs of a service from one of the swarm's HTTP proxies. The names need not resolve to it yet."""
+
+from __future__ import annotations
+
+import asyncio
+import re
+import ssl
+from typing import TYPE_CHECKING, Final
+from urllib.parse import urlsplit
+
+from api.types.objects import Node, NodeState, Service
+from api.types.readiness import UrlResponse
+from api.wire import httplabels
+
+if TYPE_CHECKING:
+    from daemon.swarm.swarm import Swarm
+
+RESPONSE_S: Final = 5.0
+USER_AGENT: Final = "shoal-deploy"
+_STATUS_LINE: Final = re.compile(rb"HTTP/1\.[01] (\d{3})")
+
+
+async def of_service(swarm: Swarm, service: Service) -> list[UrlResponse]:
+    """One for each host name of each route, with its first path."""
+    from manager.httpproxy.routes import config_of, listeners_of  # a host without a swarm does not load the manager
+
+    view, own_id = swarm.manager().store.view(), swarm.info().node_id
+    ready = [node for node in view.all(Node) if node.status.state is NodeState.READY]
+    proxies = [node for node in ready if listeners_of(view, node) is not None]
+    proxy = min(proxies, key=lambda node: (node.id != own_id, node.spec.availability != "active"), default=None)
+    urls = [
+        config_of(view).listeners.origin(host, tls=route.tls != httplabels.OFF) + route.paths[0].rstrip("/")
+        for route in httplabels.routes(service.spec.labels)
+        for host in route.hosts
+    ]
+    address = "" if proxy is None else proxy.status.addr
+    return list(await asyncio.gather(*(_response(address, url) for url in urls)))
+
+
+async def _response(address: str, url: str) -> UrlResponse:
+    response = UrlResponse(url=url, host=urlsplit(url).hostname or "")
+    if not address:
+        response.error = "no node that is up runs the HTTP proxy"
+    elif response.host.startswith("*"):
+        response.error = "a wildcard is not requested"
+    else:
+        try:
+            async with asyncio.timeout(RESPONSE_S):
+                response.status = await _status(address, url)
+        except TimeoutError:
+            response.error = f"no response within {RESPONSE_S:g} s"
+        except (OSError, ValueError) as error:
+            response.error = f"no response from the proxy at {address}: {error}"
+    return response
+
+
+async def _status(address: str, url: str) -> int:
+    """The labels' checks allow no character in a host name or a path that could end a line."""
+    parts, context = urlsplit(url), None
+    if parts.scheme == "https":
+        # The request has no secret, and the managers report the certificate's state.
+        context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+    port = parts.port or (443 if context else 80)
+    reader, writer = await asyncio.open_connection(
+        address, port, ssl=context, server_hostname=parts.hostname if context else None
+    )
+    try:
+        headers = f"Host: {parts.netloc}\r\nUser-Agent: {USER_AGENT}\r\nAccept: */*\r\nConnection: close\r\n"
+        writer.write(f"GET {parts.path}/ HTTP/1.1\r\n{headers}\r\n".encode())
+        found = _STATUS_LINE.match(await reader.readline())
+    finally:
+        writer.transport.abort()
+    if found is None:
+        raise ValueError("it has closed the connection")
+    return int(found[1])

@@ -1,0 +1,68 @@
+"""What a deployment looks at on a real host: the ports of its tasks and of other programs, and Compose's variables."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.integration.swarm.test_deploy import SLEEPER, api, project
+
+__all__ = ["api", "project"]
+pytestmark = pytest.mark.root
+
+SITE = """
+services:
+  web:
+    image: busybox
+    init: true
+    restart: always
+    command: [httpd, -f, -p, "${LISTEN}", -h, /etc]
+    healthcheck: {test: [CMD, pidof, httpd], interval: 1s}
+    ports: ["8098:80"]
+    deploy:
+      update_config: {monitor: 300ms}
+      labels: {shoal.http.host: shop.test, shoal.http.port: "80", shoal.http.path: /, shoal.http.tls: internal}
+"""
+
+
+def running(project):
+    return project.docker("ps", "-q", "--filter=name=s_web").split()
+
+
+def test_a_version_that_listens_on_loopback_does_not_replace_the_site(project):
+    project.write({"compose.yaml": SITE})
+    project.environment["LISTEN"] = "80"
+    done = project.shoald("deploy", "s")
+    assert b"warning" not in done.stderr
+    *_, url, port, last = [" ".join(line.split()) for line in done.stdout.decode().splitlines()]
+    assert url.startswith("https://shop.test 404 Not Found, certificate valid until 20")
+    assert (port, last) == ("s_web port 8098/tcp on every node", "s is deployed")
+    serving = running(project)
+    project.environment["LISTEN"] = "127.0.0.1:80"
+    printed = project.deploy("s", "--timeout=6", status=1)
+    assert "s_web: failed, rolled back" in printed
+    assert "the program listens on 127.0.0.1:80. Let it listen on 0.0.0.0:80" in printed
+    assert serving[0] in running(project)
+
+
+def test_mistakes_that_the_file_and_the_host_show(project):
+    variables = "    environment: {URL: 'pg://u:${PASSWORD}@db', AGAIN: '${PASSWORD}'}\n    cpu_shares: 2${UNSET}\n"
+    project.write({"compose.yaml": SLEEPER + variables, ".env": "PASSWORD=x\n"})
+    assert "cpu_shares: has no effect" in project.deploy("s")
+    assert "cpu_shares" not in project.deploy("s")
+
+    assert "run shoald deploy s app" in project.deploy("app", status=1)
+
+    (project.directory / ".env").unlink()
+    printed = project.deploy("s", status=1)
+    assert printed.count('The "PASSWORD" variable is not set') == 1
+    assert "s_app: PASSWORD is not set, which would empty URL" in printed
+    project.environment["PASSWORD"] = ""
+    assert "Env.URL: changed" in project.deploy("s", "--dry-run")
+
+    server = ("busybox", "httpd", "-f", "-p")
+    containers = [project.docker("run", "-d", "--network=host", *server, "8096")]
+    containers.append(project.docker("run", "-d", "-p8097:80", *server, "80"))
+    project.write({"compose.yaml": SLEEPER + "    ports: ['8096:80', '8097:80', '8095:80']\n"})
+    printed = project.deploy("s", "--dry-run", status=1)
+    assert [f"listens on port {port}/tcp" in printed for port in (8096, 8097, 8095)] == [True, True, False]
+    project.docker("rm", "-f", *(container.strip() for container in containers))
