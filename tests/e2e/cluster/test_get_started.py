@@ -102,14 +102,14 @@ def follow_the_guide(reader, stand_ins):
 
 
 def follow_the_readme(reader, added):
-    """`added`: the output of the guide's first block. The README adds the same hosts, so that is not repeated."""
+    """`added`: the output with which the guide has added its hosts. The README adds the same ones."""
     (session,) = blocks("README.md", "console")
     shutil.copytree(ROOT / "examples", reader.laptop.directory / "clone/examples")
     reader.paste("cd ~/clone")
     for step in re.split(r"^\$ ", session, flags=re.MULTILINE)[1:]:
         command, *shown = step.splitlines()
         if command.startswith("shoal node add"):
-            assert command in blocks("docs/get-started.md", "sh")[0].splitlines()
+            assert command in "".join(blocks("docs/get-started.md", "sh")).splitlines()
             output = added
         else:
             output = reader.paste(command)
@@ -123,9 +123,12 @@ def follow_the_readme(reader, added):
 def test_get_started(lab, tmp_path):
     with outside_services(lab, tmp_path) as (roots, stand_ins):
         reader = Reader(lab, tmp_path / "laptop", roots)
-        added, _, _, _, deployed, updated, restored, looked, _ = follow_the_guide(reader, stand_ins)
+        first, deployed, updated, more, secured, _, _, restored, looked, _ = follow_the_guide(reader, stand_ins)
 
     assert deployed.endswith("version 1\n")
+    assert "warning:" not in deployed + secured
+    assert "https://shop.example.com  " in secured
+    assert secured.endswith("version 2\n")
     assert re.findall(r"^version \d$", updated, re.MULTILINE) == ["version 2", "version 1"]
     assert restored.rstrip().endswith("first order")
     assert "shop_db" in looked
@@ -135,6 +138,6 @@ def test_get_started(lab, tmp_path):
     for name in HOSTS:
         assert "shop_data" not in lab.docker(name, "volume", "ls", "-q").split()
 
-    follow_the_readme(reader, added)
+    follow_the_readme(reader, first + more)
     first_container = blocks("README.md", "")[0].splitlines()[-1]
     assert lab.run("m1", "sh", "-c", first_container).stdout == "hi\n"
