@@ -2,18 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from typing import Any
 
 from msgspec.structs import replace
 
 from api.client.client import Client
 from api.errors import Conflict, InvalidArgument, NotFound
-from api.types.base import Api
 from api.types.labels import STACK_LABEL
 from api.types.stacks import RevisionView, StackHistory
-from api.types.swarm import ServiceSpec
-from api.wire.specdiff import differences
+from api.wire import revisiondiff
 from cli import output
 from cli.parser import STACK, Parser
 from cli.swarm.common import project
@@ -21,12 +19,6 @@ from cli.swarm.common.connection import connect
 from cli.swarm.deploy.changes import remove_old_versions
 from cli.swarm.deploy.lock import history_of, stack_path
 from cli.swarm.deploy.revert import target_of
-
-
-class Change(Api, kw_only=True):
-    service: str
-    verb: str
-    differences: list[str] = []
 
 
 def main(words: Sequence[str]) -> str:
@@ -56,10 +48,9 @@ def main(words: Sequence[str]) -> str:
         revisions = [replace(revision, services=[]) for revision in history.revisions]
         return output.as_json(revisions) if given.json else _table(given.name, history)
     *first, last = (target_of(given.name, history.revisions, number) for number in given.numbers)
-    earlier = first or [
-        revision for revision in history.revisions if revision.number < last.number and revision.result.is_good
-    ]
-    changes = list(_changes(earlier[-1].services if earlier else [], last.services, show_values=given.show_values))
+    earlier = first or revisiondiff.good_before(history.revisions, last.number)
+    before = earlier[-1].services if earlier else []
+    changes = list(revisiondiff.changes(before, last.services, show_values=given.show_values))
     if given.json:
         return output.as_json(changes)
     lines = [f"from revision {earlier[-1].number} to {last.number}" if earlier else f"revision {last.number}"]
@@ -94,12 +85,3 @@ def _row(stack: str, revision: RevisionView) -> tuple[str, ...]:
     result = revision.result + (f" (rollback to {revision.rollback_to})" if revision.rollback_to else "")
     changed = ", ".join(name.removeprefix(f"{stack}_") for name in revision.changed)
     return str(revision.number), output.moment(revision.time), revision.user, revision.commit, result, changed
-
-
-def _changes(before: Sequence[ServiceSpec], after: Sequence[ServiceSpec], *, show_values: bool) -> Iterator[Change]:
-    old, new = ({spec.name: spec for spec in specs} for specs in (before, after))
-    for name in sorted(old.keys() | new.keys()):
-        if name not in old or name not in new:
-            yield Change(service=name, verb="create" if name in new else "remove")
-        elif lines := [line.strip() for line in differences(old[name], new[name], show_values=show_values)]:
-            yield Change(service=name, verb="update", differences=lines)

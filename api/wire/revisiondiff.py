@@ -1,0 +1,30 @@
+"""The differences between two revisions of a stack, for `shoal history` and the web UI. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+from api.types.base import Api
+from api.types.stacks import RevisionView
+from api.types.swarm import ServiceSpec
+from api.wire.specdiff import differences
+
+
+class Change(Api, kw_only=True):
+    service: str
+    verb: str
+    differences: list[str] = []
+
+
+def good_before(revisions: Sequence[RevisionView], number: int) -> list[RevisionView]:
+    """A revision is compared with the last of these: a failed deployment may have changed only some services."""
+    return [revision for revision in revisions if revision.number < number and revision.result.is_good]
+
+
+def changes(before: Sequence[ServiceSpec], after: Sequence[ServiceSpec], *, show_values: bool) -> Iterator[Change]:
+    old, new = ({spec.name: spec for spec in specs} for specs in (before, after))
+    for name in sorted(old.keys() | new.keys()):
+        if name not in old or name not in new:
+            yield Change(service=name, verb="create" if name in new else "remove")
+        elif lines := [line.strip() for line in differences(old[name], new[name], show_values=show_values)]:
+            yield Change(service=name, verb="update", differences=lines)
