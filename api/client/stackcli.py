@@ -1,4 +1,4 @@
-"""Runs `docker stack` and `shoal deploy` as subprocesses, against this machine's daemon."""
+"""Runs `docker stack` and the stack commands of `shoal` as subprocesses, against this machine's daemon."""
 
 from __future__ import annotations
 
@@ -60,7 +60,7 @@ def stack(
 
 
 def has_compose(socket: Path, user: int | None, cancelled: threading.Event | None = None) -> bool:
-    """Whether `deploy` finds the docker CLI with Compose 2 or later. Raises Unavailable, Cancelled."""
+    """Whether `shoal deploy` finds the docker CLI with Compose 2 or later. Raises Unavailable, Cancelled."""
     command = _as_user(user, ["/usr/bin/env", "docker", "compose", "version"])
     try:
         _run("docker compose version", command, socket, "", user, cancelled)
@@ -69,13 +69,14 @@ def has_compose(socket: Path, user: int | None, cancelled: threading.Event | Non
     return True
 
 
-def deploy(
-    socket: Path, arguments: Sequence[str], text: str, author: str, user: int | None, cancelled: threading.Event
+def shoal(
+    socket: Path, words: Sequence[str], text: str, author: str, user: int | None, cancelled: threading.Event
 ) -> list[str]:
-    """Run `shoal deploy` as `stack` runs `docker stack`. Returns its warnings and its output, as lines."""
-    program = ["cli", "deploy"] if user is None else ["cli.host.deployas", str(user)]
-    command = [sys.executable, "-I", "-m", *program, f"--file={FILE}", f"--timeout={WAIT_S}", *arguments]
-    output, warnings = _run("shoal deploy", command, socket, text, user, cancelled, {"LOGNAME": author})
+    """Run `shoal deploy`, `rollback` or `rm` as `stack` runs `docker stack`. Returns its warnings and its output, as
+    lines. `text` is in `FILE`, and `author` goes into the history."""
+    program = ["cli"] if user is None else ["cli.host.deployas", str(user)]
+    command = [sys.executable, "-I", "-m", *program, *words, f"--timeout={WAIT_S}"]
+    output, warnings = _run(f"shoal {words[0]}", command, socket, text, user, cancelled, {"LOGNAME": author})
     return [*warnings.splitlines(), *output.splitlines()]
 
 

@@ -1,4 +1,4 @@
-"""`python -I -m cli.host.deployas USER ARGUMENT...`: `shoal deploy` as an unprivileged user, for the web UI.
+"""`python -I -m cli.host.deployas USER COMMAND ARGUMENT...`: a stack command as an unprivileged user, for the web UI.
 
 The modules are loaded first, because Python and Shoal may lie below a directory that only root can enter.
 """
@@ -11,10 +11,11 @@ import sys
 from base import privileges
 from cli.main import main
 
-MODULES = ("cli.swarm.deploy.command", "encodings.idna", "gzip", "locale", "pwd", "shutil", "_strptime")
+COMMANDS = ("cli.swarm.deploy.command", "cli.swarm.deploy.rollback", "cli.swarm.stacks.remove")
+MODULES = (*COMMANDS, "encodings.idna", "gzip", "locale", "pwd", "shutil", "_strptime")
 
 if __name__ == "__main__":
     for module in MODULES:
         importlib.import_module(module)
     privileges.become(int(sys.argv[1]))
-    sys.exit(main(["deploy", *sys.argv[2:]]))
+    sys.exit(main(sys.argv[2:]))

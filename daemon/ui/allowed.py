@@ -23,7 +23,7 @@ _READS = (
     f"services(/{_REF}(/logs)?)?",
     f"nodes(/{_REF})?",
     f"tasks(/{_REF}(/logs)?)?",
-    "swarm/(status|timeline|rates|logs/search|alerts)",
+    "swarm/(status|timeline|rates|logs|logs/search|alerts)",
     "audit",
     f"swarm/stacks/{_REF}/revisions",
     "secrets",

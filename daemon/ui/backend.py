@@ -12,7 +12,8 @@ import re
 import shlex
 import socket
 import time
-from collections.abc import Coroutine
+from collections.abc import Awaitable, Callable, Coroutine
+from functools import partial
 from typing import Any
 
 import aiohttp
@@ -127,23 +128,34 @@ class UiBackend:
                 raise NotFound(f"invalid terminal target: {what.place}")
             log.info("page terminal %s in=%s", _who(request, session), what.place)
             await self._shell(what, line)
-        elif STACK.fullmatch(what.name) is None:  # it becomes a word of a command
-            raise NotFound("page not found")
-        elif isinstance(what, wire.ReadStack):
-            await _reply(line, msgspec.json.encode(await self._stacks.file(what.name)))
-        elif what.verb == "plan":
-            await _while_wanted(line, self._plan(what, line))
         else:
-            log.info("page stack %s %s=%s", _who(request, session), what.verb, what.name)
+            await self._stack(what, request.user or session.user, _who(request, session), line)
+
+    async def _stack(self, what: wire.StackRequest, user: str, who: str, line: Channel) -> None:
+        """A plan ends when the browser leaves. A change is carried to its end, because half of it would be worse."""
+        name, stacks = what.name, self._stacks
+        if STACK.fullmatch(name) is None:  # it becomes a word of a command
+            raise NotFound("page not found")
+        if isinstance(what, wire.ReadStack):
+            await _reply_with(line, partial(stacks.file, name))
+        elif isinstance(what, wire.ReadRevision):
+            await _reply_with(line, partial(stacks.changes, name, what.number))
+        elif isinstance(what, wire.RollBack):
+            if what.planned_at is None:
+                await _while_wanted(line, _reply_with(line, partial(stacks.plan_rollback, name, what.revision)))
+            else:
+                log.info("page stack %s rollback=%s", who, name)
+                await _reply_with(line, partial(stacks.roll_back, name, what.revision, what.planned_at, user))
+        elif what.verb == "plan":
+            await _while_wanted(line, _reply_with(line, partial(stacks.plan, name, StackFile(file=what.file))))
+        else:
+            log.info("page stack %s %s=%s", who, what.verb, name)
             if what.verb == "remove":
-                await self._stacks.remove(what.name)
-            elif lines := await self._stacks.deploy(what.name, StackFile(file=what.file), request.user or session.user):
+                await stacks.remove(name, user)
+            elif lines := await stacks.deploy(name, StackFile(file=what.file), user):
                 await _reply(line, msgspec.json.encode(lines))
                 return
             await _reply(line, b"", status=204)
-
-    async def _plan(self, what: wire.ChangeStack, line: Channel) -> None:
-        await _reply(line, msgspec.json.encode(await self._stacks.plan(what.name, StackFile(file=what.file))))
 
     def _find(self, secret: str, host: str) -> Session:
         """Raises Unauthorized."""
@@ -207,6 +219,10 @@ async def _reply(line: Channel, body: bytes, status: int = 200) -> None:
     await line.send(b"")
 
 
+async def _reply_with(line: Channel, work: Callable[[], Awaitable[object]]) -> None:
+    await _reply(line, msgspec.json.encode(await work()))
+
+
 async def _copy(response: aiohttp.ClientResponse, line: Channel) -> None:
     """A daemon that ends meanwhile leaves the body without its end."""
     try:
@@ -226,7 +242,7 @@ async def _while_wanted(line: Channel, work: Coroutine[Any, Any, None]) -> None:
 
 
 def _changes(what: object) -> bool:
-    return isinstance(what, wire.ChangeStack | wire.Terminal) or (
+    return isinstance(what, wire.ChangeStack | wire.RollBack | wire.Terminal) or (
         isinstance(what, wire.Call) and what.method not in ("GET", "HEAD")
     )
 

@@ -55,6 +55,13 @@ class StackBody(Api):
     file: str = ""
 
 
+class RollbackBody(Api):
+    """`POST /stacks/{name}/rollback`: see `wire.RollBack`."""
+
+    revision: int = 0
+    planned_at: int | None = None
+
+
 def _policy(document: bytes) -> str:
     """What a browser may load and run: files of the web UI, and the scripts within its document."""
     own = (sha256(script).digest() for script in re.findall(rb"<script>(.*?)</script>", document, re.DOTALL))
@@ -101,6 +108,8 @@ class UiServer:
             Route("GET", "/terminal/{kind:containers|tasks}/{id}", self._terminal),
             Route("GET", "/stacks/{name}", self._stack_file),
             Route("POST", "/stacks/{name}/{verb:plan|deploy|remove}", self._stack),
+            Route("GET", "/stacks/{name}/revisions/{number}", self._revision),
+            Route("POST", "/stacks/{name}/rollback", self._roll_back),
             *(Route(method, "/api/{path:.+}", self._call) for method in ("GET", "POST", "DELETE")),
         ]
         self.app = App(routes, server_name="Shoal", names=names)
@@ -152,6 +161,16 @@ class UiServer:
         _check_header(request)
         wanted = await read_json(request, StackBody)
         what = wire.ChangeStack(request.match_info["name"], request.match_info["verb"], wanted.file)
+        return await self._response(request, what)
+
+    async def _revision(self, request: web.Request) -> web.StreamResponse:
+        what = wire.ReadRevision(request.match_info["name"], request.match_info["number"])
+        return await self._response(request, what)
+
+    async def _roll_back(self, request: web.Request) -> web.StreamResponse:
+        _check_header(request)
+        wanted = await read_json(request, RollbackBody)
+        what = wire.RollBack(request.match_info["name"], wanted.revision, wanted.planned_at)
         return await self._response(request, what)
 
     async def _terminal(self, request: web.Request) -> web.StreamResponse:

@@ -1,9 +1,10 @@
-"""Stacks of the swarm: deploying, changing and removing them from compose files.
+"""Stacks of the swarm: deploying them from compose files, rolling them back and removing them.
 
 The managers keep no compose file, so the web UI keeps the file of each stack in a config of the swarm. The config
-belongs to the stack, and `docker stack rm` removes both.
+belongs to the stack, and is removed with it.
 
-A file means what it means to `shoal deploy`, which runs as a subprocess. Without Compose, `docker stack deploy` runs.
+The commands of `shoal` run as subprocesses, so that the web UI has the same checks as the command line.
+Without Compose, `docker stack deploy` reads a file, but never for a stack of `shoal deploy`.
 """
 
 from __future__ import annotations
@@ -13,7 +14,7 @@ import base64
 import hashlib
 import re
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextvars import copy_context
 from functools import partial
 from pathlib import Path
@@ -24,22 +25,25 @@ import msgspec
 
 from api.client.aio import AsyncClient
 from api.client.client import Client
-from api.client.stackcli import deploy, has_compose, stack
+from api.client.stackcli import FILE, has_compose, shoal, stack
 from api.client.stackplan import dry_run, evaluate, lines
 from api.client.target import Target
-from api.errors import InvalidArgument, ShoalError, Unavailable, Upstream
+from api.errors import Conflict, InvalidArgument, NotFound, ShoalError, Unavailable, Upstream
 from api.types.base import Api
 from api.types.labels import STACK_LABEL
+from api.types.stacks import StackHistory
 from api.types.swarm_views import SpecView
+from api.types.volumelocations import LOCATION_LABEL
+from api.wire import revisiondiff
 from base.offload import Pool
 from manager.controlapi.secrets import DATA_BYTES, NAME_LENGTH_MAX
 
 SOURCE = "shoal.stack.file"
 """Label of the config with a stack's compose file."""
 COMMANDS_MAX = 8
-"""Plans, deployments and removals that run at the same time."""
-OPTIONS = ("--prune", "--no-build", "--no-project-mounts")
-"""Of `shoal deploy`. The web UI builds no images, and the project's directory is a temporary one."""
+"""Plans, deployments, rollbacks and removals that run at the same time."""
+DEPLOY = ("deploy", f"--file={FILE}", "--prune", "--no-build", "--no-project-mounts")
+"""The web UI builds no images, and the project's directory is a temporary one."""
 WITHOUT_COMPOSE = "Docker Compose 2 is not installed for all users of this host"
 
 T = TypeVar("T")
@@ -51,6 +55,16 @@ class StackFile(Api):
     file: str = ""
     fallback: str = ""
     """In the response: why `docker stack deploy` reads the file; empty if `shoal deploy` does."""
+    refusal: str = ""
+    """In the response: why the web UI cannot deploy this stack."""
+
+
+class RollbackPlan(Api):
+    """The response to `POST /stacks/{name}/rollback` without `PlannedAt`."""
+
+    lines: list[str]
+    newest: int
+    """The stack's last revision when the plan was made."""
 
 
 class Stacks:
@@ -70,13 +84,37 @@ class Stacks:
         kept = await self._kept(name)
         latest = max(kept, key=lambda config: config.created_at, default=None)
         text = base64.b64decode(latest.spec["Data"]).decode() if latest is not None else ""
-        return StackFile(file=text, fallback=await self._fallback(name))
+        try:
+            return StackFile(file=text, fallback=await self._fallback(name))
+        except Conflict as error:
+            return StackFile(file=text, refusal=error.message)
 
     async def _fallback(self, name: str) -> str:
+        """Why `shoal deploy` cannot run; empty if it can. Raises Conflict if no other command may take its place."""
         if not re.fullmatch("[a-z0-9][a-z0-9_-]*", name):
             return "Compose allows no capital letters in a name"
-        found = await self._probes.run(has_compose, self._socket, self._user)
-        return "" if found else WITHOUT_COMPOSE
+        if await self._probes.run(has_compose, self._socket, self._user):
+            return ""
+        history = await self._history(name, specs=True)
+        # The labels stay when a user clears the history, and the history when a user removes the services.
+        if history.revisions or any(LOCATION_LABEL in spec.labels for spec in history.present):
+            raise Conflict(
+                f"{name} was deployed with shoal deploy, which cannot run here: {WITHOUT_COMPOSE}. Install it, or run "
+                "shoal deploy in the project's directory. docker stack deploy would not keep services with their data"
+            )
+        return WITHOUT_COMPOSE
+
+    async def _history(self, name: str, *, specs: bool = False) -> StackHistory:
+        return await self._api.call("GET", f"swarm/stacks/{name}/revisions", StackHistory, query=f"specs={int(specs)}")
+
+    async def changes(self, name: str, number: str) -> list[revisiondiff.Change]:
+        """What `shoal history NAME NUMBER` prints. Raises NotFound."""
+        revisions = (await self._history(name, specs=True)).revisions
+        revision = next((each for each in revisions if str(each.number) == number), None)
+        if revision is None:
+            raise NotFound(f"{name} has no revision {number}")
+        earlier = revisiondiff.good_before(revisions, revision.number)
+        return list(revisiondiff.changes(earlier[-1].services if earlier else [], revision.services, show_values=False))
 
     async def plan(self, name: str, wanted: StackFile) -> list[str]:
         """The changes of a deployment, a line each. Raises as `deploy`."""
@@ -84,9 +122,7 @@ class Stacks:
         if fallback := await self._fallback(name):
             changes = await self._run(partial(self._plan, name, wanted.file))
             return [_warning(fallback), *(changes or ["nothing would change"])]
-        return await self._run(
-            partial(deploy, self._socket, [*OPTIONS, "--dry-run", name], wanted.file, "", self._user)
-        )
+        return await self._shoal([*DEPLOY, "--dry-run", name], wanted.file)
 
     def _plan(self, name: str, text: str, cancelled: threading.Event) -> list[str]:
         with Client(Target(f"unix://{self._socket}")) as client:
@@ -97,7 +133,7 @@ class Stacks:
         """Services that are no longer in the file are removed. Returns the output. `author` goes into the history.
 
         Raises InvalidArgument for a file that cannot be stored, or with the CLI's error message; Unavailable if too
-        many commands are running, or if this one does not finish.
+        many commands are running, or if this one does not finish; Conflict as `_fallback`.
         """
         _check(name, wanted.file)
         output = []
@@ -106,8 +142,7 @@ class Stacks:
                 partial(stack, self._socket, ["deploy", "--prune", "-c", "-", name], wanted.file, self._user)
             )
         else:
-            author = "web UI: " + "".join(filter(str.isprintable, author[:64]))
-            output = await self._run(partial(deploy, self._socket, [*OPTIONS, name], wanted.file, author, self._user))
+            output = await self._shoal([*DEPLOY, name], wanted.file, author)
         try:
             await self._keep(name, wanted.file)
         except ShoalError as error:
@@ -116,8 +151,32 @@ class Stacks:
             ) from error
         return output
 
-    async def remove(self, name: str) -> None:
-        await self._run(partial(stack, self._socket, ["rm", name], "", self._user))
+    async def plan_rollback(self, name: str, revision: int) -> RollbackPlan:
+        """`revision`: 0 lets the command choose. Raises as `roll_back`."""
+        newest = await self._newest(name)
+        return RollbackPlan(lines=await self._shoal([*_rollback(name, revision), "--dry-run"]), newest=newest)
+
+    async def roll_back(self, name: str, revision: int, planned_at: int, author: str) -> list[str]:
+        """Returns the output. Raises InvalidArgument with the command's error message; Conflict if the stack has
+        another revision than in the plan, because a second user's rollback would then go one release further back."""
+        if await self._newest(name) != planned_at:
+            raise Conflict(f"nothing was rolled back: {name} was deployed after this plan was made. Try again")
+        return await self._shoal(_rollback(name, revision), author=author)
+
+    async def _newest(self, name: str) -> int:
+        """Raises Conflict during a deployment: the command would wait for it, and then follow another plan."""
+        history = await self._history(name)
+        if history.lock is not None:
+            raise Conflict(f"nothing was rolled back: {history.lock.holder} is deploying {name}. Try again afterwards")
+        return max((revision.number for revision in history.revisions), default=0)
+
+    async def remove(self, name: str, author: str) -> None:
+        """Its volumes stay."""
+        await self._shoal(["rm", name], author=author)
+
+    async def _shoal(self, words: Sequence[str], text: str = "", author: str = "") -> list[str]:
+        author = "web UI: " + "".join(filter(str.isprintable, author[:64]))
+        return await self._run(partial(shoal, self._socket, words, text, author, self._user))
 
     async def close(self) -> None:
         """Wait until the commands of cancelled calls have exited."""
@@ -155,6 +214,10 @@ class Stacks:
     async def _kept(self, name: str) -> list[SpecView]:
         filters = quote(msgspec.json.encode({"label": [f"{STACK_LABEL}={name}", f"{SOURCE}=true"]}))
         return await self._api.call("GET", "configs", list[SpecView], query=f"filters={filters}")
+
+
+def _rollback(name: str, revision: int) -> list[str]:
+    return ["rollback", name, *([str(revision)] if revision else [])]
 
 
 def _warning(fallback: str) -> str:

@@ -57,6 +57,21 @@ class ChangeStack(msgspec.Struct, tag="ChangeStack"):
     file: str
 
 
+class ReadRevision(msgspec.Struct, tag="ReadRevision"):
+    """What a deployment of a stack has changed."""
+
+    name: str
+    number: str
+
+
+class RollBack(msgspec.Struct, tag="RollBack"):
+    """`revision`: 0 lets `shoal rollback` choose. `planned_at`: `RollbackPlan.newest`, or None to ask for that plan."""
+
+    name: str
+    revision: int
+    planned_at: int | None
+
+
 class Terminal(msgspec.Struct, tag="Terminal"):
     """`path`: `containers/ID` or `tasks/ID`; `size`: as `100x24`, or empty."""
 
@@ -64,7 +79,8 @@ class Terminal(msgspec.Struct, tag="Terminal"):
     size: str
 
 
-What = Key | SessionInfo | Feed | Call | ReadStack | ChangeStack | Terminal
+StackRequest = ReadStack | ChangeStack | ReadRevision | RollBack
+What = Key | SessionInfo | Feed | Call | StackRequest | Terminal
 
 
 class ApiRequest(msgspec.Struct):

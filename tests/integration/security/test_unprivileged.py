@@ -124,7 +124,7 @@ def ask(path, value):
     except urllib.error.HTTPError as error:
         return error.read().decode()
 ask("session", {"Key": key})
-print(ask(f"stacks/shop/{sys.argv[2]}", {"File": sys.argv[3]}))
+print(ask(f"stacks/shop/{sys.argv[2]}", {"File": sys.argv[3], "PlannedAt": 2}))
 """
 
 
@@ -169,6 +169,9 @@ def test_with_compose_the_web_ui_runs_shoal_deploy_without_privileges(monkeypatc
             assert "shop is deployed" in told("deploy", "volumes: ['data:/data']")
             assert api.ok("GET", "/services/shop_web")["Spec"]["Labels"]["shoal.volumes"] == "stay"
             assert api.ok("GET", "/swarm/stacks/shop/revisions")["Revisions"][0]["User"].startswith("web UI: ")
+            assert "shop is deployed" in told("deploy", "volumes: ['data:/data'], hostname: other")
+            assert "shop is back at revision 1" in told("rollback", "")
+            assert (told("remove", "").strip(), api.ok("GET", "/services")) == ("", [])
 
 
 def test_the_docker_cli_may_lie_in_a_private_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -235,6 +235,8 @@ async def test_scripts_of_other_pages_get_nothing(world: World, headers: dict[st
         (wire.Terminal("containers/web/../other", ""), 404),
         (wire.ReadStack("--help"), 404),
         (wire.ChangeStack("--help", "remove", ""), 404),
+        (wire.RollBack("--help", 0, None), 404),
+        (wire.ReadRevision("../../swarm", "1"), 404),
     ],
 )
 async def test_the_desk_believes_no_server(world: World, what: wire.What, status: int) -> None:
@@ -254,6 +256,7 @@ async def test_read_only_changes_nothing(world: World) -> None:
     assert (await world.ask("GET", "/api/info"))[0] == 200
     assert (await world.ask("POST", "/api/services/web/update", json={}))[0] == 403
     assert (await world.ask("POST", "/api/swarm/alerts/silences", json={}))[0] == 403
+    assert (await world.ask("POST", "/stacks/shop/rollback", json={"PlannedAt": 1}))[0] == 403
     assert (await world.ask("GET", "/api/audit"))[0] == 403
     assert (await world.ask("GET", "/terminal/containers/x", headers={"Origin": world.url}))[0] == 403
     assert not world.daemon.changes
@@ -263,6 +266,12 @@ async def test_read_only_changes_nothing(world: World) -> None:
 async def test_read_only_shows_no_comments_of_silences(world: World, comment: str) -> None:
     await world.enter()
     assert await world.ask("GET", "/api/swarm/alerts") == (200, {"Silences": [{"Target": "all", "Comment": comment}]})
+
+
+@pytest.mark.parametrize("body", [{"Revision": "last"}, {"Revision": 2**70}, {"PlannedAt": 2**70}])
+async def test_a_rollback_needs_numbers(world: World, body: dict[str, object]) -> None:
+    await world.enter()
+    assert (await world.ask("POST", "/stacks/shop/rollback", json=body))[0] == 400
 
 
 async def test_the_cookie_is_the_browser_s_alone(world: World) -> None:

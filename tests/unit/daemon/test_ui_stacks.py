@@ -13,7 +13,8 @@ from aiohttp import web
 
 from api.client import stackcli
 from api.client.aio import AsyncClient
-from api.errors import InvalidArgument, Unavailable, Upstream
+from api.errors import Conflict, InvalidArgument, NotFound, Unavailable, Upstream
+from api.types.volumelocations import LOCATION_LABEL
 from base.ipc.channel import Channel
 from daemon.ui import stacks as stacks_module
 from daemon.ui import wire
@@ -31,7 +32,13 @@ def docker_cli(monkeypatch):
 
 
 @pytest.fixture
-async def writes(tmp_path):
+def history():
+    """What the manager has recorded of any stack."""
+    return {}
+
+
+@pytest.fixture
+async def writes(tmp_path, history):
     """The paths of the POST requests to a manager at api.sock, which accepts everything but configs."""
     paths = []
 
@@ -46,6 +53,8 @@ async def writes(tmp_path):
             return web.json_response({"ID": "1"}, status=201)
         if request.path.endswith("/info"):
             return web.json_response({"Swarm": {"ControlAvailable": True}})
+        if request.path.endswith("/revisions"):
+            return web.json_response(history)
         if "/distribution/" in request.path:
             return web.json_response({"message": "no registry"}, status=404)
         return web.json_response([], headers={"Api-Version": "1.44"})
@@ -167,3 +176,48 @@ async def test_a_blocked_command_ends_with_its_client_or_with_the_web_ui(tmp_pat
             if verb == "deploy":
                 await cleanup.aclose()
             await pipe.reader_gone()
+
+
+REVISION = {"Number": 4, "Time": "2026-01-31T14:00:00Z", "Result": "succeeded"}
+
+
+@pytest.mark.parametrize("verb", ["plan", "deploy"])
+@pytest.mark.parametrize(
+    "recorded", [{"Revisions": [REVISION]}, {"Present": [{"Name": "shop_db", "Labels": {LOCATION_LABEL: "data"}}]}]
+)
+async def test_docker_stack_deploy_never_replaces_a_stack_of_shoal_deploy(stacks, writes, history, verb, recorded):
+    history.update(recorded)
+    with pytest.raises(Conflict, match="shop was deployed with shoal deploy, which cannot run here"):
+        await getattr(stacks, verb)("shop", StackFile(file=FILE))
+    assert writes == []
+    assert "cannot run here" in (await stacks.file("shop")).refusal
+
+
+@pytest.mark.parametrize(
+    ("since_the_plan", "message"),
+    [
+        ({"Revisions": [REVISION, REVISION | {"Number": 5}]}, "shop was deployed after this plan was made"),
+        ({"Lock": {"Holder": "bob@ci", "Since": "", "ExpiresAt": ""}}, "bob@ci is deploying shop"),
+    ],
+)
+async def test_a_rollback_is_refused_if_its_plan_is_outdated(stacks, writes, history, since_the_plan, message):
+    history.update({"Revisions": [REVISION]} | since_the_plan)
+    with pytest.raises(Conflict, match=message):
+        await stacks.roll_back("shop", 0, 4, "ann")
+    assert writes == []
+
+
+async def test_a_revision_is_compared_with_the_last_good_one_without_values(stacks, history):
+    def revision(number, result, *variables):
+        spec = {"Name": "shop_web", "TaskTemplate": {"ContainerSpec": {"Env": variables}}}
+        return REVISION | {"Number": number, "Result": result, "Services": [spec]}
+
+    history["Revisions"] = [
+        revision(1, "succeeded", "KEY=one"),
+        revision(2, "failed", "KEY=two", "OTHER=1"),
+        revision(3, "succeeded", "KEY=two"),
+    ]
+    (change,) = await stacks.changes("shop", "3")
+    assert (change.service, change.verb, change.differences) == ("shop_web", "update", ["Env.KEY: changed"])
+    with pytest.raises(NotFound, match="shop has no revision 9"):
+        await stacks.changes("shop", "9")
