@@ -49,12 +49,14 @@ export async function pull(name) {
   if (error) throw new Refused(0, error);
 }
 
-/** The compose file of a stack, and what can be done with a file: `plan`, `deploy`, `remove`. */
+/** The compose file of a stack, and what can be done with a stack: `plan`, `deploy`, `rollback`, `remove`. */
 export const stackFile = async (name) => (await answered(`/stacks/${encodeURIComponent(name)}`)).json();
 
-export async function stack(name, verb, file = "") {
+export const revisionChanges = async (name, number) => (await answered(`/stacks/${encodeURIComponent(name)}/revisions/${number}`)).json();
+
+export async function stack(name, verb, body = {}) {
   const text = await (await answered(`/stacks/${encodeURIComponent(name)}/${verb}`,
-    { method: "POST", headers: { "Content-Type": "application/json" }, body: JSON.stringify({ File: file }) })).text();
+    { method: "POST", headers: { "Content-Type": "application/json" }, body: JSON.stringify(body) })).text();
   return text.trim() ? JSON.parse(text) : null;
 }
 

@@ -5,8 +5,10 @@ import { dateTime, el } from "./dom.js";
 const SHOWN = 60;
 
 export class Events {
-  constructor(model) {
+  /** `routine`: also the everyday work of this host's engine. */
+  constructor(model, { routine = true } = {}) {
     this.model = model;
+    this.routine = routine;
     this.latest = null;
     this.pasts = 0;
     this.list = el("ol.events", { "aria-live": "polite", "aria-relevant": "additions" });
@@ -15,7 +17,7 @@ export class Events {
   }
 
   update() {
-    const { events } = this.model;
+    const events = this.model.events.filter((event) => this.routine || !event.routine);
     if (this.pasts !== this.model.pasts) {
       [this.pasts, this.latest] = [this.model.pasts, null];
       this.list.replaceChildren();

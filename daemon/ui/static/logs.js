@@ -41,8 +41,8 @@ export function parts(line, whose = null) {
   return { time, who: whose(space < 0 ? rest : rest.slice(0, space)), words: space < 0 ? "" : rest.slice(space + 1) };
 }
 
-/** A pane with a search field and a button to download. */
-function logPane(name) {
+/** A pane with a search field and a button to download. `controls`: elements `before` and `after` the field. */
+export function logPane(name, controls = {}) {
   const pane = el("pre.log", { role: "log", tabindex: 0, "aria-label": "Log", "aria-live": "off" });
   const search = el("input", { type: "search", placeholder: "Search", "aria-label": "Search the log", input: () => {
     for (const line of pane.children) line.hidden = !isWanted(line);
@@ -54,7 +54,8 @@ function logPane(name) {
     URL.revokeObjectURL(link.href);
   } }, "Download");
   const stop = new AbortController();
-  const isWanted = (line) => line.textContent.toLowerCase().includes(search.value.trim().toLowerCase());
+  // Notes have no text to download, and a search must not hide that logs are missing.
+  const isWanted = (line) => !line.dataset.text || line.textContent.toLowerCase().includes(search.value.trim().toLowerCase());
 
   function add(lines) {
     const atEnd = pane.scrollHeight - pane.scrollTop - pane.clientHeight < 40;
@@ -73,7 +74,8 @@ function logPane(name) {
 
   const note = (text, kind = "quiet") => pane.append(el(`div.${kind}`, null, text));
   const run = (work) => work.catch((error) => error.name !== "AbortError" && note(error.message, "err"));
-  return { add, note, run, signal: stop.signal, element: el("div", null, el("div.row", null, search, save), pane), close: () => stop.abort() };
+  return { add, note, run, search, clear: () => pane.replaceChildren(), signal: stop.signal, close: () => stop.abort(),
+    element: el("div", null, el("div.row", null, controls.before, search, controls.after, save), pane) };
 }
 
 async function follow(pane, path, { framed = true, whose = null } = {}) {
@@ -95,29 +97,34 @@ export function logs(path, options) {
 }
 
 /** A time in RFC 3339 with all digits of its fraction, so that it sorts as text. */
-const sortable = (time) => time.replace(/(?:\.(\d*))?Z$/, (_, fraction = "") => `.${fraction.padEnd(9, "0")}Z`);
+export const sortable = (time) => time.replace(/(?:\.(\d*))?Z$/, (_, fraction = "") => `.${fraction.padEnd(9, "0")}Z`);
+
+/** The last lines that `GET /swarm/logs/search` finds, and `notes` on those that are missing. */
+export async function searchKept(query, signal) {
+  const last = (lines) => lines.sort((one, other) => (one.time < other.time ? -1 : Number(one.time > other.time))).slice(-LINES_MAX);
+  let [lines, outdated] = [[], false];
+  const notes = [];
+  for await (const messages of objects("/api/swarm/logs/search", query, signal)) {
+    for (const { Node, Task, TaskID, Lines = [], Missing, Outdated } of messages) {
+      outdated ||= Boolean(Outdated);
+      if (Missing) notes.push(`The logs of ${Node} are missing: ${Missing}.`);
+      lines.push(...Lines.map((line) => ({ time: sortable(line.Time), who: query.task ? "" : Task, node: Node, taskId: TaskID, words: line.Text, stderr: line.Stderr })));
+    }
+    if (lines.length > 2 * LINES_MAX) lines = last(lines);
+  }
+  if (lines.length >= LINES_MAX) notes.unshift("These are the last lines. shoal logs --since prints all.");
+  return { lines: last(lines), notes, outdated };
+}
 
 /** The last lines of an ended `task`, or of the tasks of `services`. `path`: the log for a node that cannot search. */
 export function keptLogs(query, path = "") {
   const pane = logPane(query.task ?? query.services);
-  const last = (lines) => lines.sort((one, other) => (one.time < other.time ? -1 : Number(one.time > other.time))).slice(-LINES_MAX);
-
   async function load() {
-    let [lines, count] = [[], 0];
-    const missing = [];
-    for await (const messages of objects("/api/swarm/logs/search", { ...query, tail: query.task ? LINES_MAX : 200 }, pane.signal)) {
-      for (const { Node, Task, Lines = [], Missing, Outdated } of messages) {
-        if (Outdated && path) return follow(pane, path);
-        if (Missing) missing.push(`The logs of ${Node} are missing: ${Missing}.`);
-        lines.push(...Lines.map((line) => ({ time: sortable(line.Time), who: query.task ? "" : Task, words: line.Text, stderr: line.Stderr })));
-        count += Lines.length;
-      }
-      if (lines.length > 2 * LINES_MAX) lines = last(lines);
-    }
-    pane.add(last(lines));
-    if (count >= LINES_MAX) pane.note("These are the last lines. shoal logs --since prints all.");
-    if (!count && !missing.length) pane.note("Nothing was printed, or the log is no longer kept.");
-    return missing.forEach((text) => pane.note(text, "err"));
+    const { lines, notes, outdated } = await searchKept({ ...query, tail: query.task ? LINES_MAX : 200 }, pane.signal);
+    if (outdated && path) return follow(pane, path);
+    pane.add(lines);
+    if (!lines.length && !notes.length) pane.note("Nothing was printed, or the log is no longer kept.");
+    return notes.forEach((text) => pane.note(text));
   }
   pane.run(load());
   return pane;

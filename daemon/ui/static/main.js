@@ -26,10 +26,10 @@ const [content, nav, link, version, old] = ["content", "nav", "link", "version",
 let [view, due, versionLoaded, pastLoaded] = [null, false, false, false];
 
 function show() {
-  const [name, id] = location.hash.replace(/^#\/?/, "").split("/");
+  const [name, ...rest] = location.hash.replace(/^#\/?/, "").split("/");
   const chosen = !name && model.alone !== null ? host : VIEWS[name] ?? overview;
   view?.close?.();
-  view = chosen(context, id);
+  view = chosen(context, ...rest);
   content.replaceChildren(view.element);
   document.title = `${view.title} · Shoal`;
   const links = [...(model.alone === null ? [["#/", "Swarm"], ...(context.reader ? [] : [["#/alerts", "Alerts"]]), ["#/history", "History"], ["#/volumes", "Volumes"]] : []), ["#/host", "This host"]];

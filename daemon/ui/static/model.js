@@ -164,8 +164,9 @@ export class Model {
     this.standings.delete(task.service);
   }
 
-  #note(tone, text, href, time = Date.now() / 1000) {
-    this.events.unshift({ tone, text, href, time });
+  /** `routine`: the everyday work of this host's engine, such as a pull. */
+  #note(tone, text, href, time = Date.now() / 1000, routine = false) {
+    this.events.unshift({ tone, text, href, time, routine });
     this.events.length = Math.min(this.events.length, EVENTS_MAX);
   }
 
@@ -202,7 +203,8 @@ export class Model {
     const exit = action === "die" ? ` (exit code ${told.exitCode ?? "unknown"})` : "";
     const href = action === "destroy" || action === "remove" ? null
       : type === "container" || type === "service" || type === "node" ? `#/${type}/${actor.ID}` : null;
-    this.#note(bad ? "bad" : "", `${[type, name].filter(Boolean).join(" ")}: ${changes.join(", ") || action}${exit}`, href, event.time);
+    this.#note(bad ? "bad" : "", `${[type, name].filter(Boolean).join(" ")}: ${changes.join(", ") || action}${exit}`, href, event.time,
+      event.scope === "local" && !bad);
   }
 
   // --- what follows from it ------------------------------------------------------------------------------------------

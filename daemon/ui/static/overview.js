@@ -1,4 +1,4 @@
-// The first glance: is all well, what is wrong and why, where everything runs, what happens.
+// The first glance: is all well, what is wrong and why, how each stack is, where everything runs, what happens.
 
 import { get } from "./api.js";
 import { ago, dateTime, el, fill, image, meter, plural, seconds, section } from "./dom.js";
@@ -8,27 +8,25 @@ import { mark } from "./marks.js";
 import { byName, nothing, updateOf } from "./model.js";
 import { Picture, legend } from "./picture.js";
 import { routeLink } from "./service.js";
+import { stackLink, stackState } from "./stackstate.js";
 
 const TROUBLES_MAX = 8;
+const URLS_MAX = 2;
 const FAILURES_MS = 10000;
 
 export function overview({ model, readOnly }) {
   const picture = new Picture(model);
-  const health = el("div", { role: "status" });
-  const more = el("button", { type: "button", "aria-expanded": "false", click: () => {
-    more.setAttribute("aria-expanded", !showsAll());
-    drawHealth();
-  } });
-  const showsAll = () => more.getAttribute("aria-expanded") === "true";
+  const health = el("div");
+  const problems = troubleList(TROUBLES_MAX);
   let records = new Map(); // of the timeline, by service
   const failures = polled(el("div"), FAILURES_MS, async (signal) => {
     const known = records;
     records = new Map((await get("swarm/timeline", { limit: 0 }, signal)).Services.map((each) => [each.ID, each]));
     update({ ...nothing(), services: new Set([...known.keys(), ...records.keys()]) });
   });
-  const services = el("div");
-  const events = new Events(model);
-  const filter = el("input", { type: "search", placeholder: "Filter", "aria-label": "Filter nodes and services by name",
+  const [services, cards] = [el("div"), el("div")];
+  const events = new Events(model, { routine: false });
+  const filter = el("input", { type: "search", placeholder: "Filter", "aria-label": "Filter stacks, nodes and services by name",
     input: () => update({ ...nothing(), all: true }) });
   const asText = el("button", { "aria-pressed": "false", click: () => {
     const wanted = asText.getAttribute("aria-pressed") !== "true";
@@ -66,20 +64,27 @@ export function overview({ model, readOnly }) {
 
   function heading(stack) {
     if (!stacks.has(stack)) stacks.set(stack, el("tr.stack", null, el("th", { colspan: 5, scope: "rowgroup" },
-      el("a", { href: `#/stack/${encodeURIComponent(stack)}` }, `Stack ${stack}`))));
+      el("a", { href: stackLink(stack) }, `Stack ${stack}`))));
     return stacks.get(stack);
+  }
+
+  function drawStacks(words) {
+    const troubles = model.troubles();
+    const names = new Set([...model.services.values()].filter((service) => service.Stack && service.Name.toLowerCase().includes(words)).map((service) => service.Stack));
+    fill(cards, names.size ? el("ul.stacks", null, [...names].sort(byName).map((name) => card(name, stackState(model, name, null, troubles))))
+      : el("p.quiet", null, words ? "No stack matches the filter." : "No stacks yet. shoal deploy creates one from a Compose file."));
   }
 
   function drawHealth() {
     const troubles = model.troubles();
-    fill(health, ...verdict(model, troubles, showsAll() ? Infinity : TROUBLES_MAX));
-    more.hidden = troubles.length <= TROUBLES_MAX;
-    more.textContent = showsAll() ? "Show fewer" : `Show ${troubles.length - TROUBLES_MAX} more`;
+    fill(health, verdict(model, troubles));
+    problems.show(troubles);
   }
 
   function update(touched) {
     const words = filter.value.trim().toLowerCase();
     drawHealth();
+    drawStacks(words);
     picture.update(touched, words);
     drawServices(touched, words);
     events.update();
@@ -87,27 +92,52 @@ export function overview({ model, readOnly }) {
 
   const element = el("div.overview", null,
     el("h1.hidden", null, "The swarm"),
-    el("div.health", null, health, more),
+    el("div.health", { role: "status" }, health, problems.element),
+    el("section", { "aria-label": "Stacks" },
+      el("div.row", null, el("h2", null, "Stacks"), filter, !readOnly && el("a.button", { href: "#/stack" }, "Deploy a stack…")), cards),
     el("section.picture", { "aria-label": "Nodes" },
-      el("div.row", null, el("h2", null, "Nodes"), filter, asText), picture.element, legend()),
+      el("div.row", null, el("h2", null, "Nodes"), asText), picture.element, legend()),
     section("Services", services, el("p.row", null,
-      !readOnly && [el("a.button", { href: "#/stack" }, "Deploy a stack…"), el("a.button", { href: "#/create/service" }, "New service…")],
+      !readOnly && el("a.button", { href: "#/create/service" }, "New service…"),
       el("a.button", { href: "#/payloads" }, "Secrets and configs"))),
     el("aside", { "aria-label": "Events" }, el("div.row", null, el("h2", null, "Events"), el("a", { href: "#/history" }, "History")), events.element));
   const timer = setInterval(() => picture.settle(), 2000);
   return { element, update, title: "Swarm", close: () => { picture.close(); failures.close(); clearInterval(timer); } };
 }
 
-function verdict(model, troubles, most) {
+function verdict(model, troubles) {
   const [bad, warned, busy] = ["bad", "warn", "busy"].map((tone) => troubles.filter((trouble) => trouble.tone === tone).length);
   const running = [...model.services.values()].reduce((sum, service) => sum + model.standing(service).counts.running, 0);
   const size = `${plural(model.nodes.size, "node")}, ${plural(model.services.size, "service")}, ${plural(running, "task")} running`;
   const head = bad ? `${plural(bad, "thing")} ${bad === 1 ? "needs" : "need"} attention` : warned ? plural(warned, "warning")
     : busy ? `${plural(busy, "service")} ${busy === 1 ? "is" : "are"} in progress` : "No problems";
-  return [
-    el(`p.verdict.${bad ? "bad" : warned ? "warn" : busy ? "busy" : "good"}`, null, el("b", null, head), " ", el("span", null, size)),
-    troubles.length > 0 && el("ul.troubles", null, troubles.slice(0, most).map(troubleLine)),
-  ];
+  return el(`p.verdict.${bad ? "bad" : warned ? "warn" : busy ? "busy" : "good"}`, null, el("b", null, head), " ", el("span", null, size));
+}
+
+/** The first `most` problems, and a button for the others. */
+export function troubleList(most) {
+  let [troubles, showsAll] = [[], false];
+  const list = el("div");
+  const more = el("button.others", { type: "button", hidden: true, click: () => {
+    showsAll = !showsAll;
+    show(troubles);
+  } });
+  function show(now) {
+    troubles = now;
+    fill(list, troubles.length > 0 && el("ul.troubles", null, troubles.slice(0, showsAll ? Infinity : most).map(troubleLine)));
+    more.hidden = troubles.length <= most;
+    more.setAttribute("aria-expanded", showsAll);
+    fill(more, showsAll ? "Show fewer" : `Show ${troubles.length - most} more`);
+  }
+  return { element: el("div", null, list, more), show };
+}
+
+function card(name, { services, tone, words, size }) {
+  const urls = services.flatMap((service) => service.Urls);
+  return el(`li.${tone}`, { "data-key": name }, el("a.name", { href: stackLink(name) }, name),
+    el(`p.verdict.${tone}`, null, el("b", null, words)), el("small", null, size),
+    urls.slice(0, URLS_MAX).map((url) => routeLink(url, url.replace(/^https?:\/\//, ""))),
+    urls.length > URLS_MAX && el("small", null, `and ${urls.length - URLS_MAX} more`));
 }
 
 function troubleLine({ tone, href, text, why, cure, since, consequences = [] }) {
@@ -116,28 +146,36 @@ function troubleLine({ tone, href, text, why, cure, since, consequences = [] }) 
     consequences.length > 0 && el("ul", { "aria-label": "Consequences" }, consequences.map(troubleLine)));
 }
 
-function cells(model, service, record) {
-  const { counts, wanted, short, reason, since, over, words } = model.standing(service);
-  const trouble = model.troubleOf(service);
-  const track = meter(wanted ? counts.running / wanted : 0, short ? "short" : "");
+export function taskCount(model, service) {
+  const { counts, wanted, short, over, words } = model.standing(service);
+  if (over) return el("span.state", null, mark({ completed: "done", failed: "failed" }[service.RunState] ?? "leaving"), words);
   const others = ["starting", "waiting", "failed", "leaving"].filter((kind) => counts[kind])
     .map((kind) => el("span.count", { title: `${counts[kind]} ${kind}` }, mark(kind), counts[kind]));
+  return [meter(wanted ? counts.running / wanted : 0, short ? "short" : ""), el("span", null, `${counts.running}/${wanted}`), others];
+}
+
+/** Badges for a service's update and its restarts. `record`: from the timeline. */
+export function remarks(service, record) {
   const ended = record ? record.Failures + record.Exits : 0;
   const restarts = ended > 0 && el("span.badge.warn", { title: record.LastFailure && `The last failure: ${dateTime(seconds(record.LastFailure))}` },
     plural(ended, service.RunState ? "failure" : "restart"));
   const undone = service.UpdateState === "rollback_completed" && el("span.badge.warn", null, "rolled back");
   const now = updateOf(service);
-  const update = now && el(`span.badge${now.paused ? ".bad" : ".busy"}`, { title: service.UpdateMessage }, now.words);
+  return [now && el(`span.badge${now.paused ? ".bad" : ".busy"}`, { title: service.UpdateMessage }, now.words), undone, restarts];
+}
+
+function cells(model, service, record) {
+  const { short, reason, since } = model.standing(service);
+  const trouble = model.troubleOf(service);
   return [
     el("td", null, el("a", { href: `#/service/${service.ID}` }, service.Name)),
-    el("td.tasks", null, over ? el("span.state", null, mark({ completed: "done", failed: "failed" }[service.RunState] ?? "leaving"), words)
-      : [track, el("span", null, `${counts.running}/${wanted}`), others]),
+    el("td.tasks", null, taskCount(model, service)),
     el("td.ports", null, service.Urls.map((url) => routeLink(url, url.replace(/^https?:\/\//, ""))), service.Ports.map((port) => {
       const [words, address] = [`${port[0]}${port[2] === "tcp" ? "" : `/${port[2]}`}`, model.addressOf(service, port)];
       return address ? el("a", { href: address, target: "_blank", rel: "noreferrer" }, words) : el("span", null, words);
     })),
     el("td.image", { title: image(service.Image) }, image(service.Image)),
-    el("td", null, update, undone, restarts, trouble ? el("span.why", { title: trouble.Cure }, trouble.Why || trouble.What)
-      : short && reason && !update ? el("span.why", { title: `for ${ago(since)}` }, reason) : null),
+    el("td", null, remarks(service, record), trouble ? el("span.why", { title: trouble.Cure }, trouble.Why || trouble.What)
+      : short && reason && !updateOf(service) ? el("span.why", { title: `for ${ago(since)}` }, reason) : null),
   ];
 }

@@ -6,11 +6,15 @@ import { polled } from "./forms.js";
 import { missingLines } from "./timeline.js";
 
 const REFRESH_MS = 15000;
+const STACK_REFRESH_MS = 60000; // a request for each service, and each asks all nodes
+const REQUESTS_AT_ONCE = 3; // a browser has six connections to a server
 const RANGES = { "1 hour": 3600, "24 hours": 86400, "7 days": 604800 };
 const [WIDTH, HEIGHT] = [600, 60];
 
 const rounded = (value) => String(+value.toPrecision(value < 100 ? 2 : 3));
 const perSecond = (value) => `${rounded(value)}/s`;
+export const cpus = (value) => `${value > 0 && value < 0.01 ? "<0.01" : rounded(value)} CPUs`;
+const SERIES = ["CPUs", "MemoryBytes", "RequestsPerSecond", "ErrorsPerSecond"];
 
 /** The path of a line of steps. It has a gap where nothing was measured. */
 export function outline(values, top) {
@@ -41,9 +45,32 @@ function chart(name, values, words, least, { Start, StepSeconds }, tone = "") {
     box, el("div.axis", null, el("small", null, dateTime(seconds(Start)).slice(0, -3)), el("small", null, "now")));
 }
 
-/** `query`: the service or node. `capacity()`: a node's CPUs and memory. `loaded` gets each response for the last hour. */
+/** A chart for a table's cell, with the last value. */
+export function sparkline(name, values, words, least) {
+  const known = values.filter((value) => value !== null);
+  if (!known.length) return "";
+  const box = svg("svg", { viewBox: `0 0 ${WIDTH} ${HEIGHT}`, class: "chart", role: "img", preserveAspectRatio: "none",
+    "aria-label": `${name} in the last hour: at most ${words(Math.max(...known))}` });
+  box.append(svg("path", { d: outline(values, Math.max(...known, least)) }));
+  return el("span.spark", null, box, values.at(-1) === null ? "–" : words(values.at(-1)));
+}
+
+/** The total of several responses, in the steps of the first: a step may end between two requests. */
+export function summed(responses) {
+  const [first] = responses;
+  const missing = new Map(responses.flatMap((each) => each.Missing).map((each) => [each.Node, each]));
+  const steps = Math.min(...responses.map((each) => each.CPUs.length)); // the last step may still lack the samples of some services
+  const total = (series) => first[series].slice(0, steps).map((_, at) => {
+    const values = responses.map((each) => each[series][at - Math.round((seconds(each.Start) - seconds(first.Start)) / first.StepSeconds)] ?? null);
+    return values.some((value) => value !== null) ? values.reduce((sum, value) => sum + value, 0) : null;
+  });
+  return { ...first, Missing: [...missing.values()], ...Object.fromEntries(SERIES.map((series) => [series, total(series)])) };
+}
+
+/** `query`: the service or node, or a function that returns the IDs of services to add up. `capacity()`: a node's CPUs and memory.
+ * `loaded` gets each result for the last hour, and its parts by service. */
 export function rates(query, { capacity = () => null, loaded = () => {} } = {}) {
-  const charts = el("div");
+  const charts = el("div", null, el("p.quiet", null, "Loading…"));
   let range = RANGES["1 hour"];
   const buttons = Object.entries(RANGES).map(([words, span]) => el("button", { type: "button", "aria-pressed": String(span === range),
     click: ({ target }) => {
@@ -51,18 +78,25 @@ export function rates(query, { capacity = () => null, loaded = () => {} } = {}) 
       for (const each of buttons) each.setAttribute("aria-pressed", each === target);
       poll.now();
     } }, words));
-  const poll = polled(charts, REFRESH_MS, async (signal) => {
+  const isStack = typeof query === "function";
+  const poll = polled(charts, isStack ? STACK_REFRESH_MS : REFRESH_MS, async (signal) => {
     const hour = range === RANGES["1 hour"];
-    const found = await get("swarm/rates", hour ? query : { ...query, since: Math.floor(Date.now() / 1000) - range + 120 }, signal);
+    const span = hour ? {} : { since: Math.floor(Date.now() / 1000) - range + 120 };
+    const parts = new Map();
+    const waiting = isStack ? query().map((service) => ({ service })) : [query];
+    while (waiting.length) {
+      await Promise.all(waiting.splice(0, REQUESTS_AT_ONCE).map(async (each) => parts.set(each.service, await get("swarm/rates", { ...each, ...span }, signal))));
+    }
+    const found = parts.size ? summed([...parts.values()]) : { CPUs: [], Missing: [] };
     const host = capacity();
-    const cpu = host?.cpus ? (value) => `${Math.round((100 * value) / host.cpus)} %` : (value) => `${rounded(value)} CPUs`;
+    const cpu = host?.cpus ? (value) => `${Math.round((100 * value) / host.cpus)} %` : cpus;
     fill(charts, found.CPUs.some((value) => value !== null) ? el("div.charts", null,
       chart("CPU", found.CPUs, cpu, host?.cpus || 0.01, found),
       chart("Memory", found.MemoryBytes, bytes, host?.memory || 1, found),
       found.RequestsPerSecond.some(Boolean) && [chart("Requests", found.RequestsPerSecond, perSecond, 0.01, found),
         chart("Errors (5xx)", found.ErrorsPerSecond, perSecond, Math.max(...found.RequestsPerSecond), found, "bad")])
       : el("p.quiet", null, "Nothing was measured in this time."), missingLines("The figures", found.Missing));
-    if (hour) loaded(found);
+    if (hour) loaded(found, parts);
   });
   return { close: poll.close,
     element: el("section", { "aria-label": "Usage" }, el("div.row", null, el("h2", null, "Usage"), buttons), charts) };

@@ -8,7 +8,7 @@ import { timeOf } from "./timeline.js";
 
 const REFRESH_MS = 5000;
 const ENDED = ["complete", "failed", "rejected", "shutdown", "orphaned", "remove"];
-const MARKS = { running: "running", waiting: "waiting", completed: "done", failed: "failed", stopped: "leaving" };
+export const MARKS = { running: "running", waiting: "waiting", completed: "done", failed: "failed", stopped: "leaving" };
 
 /** The newest first. Each slot counts with its last task, so a retry that succeeds makes up for a failure. */
 export function runsOf(tasks) {

@@ -9,6 +9,7 @@ import { mark } from "./marks.js";
 import { KINDS, percent, updateOf } from "./model.js";
 import { errorShare, rates } from "./rates.js";
 import { runs } from "./runs.js";
+import { stackLink } from "./stackstate.js";
 import { linkOf, timeOf, timeline } from "./timeline.js";
 import { volumeList } from "./volumes.js";
 
@@ -103,7 +104,7 @@ function existing(context, id) {
       ? "The last update was rolled back. The timeline says what it had changed." : "The service was never updated, or its last update changed nothing." }));
     spec.textContent = JSON.stringify(found.Spec, null, 2);
     if (!volumes && template.ContainerSpec.Mounts?.some((mount) => mount.Type === "volume")) {
-      storage.append(section("Volumes and backups", (volumes = volumeList(context, id)).element));
+      storage.append(section("Volumes and backups", (volumes = volumeList(context, { service: id })).element));
     }
     routes.now();
     await loadRollback(undone);
@@ -208,7 +209,7 @@ function existing(context, id) {
     const { words, short, reason, over } = model.standing(row);
     const [update, trouble, noted] = [updateOf(row), model.troubleOf(row), notes()];
     const bad = row.RunState === "failed" || (trouble && trouble.Severity !== "warning");
-    fill(head, path(), el("h1", null, row.Name),
+    fill(head, path(row.Stack && [" / ", el("a", { href: stackLink(row.Stack) }, row.Stack)]), el("h1", null, row.Name),
       el(`p.verdict.${bad ? "bad" : trouble || noted.length ? "warn" : short || update ? "busy" : "good"}`, { role: "status" },
         el("b", null, words), trouble && el("span", null, over ? model.wrong.find((each) => each.ID === id).What : trouble.What)),
       trouble ? [trouble.Why && el("p.why", null, trouble.Why), trouble.Cure && el("p.cure", null, trouble.Cure)]

@@ -26,8 +26,14 @@ function slotOf(text) {
   return { name, number: Number(number) };
 }
 
-/** `service`: an ID, or "" for all volumes. */
-export function volumeList({ model, readOnly }, service = "") {
+/** Whether the stack has created the volume, or one of its services uses it. */
+export function isOfStack(model, volume, stack) {
+  const users = new Set([...volume.Slots.map((slot) => slotOf(slot).name), ...volume.NamedBy ?? []]);
+  return volume.Stack === stack || [...model.services.values()].some((service) => service.Stack === stack && users.has(service.Name));
+}
+
+/** Of a `service`, by its ID, of a `stack`, or else all volumes. */
+export function volumeList({ model, readOnly }, { service = "", stack = "" } = {}) {
   const [list, snapshots, sizes] = [el("div"), el("div"), new Map()];
   let round = 0;
 
@@ -62,8 +68,21 @@ export function volumeList({ model, readOnly }, service = "") {
     if (await sure(`Move ${slot}`, lines, "Move")) await change("swarm/volumes/move", {}, { Service: name, Slot: number, Node: choice.value });
   }
 
+  /** A volume that several services share is backed up by those with a backup label, and none of them can move alone. */
+  function buttons({ Slots, Backup, Backups = {}, NodeID }) {
+    const isNumbered = (slot) => slotOf(slot).number > 0;
+    const [only] = Slots.length === 1 ? Slots.filter(isNumbered) : [];
+    const backedUp = Backup && (only ?? Object.keys(Backups).find(isNumbered));
+    return (only || backedUp) && el("span.buttons", null, backedUp && [action("Back up", backedUp, backUp), action("Snapshots", backedUp, showSnapshots)],
+      only && model.nodes.size > 1 && action("Move…", only, (...slot) => move(...slot, NodeID), NodeID));
+  }
+
   const poll = polled(list, REFRESH_MS, async (signal) => {
-    const { Volumes, Warnings } = await get("swarm/volumes", { service, size: String(round++ % SIZES_EVERY === 0) }, signal);
+    // A stack's page stays open for long, and its request measures the volumes of all stacks: once, after the list is shown.
+    const size = stack ? round === 1 : round % SIZES_EVERY === 0;
+    round += 1;
+    const { Volumes: all, Warnings } = await get("swarm/volumes", { service, size: String(size) }, signal);
+    const Volumes = stack ? all.filter((each) => isOfStack(model, each, stack)) : all;
     const key = (each) => `${each.NodeID}/${each.Name}`;
     for (const each of Volumes) if (each.Size >= 0) sizes.set(key(each), each.Size);
     fill(list, table("Volumes", ["Volume", "Node", "Size", "Service", "Last backup", "Standby", "Status", ""], Volumes.map((each) => [
@@ -72,9 +91,7 @@ export function volumeList({ model, readOnly }, service = "") {
       each.Backup ? when(each.Backup.Time) : each.Slots.length ? "no backups" : "",
       each.Standby ? [each.Standby.Node, when(each.Standby.Time)].filter(Boolean).join(", ") : "",
       status(each) && el(each.Backup?.Error || each.Standby?.Error ? "span.problem" : "span", null, status(each)),
-      !readOnly && each.Slots.length === 1 && slotOf(each.Slots[0]).number > 0 && el("span.buttons", null,
-        each.Backup && [action("Back up", each.Slots[0], backUp), action("Snapshots", each.Slots[0], showSnapshots)],
-        model.nodes.size > 1 && action("Move…", each.Slots[0], (...slot) => move(...slot, each.NodeID), each.NodeID)),
+      !readOnly && buttons(each),
     ]), { empty: "No volumes." }), ...Warnings.map((text) => el("p.quiet", null, text)));
   });
   return { element: el("div", null, list, snapshots), close: poll.close };

@@ -292,25 +292,27 @@ async def test_a_stack_is_deployed_changed_and_removed(page_api: Api, browser: B
         await tab.until_text("colour")  # the CLI's complaint
         tab.complaints.clear()  # the browser notes the refusal, too
         await tab.fill("textarea", SHOP)
-        await tab.click("button", "Preview changes")
-        await tab.until_text("create service store_web")
         await tab.until_text("shoal deploy reads this file")
-        assert replicas() == {}
         await tab.click("button", "Deploy")
-        await tab.until_text("Remove the stack")
+        await tab.until_text("create service store_web")
+        assert replicas() == {}
+        await tab.click("dialog button", "Deploy")
+        await tab.click(".tabs a", "Settings")
         assert replicas() == {"store_web": 2}
 
         await tab.until("document.querySelector('textarea')?.value.includes('replicas: 2')")
         await tab.fill("textarea", SHOP.replace("replicas: 2", "replicas: 1"))
-        await tab.click("button", "Preview changes")
-        await tab.until_text("Replicas: 2 -> 1")
         await tab.click("button", "Deploy")
+        await tab.until_text("Replicas: 2 -> 1")
+        await tab.click("dialog button", "Deploy")
         await tab.until_text("Deployed.")
         assert replicas() == {"store_web": 1}
         assert len(page_api.ok("GET", "/configs")) == 1, "the latest file"
         assert {each["Via"] for each in page_api.ok("GET", "/audit", object="store")["Entries"]} == {"ui"}
-        await tab.until("document.querySelector('.history').innerText.match(/succeeded/g)?.length === 2")
+        await tab.click(".tabs a", "Deployments")
+        await tab.until("document.querySelector('.revisions')?.innerText.match(/succeeded/g)?.length === 2")
 
+        await tab.click(".tabs a", "Settings")
         await tab.click("button", "Remove the stack…")
         await tab.click("dialog button", "Remove")
         await tab.until("!!document.querySelector('.overview')")

@@ -13,8 +13,9 @@ from lab.paths import TOOLS
 
 
 def run(module: str, script: str) -> Any:
-    """The value that `script` returns; `it` is the module."""
+    """The value that `script` returns; `it` is the module, and `Model` that of model.js."""
     text = f"import * as it from {json.dumps((FILES / module).as_uri())};"
+    text += f"import {{ Model }} from {json.dumps((FILES / 'model.js').as_uri())};"
     text += f"console.log(JSON.stringify((() => {{ {script} }})() ?? null));"
     argv = [str(TOOLS / "node/bin/node"), "--no-warnings", "--input-type=module", "-e", text]
     return json.loads(subprocess.run(argv, capture_output=True, text=True, check=True, timeout=30).stdout)
@@ -259,3 +260,58 @@ def test_a_run_has_the_result_of_its_last_tasks() -> None:
     ]
     results = run("runs.js", f"return it.runsOf({json.dumps(tasks)}).map((run) => run.result);")
     assert results == ["running", "failed", "stopped", "completed"]
+
+
+def stack_state(*messages: dict[str, Any], result: str = "succeeded") -> Any:
+    shop = {"ID": "s", "Name": "shop_web", "Stack": "shop", "Replicas": 2}
+    begin = BEGIN | {"Services": [shop, {"ID": "o", "Name": "blog_web", "Stack": "blog"}], "Tasks": RUNNING}
+    script = f"""const model = new Model();
+        for (const message of {json.dumps([begin, *messages])}) model.take(message);
+        const {{ tone, troubles }} = it.stackState(model, "shop", {{ Result: "{result}" }});
+        return [tone, troubles.flatMap((each) => [each, ...each.consequences]).map((each) => each.text)];"""
+    return run("stackstate.js", script)
+
+
+def test_a_stack_has_its_own_problems_with_their_causes() -> None:
+    own, other = ({"Kind": "service", "ID": key, "What": f"{key} is missing"} for key in "so")
+    down = {"Kind": "node", "ID": "n2", "What": "w1 is down"}
+    assert stack_state({"Troubles": [other]}) == ["good", []]
+    assert stack_state({"Troubles": [down | {"Consequences": [other]}]}) == ["good", []]
+    assert stack_state({"Troubles": [down | {"Consequences": [other, own]}]}) == ["bad", ["w1 is down", "s is missing"]]
+    assert stack_state(result="failed") == ["warn", []]
+
+
+@pytest.mark.parametrize(
+    ("url", "unavailable", "word"),
+    [
+        ("https://a.test:8443/shop", "", "available"),
+        ("https://b.test", "", "no valid certificate"),
+        ("http://b.test", "", "available"),
+        ("https://a.test", "no task is running and healthy", "unavailable"),
+    ],
+)
+def test_the_state_of_a_url(url: str, unavailable: str, word: str) -> None:
+    certificates = [{"Host": "a.test", "State": "valid"}, {"Host": "b.test", "State": "missing"}]
+    route = {"Certificates": certificates, "Unavailable": unavailable}
+    assert run("stackstatus.js", f"return it.urlState({json.dumps(url)}, {json.dumps(route)}).word;") == word
+
+
+def test_the_usage_of_a_stack_is_added_up_by_time() -> None:
+    def rates(second: int, values: list[int | None]) -> dict[str, Any]:
+        series = dict.fromkeys(("CPUs", "MemoryBytes", "RequestsPerSecond", "ErrorsPerSecond"), values)
+        return {"Start": f"2026-01-31T14:00:{second}Z", "StepSeconds": 10, "Missing": [], **series}
+
+    responses = [rates(10, [1, None, 2]), rates(20, [None, 5, 7])]
+    assert run("rates.js", f"return it.summed({json.dumps(responses)}).CPUs;") == [1, None, 7]
+
+
+def test_routine_events_of_the_engine_are_marked() -> None:
+    events = [
+        {"Type": "image", "Action": "untag", "scope": "local", "Actor": {"ID": "sha256:f48e"}},
+        {"Type": "container", "Action": "oom", "scope": "local", "Actor": {"ID": "c"}},
+        {"Type": "secret", "Action": "create", "scope": "swarm", "Actor": {"ID": "s"}},
+    ]
+    script = f"""const model = new it.Model();
+        for (const Event of {json.dumps(events)}) model.take({{ Event }});
+        return model.events.filter((each) => !each.routine).map((each) => each.text);"""
+    assert run("model.js", script) == ["secret s: create", "container c: oom"]

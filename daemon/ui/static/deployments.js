@@ -1,0 +1,77 @@
+// The revisions of a stack: who deployed what and when, and the way back.
+
+import { revisionChanges, stack as ask } from "./api.js";
+import { el, fill, section } from "./dom.js";
+import { doing, spot } from "./forms.js";
+import { planned } from "./operations.js";
+import { shortName } from "./stackstate.js";
+import { timeOf, timeline } from "./timeline.js";
+import { volumeList } from "./volumes.js";
+
+const TONES = { succeeded: "good", failed: "bad", interrupted: "bad", reverted: "warn" };
+const VERBS = { create: "Created", update: "Updated", remove: "Removed" };
+const NAMES_MAX = 6;
+
+/** `revision`: 0 for the one that `shoal rollback` chooses. */
+export function rollBack(stack, revision = 0) {
+  let newest = null;
+  return planned(stack, {
+    title: `Roll back ${stack}`, verb: "Roll back", note: "No job runs, and no data changes.",
+    words: ["Rolling back…", "Rolled back.", "The rollback did not succeed."],
+    async plan() {
+      const { Lines, Newest } = await ask(stack, "rollback", { Revision: revision });
+      newest = Newest;
+      return Lines;
+    },
+    run: () => ask(stack, "rollback", { Revision: revision, PlannedAt: newest }),
+  });
+}
+
+export function deployments(context, stack) {
+  const { readOnly, reader } = context;
+  const [list, none] = [el("ol.revisions"), el("p.quiet", { hidden: true }, "No deployments are recorded. shoal deploy records them, and docker stack deploy does not.")];
+  const back = el("button", { type: "button", hidden: true, click: () => doing(back, () => rollBack(stack)) }, "Roll back…");
+  const [data, past] = [volumeList(context, { stack }), timeline({ stack })];
+  const entries = new Map(); // by number and time: the numbers begin again when the history is cleared
+
+  async function showChanges(place, number) {
+    const found = await revisionChanges(stack, number);
+    fill(place, found.length ? el("pre.plan", null, found.map(({ Service, Verb, Differences }) =>
+      [el("b", null, `${VERBS[Verb]} ${Service}\n`), Differences.map((line) => `    ${line}\n`)])) : !reader && el("p.quiet", null, "No setting has changed."),
+    reader && el("p.quiet", null, "Changes of hidden values, such as variables, are not listed for readers."));
+  }
+
+  function entry({ Number: number }) {
+    const [head, summary, changes] = [el("div.about"), el("summary"), el("div")];
+    const button = el("button", { type: "button", "aria-label": `Return to revision ${number}…`,
+      click: () => doing(button, () => rollBack(stack, number)) }, "Return to this…");
+    const details = el("details", { toggle: () => details.open && spot(changes, () => showChanges(changes, number)) }, summary, changes);
+    return { head, summary, button, element: el("li", null, el("div.row", null, head, !readOnly && button), details) };
+  }
+
+  function draw(revision, isNewest) {
+    const key = `${revision.Number} ${revision.Time}`;
+    if (!entries.has(key)) entries.set(key, entry(revision));
+    const { head, summary, button, element } = entries.get(key);
+    const { Result: result, Changed: changed } = revision;
+    fill(head, el("b", null, `Revision ${revision.Number}`), el(`span.badge.${TONES[result] ?? "busy"}`, null, result),
+      revision.RollbackTo > 0 && el("span", null, `rollback to ${revision.RollbackTo}`), timeOf(revision.Time),
+      el("span", null, result === "found" ? "changed by other commands" : revision.User), revision.Commit && el("code", null, revision.Commit));
+    const names = changed.slice(0, NAMES_MAX).map((name) => shortName(stack, name)).join(", ");
+    fill(summary, `Changes: ${names || "none"}${changed.length > NAMES_MAX ? ` and ${changed.length - NAMES_MAX} more` : ""}`);
+    button.hidden = isNewest;
+    return element;
+  }
+
+  return {
+    element: el("div.detail", null, el("section", { "aria-label": "Deployments" },
+      el("div.row", null, el("h2", null, "Deployments"), !readOnly && back), list, none), section("Data and backups", data.element), past.element),
+    showHistory({ Revisions }) {
+      const wanted = Revisions.toReversed().map((revision, at) => draw(revision, at === 0));
+      if (wanted.length !== list.children.length || wanted.some((row, at) => list.children[at] !== row)) list.replaceChildren(...wanted);
+      none.hidden = wanted.length > 0;
+      back.hidden = wanted.length < 2;
+    },
+    close: () => [data, past].forEach((part) => part.close()),
+  };
+}

@@ -1,0 +1,43 @@
+// What the feed says about a stack. No elements here.
+
+import { plural } from "./dom.js";
+import { byName } from "./model.js";
+
+export const stackLink = (name, ...rest) => ["#/stack", encodeURIComponent(name), ...rest.filter(Boolean)].join("/");
+
+export const servicesOf = (model, stack) => [...model.services.values()].filter((service) => service.Stack === stack)
+  .sort((one, other) => byName(one.Name, other.Name));
+
+/** A service's name in the Compose file. */
+export const shortName = (stack, name) => (name.startsWith(`${stack}_`) ? name.slice(stack.length + 1) : name);
+
+export const isJob = (service) => service.Scheduled || service.Mode.endsWith("-job");
+
+/** The problems of these services. One that has a cause elsewhere, such as a node that is down, comes with this cause. */
+function troublesOf(troubles, services) {
+  const ids = new Set(services.map((service) => service.ID));
+  return troubles.map((trouble) => ({ ...trouble, consequences: (trouble.consequences ?? []).filter((each) => ids.has(each.id)) }))
+    .filter((trouble) => ids.has(trouble.id) || trouble.consequences.length > 0);
+}
+
+/** `revision`: the stack's last one, if it is known. `all`: the problems of the swarm. */
+export function stackState(model, name, revision = null, all = model.troubles()) {
+  const services = servicesOf(model, name);
+  const troubles = troublesOf(all, services);
+  const standings = services.filter((service) => !isJob(service)).map((service) => model.standing(service)).filter((each) => !each.over);
+  const running = standings.reduce((sum, each) => sum + each.counts.running, 0);
+  const wanted = standings.reduce((sum, each) => sum + each.wanted, 0);
+  const count = (tone) => troubles.filter((trouble) => trouble.tone === tone).length;
+  const [, tone, words] = [
+    [!services.length, "gone", "No services"],
+    [count("bad"), "bad", plural(count("bad"), "problem")],
+    [["failed", "interrupted"].includes(revision?.Result), "warn", "The last deployment did not complete"],
+    [count("warn"), "warn", plural(count("warn"), "warning")],
+    [services.some((service) => service.RunState === "failed"), "warn", "A job has failed"],
+    [count("busy") || revision?.Result === "running", "busy", "In progress"],
+    [standings.length && !wanted, "gone", "Stopped"],
+    [true, "good", "No problems"],
+  ].find(([applies]) => applies);
+  const size = services.length ? `${plural(services.length, "service")}, ${running} of ${plural(wanted, "task")} running` : "";
+  return { services, troubles, tone, words, size };
+}

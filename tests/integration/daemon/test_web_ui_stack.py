@@ -1,0 +1,119 @@
+"""The page of a stack that `shoal deploy` has deployed, in a browser."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+
+import pytest
+
+from tests.browser import Browser, Tab, shown
+from tests.integration.shoald import Api, running
+from tests.support.deploy import Project
+from tests.support.waiting import DEADLINE_S
+
+pytestmark = pytest.mark.root
+HARM = "<img src=x onerror=window.harmed=1>"
+SHOP = f"""
+services:
+  web:
+    image: busybox
+    init: true
+    restart: always
+    command: [sh, -c, "if [ $$RELEASE = bad ]; then echo 'panic: {HARM}'; exit 3; fi; echo serving; sleep 1d"]
+    environment: {{RELEASE: good, PASSWORD: first-value}}
+    deploy:
+      update_config: {{failure_action: pause, monitor: 3s}}
+  db:
+    image: busybox
+    init: true
+    restart: always
+    command: [sh, -c, "echo 'ready for queries (3+4)'; touch /data/live; tail -f /data/live"]
+    volumes: ["data:/data"]
+  report:
+    image: busybox
+    command: ["true"]
+    restart: "no"
+    deploy:
+      labels: {{shoal.schedule: "0 3 29 2 *"}}
+volumes:
+  data:
+"""
+
+
+@pytest.fixture(scope="module")
+def api() -> Iterator[Api]:
+    with running() as found:
+        api = found.at("1.44")
+        api.ok("POST", "/swarm/init", {"AdvertiseAddr": "127.0.0.1", "ListenAddr": "127.0.0.1"})
+        yield api
+
+
+def revisions(api: Api) -> list[tuple[str, int]]:
+    return [(each["Result"], each["RollbackTo"]) for each in api.ok("GET", "/swarm/stacks/shop/revisions")["Revisions"]]
+
+
+async def shows(tab: Tab, selector: str, text: str, *, without: str = "\0") -> None:
+    shown_text = f"(document.querySelector({json.dumps(selector)})?.innerText ?? '')"
+    script = f"{shown_text}.includes({json.dumps(text)}) && !{shown_text}.includes({json.dumps(without)})"
+    await tab.until(script, DEADLINE_S)
+
+
+async def test_a_broken_deployment_is_found_read_and_rolled_back(api: Api, tmp_path) -> None:
+    project = Project(api, tmp_path)
+    project.write({"compose.yaml": SHOP})
+    project.deploy("shop")
+    project.replace("compose.yaml", "RELEASE: good, PASSWORD: first-value", "RELEASE: bad, PASSWORD: second-value")
+    project.replace("compose.yaml", "monitor: 3s", "monitor: 4s")
+    project.deploy("shop", status=1)
+
+    async with Browser() as browser:
+        with shown(api.path, "--reader") as link:
+            tab = await browser.open(link)
+            await tab.click(".stacks a", "shop")
+            await tab.click(".tabs a", "Deployments")
+            await tab.click("summary", "Changes: web")
+            await shows(tab, ".revisions details", "UpdateConfig.Monitor", without="Env.")
+            buttons = await tab.run("[...document.querySelectorAll('main button')].map((each) => each.innerText)")
+            assert not [text for text in buttons if text.startswith(("Roll back", "Return", "Back up", "Remove"))]
+            assert "Settings" not in await tab.run("document.querySelector('.tabs').innerText")
+            assert not tab.complaints
+
+        with shown(api.path) as link:
+            tab = await browser.open(link)
+            await tab.click(".stacks li.bad a", "shop")
+            await shows(tab, "section[aria-label=Problems]", "shop_web")
+            await shows(tab, "section[aria-label=Data]", "shop_data")
+            await shows(tab, "section[aria-label=Jobs]", "29 Feb")
+
+            await tab.click("a", "Read the logs")
+            await shows(tab, ".log", f"panic: {HARM}")
+            await shows(tab, ".log", "ready for queries")
+            project.command("exec", "shop_db", "--", "sh", "-c", "echo a new line >>/data/live")
+            await shows(tab, ".log", "a new line")
+            await tab.fill("input[type=search]", "QUERIES (3+")
+            await tab.press("Enter")  # empties the pane, so the line has to come from the node's search
+            await shows(tab, ".log", "ready for queries", without="panic")
+            await tab.run("location.hash = '#/stack/shop'")
+            await tab.click("a[aria-label='Logs of shop_db']")
+            await shows(tab, ".log", "ready for queries", without="panic")
+
+            await tab.click(".tabs a", "Settings")
+            await tab.until_text("This stack was deployed from the command line")
+            assert not await tab.run("document.querySelector('textarea').offsetParent")
+
+            await tab.click(".tabs a", "Deployments")
+            await tab.click("summary", "Changes: web")
+            await shows(tab, ".revisions details", "Env.PASSWORD: changed", without="-value")
+            await tab.click("button", "Roll back")
+            await shows(tab, "dialog", "Env.RELEASE: changed")
+            assert revisions(api) == [("succeeded", 0), ("failed", 0)]
+            await tab.click("dialog button", "Roll back")
+            await shows(tab, ".outcome", "shop is back at revision 1")
+            await shows(tab, ".verdict", "2 of 2 tasks running")
+            assert revisions(api) == [("succeeded", 0), ("failed", 0), ("succeeded", 1)]
+            assert "RELEASE=good" in api.ok("GET", "/services/shop_web")["Spec"]["TaskTemplate"]["ContainerSpec"]["Env"]
+            assert (await tab.run("window.harmed"), tab.complaints) == (None, [])
+
+            await tab.click("button", "Roll back")  # the command's own refusal
+            await shows(tab, ".outcome", "shop has no earlier revision that succeeded")
