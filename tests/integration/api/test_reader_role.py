@@ -246,6 +246,7 @@ async def test_the_web_ui_shows_a_reader_the_swarm_without_values(site: Site, ho
             await tab.until_text("Live, as a reader")
             pages = {"": "quoted", "host": "unstarted", f"task/{site.task}": "started"}
             pages[f"service/{site.admin.ok('GET', '/services/quoted')['ID']}"] = "<hidden>"
+            pages |= {"stack/it": "Addresses", "stack/it/deployments": "Revision 1"}
             for page, text in pages.items():
                 await tab.run(f"location.hash = '#/{page}'")
                 await tab.until_text(text)
