@@ -14,7 +14,6 @@ from typing import Final
 from msgspec.structs import replace
 
 from api.errors import Conflict, OutOfSequence, ShoalError, Unavailable
-from api.types.levels import LEVEL
 from api.types.site import SiteBackup
 from api.wire.logins import without_logins
 from base.supervise import alongside
@@ -118,7 +117,7 @@ class SiteBackups:
                     builds[image] = await self._host.export_build(image, directory / BLOBS)
                 except ShoalError as error:  # the state and the other builds are still worth a backup
                     log.warning("the site backup lacks a build id=%s error=%s", image, error)
-            saved = state.SiteState(level=LEVEL, taken_at=now, store=frozen.snapshot(), builds=builds)
+            saved = state.SiteState(level=state.level_of(view), taken_at=now, store=frozen.snapshot(), builds=builds)
             content = await asyncio.to_thread(state.sealed, saved, settings.key)
             await asyncio.to_thread((directory / STATE).write_bytes, content)
             fingerprint = await asyncio.to_thread(state.fingerprint, settings.key)

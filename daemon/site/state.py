@@ -12,9 +12,10 @@ import msgspec
 
 from api.errors import InvalidArgument, NotSupported
 from api.types.base import Record
-from api.types.levels import LEVEL
+from api.types.levels import LEVEL, OLDEST_LEVEL
 from base.clock import Clock
 from ca import sealing
+from manager.controlapi.featurelevel import kept
 from manager.store.store import Store
 from manager.store.view import View
 
@@ -30,12 +31,18 @@ class Build(Record, frozen=True, kw_only=True):
 
 class SiteState(Record, frozen=True, kw_only=True):
     level: int
-    """Of the release that wrote it."""
+    """The feature level that its reader needs."""
     taken_at: int
     store: bytes
     """A snapshot of the managers' store, as in the Raft log."""
     builds: dict[str, Build] = {}
     """By image ID."""
+
+
+def level_of(view: View) -> int:
+    """What the data needs, and not the level of this release: during an upgrade or after a downgrade, a manager of the
+    last release has to restore the backups that an upgraded leader has made."""
+    return max(kept(view).level, OLDEST_LEVEL)
 
 
 def sealed(state: SiteState, key: bytes) -> bytes:
@@ -44,7 +51,7 @@ def sealed(state: SiteState, key: bytes) -> bytes:
 
 
 def opened(content: bytes, key: bytes, clock: Clock) -> tuple[SiteState, View]:
-    """Blocks. Raises InvalidArgument for a wrong key or damage, and NotSupported for the state of a later release."""
+    """Blocks. Raises InvalidArgument for a wrong key or damage, and NotSupported for data of a later release."""
     try:
         state = msgspec.msgpack.decode(sealing.unseal(MAGIC, content, key), type=SiteState)
     except ValueError:
@@ -52,7 +59,7 @@ def opened(content: bytes, key: bytes, clock: Clock) -> tuple[SiteState, View]:
             "the key does not open the backup's state: it is wrong, or the state is damaged"
         ) from None
     if state.level > LEVEL:
-        raise NotSupported("a later release of Shoal has made this backup: upgrade all nodes first")
+        raise NotSupported("this backup has data of a later release of Shoal: upgrade all nodes first")
     store = Store(clock)
     store.restore(1, state.store)
     return state, store.view()
