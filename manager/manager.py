@@ -110,6 +110,8 @@ class Manager:
         self._local_usage = local_usage
         self._tls = ServerTls(identity, Authorities.root_only(identity.cluster_id, identity.root_pem), clock)
         self.store = Store(clock)
+        self.repository_read = asyncio.Event()
+        """See `rehearsal.guarded`."""
         self._transport = GrpcTransport(
             channel_factory=self._channel, own_addr=config.advertise_addr, allow=partial(speaks_for, self.store)
         )
@@ -330,7 +332,8 @@ class Manager:
 
     async def _serve(self, parts: Parts, ready: asyncio.Event, new: bool) -> None:
         """Only a failure of Raft ends the manager. Everything else is restarted alone."""
-        leader_loops = releasegate.guarded(self.store, rehearsal.guarded(self.store, parts.leader_loops()))
+        leader_loops = rehearsal.guarded(self.store, parts.leader_loops(), self.repository_read)
+        leader_loops = releasegate.guarded(self.store, leader_loops)
         leadership = Leadership(parts.raft, lambda: self._prepare(parts.raft), leader_loops)
         loops: Loops = {
             "leadership": leadership.run,
@@ -358,7 +361,7 @@ class Manager:
                 await started.wait()
                 if self._keys is not None:
                     await asyncio.to_thread(self._keys.prune)
-                for name, run in rehearsal.guarded(self.store, loops).items():
+                for name, run in rehearsal.guarded(self.store, loops, self.repository_read).items():
                     group.create_task(supervised(run, name=f"manager/{name}", on_failure=OnFailure.RESTART))
                 removal = partial(_until_removed, parts.raft, self.store, self._identity.node_id)
                 await supervised(removal, name="manager/removal", on_failure=OnFailure.RESTART)

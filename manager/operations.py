@@ -271,7 +271,7 @@ class ReleaseRestoredService(Operation, frozen=True, kw_only=True):
 
 
 class TakeOverSite(Operation, frozen=True, kw_only=True):
-    """End a rehearsal."""
+    """End a rehearsal, or claim the site back from the swarm that has replaced this one."""
 
 
 class GetMembers(Operation, frozen=True, kw_only=True):

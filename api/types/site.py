@@ -62,6 +62,10 @@ class SiteBackup(Record, frozen=True, kw_only=True):
     """When the last check ended; 0 if the next run has to make one."""
     check_error: str = ""
     retention_error: str = ""
+    replaced_by: str = ""
+    """The ID of the swarm that has taken the site over, as the repository showed. Only a take-over clears it."""
+    claims: bool = False
+    """A user has declared this swarm to be the site, and no snapshot says so yet."""
 
 
 class SiteRestore(Record, frozen=True, kw_only=True):
@@ -99,6 +103,8 @@ class SiteReport(Api, kw_only=True):
     repository: str = ""
     """Empty if the site is not backed up."""
     rehearsal: bool = False
+    replaced_by: str = ""
+    """The ID of the swarm that has taken the site over."""
     snapshot: str = ""
     time: str = ""
     checked: str = ""

@@ -26,9 +26,8 @@ from daemon.site.repository import SiteRepository
 from daemon.site.restore import Restore, snapshot_view
 from manager import operations as ops
 from manager.manager import Manager
-from manager.site.mutations import refuse_in_rehearsal
 from manager.site.report import report, time_text
-from manager.volumes.backups import stored_repository
+from manager.volumes.backups import require_site, stored_repository
 
 CREDENTIALS_BYTES_MAX = 100_000
 KEY_BYTES_MAX = 4096
@@ -49,7 +48,7 @@ class SiteApi:
     async def configure(self, body: SiteSettingsBody) -> None:
         """Stores only settings with which the repository has opened."""
         view = await self._manager.current_view()
-        refuse_in_rehearsal(view)
+        require_site(view)
         stored = view.site_backup()
         before = stored.settings if stored is not None else None
         location = body.repository or (before.location if before is not None else "")

@@ -21,8 +21,9 @@ from daemon.site import state
 from daemon.site.host import Host, check_blob
 from daemon.site.repository import BLOBS, STATE, SiteRepository
 from manager.manager import Manager
-from manager.site import contents, schedule
+from manager.site import contents, schedule, snapshots
 from manager.site.schedule import Changes, RunResult
+from manager.site.snapshots import SiteSnapshot
 from manager.store.store import Batch, Store
 from manager.store.transitions import Component
 from manager.volumes.backups import is_turn_of_site, stored_repository
@@ -34,6 +35,8 @@ log = logging.getLogger(__name__)
 LOOK_S: Final = 0.5
 COMPARE_S: Final = 3.0
 """The digest reads every spec, so it is not computed at each look."""
+REPLACEMENT_S: Final = 300.0
+"""How often the leader reads from the repository whether another swarm has taken the site over."""
 RUN_S: Final = 4 * 3600.0
 """Backups of volumes wait for the repository meanwhile, so a run that hangs must end."""
 ERROR_MAX: Final = 1000
@@ -43,7 +46,7 @@ async def while_leading(manager: Manager, host: Host) -> None:
     """Returns when there is nothing to do for this manager. A run ends with the leadership."""
     if not _is_responsible(manager):
         return
-    async with alongside(SiteBackups(manager.store, host).run()) as running:
+    async with alongside(SiteBackups(manager.store, host, manager.repository_read).run()) as running:
         while _is_responsible(manager) and not running.done():
             await asyncio.sleep(LOOK_S)
         if running.done():
@@ -54,19 +57,25 @@ async def while_leading(manager: Manager, host: Host) -> None:
 def _is_responsible(manager: Manager) -> bool:
     view = manager.store.view()
     try:
-        return manager.raft.status().is_leader and view.site_backup() is not None and not view.is_rehearsal
+        return manager.raft.status().is_leader and view.site_backup() is not None and view.is_site
     except Unavailable:  # the manager has stopped
         return False
 
 
 class SiteBackups:
-    def __init__(self, store: Store, host: Host) -> None:
+    def __init__(self, store: Store, host: Host, repository_read: asyncio.Event) -> None:
         self._store = store
         self._host = host
+        self._repository_read = repository_read
 
     async def run(self) -> None:
-        changes, compare_at, clock = Changes(), 0.0, self._store.clock
-        while (backup := self._store.view().site_backup()) is not None:
+        changes, compare_at, read_at, clock = Changes(), 0.0, 0.0, self._store.clock
+        while (backup := self._store.view().site_backup()) is not None and not backup.replaced_by:
+            if clock.monotonic() >= read_at:
+                await self._look_for_replacement(backup)
+                self._repository_read.set()
+                read_at = clock.monotonic() + REPLACEMENT_S
+                continue
             view, now = self._store.view(), clock.now_ns()
             if clock.monotonic() >= compare_at:
                 changes = schedule.observed(changes, backup, contents.digest(view), now)
@@ -75,6 +84,28 @@ class SiteBackups:
                 await self.run_once()
                 changes = Changes()
             await asyncio.sleep(LOOK_S)
+
+    def _repository(self, backup: SiteBackup) -> SiteRepository:
+        source = stored_repository(self._store.view(), backup.settings.location, backup.settings.credentials)
+        return SiteRepository(source, self._host.cache)
+
+    async def _look_for_replacement(self, backup: SiteBackup) -> None:
+        cluster = self._store.view().cluster()
+        if cluster is None or backup.claims:
+            return
+        try:
+            listed = await self._repository(backup).site_snapshots()
+        except (ShoalError, OSError) as error:  # the next backup reports that
+            log.info("failed to read the site's repository error=%s", _text(error))
+            return
+
+        def record(batch: Batch) -> None:
+            stored = batch.view.site_backup()
+            if stored is not None and stored.settings == backup.settings:
+                batch.put(replace(stored, replaced_by=other, ready_at=0, served=stored.requested))
+
+        if other := snapshots.replacement(listed, cluster.id, backup.ancestors):
+            await self._store.update(Component.MANAGER, record)
 
     async def run_once(self) -> None:
         await self._store.update(Component.MANAGER, _mark_ready)
@@ -107,8 +138,12 @@ class SiteBackups:
         frozen, now, settings = self._store.copy(), self._store.clock.now_ns(), backup.settings
         view, cluster = frozen.view(), frozen.view().cluster()
         assert cluster is not None
-        repository = SiteRepository(stored_repository(view, settings.location, settings.credentials), self._host.cache)
+        repository = self._repository(backup)
         check_identity(settings.location, settings.repository_id, await repository.find())
+        listed = await repository.site_snapshots()
+        if not backup.claims and (other := snapshots.replacement(listed, cluster.id, backup.ancestors)):
+            return RunResult(replaced_by=other)
+        services = contents.restored_services(view)
         async with self._host.directory("backup") as directory:
             (directory / BLOBS).mkdir()
             builds = {}
@@ -120,11 +155,18 @@ class SiteBackups:
             saved = state.SiteState(level=state.level_of(view), taken_at=now, store=frozen.snapshot(), builds=builds)
             content = await asyncio.to_thread(state.sealed, saved, settings.key)
             await asyncio.to_thread((directory / STATE).write_bytes, content)
-            fingerprint = await asyncio.to_thread(state.fingerprint, settings.key)
-            snapshot = await repository.save(directory, cluster.id, backup.ancestors, fingerprint)
+            facts = SiteSnapshot(
+                id="",
+                time=now,
+                owner=cluster.id,
+                key=await asyncio.to_thread(state.fingerprint, settings.key),
+                ancestors=tuple(backup.ancestors),
+                stated_term=snapshots.term_of(listed, cluster.id, backup.ancestors, claims=backup.claims),
+                services=len(services),
+            )
+            snapshot = await repository.save(directory, facts)
             size = sum(path.stat().st_size for path in (directory / BLOBS).iterdir())
         log.info("site backup finished snapshot=%s", snapshot)
-        services = contents.restored_services(view)
         missing = [service for service in services if not set(contents.needed_builds(view, service)).issubset(builds)]
         names = tuple(sorted(service.spec.name for service in missing))
         result = RunResult(snapshot=snapshot, taken_at=now, digest=contents.digest(view), missing_builds=names)

@@ -5,13 +5,14 @@ They lack the tag of the volumes' snapshots, so the lists and the retention of t
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from pathlib import Path
 from typing import Final
 
 from api.errors import Internal
 from api.wire.backups import RETENTION_UNITS
 from base.clock import parse_time
+from base.text import whole
 from manager.site.snapshots import SiteSnapshot
 from worker.volumes.restic import ListedSnapshot, Restic, Summary, decoded_output
 
@@ -21,9 +22,10 @@ BLOBS: Final = "blobs"
 
 
 class SiteRepository(Restic):
-    async def save(self, directory: Path, owner: str, ancestors: Sequence[str], fingerprint: str) -> str:
+    async def save(self, directory: Path, facts: SiteSnapshot) -> str:
         """Returns the ID of the new snapshot."""
-        tags = [TAG, f"owner={owner}", f"key={fingerprint}", *(f"after={ancestor}" for ancestor in ancestors)]
+        tags = [TAG, f"owner={facts.owner}", f"key={facts.key}", f"term={facts.term}", f"services={facts.services}"]
+        tags += [f"after={ancestor}" for ancestor in facts.ancestors]
         options = ["--json", "--quiet", "--force", "--host=site", f"--tag={','.join(tags)}"]
         data = await self._run(["backup", *options, "--", STATE, BLOBS], directory)
         summary = decoded_output(data.strip().rpartition(b"\n")[2], Summary)
@@ -64,4 +66,6 @@ def _described(listed: ListedSnapshot) -> SiteSnapshot:
         owner=dict(pairs).get("owner", ""),
         key=dict(pairs).get("key", ""),
         ancestors=tuple(value for name, value in pairs if name == "after"),
+        stated_term=whole(dict(pairs).get("term", "")),
+        services=whole(dict(pairs).get("services", "")),
     )

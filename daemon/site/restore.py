@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 
 from api.errors import Conflict, InvalidArgument, ShoalError
 from api.types.objects import Service
@@ -58,14 +58,16 @@ class Restore:
         snapshot: SiteSnapshot,
         saved: state.SiteState,
         old: View,
+        swarms: Collection[str],
     ) -> None:
+        """`swarms`: the IDs of all that the site has had, also beside or after the old one."""
         self._manager, self._host, self._body = manager, host, body
         self._settings, self._snapshot, self._saved, self._old = settings, snapshot, saved, old
         cluster, backup = old.cluster(), old.site_backup()
         assert cluster is not None
         assert backup is not None
         self._cluster = cluster
-        self._owners = [cluster.id, *backup.ancestors]
+        self._owners, self._swarms = [cluster.id, *backup.ancestors], swarms
         self._source = Repository(location=settings.location, credentials=settings.credentials, read_only=True)
         new = manager.store.view()
         self._successors = Successors(old, new, self._successor_ids(new))
@@ -86,7 +88,8 @@ class Restore:
             raise InvalidArgument(f"there is no repository at {source.location}")
         wanted = begun.snapshot if begun is not None else body.snapshot
         fingerprint = await asyncio.to_thread(state.fingerprint, key)
-        snapshot = snapshots.chosen(await repository.site_snapshots(), fingerprint, wanted)
+        listed = await repository.site_snapshots()
+        snapshot = snapshots.chosen(listed, fingerprint, wanted)
         content = await repository.sealed_state(snapshot.id)
         saved, old = await asyncio.to_thread(state.opened, content, key, manager.store.clock)
         if begun is None:
@@ -102,7 +105,9 @@ class Restore:
             keep=backup.settings.keep if backup is not None else {},
         )
         # Anybody with the credentials can give an old state a new time in the repository.
-        return cls(manager, host, volumes, body, settings, snapshot._replace(time=saved.taken_at), saved, old)
+        snapshot = snapshot._replace(time=saved.taken_at)
+        swarms = snapshots.swarms_of_site(listed, [snapshot.owner])
+        return cls(manager, host, volumes, body, settings, snapshot, saved, old, swarms)
 
     def _successor_ids(self, new: View) -> dict[str, str]:
         begun, chosen = new.site_restore(), successors.chosen(self._old, new, self._body.nodes)
@@ -115,12 +120,22 @@ class Restore:
     def _named_ids(self) -> list[str]:
         return [successors.old_node(self._old, name).id for name in self._body.nodes]
 
+    async def _survey(self) -> None:
+        """Raises InvalidArgument if only the user can tell which of two swarms has the site's data."""
+        await self._volumes.survey(self._waiting(), self._swarms)
+        newer = self._volumes.newer_elsewhere()
+        if newer and not self._body.snapshot and self._manager.store.view().site_restore() is None:
+            raise InvalidArgument(
+                f"the newest state is snapshot {self._snapshot.id} of swarm {self._cluster.id}, but {newer[0]}. "
+                f"A restore takes the data of the swarm whose state it takes, so {snapshots.CHOOSE}"
+            )
+
     async def plan(self) -> SiteRestoreView:
-        await self._volumes.survey(self._waiting())
+        await self._survey()
         return self._view()
 
     async def run(self) -> SiteRestoreView:
-        await self._volumes.survey(self._waiting())
+        await self._survey()
         await self._import_state()
         async with asyncio.TaskGroup() as group:
             builds = group.create_task(self._import_builds(), name="site/builds")
@@ -217,7 +232,7 @@ class Restore:
             builds=len(self._saved.builds),
             nodes=[NodeSuccessor(old=lost.shown_name, new=node.shown_name) for lost, node in self._successors.pairs],
             data=self._volumes.rows(),
-            notes=list(objects.notes(old, new, self._successors)),
+            notes=[*self._volumes.newer_elsewhere(), *objects.notes(old, new, self._successors)],
             blocked=expected.blocked,
             starting=expected.starting,
             suspended=expected.suspended,

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
@@ -43,6 +43,8 @@ class Item:
     state: str = NO_BACKUP
     source: Source | None = None
     message: str = ""
+    newer: Snapshot | None = None
+    """Of another of the site's swarms."""
 
 
 class SiteVolumes:
@@ -66,8 +68,8 @@ class SiteVolumes:
 
     # --- the survey -----------------------------------------------------------------------------------------------
 
-    async def survey(self, waiting: Sequence[Service]) -> None:
-        """Find out what there is of the data of these services. Changes nothing."""
+    async def survey(self, waiting: Sequence[Service], swarms: Collection[str]) -> None:
+        """Find out what there is of the data of these services. Changes nothing. `swarms`: all of the site."""
         names = {service.spec.name for service in waiting}
         new = await self._manager.current_view()
         for place, all_members in data.places(self._old).items():
@@ -92,7 +94,15 @@ class SiteVolumes:
                 item.state = PRESENT
             elif item.place.is_directory:
                 self._explain_directory(item, new)
+            if item.state != PRESENT:
+                item.newer = self._newer(item, snapshots, swarms)
         self._check_room(new)
+
+    def _newer(self, item: Item, snapshots: Mapping[str, list[Snapshot]], swarms: Collection[str]) -> Snapshot | None:
+        sources = [data.source_of(self._old, item.place, item.members, snapshots, [swarm]) for swarm in swarms]
+        taken_at = item.source.snapshot.time if item.source is not None else 0
+        newer = [source.snapshot for source in sources if source is not None and source.snapshot.time > taken_at]
+        return max(newer, key=lambda snapshot: snapshot.time, default=None)
 
     def _was_scaled_away(self, new: View, member: Member) -> bool:
         """By the user, after the first attempt. That lets a service start on fewer hosts than it had."""
@@ -283,6 +293,14 @@ class SiteVolumes:
         if lacking and not allow_empty:
             return f"{', '.join(lacking)} cannot be restored. Copy it to its node, or pass --allow-empty-volumes"
         return ""
+
+    def newer_elsewhere(self) -> list[str]:
+        return [
+            f"swarm {item.newer.owner} has newer data of volume {item.place.name}, in snapshot {item.newer.id} of "
+            f"{time_text(item.newer.time)[:19]}Z"
+            for item in self._items
+            if item.newer is not None
+        ]
 
     def nodes_of(self, service: Service) -> dict[str, str]:
         """By the ID of a lost node, the node that now has the service's volumes from there."""

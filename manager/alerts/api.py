@@ -95,7 +95,7 @@ class AlertsApi:
         message = decide.new_message(TEST, [], origin_of(view, self._node_id), self._store.clock.now_ns())
         receivers = [find_receiver(view, name)] if name else view.all(AlertReceiver)
         attempts = [self._test(receiver, message) for receiver in receivers]
-        if not name and (heartbeat := settings_of(view).heartbeat) is not None:
+        if not name and view.is_site and (heartbeat := settings_of(view).heartbeat) is not None:
             attempts.append(_attempt("heartbeat", senders.beat(heartbeat)))
         if not attempts:
             raise Conflict("there is no receiver to test: shoal alerts add creates one")

@@ -72,8 +72,8 @@ def initial(view: View, service: Service, now: int) -> ScheduleStatus | None:
     if cron.of_labels(spec.labels) is None:
         return None
     at_once = cron.runs_end(spec) and (spec.mode.global_ is not None or _replicas(spec) > 0)
-    # A rehearsal has the site's secrets, so it runs no schedule, and no first run of one.
-    run = _new_run(view, _replicas(spec), now) if at_once and not view.is_rehearsal else None
+    # A rehearsal or a replaced swarm has the site's secrets, so it runs no schedule, and no first run of one.
+    run = _new_run(view, _replicas(spec), now) if at_once and view.is_site else None
     return ScheduleStatus(handled_until=now, missed=(0, now), declared_replicas=_replicas(spec), run=run)
 
 

@@ -320,7 +320,7 @@ def of_service(view: View, service: Service, now: int) -> Iterator[Problem]:
     """A paused update, tasks that fail or wait, and local volumes at risk."""
     try:
         for problem in _of_service(view, service, now):
-            if not (view.is_rehearsal and check_of(problem) in SUSPENDED_CHECKS):
+            if view.is_site or check_of(problem) not in SUSPENDED_CHECKS:
                 yield problem
     except Exception as error:  # noqa: BLE001 - one service must not hide the problems of all others
         yield unprocessable(service, repr(error))

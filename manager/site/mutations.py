@@ -22,7 +22,7 @@ from manager.store.store import Batch, Store
 from manager.store.tables import DECODERS
 from manager.store.transitions import Component
 from manager.store.view import View
-from manager.volumes.backups import IN_A_REHEARSAL
+from manager.volumes.backups import require_site
 from manager.volumes.membership import services_of
 
 NOT_SET_UP: Final = "the site has no backup: shoal site set turns it on"
@@ -44,13 +44,8 @@ def handlers(store: Store) -> ops.Handlers:
     }
 
 
-def refuse_in_rehearsal(view: View) -> None:
-    if view.is_rehearsal:
-        raise Conflict(IN_A_REHEARSAL)
-
-
 def _set(operation: ops.SetSiteBackup, batch: Batch) -> None:
-    refuse_in_rehearsal(batch.view)
+    require_site(batch.view)
     stored, settings = batch.view.site_backup(), operation.settings
     if settings is None:
         _turn_off(batch, stored)
@@ -60,7 +55,7 @@ def _set(operation: ops.SetSiteBackup, batch: Batch) -> None:
         batch.put(replace(stored, settings=settings, requested=stored.requested + 1, checked_at=0))
     else:  # nothing that is known about the last repository applies to this one
         fresh = SiteBackup(meta=stored.meta, settings=settings, ancestors=stored.ancestors, since=batch.now)
-        batch.put(replace(fresh, requested=stored.requested + 1))
+        batch.put(replace(fresh, requested=stored.requested + 1, claims=stored.claims))
 
 
 def _turn_off(batch: Batch, stored: SiteBackup | None) -> None:
@@ -75,7 +70,7 @@ def _turn_off(batch: Batch, stored: SiteBackup | None) -> None:
 
 
 def _request(operation: ops.RequestSiteBackup, batch: Batch) -> None:
-    refuse_in_rehearsal(batch.view)
+    require_site(batch.view)
     stored = batch.view.site_backup()
     if stored is None:
         raise Conflict(NOT_SET_UP)
@@ -145,14 +140,16 @@ def _release(operation: ops.ReleaseRestoredService, batch: Batch) -> None:
 
 
 def _take_over(operation: ops.TakeOverSite, batch: Batch) -> None:
-    restore, backup = _restore_of(batch.view), batch.view.site_backup()
-    if not restore.imported:
-        raise Conflict("the restore was interrupted: run shoal site restore again")
-    if not restore.rehearsal:
-        return
-    batch.put(replace(restore, rehearsal=False))
+    backup = batch.view.site_backup()
+    if backup is None or not backup.replaced_by:
+        restore = _restore_of(batch.view)
+        if not restore.imported:
+            raise Conflict("the restore was interrupted: run shoal site restore again")
+        if not restore.rehearsal:
+            return
+        batch.put(replace(restore, rehearsal=False))
     if backup is not None:
-        batch.put(replace(backup, since=batch.now, requested=backup.requested + 1))
+        batch.put(replace(backup, since=batch.now, requested=backup.requested + 1, replaced_by="", claims=True))
 
 
 def _restore_of(view: View) -> SiteRestore:

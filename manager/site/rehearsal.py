@@ -1,15 +1,18 @@
-"""Keeps a manager's loops from running while the swarm is a rehearsal, unless they are known to stay within it."""
+"""Suspends a manager's loops that act outside the swarm while it is a rehearsal, or another has replaced it."""
 
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Callable
+from contextlib import suppress
 from functools import partial
 from typing import Final
 
 from base.supervise import Work, alongside
 from manager.leadership import Loops
 from manager.store.store import Store
-from manager.store.tables import SITE_RESTORE
+from manager.store.tables import SITE_BACKUP, SITE_RESTORE
+from manager.store.view import View
 from manager.store.watch import Watch
 
 RUN_IN_A_REHEARSAL: Final = frozenset(
@@ -38,26 +41,42 @@ RUN_IN_A_REHEARSAL: Final = frozenset(
     }
 )
 """A new loop is suspended until it is listed here."""
+ONLY_IN_THE_SITE: Final = frozenset({"cron", "alert-heartbeats"})
+"""A swarm that was replaced keeps its other loops: it may still have visitors, and has to send its alert."""
+FIRST_READ_S: Final = 20.0
+"""A repository that is down delays those loops no longer. It is less than the time after which a run is missed."""
 
 
-def guarded(store: Store, loops: Loops) -> Loops:
-    return {
-        name: run if name in RUN_IN_A_REHEARSAL else partial(_outside_rehearsals, store, run)
-        for name, run in loops.items()
-    }
+def guarded(store: Store, loops: Loops, repository_read: asyncio.Event) -> Loops:
+    """`repository_read`: set once this manager has tried to read from the repository which swarm is the site."""
+    found = dict(loops)
+    for name, run in loops.items():
+        if name in ONLY_IN_THE_SITE:
+            found[name] = partial(_in_the_site, store, run, repository_read)
+        elif name not in RUN_IN_A_REHEARSAL:
+            found[name] = partial(_only_while, store, lambda view: not view.is_rehearsal, run)
+    return found
 
 
-async def _outside_rehearsals(store: Store, run: Work[None]) -> None:
+async def _in_the_site(store: Store, run: Work[None], repository_read: asyncio.Event) -> None:
+    """Hosts that return from an outage would start the runs that are due before they know that they were replaced."""
+    if store.view().site_backup() is not None:
+        with suppress(TimeoutError):
+            await asyncio.wait_for(repository_read.wait(), FIRST_READ_S)
+    await _only_while(store, lambda view: view.is_site, run)
+
+
+async def _only_while(store: Store, is_allowed: Callable[[View], bool], run: Work[None]) -> None:
     """A restore stores its record before any service or receiver, so the loop ends before it could see them."""
-    async with store.watch((SITE_RESTORE.name,)) as watch:
+
+    async def until(watch: Watch, *, allowed: bool) -> None:
+        while is_allowed(store.view()) != allowed:
+            await watch.next()
+
+    async with store.watch((SITE_RESTORE.name, SITE_BACKUP.name)) as watch:
         while True:
-            await _until(store, watch, rehearsal=False)
-            async with alongside(run()) as running, alongside(_until(store, watch, rehearsal=True)) as suspended:
+            await until(watch, allowed=True)
+            async with alongside(run()) as running, alongside(until(watch, allowed=False)) as suspended:
                 await asyncio.wait((running, suspended), return_when=asyncio.FIRST_COMPLETED)
                 if running.done():
                     return running.result()
-
-
-async def _until(store: Store, watch: Watch, *, rehearsal: bool) -> None:
-    while store.view().is_rehearsal != rehearsal:
-        await watch.next()

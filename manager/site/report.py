@@ -10,18 +10,17 @@ from api.types.mountsharing import writable_local_volumes, written_directories
 from api.types.objects import Service, SlotStatus
 from api.types.overview import Problem
 from api.types.site import SiteReport
-from base.clock import NS, rfc3339nano
+from base.clock import rfc3339nano
 from manager.controlapi.pendingreasons import span
 from manager.labels.unprotected import written_volumes
 from manager.labels.volumelabels import volume_names
 from manager.site import contents
-from manager.site.schedule import DAY_NS
+from manager.site.schedule import OVERDUE_NS
 from manager.spec.checks import as_warning, swarm_problem
 from manager.store.view import View
 
-OVERDUE_NS: Final = DAY_NS + 3600 * NS
 SUSPENDED_CHECKS: Final = frozenset({"backup", "no-backup", "backup-check", "run-overdue", "no-success"})
-"""Those about work that a rehearsal leaves out on purpose."""
+"""Those about work that a rehearsal or a replaced swarm leaves out on purpose."""
 
 
 def report(view: View) -> SiteReport:
@@ -41,7 +40,7 @@ def report(view: View) -> SiteReport:
         result.time, result.checked = time_text(backup.taken_at), time_text(backup.checked_at)
         result.pending = backup.requested > backup.served
         result.error, result.check_error = backup.error, backup.check_error
-        result.missing_builds = backup.missing_builds
+        result.missing_builds, result.replaced_by = backup.missing_builds, backup.replaced_by
     return result
 
 
@@ -88,6 +87,11 @@ def _lacks_snapshot(service: Service, number: int, slot: SlotStatus) -> bool:
 def site_problems(view: View, now: int) -> Iterator[Problem]:
     backup = view.site_backup()
     if backup is None or view.is_rehearsal:
+        return
+    if backup.replaced_by:
+        what = f"Swarm {backup.replaced_by} has taken the site over: this one runs no schedules, backups or heartbeat"
+        hint = "shut this swarm's hosts down. If it should be the site instead, run shoal site take-over"
+        yield swarm_problem("site-backup", what, "", hint, part="replaced")
         return
     last = "it has no backup"
     if backup.taken_at:

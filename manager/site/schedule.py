@@ -14,6 +14,7 @@ from manager.spec import updatestatus
 from manager.store.view import View
 
 DAY_NS: Final = 24 * 3600 * NS
+OVERDUE_NS: Final = DAY_NS + 3600 * NS
 CHECK_NS: Final = 7 * DAY_NS
 RETRY_NS: Final = 10 * 60 * NS
 CHECK_RETRY_NS: Final = 3600 * NS
@@ -40,6 +41,7 @@ class RunResult(NamedTuple):
     checked: bool = False
     check_error: str = ""
     retention_error: str = ""
+    replaced_by: str = ""
 
 
 def observed(changes: Changes, backup: SiteBackup, digest: str, now: int) -> Changes:
@@ -86,6 +88,8 @@ def ended(stored: SiteBackup, began: SiteBackup, result: RunResult, now: int) ->
     if stored.settings != began.settings:
         return replace(stored, ready_at=0)  # the change has requested a run with the new repository or key
     after = replace(stored, ready_at=0, served=began.requested, error=result.error)
+    if result.replaced_by:
+        return replace(after, replaced_by=result.replaced_by)
     if result.error:
         return replace(after, failed_at=now)
     after = replace(
@@ -93,6 +97,7 @@ def ended(stored: SiteBackup, began: SiteBackup, result: RunResult, now: int) ->
         snapshot=result.snapshot,
         taken_at=result.taken_at,
         digest=result.digest,
+        claims=stored.claims and not began.claims,
         missing_builds=list(result.missing_builds),
     )
     if not result.checked:

@@ -1,13 +1,18 @@
-"""Which of a repository's site snapshots a restore takes. Pure."""
+"""What a repository's site snapshots say: which swarm is the site, and which snapshot a restore takes. Pure.
+
+Each take-over begins a term with a higher number, so the order of a site's swarms does not depend on their clocks.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from typing import Final, NamedTuple
 
 from api.errors import InvalidArgument, NotFound
+from manager.site.schedule import OVERDUE_NS
 
-_CHOOSE: Final = "choose one with --snapshot; shoal site snapshots lists them"
+LISTS: Final = "shoal site snapshots, with the same --repository, --credentials and --key-file, lists them"
+CHOOSE: Final = f"choose a snapshot with --snapshot; {LISTS}"
 
 
 class SiteSnapshot(NamedTuple):
@@ -18,6 +23,59 @@ class SiteSnapshot(NamedTuple):
     key: str
     """The fingerprint of the key that opens its state."""
     ancestors: tuple[str, ...] = ()
+    stated_term: int | None = None
+    """None, like the next field, for a snapshot of release 0.4.0."""
+    services: int | None = None
+
+    @property
+    def term(self) -> int:
+        return len(self.ancestors) if self.stated_term is None else self.stated_term
+
+
+def swarms_of_site(snapshots: Sequence[SiteSnapshot], known: Iterable[str]) -> set[str]:
+    """The known swarms, and all that restores connect with them. Other sites may share the repository."""
+    lineages = {frozenset((snapshot.owner, *snapshot.ancestors)) for snapshot in snapshots}
+    found = set(known)
+    while more := {swarm for lineage in lineages if lineage & found for swarm in lineage} - found:
+        found |= more
+    return found
+
+
+def term_of(snapshots: Sequence[SiteSnapshot], own: str, ancestors: Sequence[str], *, claims: bool) -> int:
+    """For a swarm's next snapshot. `claims`: a user has declared it to be the site since its last one."""
+    if claims:
+        site = swarms_of_site(snapshots, [own, *ancestors])
+        return 1 + max((snapshot.term for snapshot in snapshots if snapshot.owner in site), default=0)
+    return max((snapshot.term for snapshot in snapshots if snapshot.owner == own), default=len(ancestors))
+
+
+def replacement(snapshots: Sequence[SiteSnapshot], own: str, ancestors: Sequence[str]) -> str:
+    """The swarm that has taken the site over from this one; empty if there is none. `snapshots`: the oldest first."""
+    site = swarms_of_site(snapshots, [own, *ancestors])
+    newest = {snapshot.owner: snapshot for snapshot in snapshots if snapshot.owner in site}
+    last = newest.pop(own, None)
+    # Release 0.4.0 let a swarm go on after a copy had taken over. A copy that was discarded then must not stop it now.
+    rivals = [
+        other
+        for other in newest.values()
+        if other.stated_term is not None or last is None or not _has_outlived(last, other)
+    ]
+    if last is None:
+        rivals = [other for other in rivals if other.term > len(ancestors)]
+    else:
+        rivals.append(last)
+    # Of two take-overs that did not see each other, the later one counts.
+    winner = max(rivals, key=lambda other: (other.term, _start_of_term(snapshots, other)), default=None)
+    return winner.owner if winner is not None and winner.owner != own else ""
+
+
+def _start_of_term(snapshots: Sequence[SiteSnapshot], last: SiteSnapshot) -> int:
+    return min(snapshot.time for snapshot in snapshots if (snapshot.owner, snapshot.term) == (last.owner, last.term))
+
+
+def _has_outlived(one: SiteSnapshot, other: SiteSnapshot) -> bool:
+    """A swarm that runs makes a snapshot every day."""
+    return one.time - other.time > OVERDUE_NS
 
 
 def chosen(snapshots: Sequence[SiteSnapshot], key: str, wanted: str = "") -> SiteSnapshot:
@@ -33,22 +91,23 @@ def chosen(snapshots: Sequence[SiteSnapshot], key: str, wanted: str = "") -> Sit
     if not own:
         raise InvalidArgument("the repository is open, but the key fits none of its site backups: check --key-file")
     newest = own[-1]
-    later = [snapshot for snapshot in snapshots if snapshot.time > newest.time]
-    if any(newest.owner in (snapshot.owner, *snapshot.ancestors) for snapshot in later):
-        raise InvalidArgument(f"this site has newer backups with another key. Use that key, or {_CHOOSE}")
-    first = next(snapshot for snapshot in own if snapshot.owner == newest.owner)
+    site = swarms_of_site(snapshots, [newest.owner])
+    if any(snapshot.time > newest.time and snapshot.owner in site for snapshot in snapshots):
+        raise InvalidArgument(f"this site has newer backups with another key. Use that key, or {CHOOSE}")
+    began = _start_of_term(snapshots, newest)
     for other in own:
         # An old swarm that went on after its copy took over may be the real site.
-        was_replaced = other.owner in newest.ancestors and other.time < first.time
+        has_stopped = other.time < began or _has_outlived(newest, other)
+        was_replaced = other.owner in site and other.term < newest.term and has_stopped
         if other.owner != newest.owner and not was_replaced:
-            raise InvalidArgument(f"the key fits the backups of several swarms: {_CHOOSE}")
+            raise InvalidArgument(f"the key fits the backups of several swarms: {CHOOSE}")
     return newest
 
 
 def _named(snapshots: Sequence[SiteSnapshot], key: str, wanted: str) -> SiteSnapshot:
     matching = [snapshot for snapshot in snapshots if snapshot.id.startswith(wanted[:8])]
     if not matching:
-        raise NotFound(f"the repository has no site backup {wanted}; shoal site snapshots lists them")
+        raise NotFound(f"the repository has no site backup {wanted}; {LISTS}")
     if len(matching) > 1:
         raise InvalidArgument(f"several snapshots begin with {wanted}")
     if matching[0].key != key:

@@ -112,6 +112,12 @@ class View:
         restore = self.site_restore()
         return restore is not None and restore.rehearsal
 
+    @property
+    def is_site(self) -> bool:
+        """Whether this swarm runs the schedules and the backups: it is no rehearsal, and no other has replaced it."""
+        backup = self.site_backup()
+        return not self.is_rehearsal and (backup is None or not backup.replaced_by)
+
     def service_named(self, name: str) -> Service | None:
         return next(self._tables.rows["services"].find("name", name.lower()), None)
 

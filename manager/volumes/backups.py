@@ -10,7 +10,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from api.errors import InvalidArgument
+from api.errors import Conflict, InvalidArgument
 from api.types.labels import BACKUP
 from api.types.objects import BackupStatus, Node, Service, SlotStatus, TaskState
 from api.types.site import SiteBackup
@@ -26,12 +26,21 @@ from manager.volumes.targets import is_ready
 RETRY_NS: Final = 10 * 60 * NS
 """After a failure, unless the schedule is due sooner."""
 UNCHECKED: Final = "the last check of the repository failed, so no snapshot is removed until one succeeds"
-IN_A_REHEARSAL: Final = (
-    "this swarm is a rehearsal, and writes to no repository. If it has replaced the old swarm, run shoal site take-over"
-)
+REPLACED: Final = "another swarm has taken the site over"
 CHECK_RETRY_NS: Final = 3600 * NS
 TASK_WAIT_NS: Final = 2 * 60 * NS
 """How long a backup with a command waits for a task that is restarting."""
+
+
+def require_site(view: View) -> None:
+    """Raises Conflict in a swarm that may not write to the site's repositories."""
+    if view.is_rehearsal:
+        raise Conflict(
+            "this swarm is a rehearsal, and writes to no repository. If it has replaced the old swarm, run shoal site "
+            "take-over"
+        )
+    if not view.is_site:
+        raise Conflict(f"{REPLACED}, so this one writes to no repository. shoal site take-over claims the site back")
 
 
 def repository_of(view: View, service: Service) -> Repository:
@@ -57,8 +66,8 @@ def repository_with(view: View, location: str, secret_name: str) -> Repository:
 
 
 def stored_repository(view: View, location: str, credentials: bytes) -> Repository:
-    """All credentials from the store reach restic through here, so a rehearsal cannot write with the site's."""
-    return Repository(location=location, credentials=credentials, read_only=view.is_rehearsal)
+    """All credentials from the store reach restic through here, so only the site can write with them."""
+    return Repository(location=location, credentials=credentials, read_only=not view.is_site)
 
 
 def _location(view: View, policy: labels.BackupPolicy) -> str:
@@ -70,8 +79,8 @@ def _location(view: View, policy: labels.BackupPolicy) -> str:
 
 def planned(view: View, service: Service, now: int, new_id: Callable[[], str]) -> tuple[Service, int | None]:
     """The service with the backups that are due, and when to look again."""
-    if view.is_rehearsal:
-        return service, None
+    if not view.is_site:
+        return _without_runs(service, now), None
     try:
         policy = labels.backup_policy(service.spec.labels)
     except InvalidArgument:  # a time zone that this manager lacks; `manager.volumes.problems` reports it
@@ -101,6 +110,16 @@ def planned(view: View, service: Service, now: int, new_id: Callable[[], str]) -
             slots[number] = replace(slot, backup=status if policy.check else replace(status, check_error=""))
             wakes.append(now + TASK_WAIT_NS if status.run_id else min(due, check_due or due))
     return (service if slots == service.slots else replace(service, slots=slots)), min(wakes, default=None)
+
+
+def _without_runs(service: Service, now: int) -> Service:
+    """A node stops a backup when its order is withdrawn. After a take-over, the error makes it due again."""
+    ended = {
+        number: replace(slot, backup=_ended(slot.backup, REPLACED, now))
+        for number, slot in service.slots.items()
+        if slot.backup is not None and slot.backup.run_id
+    }
+    return replace(service, slots=service.slots | ended) if ended else service
 
 
 def _following_site(status: BackupStatus, site: SiteBackup) -> BackupStatus:

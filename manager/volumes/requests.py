@@ -210,8 +210,8 @@ def with_backup(
 ) -> Service:
     """The service with a backup of one slot, or of all, under way. A backup that runs already is not repeated."""
     service = find_service(view, service_ref)
-    if backups.repository_of(view, service).read_only:
-        raise Conflict(backups.IN_A_REHEARSAL)
+    backups.repository_of(view, service)  # raises why it has none
+    backups.require_site(view)
     slots = {n: each for n, each in service.slots.items() if each.home and slot in (0, n)}
     slots = {n: each for n, each in slots.items() if not each.removed_at} or slots  # at scale 0, those that it had
     if not slots:

@@ -200,7 +200,7 @@ FIELDS: Final[dict[str, Fields]] = {
     ),
     "secret.DependencySpec": Fields("Name Labels Templating", Data=hidden),
     "site.SiteReport": Fields(
-        "Rehearsal Snapshot Time Checked Pending MissingBuilds Services Unprotected Scheduled Held",
+        "Rehearsal ReplacedBy Snapshot Time Checked Pending MissingBuilds Services Unprotected Scheduled Held",
         Repository=text,
         Error=error,
         CheckError=error,

@@ -111,6 +111,8 @@ def _await_backup(client: Client, timeout_s: float) -> str:
 
 
 def _failure(report: SiteReport) -> str:
+    if report.replaced_by:
+        return f"swarm {report.replaced_by} has taken the site over, so this one makes no backups"
     if report.error:
         return f"the last backup failed: {report.error}"
     if report.check_error:

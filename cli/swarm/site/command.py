@@ -66,7 +66,7 @@ def _parser() -> Parser:
         f"{_SOURCE} --key-file site.key --take-over",
     )
     _add_restore(restoring)
-    taking_over = command("take-over", restore.take_over, "end a rehearsal: declare this swarm to be the site", "")
+    taking_over = command("take-over", restore.take_over, "declare a rehearsal or a replaced swarm to be the site", "")
     taking_over.add_argument("--force", action="store_true", help="also if the old swarm has made newer backups")
     taking_over.set_defaults(dry_run=False)
     for asking in (restoring, taking_over):

@@ -20,9 +20,14 @@ def warnings(report: SiteReport) -> Iterator[tuple[str, str]]:
             "this swarm is a rehearsal: backups, alerts, certificate orders and schedules are suspended",
             "if it has replaced the old swarm, run shoal site take-over",
         )
+    if report.replaced_by:
+        yield (
+            f"swarm {report.replaced_by} has taken the site over: backups, schedules and the heartbeat are suspended",
+            "shut this swarm's hosts down. If it should be the site instead, run shoal site take-over",
+        )
     if report.held:
         yield f"the restore of {', '.join(report.held)} is not complete", "run shoal site restore again"
-    if report.rehearsal:
+    if report.rehearsal or report.replaced_by:
         return
     if report.services and not report.repository:
         yield "the site has no backup, so the loss of its hosts would be final", "set it up with shoal site set"

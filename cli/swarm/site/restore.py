@@ -24,6 +24,10 @@ from cli.swarm.site.files import content_of
 POLL_S: Final = 0.3
 STEADY_S: Final = 5.0
 """The same tasks must run for this long, as in an update."""
+_DECLARE: Final = (
+    "declare this swarm to be the site. If the other swarm runs, it stops its schedules and backups within 5 minutes, "
+    "but keeps serving"
+)
 _TAKEN_OVER: Final = (
     "this swarm is now the site: it makes backups, sends alerts, renews certificates and runs schedules"
 )
@@ -75,11 +79,11 @@ def restore(client: Client, given: argparse.Namespace) -> str:
 
 
 def take_over(client: Client, given: argparse.Namespace) -> str:
-    if report_of(client).rehearsal:
-        steps = [
-            "declare this swarm to be the site. If the old swarm still runs, both will run the schedules",
-            "write backups to the site's repositories, send alerts, and order certificates",
-        ]
+    report = report_of(client)
+    if report.rehearsal or report.replaced_by:
+        steps = [_DECLARE, "write backups to the site's repositories, send alerts, and order certificates"]
+        if report.replaced_by:
+            steps.append(f"keep this swarm's data, without what swarm {report.replaced_by} has written")
         confirm(steps, given)
     with client.timeout(None):
         client.request("POST", "/swarm/site/take-over", force=int(given.force))
@@ -109,7 +113,7 @@ def _plan_lines(plan: SiteRestoreView, given: argparse.Namespace, now: int) -> I
     yield from (f"note: {note}" for note in plan.notes)
     yield from (f"{name} will not start: {reason}" for name, reason in sorted(plan.blocked.items()))
     if given.take_over:
-        yield "declare this swarm to be the site"
+        yield _DECLARE
     elif given.rehearsal:
         yield from (f"{name} will not start: {reason}" for name, reason in sorted(plan.suspended.items()))
         for row in plan.data:
