@@ -14,6 +14,13 @@ SITE_ID: Final = "site"
 KEY_LENGTH_MIN: Final = 32
 DEFAULT_KEEP: Final = "last=10,daily=14,weekly=8"
 KEEP_ALL: Final = "all"
+CHECK_SHARES: Final = 4
+"""Each weekly check reads one of so many shares of the repository."""
+CHECK_HINT: Final = (
+    "shoal site backup --check reads it again. If that fails too, run shoal site set --repository NEW, which backs "
+    "up the state and the volumes afresh, and keep the old repository for its earlier snapshots"
+)
+"""restic does not store again what it believes to have, so later backups to a damaged repository share the damage."""
 RESTORE: Final = "restore"
 PRESENT: Final = "present"
 NO_BACKUP: Final = "no backup"
@@ -61,6 +68,14 @@ class SiteBackup(Record, frozen=True, kw_only=True):
     checked_at: int = 0
     """When the last check ended; 0 if the next run has to make one."""
     check_error: str = ""
+    checked_shares: int = 0
+    """How many shares of the repository the checks have read without an error. It selects the next one."""
+    check_all: bool = False
+    """A user has asked for a check of the whole repository, and none has passed since."""
+    damaged: bool = False
+    """The last check has found errors in the repository."""
+    waiting: str = ""
+    """The lock in the repository for which the run waits."""
     retention_error: str = ""
     replaced_by: str = ""
     """The ID of the swarm that has taken the site over, as the repository showed. Only a take-over clears it."""
@@ -110,8 +125,12 @@ class SiteReport(Api, kw_only=True):
     checked: str = ""
     pending: bool = False
     """A backup that a user has asked for has not ended."""
+    waiting: str = ""
+    """The lock in the repository for which a backup waits."""
     error: str = ""
     check_error: str = ""
+    unchecked: list[str] = []
+    """The services with their own repository, which nothing checks."""
     missing_builds: list[str] = []
     services: int = 0
     unprotected: list[str] = []

@@ -104,6 +104,8 @@ _VOLUMES: Final = (
     "a rehearsal orders no certificates|the site has no backup|shoal site set turns it on",
     "the site's repository is missing|the site's repository is not the repository of the earlier backups",
     "the backup did not finish in {n} s|the key does not open the backup's state",
+    "the repository is damaged|restic {name} made no progress for {n} s",
+    "{name} was killed|node {name} may be out of memory",
     "snapshot {name} was made, but old ones were not removed|the last check of the repository failed, {...}",
 )
 _HTTP: Final = (

@@ -29,6 +29,7 @@ from manager.store.transitions import Component
 from manager.volumes.backups import is_turn_of_site, stored_repository
 from worker.volumes.filesystems import require_space
 from worker.volumes.jobs import message_of
+from worker.volumes.restic import Damaged
 
 log = logging.getLogger(__name__)
 
@@ -37,8 +38,8 @@ COMPARE_S: Final = 3.0
 """The digest reads every spec, so it is not computed at each look."""
 REPLACEMENT_S: Final = 300.0
 """How often the leader reads from the repository whether another swarm has taken the site over."""
-RUN_S: Final = 4 * 3600.0
-"""Backups of volumes wait for the repository meanwhile, so a run that hangs must end."""
+FETCH_S: Final = 3600.0
+"""For a build from another node. Backups of volumes wait for the repository meanwhile."""
 ERROR_MAX: Final = 1000
 
 
@@ -87,7 +88,15 @@ class SiteBackups:
 
     def _repository(self, backup: SiteBackup) -> SiteRepository:
         source = stored_repository(self._store.view(), backup.settings.location, backup.settings.credentials)
-        return SiteRepository(source, self._host.cache)
+        return SiteRepository(source, self._host.cache, self._show_lock)
+
+    async def _show_lock(self, lock: str) -> None:
+        def record(batch: Batch) -> None:
+            stored = batch.view.site_backup()
+            if stored is not None and stored.waiting != lock:
+                batch.put(replace(stored, waiting=lock))
+
+        await self._store.update(Component.MANAGER, record)
 
     async def _look_for_replacement(self, backup: SiteBackup) -> None:
         cluster = self._store.view().cluster()
@@ -102,7 +111,7 @@ class SiteBackups:
         def record(batch: Batch) -> None:
             stored = batch.view.site_backup()
             if stored is not None and stored.settings == backup.settings:
-                batch.put(replace(stored, replaced_by=other, ready_at=0, served=stored.requested))
+                batch.put(replace(stored, replaced_by=other, ready_at=0, waiting="", served=stored.requested))
 
         if other := snapshots.replacement(listed, cluster.id, backup.ancestors):
             await self._store.update(Component.MANAGER, record)
@@ -117,10 +126,7 @@ class SiteBackups:
         if began is None:
             return
         try:
-            async with asyncio.timeout(RUN_S):
-                result = await self._back_up(began)
-        except TimeoutError:
-            result = RunResult(error=f"the backup did not finish in {RUN_S:g} s")
+            result = await self._back_up(began)
         except Exception as error:  # noqa: BLE001 - every failure must end the run, and become a problem
             result = RunResult(error=_text(error))
         if result.error:
@@ -149,8 +155,9 @@ class SiteBackups:
             builds = {}
             for image in contents.builds(view):
                 try:
-                    builds[image] = await self._host.export_build(image, directory / BLOBS)
-                except ShoalError as error:  # the state and the other builds are still worth a backup
+                    async with asyncio.timeout(FETCH_S):
+                        builds[image] = await self._host.export_build(image, directory / BLOBS)
+                except (ShoalError, TimeoutError) as error:  # the state and the other builds are still worth a backup
                     log.warning("the site backup lacks a build id=%s error=%s", image, error)
             saved = state.SiteState(level=state.level_of(view), taken_at=now, store=frozen.snapshot(), builds=builds)
             content = await asyncio.to_thread(state.sealed, saved, settings.key)
@@ -173,9 +180,10 @@ class SiteBackups:
         if not schedule.is_check_due(backup, now):
             return result
         try:
+            await repository.check(schedule.share_to_check(backup))
             await self._check(repository, snapshot, settings.key, size)
         except (ShoalError, OSError) as error:
-            return result._replace(checked=True, check_error=_text(error))
+            return result._replace(checked=True, check_error=_text(error), damaged=isinstance(error, Damaged))
         try:
             if not missing:  # otherwise an older snapshot may have the only copy of a build
                 await repository.forget_site(cluster.id, settings.keep)

@@ -74,8 +74,9 @@ def _request(operation: ops.RequestSiteBackup, batch: Batch) -> None:
     stored = batch.view.site_backup()
     if stored is None:
         raise Conflict(NOT_SET_UP)
-    checked_at = 0 if operation.check else stored.checked_at
-    batch.put(replace(stored, requested=stored.requested + 1, checked_at=checked_at))
+    if operation.check:
+        stored = replace(stored, checked_at=0, check_all=True)
+    batch.put(replace(stored, requested=stored.requested + 1))
 
 
 # --- restores ---------------------------------------------------------------------------------------------------------

@@ -2,18 +2,19 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from typing import Final
 
 from api.types.labels import BACKUP
 from api.types.mountsharing import writable_local_volumes, written_directories
 from api.types.objects import Service, SlotStatus
 from api.types.overview import Problem
-from api.types.site import SiteReport
+from api.types.site import CHECK_HINT, SiteReport
+from api.wire.logins import without_logins
 from base.clock import rfc3339nano
 from manager.controlapi.pendingreasons import span
 from manager.labels.unprotected import written_volumes
-from manager.labels.volumelabels import volume_names
+from manager.labels.volumelabels import CHECK, inherits_repository, volume_names
 from manager.site import contents
 from manager.site.schedule import OVERDUE_NS
 from manager.spec.checks import as_warning, swarm_problem
@@ -38,10 +39,15 @@ def report(view: View) -> SiteReport:
     if backup is not None:
         result.repository, result.snapshot = backup.settings.location, backup.snapshot
         result.time, result.checked = time_text(backup.taken_at), time_text(backup.checked_at)
-        result.pending = backup.requested > backup.served
+        result.pending, result.waiting = backup.requested > backup.served, backup.waiting
+        result.unchecked = sorted(service.spec.name for service in services if _is_unchecked(service.spec.labels))
         result.error, result.check_error = backup.error, backup.check_error
         result.missing_builds, result.replaced_by = backup.missing_builds, backup.replaced_by
     return result
+
+
+def _is_unchecked(labels: Mapping[str, str]) -> bool:
+    return BACKUP in labels and not inherits_repository(labels) and CHECK not in labels
 
 
 def time_text(time_ns: int) -> str:
@@ -96,7 +102,7 @@ def site_problems(view: View, now: int) -> Iterator[Problem]:
     last = "it has no backup"
     if backup.taken_at:
         last = f"the last backup is {span(max(now - backup.taken_at, 0))} old"
-    retry = "shoal site backup tries again now"
+    retry = f"check the repository {without_logins(backup.settings.location)}; shoal site backup tries again now"
     if backup.error:
         yield swarm_problem("site-backup", "The backup of the site failed", f"{last}; {backup.error}", retry)
     elif now > max(backup.taken_at, backup.since) + OVERDUE_NS:
@@ -106,8 +112,10 @@ def site_problems(view: View, now: int) -> Iterator[Problem]:
         hint = "start the node that has it, or build and deploy it again"
         yield swarm_problem("site-backup", what, "", hint, part="builds")
     if backup.check_error:
-        hint = "examine the repository with restic check, then run shoal site backup --check"
-        yield swarm_problem("site-backup", "The site's backup cannot be read", backup.check_error, hint, part="check")
+        what = "The site's repository is damaged" if backup.damaged else "The site's backup cannot be read"
+        yield swarm_problem("site-backup", what, backup.check_error, CHECK_HINT, part="check")
+    if backup.waiting:
+        yield swarm_problem("backup-lock", "The backup of the site waits", backup.waiting, "see restic list locks")
     if backup.retention_error:
         hint = "for storage that allows no removal, run shoal site set --keep all"
         what = "Old backups of the site were not removed"

@@ -7,7 +7,7 @@ from typing import Final, NamedTuple
 from msgspec.structs import replace
 
 from api.types.objects import Service
-from api.types.site import SiteBackup
+from api.types.site import CHECK_SHARES, SiteBackup
 from api.types.stacks import StackLock
 from base.clock import NS
 from manager.spec import updatestatus
@@ -40,6 +40,7 @@ class RunResult(NamedTuple):
     error: str = ""
     checked: bool = False
     check_error: str = ""
+    damaged: bool = False
     retention_error: str = ""
     replaced_by: str = ""
 
@@ -69,7 +70,14 @@ def is_due(view: View, backup: SiteBackup, changes: Changes, now: int) -> bool:
 
 
 def is_check_due(backup: SiteBackup, now: int) -> bool:
+    if backup.damaged:  # it does not heal, and storage providers charge for each download
+        return _has_passed(backup.checked_at, DAY_NS, now)
     return _has_passed(backup.checked_at, CHECK_RETRY_NS if backup.check_error else CHECK_NS, now)
+
+
+def share_to_check(backup: SiteBackup) -> tuple[int, int]:
+    """Its number from 1, and the number of shares. After an error it is the same, so that no other share clears it."""
+    return (1, 1) if backup.check_all else (backup.checked_shares % CHECK_SHARES + 1, CHECK_SHARES)
 
 
 def _has_passed(since: int, period_ns: int, now: int) -> bool:
@@ -86,8 +94,8 @@ def _is_deploying(view: View, now: int) -> bool:
 def ended(stored: SiteBackup, began: SiteBackup, result: RunResult, now: int) -> SiteBackup:
     """The record after a run. `began`: the record at the run's start."""
     if stored.settings != began.settings:
-        return replace(stored, ready_at=0)  # the change has requested a run with the new repository or key
-    after = replace(stored, ready_at=0, served=began.requested, error=result.error)
+        return replace(stored, ready_at=0, waiting="")  # the change has requested a run with the new repository or key
+    after = replace(stored, ready_at=0, waiting="", served=began.requested, error=result.error)
     if result.replaced_by:
         return replace(after, replaced_by=result.replaced_by)
     if result.error:
@@ -104,5 +112,13 @@ def ended(stored: SiteBackup, began: SiteBackup, result: RunResult, now: int) ->
         return after
     # A check that was requested during this run is meant for the next snapshot.
     is_requested = stored.requested != began.requested and not stored.checked_at
-    checked_at = 0 if is_requested else now
-    return replace(after, checked_at=checked_at, check_error=result.check_error, retention_error=result.retention_error)
+    after = replace(
+        after,
+        checked_at=0 if is_requested else now,
+        check_error=result.check_error,
+        damaged=result.damaged,
+        retention_error=result.retention_error,
+    )
+    if result.check_error:
+        return after
+    return replace(after, checked_shares=began.checked_shares + 1, check_all=stored.check_all and is_requested)

@@ -35,6 +35,7 @@ OPEN_S = 120.0
 """restic retries an unreachable repository for a long time."""
 _DIGEST = "sha256."
 _LOCKED = "repository is already locked"
+_DAMAGED = "repository contains errors"
 _MISSING = "Is there a repository at the following location?"
 _ABSENT = re.compile(
     r"no such file or directory|(?:file|repository|specified key|specified bucket) does not exist"
@@ -69,6 +70,10 @@ class Summary(msgspec.Struct):
 
 class Locked(Upstream):
     """Another restic has a lock in the repository, or has left one."""
+
+
+class Damaged(Upstream):
+    """A check has found files that are missing or have changed."""
 
 
 class Restic:
@@ -159,8 +164,10 @@ class Restic:
             selection = ["--group-by=host", f"--host={name}", f"--tag={_tags(owner, data)}"]
             await self._run(["forget", "--quiet", "--prune", *selection, *rules], wait_s=0)
 
-    async def check(self) -> None:
-        await self._run(["check", "--quiet"])
+    async def check(self, share: tuple[int, int] | None = None) -> None:
+        """The structure, and the content of one of several shares of the files. Raises Damaged."""
+        reading = [f"--read-data-subset={share[0]}/{share[1]}"] if share is not None else []
+        await self._run(["check", "--quiet", *reading])
 
     async def snapshots(self) -> list[Snapshot]:
         """Oldest first."""
@@ -194,6 +201,8 @@ class Restic:
             await self._attempt(["unlock"], None)  # removes only stale locks
             async with alongside(self._running_again(wait_s)):
                 code, data, errors = await self._attempt(words, directory)
+        if code and words[0] == "check" and _DAMAGED in errors:
+            raise Damaged(f"the repository is damaged: {programs.first_lines(errors)}")
         if code:
             raise Upstream(f"restic {words[0]} failed: {programs.first_lines(errors) or f'exit code {code}'}")
         return data

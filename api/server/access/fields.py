@@ -200,7 +200,9 @@ FIELDS: Final[dict[str, Fields]] = {
     ),
     "secret.DependencySpec": Fields("Name Labels Templating", Data=hidden),
     "site.SiteReport": Fields(
-        "Rehearsal ReplacedBy Snapshot Time Checked Pending MissingBuilds Services Unprotected Scheduled Held",
+        "Rehearsal ReplacedBy Snapshot Time Checked Pending MissingBuilds Services Unprotected Scheduled Held "
+        "Unchecked",
+        Waiting=error,
         Repository=text,
         Error=error,
         CheckError=error,

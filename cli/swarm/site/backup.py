@@ -9,7 +9,7 @@ from typing import Final
 
 from api.client.client import Client
 from api.errors import Cancelled, InvalidArgument, Unavailable, Upstream
-from api.types.site import SiteReport, SiteSettingsBody, SiteSnapshotView, SiteSource
+from api.types.site import CHECK_HINT, CHECK_SHARES, SiteReport, SiteSettingsBody, SiteSnapshotView, SiteSource
 from cli import output
 from cli.progress import waiting
 from cli.swarm.common.polling import Poll
@@ -36,11 +36,15 @@ def status(client: Client, given: argparse.Namespace) -> str:
     warn_about(report)
     if not report.repository:
         return f"the site has no backup; {output.program} site set turns it on"
+    checked = f"{age(report.checked, now)} ago" if report.checked else "none"
     rows = [
         ("Repository:", report.repository),
         ("Last backup:", f"{report.snapshot}, {age(report.time, now)} old" if report.time else "none"),
-        ("Last check:", f"{age(report.checked, now)} ago" if report.checked else "none"),
+        ("Last check:", f"{checked}; the checks read the whole repository in {CHECK_SHARES} weeks"),
     ]
+    if report.unchecked:
+        names = ", ".join(report.unchecked)
+        rows.append(("Not checked:", f"the own repositories of {names}; add the label shoal.backup.check=@weekly"))
     if failure := _failure(report):
         rows.append(("Problem:", failure))
     return output.table(rows)
@@ -92,14 +96,17 @@ def back_up(client: Client, given: argparse.Namespace) -> str:
 
 def _await_backup(client: Client, timeout_s: float) -> str:
     """The managers end a run whose node has gone, and a new leader repeats an unfinished one."""
-    poll = Poll(timeout_s, POLL_S)
+    poll, lock = Poll(timeout_s, POLL_S), ""
     with waiting("backing up the site"):
         while (report := report_of(client)).pending:
+            if report.waiting not in ("", lock):
+                output.note(output.printable(f"the backup waits: {report.waiting}"))
+            lock = report.waiting
             if poll.expired:
+                reason = f"It waits: {lock}" if lock else f"It may wait for backups in {output.program} volume ls"
                 raise Unavailable(
-                    f"the backup has not ended after {timeout_s:g} s, and continues in the background. It waits for "
-                    f"running backups of volumes, which {output.program} volume ls shows. {output.program} site shows "
-                    "its result"
+                    f"the backup has not ended after {timeout_s:g} s, and continues in the background. {reason}. "
+                    f"{output.program} site shows its result"
                 )
             poll.pause()
     if not report.repository:
@@ -116,7 +123,7 @@ def _failure(report: SiteReport) -> str:
     if report.error:
         return f"the last backup failed: {report.error}"
     if report.check_error:
-        return f"the last check could not read the backup: {report.check_error}"
+        return f"the last check could not read the backup: {report.check_error}. Hint: {CHECK_HINT}"
     if report.missing_builds:
         return f"snapshot {report.snapshot} lacks the build of {', '.join(report.missing_builds)}, which no node has"
     return ""

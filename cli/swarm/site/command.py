@@ -51,7 +51,7 @@ def _parser() -> Parser:
     setting.add_argument("-y", "--yes", action="store_true", help="confirm that you have stored the key")
     command("off", backup.turn_off, "stop backing up the site", "")
     backing_up = command("backup", backup.back_up, "back up the state and the builds now", "", "--check")
-    backing_up.add_argument("--check", action="store_true", help="also read the backup back, and remove old ones")
+    backing_up.add_argument("--check", action="store_true", help="also read the whole repository, and remove old ones")
     for awaiting in (setting, backing_up):
         limit = f"how long to wait for the backup (default {BACKUP_TIMEOUT_S})"
         awaiting.add_argument("--timeout", type=int, default=BACKUP_TIMEOUT_S, metavar="SECONDS", help=limit)

@@ -25,6 +25,8 @@ def warnings(report: SiteReport) -> Iterator[tuple[str, str]]:
             f"swarm {report.replaced_by} has taken the site over: backups, schedules and the heartbeat are suspended",
             "shut this swarm's hosts down. If it should be the site instead, run shoal site take-over",
         )
+    if report.waiting:
+        yield f"the backup of the site waits: {report.waiting}", "see restic list locks"
     if report.held:
         yield f"the restore of {', '.join(report.held)} is not complete", "run shoal site restore again"
     if report.rehearsal or report.replaced_by:
