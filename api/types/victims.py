@@ -12,6 +12,8 @@ from api.types.mountsharing import is_persistent, is_system_path
 from api.types.swarm import TaskSpec
 
 BUILD_STEP: Final = 1000
+COPY_PROGRAM: Final = 1000
+"""restic, rsync and the checksum programs. A backup or a copy that fails is repeated."""
 UNRESERVED_TASK: Final = 600
 RESERVED_TASK: Final = 300
 """Above that of data, because a task that leaks soon exceeds what it has reserved."""

@@ -1,4 +1,7 @@
-"""Runs rsync, restic and find as children that end with their caller, and with the daemon."""
+"""Runs rsync, restic and find as children that end with their caller, and with the daemon.
+
+They count against the containers' memory, and the kernel kills them first: the host's reserve has no room for them.
+"""
 
 from __future__ import annotations
 
@@ -10,9 +13,11 @@ import socket
 import subprocess
 from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import asynccontextmanager, suppress
+from pathlib import Path
 from typing import Any, NamedTuple
 
-from api.errors import NotSupported
+from api.errors import NotSupported, Unavailable
+from api.types.victims import COPY_PROGRAM
 from base import libc
 from base.supervise import alongside, to_its_end
 
@@ -20,15 +25,33 @@ INTERRUPT_S = 3.0
 """restic removes its lock when it is interrupted."""
 ERROR_BYTES = 4096
 _PACKAGES = {"bwrap": "bubblewrap", "ssh": "openssh-client"}
+_PLACING = f'{{ echo {COPY_PROGRAM} >/proc/self/oom_score_adj; echo 0 >"$0"; }} 2>/dev/null; exec "$@"'
+"""The child does this itself, before it can fork or allocate. It also runs where the kernel refuses either step."""
+_KILLED = (-signal.SIGKILL, 128 + signal.SIGKILL)
+"""bubblewrap passes its child's signal on as a shell does."""
+_PROGRESS_BYTES = 16 * 1024
+_PROGRESS_CPU_SHARE = 0.02
+"""Both are more than a waiting restic uses in two minutes to renew its lock and to collect garbage."""
+
+cgroup: Path | None = None
+"""The directory of the cgroup for the children. The daemon sets it once."""
+
+
+class Stalled(Unavailable):
+    """A program has made no progress."""
 
 
 class Child(NamedTuple):
+    name: str
     process: asyncio.subprocess.Process
     errors: asyncio.Task[str]
     """The beginning and the end of its standard error."""
 
     async def result(self) -> tuple[int, str]:
-        return await self.process.wait(), await self.errors
+        code, errors = await self.process.wait(), await self.errors
+        if code in _KILLED:
+            errors = f"{self.name} was killed: node {socket.gethostname()} may be out of memory\n{errors}"
+        return code, errors
 
 
 def require(program: str) -> str:
@@ -47,7 +70,8 @@ async def running(
     options = {"stdin": subprocess.DEVNULL, "stdout": subprocess.DEVNULL, **options}
     process = await to_its_end(
         asyncio.create_subprocess_exec(
-            *(require("setpriv"), "--pdeathsig", "INT", "--", require(argv[0]), *argv[1:]),
+            *(require("setpriv"), "--pdeathsig", "INT", "--", "/bin/sh", "-c", _PLACING, _processes_file()),
+            *(require(argv[0]), *argv[1:]),
             env={"PATH": os.environ.get("PATH", os.defpath), "LC_ALL": "C.UTF-8", **(environment or {})},
             stderr=subprocess.PIPE,
             start_new_session=True,
@@ -57,9 +81,17 @@ async def running(
     try:
         assert process.stderr is not None
         async with alongside(_excerpt(process.stderr)) as errors:
-            yield Child(process, errors)
+            yield Child(argv[0], process, errors)
     finally:
         await to_its_end(_end(process))
+
+
+def _processes_file() -> str:
+    if cgroup is None:
+        return os.devnull
+    with suppress(OSError):
+        cgroup.mkdir(exist_ok=True)
+    return str(cgroup / "cgroup.procs")
 
 
 async def _end(process: asyncio.subprocess.Process) -> None:
@@ -90,14 +122,39 @@ async def _excerpt(pipe: asyncio.StreamReader) -> str:
 
 
 async def output(
-    argv: Sequence[str], environment: Mapping[str, str] | None = None, **options: Any
+    argv: Sequence[str], environment: Mapping[str, str] | None = None, *, stall_s: float = 0, **options: Any
 ) -> tuple[int, bytes, str]:
-    """Exit code, standard output, and standard error."""
+    """Exit code, standard output, and standard error. Raises Stalled after `stall_s` without progress."""
     async with running(argv, environment, stdout=subprocess.PIPE, **options) as child:
         assert child.process.stdout is not None
-        data = await child.process.stdout.read()
+        async with alongside(child.process.stdout.read()) as reading:
+            if stall_s:
+                await _watch(child, reading, stall_s)
+            data = await reading
         code, errors = await child.result()
     return code, data, errors
+
+
+async def _watch(child: Child, reading: asyncio.Task[bytes], stall_s: float) -> None:
+    """The kernel's counters show progress for every command and release of a program, whatever it prints."""
+    loop = asyncio.get_running_loop()
+    last, last_at = (0, 0.0), loop.time()
+    while not (await asyncio.wait([reading], timeout=stall_s / 10))[0]:
+        work = _work_of(child.process.pid)
+        if work is None or work[0] - last[0] >= _PROGRESS_BYTES or work[1] - last[1] >= _PROGRESS_CPU_SHARE * stall_s:
+            last, last_at = work or last, loop.time()
+        elif loop.time() - last_at >= stall_s:
+            raise Stalled(f"{child.name} made no progress for {stall_s:g} s")
+
+
+def _work_of(pid: int) -> tuple[int, float] | None:
+    """The bytes that a process has read and written, and its CPU seconds. None if the kernel does not tell."""
+    try:
+        counters = dict(line.split(": ") for line in Path(f"/proc/{pid}/io").read_text().splitlines())
+        user, system = Path(f"/proc/{pid}/stat").read_text().rpartition(") ")[2].split()[11:13]
+    except OSError:
+        return None
+    return int(counters["rchar"]) + int(counters["wchar"]), (int(user) + int(system)) / os.sysconf("SC_CLK_TCK")
 
 
 def memory_file(content: str | bytes) -> int:

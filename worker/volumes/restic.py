@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import functools
 import os
 import re
 import socket
@@ -22,7 +23,8 @@ from base.clock import NS, parse_time
 from base.supervise import alongside
 from base.text import whole
 from worker.engine.files import pathcalls
-from worker.volumes import programs
+from worker.engine.reserve.usage import host_memory
+from worker.volumes import programs, watchdog
 
 T = TypeVar("T")
 
@@ -219,9 +221,18 @@ class Restic:
         environment = {name: os.environ[name] for name in _PROXIES if name in os.environ}
         environment |= self._credentials.variables
         environment |= {"RESTIC_REPOSITORY": self._location, "RESTIC_CACHE_DIR": str(self._cache), "TZ": "UTC"}
+        # restic assembles its files in TMPDIR, and /tmp is in memory on many hosts.
+        self._cache.mkdir(mode=0o700, exist_ok=True)
+        environment |= {"TMPDIR": str(self._cache), **_memory_settings()}
         with ExitStack() as files:
             argv = ["restic", "--cleanup-cache", *self._options(files), *words]
-            return await programs.output(argv, environment, cwd=directory or "/")
+            try:
+                return await programs.output(argv, environment, stall_s=watchdog.STALL_S, cwd=directory or "/")
+            except programs.Stalled:
+                raise Upstream(
+                    f"restic {words[0]} made no progress for {watchdog.STALL_S:g} s: the repository {self._location} "
+                    "did not respond"
+                ) from None
 
     def _options(self, files: ExitStack) -> list[str]:
         def path_of(content: str) -> str:
@@ -241,6 +252,13 @@ class Restic:
                 ssh += ["-oStrictHostKeyChecking=yes", f"-oUserKnownHostsFile={path_of(credentials.known_hosts)}"]
             options.append(f"--option=sftp.command={' '.join(ssh)} -s {destination[0]} sftp")
         return options
+
+
+@functools.cache
+def _memory_settings() -> dict[str, str]:
+    """By default Go lets its heap double before it collects garbage, and restic has buffers for each CPU."""
+    cpus = min(len(os.sched_getaffinity(0)), max(host_memory().limit >> 30, 1))
+    return {"GOGC": "10", "GOMAXPROCS": str(cpus)}
 
 
 def _tags(owner: str, data: str) -> str:

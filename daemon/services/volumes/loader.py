@@ -50,11 +50,13 @@ class SwarmVolumes:
 
     def _loaded(self) -> NodeVolumes:
         from worker.distribution.local import has_image_or_name
+        from worker.volumes import programs
         from worker.volumes.local import LocalVolumes
         from worker.volumes.node import NodeVolumes
 
         if self._node is None:
             engine = self._engine
+            programs.cgroup = engine.reserve.cgroup_of_copies
             local = LocalVolumes(engine.volumes, engine.containers, engine.runtime, self._frozen)
             self._node = NodeVolumes(
                 local, self._config.data_root / "restic", lambda image: has_image_or_name(engine.store.index, image)

@@ -21,6 +21,7 @@ from worker.engine.runtime.cgroups import find_groups
 
 APPLIED: Final = "reserve.json"
 """In the exec root: the limits that a daemon has set. Any others are the administrator's, and stay."""
+COPIES: Final = "copies"
 CONTAINERS_BYTES_MIN: Final = 64 * MIB
 DAEMON_MEMORY_MIN: Final = 200 * MIB
 """`MemoryMin` in the daemon's unit."""
@@ -53,6 +54,17 @@ class HostReserve:
     @property
     def task_pids_limit(self) -> int:
         return limits.task_pids_limit(self.containers) if self.containers is not None else 0
+
+    @property
+    def cgroup_of_copies(self) -> Path | None:
+        """The directory of a cgroup within the containers' memory limit, for programs that copy volumes."""
+        if self.containers is None or not self.cgroup:
+            return None
+        if self.cgroup.endswith(".slice"):  # systemd owns a slice, but leaves the inside of this scope to the daemon
+            return find_groups(f"{scopes.SHARED.cgroup}/{COPIES}").directory("memory")
+        groups = find_groups(self.cgroup)
+        # Cgroup v2 allows no process in a cgroup that has children with controllers.
+        return groups.directory("memory") / (COPIES if groups.version == 2 else "")
 
     async def apply(self) -> None:
         """After the runtime is open. A failure only sets `problem`: the daemon must start."""
