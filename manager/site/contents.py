@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from api.types.alerts import AlertReceiver, AlertSettings
 from api.types.httpproxy import HttpCertificate, HttpConfig
-from api.types.labels import STACK_LABEL
+from api.types.labels import BACKUP, STACK_LABEL
 from api.types.objects import Meta, Node, Service, SlotStatus, SwarmNetwork, TaskState
 from api.types.stacks import ONE_OFF_LABEL, StackRevision
 from api.types.swarm import ServiceMode, ServiceSpec
@@ -30,9 +30,11 @@ def lasting_services(view: View) -> list[Service]:
 
 
 def restored_services(view: View) -> list[Service]:
-    """A job that has done its work would do it again in a new swarm. It comes back only if a service waits for it."""
+    """A job that has ended would run again in a new swarm. It comes back only if a service waits for it, and never
+    after a failure: it may have done half of its work."""
     services = lasting_services(view)
     awaited = {dependency.id for service in services for dependency in dependencies_of(view, service)}
+    services = [service for service in services if not has_failed(view, service)]
     return [service for service in services if service.id in awaited or not has_finished(view, service)]
 
 
@@ -45,12 +47,26 @@ def dependencies_of(view: View, service: Service) -> list[Service]:
 
 
 def has_finished(view: View, service: Service) -> bool:
+    return TaskState.COMPLETE in _outcomes(view, service)
+
+
+def has_failed(view: View, service: Service) -> bool:
+    """Whether this is a job that has failed for good. A service that has used up its restarts, or whose data has
+    backups, is a server that has crashed, and its restore is wanted."""
+    spec, policy = service.spec, service.spec.task_template.restart_policy
+    runs_once = policy is not None and policy.condition == "none" and BACKUP not in spec.labels
+    return (spec.mode.is_job or runs_once) and TaskState.FAILED in _outcomes(view, service)
+
+
+def _outcomes(view: View, service: Service) -> set[TaskState]:
+    """The state of each slot's last task, once no further task will start; otherwise empty."""
     if not cron.runs_end(service.spec) or cron.is_labelled(service.spec.labels):
-        return False
-    tasks = view.tasks_of_service(service.id)
+        return set()
+    tasks = sorted(view.tasks_of_service(service.id), key=lambda task: task.meta.created_at)
     if any(task.desired_state <= TaskState.RUNNING and not task.status.state.terminal for task in tasks):
-        return False
-    return any(task.status.state is TaskState.COMPLETE for task in tasks)
+        return set()
+    ended = [task for task in tasks if task.status.state in (TaskState.COMPLETE, TaskState.FAILED)]
+    return set({task.slot or task.node_id: task.status.state for task in ended}.values())
 
 
 def proven_spec(view: View, service: Service) -> ServiceSpec:
@@ -96,6 +112,7 @@ def digest(view: View) -> str:
     parts = (
         [(service.id, service.registry_auth, _stable_spec(view, service)) for service in lasting_services(view)],
         [[(number, slot.home) for number, slot in kept_slots(service).items()] for service in _with_data(view)],
+        [service.id for service in restored_services(view)],
         [dependency.id for dependency in (*view.dependencies("secret"), *view.dependencies("config"))],
         [network.id for network in view.all(SwarmNetwork)],
         [(node.id, node.spec.labels) for node in view.all(Node)],

@@ -152,7 +152,8 @@ def _service_notes(old: View, successors: Successors) -> Iterator[str]:
     for service in contents.lasting_services(old):
         name, spec = service.spec.name, contents.proven_spec(old, service)
         if service.id not in restored:
-            yield f"{name} had finished, and is not restored. The next deployment runs it again"
+            outcome = "failed" if contents.has_failed(old, service) else "finished"
+            yield f"{name} had {outcome}, and is not restored. The next deployment runs it again"
             continue
         if contents.has_finished(old, service):
             yield f"{name} runs again, because another service waits for it"

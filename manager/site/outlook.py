@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
+from api.types.labels import AFTER
 from api.types.objects import Service
 from api.wire import constraints
 from manager.cron import schedule as cron
@@ -41,6 +42,10 @@ def of_services(old: View, new: View, successors: Successors, known: Mapping[str
         if not any(constraints.satisfied(constraints.parse(wanted), node) for node in nodes):
             blocked.setdefault(spec.name, f"no node meets its constraints {', '.join(wanted)}")
     services = [service for service in old.all(Service) if service.id in specs]
+    for service in services:
+        for job in contents.dependencies_of(old, service) if AFTER in specs[service.id].labels else ():
+            if contents.has_failed(old, job) and new.service_named(job.spec.name) is None:
+                blocked.setdefault(service.spec.name, f"it waits for {job.spec.name}, which had failed. Deploy again")
     blocked = _with_dependents(old, services, blocked)
     suspended = {spec.name: suspension(spec) for spec in specs.values() if suspension(spec)}
     starting = []
