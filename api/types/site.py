@@ -144,16 +144,34 @@ class SiteReport(Api, kw_only=True):
 class SiteSource(Api, kw_only=True):
     repository: str = ""
     credentials: bytes = b""
+    key: bytes = b""
 
 
 class SiteSnapshotView(Api, kw_only=True):
     id: str
     time: str
     swarm: str
+    restored_from: str = ""
+    """The ID of another swarm."""
+    term: int = 0
+    """Grows with each take-over."""
+    services: int | None = None
+    """How many it restores; unknown for a snapshot of release 0.4.0."""
+
+
+class SiteForgetBody(Api, kw_only=True):
+    swarm: str = ""
+    dry_run: bool = False
+
+
+class SiteForgetView(Api, kw_only=True):
+    """The numbers of snapshots that are removed."""
+
+    states: int
+    volumes: int
 
 
 class SiteRestoreBody(SiteSource, kw_only=True):
-    key: bytes = b""
     snapshot: str = ""
     nodes: dict[str, str] = {}
     """By the name or ID of an old node, the node that takes its place."""

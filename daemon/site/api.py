@@ -4,11 +4,15 @@ from __future__ import annotations
 
 import asyncio
 
-from api.errors import Conflict, InvalidArgument
+from msgspec.structs import replace
+
+from api.errors import Conflict, InvalidArgument, NotFound
 from api.types.site import (
     DEFAULT_KEEP,
     KEEP_ALL,
     KEY_LENGTH_MIN,
+    SiteForgetBody,
+    SiteForgetView,
     SiteReport,
     SiteRestoreBody,
     SiteRestoreView,
@@ -20,12 +24,15 @@ from api.types.site import (
 from api.types.volumeorders import Repository
 from api.wire import backups
 from daemon.services.volumes.api import VolumeApi
+from daemon.site import state
 from daemon.site.backups import check_identity
 from daemon.site.host import Host
 from daemon.site.repository import SiteRepository
 from daemon.site.restore import Restore, snapshot_view
 from manager import operations as ops
 from manager.manager import Manager
+from manager.site import data, snapshots
+from manager.site.mutations import NOT_SET_UP
 from manager.site.report import report, time_text
 from manager.volumes.backups import require_site, stored_repository
 
@@ -105,10 +112,45 @@ class SiteApi:
     async def snapshots(self, body: SiteSource) -> list[SiteSnapshotView]:
         stored = (await self._manager.current_view()).site_backup()
         if stored is not None and not body.repository and not body.credentials:
-            body = SiteSource(repository=stored.settings.location, credentials=stored.settings.credentials)
+            body = replace(body, repository=stored.settings.location, credentials=stored.settings.credentials)
         repository = SiteRepository(_read_only(body), self._host.cache)
         await repository.open()
-        return [snapshot_view(snapshot) for snapshot in await repository.site_snapshots()]
+        listed = await repository.site_snapshots()
+        if body.key.strip():
+            fingerprint = await asyncio.to_thread(state.fingerprint, body.key.strip())
+            listed = snapshots.with_key(listed, fingerprint)
+        return [snapshot_view(snapshot) for snapshot in listed]
+
+    async def forget(self, body: SiteForgetBody) -> SiteForgetView:
+        """Remove the snapshots of another of the site's swarms, unless a restore still needs one."""
+        view = await self._manager.current_view()
+        require_site(view)
+        backup, cluster = view.site_backup(), view.cluster()
+        if backup is None or cluster is None:
+            raise Conflict(NOT_SET_UP)
+        settings = backup.settings
+        source = stored_repository(view, settings.location, settings.credentials)
+        repository = SiteRepository(source, self._host.cache)
+        listed, of_volumes = await repository.site_snapshots(), await repository.snapshots()
+        if body.swarm not in snapshots.swarms_of_site(listed, [cluster.id, *backup.ancestors]) - {cluster.id}:
+            raise NotFound(f"{body.swarm!r} is no other swarm of this site: shoal site snapshots lists their IDs")
+        # The other swarm may have taken over since the leader last read the repository.
+        is_replaced = snapshots.replacement(listed, cluster.id, backup.ancestors)
+        if is_replaced or backup.check_error or all(snapshot.owner != cluster.id for snapshot in listed):
+            raise Conflict("the site needs a good backup by this swarm first: run shoal site backup --check")
+        for place, members in data.places(view).items():
+            found = dict.fromkeys((member.service for member in members), of_volumes)
+            needed = data.source_of(view, place, members, found, [cluster.id, body.swarm])
+            if needed is not None and needed.snapshot.owner == body.swarm:
+                raise Conflict(
+                    f"this swarm has no snapshot of volume {place.name} yet. "
+                    f"Run shoal volume backup {needed.member.service} first"
+                )
+        states = [snapshot.id for snapshot in listed if snapshot.owner == body.swarm]
+        volumes = [snapshot.id for snapshot in of_volumes if snapshot.owner == body.swarm]
+        if not body.dry_run:
+            await repository.remove([*volumes, *states])  # the states last: they show that the swarm was the site's
+        return SiteForgetView(states=len(states), volumes=len(volumes))
 
     async def restore(self, body: SiteRestoreBody) -> SiteRestoreView:
         source = _read_only(body)

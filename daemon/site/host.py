@@ -6,7 +6,7 @@ import asyncio
 import hashlib
 import os
 import shutil
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
 from contextlib import asynccontextmanager
 from pathlib import Path
 
@@ -14,6 +14,7 @@ from api.errors import Internal, NotFound
 from base.supervise import to_its_end
 from daemon.site.state import Build
 from worker.distribution.local import has_image
+from worker.engine.images import reference
 from worker.engine.images.model import parse_config
 from worker.engine.images.store import ImageStore
 
@@ -55,16 +56,17 @@ class Host:
             raise NotFound(f"image {image} was removed") from None
         return Build(config=config, layers=layers)
 
-    async def import_build(self, image: str, build: Build, blobs: Path) -> None:
+    async def import_build(self, image: str, build: Build, blobs: Path, names: Iterable[str]) -> None:
         """The sealed state names each layer by its digest, so nobody without the key can have replaced one."""
         store = self._images
+        free = [reference.parse(name) for name in names if name not in store.index.references]
         async with store.ingest() as ingestion:
             for digest, diff_id in zip(build.layers, parse_config(build.config).rootfs.diff_ids, strict=True):
                 if not ingestion.known_layer(diff_id):
                     ingestion.pin(digest)
                     await to_its_end(store.disk.run(self._store_blob, blob_path(blobs, digest), digest))
                     await ingestion.add_layer(digest, diff_id)
-            registered = await ingestion.register(build.config, brought=True, for_tasks=True)
+            registered = await ingestion.register(build.config, free, brought=True, for_tasks=not free)
         if registered != image:
             raise Internal(f"the backup has the image {registered} in place of {image}")
 

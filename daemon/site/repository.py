@@ -5,7 +5,7 @@ They lack the tag of the volumes' snapshots, so the lists and the retention of t
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Final
 
@@ -19,6 +19,7 @@ from worker.volumes.restic import ListedSnapshot, Restic, Summary, decoded_outpu
 TAG: Final = "shoal-site"
 STATE: Final = "state"
 BLOBS: Final = "blobs"
+REMOVED_AT_ONCE: Final = 1000
 
 
 class SiteRepository(Restic):
@@ -56,6 +57,12 @@ class SiteRepository(Restic):
         rules = [f"--keep-{unit}={count}" for unit, count in keep.items() if unit in RETENTION_UNITS]
         if rules:
             await self._run(["forget", "--quiet", "--prune", "--group-by=host", f"--tag={TAG},owner={owner}", *rules])
+
+    async def remove(self, snapshots: Sequence[str]) -> None:
+        """In parts, because a command line has a limit."""
+        for start in range(0, len(snapshots), REMOVED_AT_ONCE):
+            await self._run(["forget", "--quiet", "--", *snapshots[start : start + REMOVED_AT_ONCE]])
+        await self._run(["prune", "--quiet"])
 
 
 def _described(listed: ListedSnapshot) -> SiteSnapshot:

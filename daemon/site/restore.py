@@ -42,7 +42,14 @@ log = logging.getLogger(__name__)
 
 
 def snapshot_view(snapshot: SiteSnapshot) -> SiteSnapshotView:
-    return SiteSnapshotView(id=snapshot.id, time=time_text(snapshot.time), swarm=snapshot.owner)
+    return SiteSnapshotView(
+        id=snapshot.id,
+        time=time_text(snapshot.time),
+        swarm=snapshot.owner,
+        restored_from=next(iter(snapshot.ancestors), ""),
+        term=snapshot.term,
+        services=snapshot.services,
+    )
 
 
 class Restore:
@@ -196,14 +203,16 @@ class Restore:
         wanted = {image: build for image, build in self._saved.builds.items() if not self._host.has(image)}
         if not wanted:
             return ""
-        errors = []
+        errors, named = [], contents.build_names(self._old)
         try:
             async with self._host.directory("restore") as directory:
                 repository = SiteRepository(self._source, self._host.cache)
                 blobs = await repository.download_blobs(self._snapshot.id, directory)
                 for image, build in wanted.items():
                     try:
-                        await self._host.import_build(image, build, blobs)
+                        await self._host.import_build(
+                            image, build, blobs, [name for name in named if named[name] == image]
+                        )
                     except (ShoalError, OSError) as error:
                         errors.append(message_of(error))
         except (ShoalError, OSError) as error:

@@ -107,6 +107,13 @@ def builds(view: View) -> list[str]:
     return sorted(found)
 
 
+def build_names(view: View) -> dict[str, str]:
+    """By name, the newest build that a service runs. A name for several platforms needs an index, which is lost."""
+    pins = [proven_spec(view, service).task_template.pinned_image for service in lasting_services(view)]
+    named = [pin for pin in pins if pin is not None and pin.name and not pin.platforms]
+    return {pin.name: pin.id for pin in sorted(named, key=lambda pin: pin.named_at)}
+
+
 def digest(view: View) -> str:
     """Changes when a restore would give another site. The daily backup is enough for everything else."""
     parts = (

@@ -87,9 +87,7 @@ def chosen(snapshots: Sequence[SiteSnapshot], key: str, wanted: str = "") -> Sit
         raise NotFound("the repository has no backup of a site. shoal volume restore brings back single volumes")
     if wanted:
         return _named(snapshots, key, wanted)
-    own = [snapshot for snapshot in snapshots if snapshot.key == key]
-    if not own:
-        raise InvalidArgument("the repository is open, but the key fits none of its site backups: check --key-file")
+    own = with_key(snapshots, key)
     newest = own[-1]
     site = swarms_of_site(snapshots, [newest.owner])
     if any(snapshot.time > newest.time and snapshot.owner in site for snapshot in snapshots):
@@ -102,6 +100,14 @@ def chosen(snapshots: Sequence[SiteSnapshot], key: str, wanted: str = "") -> Sit
         if other.owner != newest.owner and not was_replaced:
             raise InvalidArgument(f"the key fits the backups of several swarms: {CHOOSE}")
     return newest
+
+
+def with_key(snapshots: Sequence[SiteSnapshot], key: str) -> list[SiteSnapshot]:
+    """Raises InvalidArgument if all have other keys."""
+    own = [snapshot for snapshot in snapshots if snapshot.key == key]
+    if snapshots and not own:
+        raise InvalidArgument("the repository is open, but the key fits none of its site backups: check --key-file")
+    return own
 
 
 def _named(snapshots: Sequence[SiteSnapshot], key: str, wanted: str) -> SiteSnapshot:

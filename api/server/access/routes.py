@@ -231,6 +231,7 @@ AUDITED: Final[dict[str, str]] = {
     "POST /swarm/leave": "swarm.leave",
     "POST /swarm/site": "site.update",
     "POST /swarm/site/backup": "site.backup",
+    "POST /swarm/site/forget": "site.forget",
     "POST /swarm/site/restore": "site.restore",
     "POST /swarm/site/take-over": "site.take-over",
     "POST /swarm/stacks/{name}/lock": "stack.lock",

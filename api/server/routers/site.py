@@ -8,7 +8,16 @@ from typing import Protocol
 from aiohttp import web
 
 from api.server.http import Route, empty, flag, read_json, reply
-from api.types.site import SiteReport, SiteRestoreBody, SiteRestoreView, SiteSettingsBody, SiteSnapshotView, SiteSource
+from api.types.site import (
+    SiteForgetBody,
+    SiteForgetView,
+    SiteReport,
+    SiteRestoreBody,
+    SiteRestoreView,
+    SiteSettingsBody,
+    SiteSnapshotView,
+    SiteSource,
+)
 
 
 class SiteBackend(Protocol):
@@ -21,6 +30,8 @@ class SiteBackend(Protocol):
     async def back_up(self, *, check: bool) -> None: ...
 
     async def snapshots(self, body: SiteSource) -> list[SiteSnapshotView]: ...
+
+    async def forget(self, body: SiteForgetBody) -> SiteForgetView: ...
 
     async def restore(self, body: SiteRestoreBody) -> SiteRestoreView: ...
 
@@ -48,6 +59,9 @@ def routes(backend: Callable[[], Awaitable[SiteBackend]]) -> list[Route]:
     async def snapshots(request: web.Request) -> web.StreamResponse:
         return reply(request, await (await backend()).snapshots(await read_json(request, SiteSource)))
 
+    async def forget(request: web.Request) -> web.StreamResponse:
+        return reply(request, await (await backend()).forget(await read_json(request, SiteForgetBody)))
+
     async def restore(request: web.Request) -> web.StreamResponse:
         return reply(request, await (await backend()).restore(await read_json(request, SiteRestoreBody)))
 
@@ -61,6 +75,7 @@ def routes(backend: Callable[[], Awaitable[SiteBackend]]) -> list[Route]:
         Route("DELETE", "/swarm/site", turn_off),
         Route("POST", "/swarm/site/backup", back_up),
         Route("POST", "/swarm/site/snapshots", snapshots, cancellable=True),
+        Route("POST", "/swarm/site/forget", forget),
         Route("POST", "/swarm/site/restore", restore, cancellable=True),
         Route("POST", "/swarm/site/take-over", take_over),
     ]

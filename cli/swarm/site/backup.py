@@ -1,4 +1,4 @@
-"""`shoal site` with `status`, `set`, `off`, `backup` and `snapshots`."""
+"""`shoal site` with `status`, `set`, `off`, `backup`, `snapshots` and `forget`."""
 
 from __future__ import annotations
 
@@ -9,12 +9,22 @@ from typing import Final
 
 from api.client.client import Client
 from api.errors import Cancelled, InvalidArgument, Unavailable, Upstream
-from api.types.site import CHECK_HINT, CHECK_SHARES, SiteReport, SiteSettingsBody, SiteSnapshotView, SiteSource
+from api.types.site import (
+    CHECK_HINT,
+    CHECK_SHARES,
+    SiteForgetBody,
+    SiteForgetView,
+    SiteReport,
+    SiteSettingsBody,
+    SiteSnapshotView,
+    SiteSource,
+)
 from cli import output
 from cli.progress import waiting
 from cli.swarm.common.polling import Poll
 from cli.swarm.common.retry import retried
 from cli.swarm.common.times import age
+from cli.swarm.nodes.swarm import confirm
 from cli.swarm.site import protection
 from cli.swarm.site.files import content_of, create_key
 
@@ -130,10 +140,31 @@ def _failure(report: SiteReport) -> str:
 
 
 def snapshots(client: Client, given: argparse.Namespace) -> str:
-    source = SiteSource(repository=given.repository, credentials=content_of(given.credentials, "--credentials"))
+    source = SiteSource(
+        repository=given.repository,
+        credentials=content_of(given.credentials, "--credentials"),
+        key=content_of(given.key_file, "--key-file"),
+    )
     with client.timeout(None):
         found = client.post("/swarm/site/snapshots", list[SiteSnapshotView], source)
     if given.json:
         return output.as_json(found)
-    rows = [(snapshot.id, output.moment(snapshot.time), snapshot.swarm) for snapshot in found]
-    return output.table([("SNAPSHOT", "TIME", "SWARM"), *rows])
+    rows = [("SNAPSHOT", "TIME", "SWARM", "TERM", "RESTORED FROM", "SERVICES")]
+    for snapshot in found:
+        services = "" if snapshot.services is None else str(snapshot.services)
+        moment = output.moment(snapshot.time)
+        rows.append((snapshot.id, moment, snapshot.swarm, str(snapshot.term), snapshot.restored_from, services))
+    return output.table(rows)
+
+
+def forget(client: Client, given: argparse.Namespace) -> str:
+    with waiting("reading the repository"), client.timeout(None):
+        plan = client.post("/swarm/site/forget", SiteForgetView, SiteForgetBody(swarm=given.swarm, dry_run=True))
+    step = (
+        f"remove for good the snapshots of swarm {given.swarm}: {plan.states} of the state, {plan.volumes} of volumes"
+    )
+    if not confirm([step], given):
+        return "dry run: nothing was changed"
+    with waiting("removing the snapshots"), client.timeout(None):
+        removed = client.post("/swarm/site/forget", SiteForgetView, SiteForgetBody(swarm=given.swarm))
+    return f"removed {removed.states + removed.volumes} snapshots"

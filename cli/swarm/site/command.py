@@ -57,6 +57,10 @@ def _parser() -> Parser:
         awaiting.add_argument("--timeout", type=int, default=BACKUP_TIMEOUT_S, metavar="SECONDS", help=limit)
     listing = command("snapshots", backup.snapshots, "list the site backups in a repository", "", _SOURCE)
     _add_source(listing, required=False)
+    listing.add_argument("--key-file", type=Path, metavar="FILE", help="list only the backups that this key opens")
+    forgetting = command("forget", backup.forget, "remove the snapshots of a swarm that is no longer the site", "SWARM")
+    forgetting.add_argument("swarm", metavar="SWARM", help="its ID, from shoal site snapshots")
+    forgetting.add_argument("--dry-run", action="store_true", help="only show the plan")
     for printing in (status, listing):
         printing.add_argument("--json", action="store_true", help="print JSON")
     restoring = command(
@@ -69,7 +73,7 @@ def _parser() -> Parser:
     taking_over = command("take-over", restore.take_over, "declare a rehearsal or a replaced swarm to be the site", "")
     taking_over.add_argument("--force", action="store_true", help="also if the old swarm has made newer backups")
     taking_over.set_defaults(dry_run=False)
-    for asking in (restoring, taking_over):
+    for asking in (forgetting, restoring, taking_over):
         asking.add_argument("-y", "--yes", action="store_true", help="do not ask for confirmation")
     return parser
 
