@@ -426,6 +426,8 @@ class TaskStatus(Record, frozen=True, kw_only=True):
     ran_at: int = 0
     """The time of the first status RUNNING, by the node's clock; 0: none. Nodes of earlier releases don't send
     the time. A manager then notes the time itself, and misses a run whose status RUNNING never arrived."""
+    anonymous_volumes: list[str] = []
+    """Their paths in the container. Only the node knows those that the image declares."""
 
 
 class EvictionCause(enum.StrEnum):

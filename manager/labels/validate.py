@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import Final, NamedTuple
 
-from api.types.labels import AFTER, BACKUP, CANARY, DNS, MESH, SCALE, SCHEDULE, VOLUMES
+from api.types.labels import AFTER, BACKUP, CANARY, DISPOSABLE, DNS, MESH, SCALE, SCHEDULE, VOLUMES
 from api.types.lease import EXCLUSIVE
 from api.types.levels import Need
 from api.types.swarm import ServiceSpec
@@ -16,7 +16,7 @@ from api.types.volumelocations import SHARE_LABEL
 from api.wire import httplabels, publishing, runoptions, secretenv
 from manager.autoscaler import decide as autoscaling
 from manager.cron import schedule as cron
-from manager.labels import availability, canary, dependson, exclusive, stopdelay, volumelabels
+from manager.labels import availability, canary, dependson, disposable, exclusive, stopdelay, volumelabels
 from manager.labels.definitions import REBALANCE, check_dns, check_mesh, check_volumes, moves_a_minute
 
 
@@ -38,6 +38,7 @@ SERVICE_LABELS: Final = (
     ServiceLabel(BACKUP, lambda spec: None),  # checked with the labels above
     ServiceLabel(volumelabels.BINDS, lambda spec: None),
     ServiceLabel(volumelabels.CHECK, lambda spec: None),
+    ServiceLabel(DISPOSABLE, lambda spec: disposable.check(spec.labels)),
     ServiceLabel(SHARE_LABEL, volumelabels.check_sharing),
     ServiceLabel(EXCLUSIVE, exclusive.check),
     ServiceLabel(AFTER, lambda spec: dependson.check_order(spec.name, spec.labels)),

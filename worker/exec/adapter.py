@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 import logging
 import os
+import re
 import socket
 from collections.abc import (
     AsyncGenerator,
@@ -389,7 +390,14 @@ def _observation(container: ContainerInspect) -> Observation:
         health=_health(state) if phase is Phase.RUNNING else "",
         error=error if phase is Phase.EXITED else "",
         ports=_ports(container) if phase is Phase.RUNNING else (),
+        anonymous_volumes=_anonymous_volumes(container),
     )
+
+
+def _anonymous_volumes(container: ContainerInspect) -> tuple[str, ...]:
+    """A status goes into the Raft log, so its size is limited."""
+    generated = [mount for mount in container.mounts if mount.rw and re.fullmatch(r"[0-9a-f]{64}", mount.name)]
+    return tuple(sorted(mount.destination[:300] for mount in generated)[:20])
 
 
 def _ports(container: ContainerInspect) -> tuple[PortConfig, ...]:

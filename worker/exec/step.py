@@ -42,6 +42,8 @@ class Observation(msgspec.Struct, frozen=True):
     """`starting`, `healthy` or `unhealthy`; empty without a health check."""
     ports: tuple[PortConfig, ...] = ()
     """Ports of the host in use by the running container."""
+    anonymous_volumes: tuple[str, ...] = ()
+    """As in `TaskStatus`."""
 
 
 class Action(enum.Enum):
@@ -218,6 +220,7 @@ def _reach(state: TaskState, status: TaskStatus, seen: Observation, now_ns: int)
             pid=seen.pid,
             exit_code=seen.exit_code if seen.phase is Phase.EXITED and state.terminal else 0,
             ports=list(seen.ports),
+            anonymous_volumes=list(seen.anonymous_volumes) or status.anonymous_volumes,
             ran_at=status.ran_at or (now_ns if state is TaskState.RUNNING else 0),
         )
     )
