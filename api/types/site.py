@@ -25,7 +25,12 @@ RESTORE: Final = "restore"
 PRESENT: Final = "present"
 NO_BACKUP: Final = "no backup"
 FAILED: Final = "failed"
+DECLARED_DISPOSABLE: Final = "disposable"
 """The states of a `DataPlan`."""
+SCHEDULED: Final = "no backup yet"
+EXTERNAL: Final = "external"
+SCALED_AWAY: Final = "scaled away"
+"""With `NO_BACKUP` and `DECLARED_DISPOSABLE`, the states of a `MissingData`."""
 
 
 class SiteSettings(Record, frozen=True, kw_only=True):
@@ -77,6 +82,9 @@ class SiteBackup(Record, frozen=True, kw_only=True):
     waiting: str = ""
     """The lock in the repository for which the run waits."""
     retention_error: str = ""
+    earlier_volumes: dict[str, list[str]] = {}
+    """By `service.slot`, the volumes of snapshots that a restore would take although no slot records them, as after a
+    rename. The last run has found them in the repository."""
     replaced_by: str = ""
     """The ID of the swarm that has taken the site over, as the repository showed. Only a take-over clears it."""
     claims: bool = False
@@ -114,6 +122,17 @@ class SiteSettingsBody(Api, kw_only=True):
     new_repository: bool = False
 
 
+class MissingData(Api, kw_only=True):
+    """A volume or a directory that a restore would not bring back."""
+
+    name: str
+    services: list[str]
+    paths: list[str]
+    """In their containers."""
+    state: str
+    hint: str = ""
+
+
 class SiteReport(Api, kw_only=True):
     repository: str = ""
     """Empty if the site is not backed up."""
@@ -133,6 +152,7 @@ class SiteReport(Api, kw_only=True):
     """The services with their own repository, which nothing checks."""
     missing_builds: list[str] = []
     services: int = 0
+    missing_data: list[MissingData] = []
     unprotected: list[str] = []
     """The services with local data of which there is no backup."""
     scheduled: list[str] = []

@@ -14,14 +14,14 @@ from typing import Final
 from msgspec.structs import replace
 
 from api.errors import Conflict, OutOfSequence, ShoalError, Unavailable
-from api.types.site import SiteBackup
+from api.types.site import SCHEDULED, SiteBackup
 from api.wire.logins import without_logins
 from base.supervise import alongside
 from daemon.site import state
 from daemon.site.host import Host, check_blob
 from daemon.site.repository import BLOBS, STATE, SiteRepository
 from manager.manager import Manager
-from manager.site import contents, schedule, snapshots
+from manager.site import contents, coverage, schedule, snapshots
 from manager.site.schedule import Changes, RunResult
 from manager.site.snapshots import SiteSnapshot
 from manager.store.store import Batch, Store
@@ -149,7 +149,9 @@ class SiteBackups:
         listed = await repository.site_snapshots()
         if not backup.claims and (other := snapshots.replacement(listed, cluster.id, backup.ancestors)):
             return RunResult(replaced_by=other)
-        services = contents.restored_services(view)
+        services, earlier = contents.restored_services(view), {}
+        if any(piece.state == SCHEDULED for piece in coverage.as_recorded(view, {})):
+            earlier = coverage.earlier_volumes(view, await repository.snapshots(), [cluster.id, *backup.ancestors])
         async with self._host.directory("backup") as directory:
             (directory / BLOBS).mkdir()
             builds = {}
@@ -176,7 +178,9 @@ class SiteBackups:
         log.info("site backup finished snapshot=%s", snapshot)
         missing = [service for service in services if not set(contents.needed_builds(view, service)).issubset(builds)]
         names = tuple(sorted(service.spec.name for service in missing))
-        result = RunResult(snapshot=snapshot, taken_at=now, digest=contents.digest(view), missing_builds=names)
+        result = RunResult(
+            snapshot=snapshot, taken_at=now, digest=contents.digest(view), missing_builds=names, earlier_volumes=earlier
+        )
         if not schedule.is_check_due(backup, now):
             return result
         try:

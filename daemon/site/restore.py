@@ -241,7 +241,7 @@ class Restore:
             builds=len(self._saved.builds),
             nodes=[NodeSuccessor(old=lost.shown_name, new=node.shown_name) for lost, node in self._successors.pairs],
             data=self._volumes.rows(),
-            notes=[*self._volumes.newer_elsewhere(), *objects.notes(old, new, self._successors)],
+            notes=[*self._volumes.notes(), *objects.notes(old, new, self._successors)],
             blocked=expected.blocked,
             starting=expected.starting,
             suspended=expected.suspended,

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
@@ -11,16 +11,17 @@ from typing import Final
 from api.errors import Conflict, ShoalError
 from api.types.labels import BACKUP
 from api.types.objects import Node, Service
-from api.types.site import FAILED, NO_BACKUP, PRESENT, RESTORE, DataPlan
+from api.types.site import DECLARED_DISPOSABLE, EXTERNAL, FAILED, NO_BACKUP, PRESENT, RESTORE, SCHEDULED, DataPlan
 from api.types.volumeorders import Repository
 from api.types.volumepeers import Snapshot
 from api.types.volumesets import Member, VolumeSet
 from api.types.volumeviews import BackupBody, PathsBody
 from daemon.services.volumes.api import PATHS_MAX, VolumeApi
 from daemon.site.repository import SiteRepository
-from manager.labels.volumelabels import bind_sources, inherits_repository
+from manager.labels.volumelabels import inherits_repository
 from manager.manager import Manager
-from manager.site import data
+from manager.site import coverage, data
+from manager.site.coverage import Piece
 from manager.site.data import Place, Source
 from manager.site.report import time_text
 from manager.store.view import View
@@ -63,6 +64,8 @@ class SiteVolumes:
         self._successors, self._site, self._owners = successors, site, owners
         self._cache = cache
         self._items: list[Item] = []
+        self._others: list[Piece] = []
+        """The data for which no service waits."""
         self._repositories: dict[str, Repository] = {}
         """By service name."""
 
@@ -72,28 +75,42 @@ class SiteVolumes:
         """Find out what there is of the data of these services. Changes nothing. `swarms`: all of the site."""
         names = {service.spec.name for service in waiting}
         new = await self._manager.current_view()
-        for place, all_members in data.places(self._old).items():
-            members = [member for member in all_members if not self._was_scaled_away(new, member)]
-            if any(member.service in names for member in members):
-                successor = self._successors.get(place.node_id, next(iter(self._successors.values())))
-                self._items.append(Item(place, members, successor))
-        snapshots, errors = await self._snapshots({member.service for item in self._items for member in item.members})
+        users = {member.service for members in data.places(self._old).values() for member in members}
+        snapshots, errors = await self._snapshots(users if names else set())
+        pieces = {}
+        for piece in coverage.of_data(self._old, snapshots, self._owners):
+            members = [use.member for use in piece.uses if not self._was_scaled_away(new, use.member)]
+            if piece.place is None:
+                self._others.append(piece)
+            elif any(member.service in names for member in members):
+                successor = self._successors.get(piece.place.node_id, next(iter(self._successors.values())))
+                self._items.append(Item(piece.place, list(dict.fromkeys(members)), successor))
+                pieces[piece.place] = piece
         found = await self._on_nodes()
         new = await self._manager.current_view()
         for item in self._items:
-            current = data.current_set(new, item.place, item.members)
-            item.source = data.source_of(self._old, item.place, item.members, snapshots, self._owners)
+            piece, current = pieces[item.place], data.current_set(new, item.place, item.members)
             failures = [errors[member.service] for member in item.members if member.service in errors]
+            is_there = (item.node_id, item.place.name) in found
             if current is not None:
-                item.state, item.node_id, item.source = PRESENT, current.node_id, None
-            elif item.source is not None:
-                item.state = RESTORE
-            elif failures and not item.place.is_directory:
-                item.state, item.message = FAILED, failures[0]  # the repository may well have a snapshot
-            elif (item.node_id, item.place.name) in found:
+                item.state, item.node_id = PRESENT, current.node_id
+            elif item.place.is_directory and is_there:
                 item.state = PRESENT
+            elif item.place.is_directory and piece.source is not None:
+                # It has a backup, so --allow-empty-volumes for another service must not start this one empty.
+                item.state, item.message = FAILED, _fetching(piece, piece.source, new.node_name(item.node_id))
+            elif piece.source is not None:
+                # Not from a replica that the user has scaled away since the first attempt, if another has a snapshot.
+                own = data.source_of(self._old, item.place, item.members, snapshots, self._owners)
+                item.state, item.source = RESTORE, own or piece.source
+            elif failures and (piece.state == SCHEDULED or not item.place.is_directory):
+                item.state, item.message = FAILED, failures[0]  # the repository may well have a snapshot
+            elif is_there:
+                item.state = PRESENT
+            elif piece.state == DECLARED_DISPOSABLE:
+                item.state = DECLARED_DISPOSABLE
             elif item.place.is_directory:
-                self._explain_directory(item, new)
+                item.message = f"copy it to {new.node_name(item.node_id)}"
             if item.state != PRESENT:
                 item.newer = self._newer(item, snapshots, swarms)
         self._check_room(new)
@@ -182,23 +199,6 @@ class SiteVolumes:
             rows = (await self._api.directories(PathsBody(paths=paths[start : start + PATHS_MAX]))).volumes
             found |= {(row.node_id, row.name) for row in rows}
         return found
-
-    def _explain_directory(self, item: Item, new: View) -> None:
-        node = new.node_name(item.node_id)
-        item.message = f"copy it to {node}"
-        for member in item.members:
-            service = self._old.service_named(member.service)
-            slot = service.slots.get(member.slot) if service is not None else None
-            if service is None or slot is None or slot.backup is None or not slot.backup.snapshot:
-                continue
-            for name, path in bind_sources(service, member.slot).items():
-                if path.rstrip("/") == item.place.name:
-                    command = (
-                        f"shoal volume restore {member.service} --slot {member.slot} --volume {name} --node {node}"
-                    )
-                    # It has a backup, so --allow-empty-volumes for another service must not start this one empty.
-                    item.state = FAILED
-                    item.message = f"{command} puts its files into a volume. Copy them to this path"
 
     # --- the restores ---------------------------------------------------------------------------------------------
 
@@ -302,6 +302,14 @@ class SiteVolumes:
             if item.newer is not None
         ]
 
+    def notes(self) -> Iterator[str]:
+        yield from self.newer_elsewhere()
+        for piece in self._others:
+            if piece.state == NO_BACKUP:
+                yield f"{piece.name} of {', '.join(piece.services)} has no backup, and is not restored"
+            elif piece.state == EXTERNAL:
+                yield f"{piece.name} of {', '.join(piece.services)} is not restored: its own storage must still have it"
+
     def nodes_of(self, service: Service) -> dict[str, str]:
         """By the ID of a lost node, the node that now has the service's volumes from there."""
         volumes = [item for item in self._items_of(service) if item.state == PRESENT and not item.place.is_directory]
@@ -321,3 +329,11 @@ class SiteVolumes:
             )
             for item in sorted(self._items, key=lambda item: item.place.name)
         ]
+
+
+def _fetching(piece: Piece, source: Source, node: str) -> str:
+    """How a user gets a directory back. A restore writes to no path of a host."""
+    names = [coverage.name_in_snapshots(use) for use in piece.uses if use.member == source.member]
+    name = next(name for name in names if name in source.snapshot.volumes)
+    command = f"shoal volume restore {source.member.service} --slot {source.member.slot} --volume {name} --node {node}"
+    return f"{command} puts its files into a volume. Copy them to this path"

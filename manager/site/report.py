@@ -2,20 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from typing import Final
 
 from api.types.labels import BACKUP
-from api.types.mountsharing import writable_local_volumes, written_directories
-from api.types.objects import Service, SlotStatus
 from api.types.overview import Problem
-from api.types.site import CHECK_HINT, SiteReport
+from api.types.site import CHECK_HINT, NO_BACKUP, SCHEDULED, MissingData, SiteReport
 from api.wire.logins import without_logins
 from base.clock import rfc3339nano
 from manager.controlapi.pendingreasons import span
-from manager.labels.unprotected import written_volumes
-from manager.labels.volumelabels import CHECK, inherits_repository, volume_names
-from manager.site import contents
+from manager.labels.volumelabels import CHECK, inherits_repository
+from manager.site import contents, coverage
 from manager.site.schedule import OVERDUE_NS
 from manager.spec.checks import as_warning, swarm_problem
 from manager.store.view import View
@@ -27,13 +24,13 @@ SUSPENDED_CHECKS: Final = frozenset({"backup", "no-backup", "backup-check", "run
 def report(view: View) -> SiteReport:
     services, restore, backup = contents.lasting_services(view), view.site_restore(), view.site_backup()
     held = restore.held if restore is not None else []
-    backed_up = _volumes_with_snapshots(services)
-    unprotected = [service for service in services if _is_unprotected(service, backed_up)]
+    missing = _missing_data(view)
     result = SiteReport(
         rehearsal=view.is_rehearsal,
         services=len(services),
-        unprotected=sorted(service.spec.name for service in unprotected),
-        scheduled=sorted(service.spec.name for service in unprotected if BACKUP in service.spec.labels),
+        missing_data=missing,
+        unprotected=sorted({name for row in missing if row.state in (NO_BACKUP, SCHEDULED) for name in row.services}),
+        scheduled=sorted({name for row in missing if row.state == SCHEDULED for name in row.services}),
         held=sorted(service.spec.name for service in services if service.id in held),
     )
     if backup is not None:
@@ -54,40 +51,15 @@ def time_text(time_ns: int) -> str:
     return rfc3339nano(time_ns) if time_ns else ""
 
 
-def _volumes_with_snapshots(services: Iterable[Service]) -> set[tuple[str, str]]:
-    """Pairs of a node's ID and a volume's name."""
-    found = set()
-    for service in services:
-        for number, slot in contents.kept_slots(service).items():
-            if BACKUP in service.spec.labels and not _lacks_snapshot(service, number, slot):
-                found |= {(slot.home, name) for name in written_volumes(service, number)}
-    return found
-
-
-def _is_unprotected(service: Service, backed_up: Collection[tuple[str, str]]) -> bool:
-    """Global services and jobs cannot have backups, so a warning about them could never be ended."""
-    if service.spec.mode.on_each_node or service.spec.mode.is_job:
-        return False
-    if BACKUP in service.spec.labels:
-        return any(_lacks_snapshot(service, number, slot) for number, slot in contents.kept_slots(service).items())
-    mounts = service.spec.task_template.container_spec.mounts
-    if written_directories(mounts):
-        return True
-    slots = contents.kept_slots(service)
-    if not slots:
-        return bool(writable_local_volumes(mounts))
-    # A restore brings a volume back for all its users, so one service's backup is enough.
-    volumes = [(slot.home, name) for number, slot in slots.items() for name in written_volumes(service, number)]
-    return any(volume not in backed_up for volume in volumes)
-
-
-def _lacks_snapshot(service: Service, number: int, slot: SlotStatus) -> bool:
-    """Also of a volume that was added after the last backup. Earlier releases did not record the volumes."""
-    if slot.backup is None or not slot.backup.snapshot:
-        return True
-    if not slot.backup.volumes:
-        return False
-    return not set(volume_names(service, number)).issubset(slot.backup.volumes)
+def _missing_data(view: View) -> list[MissingData]:
+    """The copies of one volume on several nodes share a row."""
+    rows, backup = {}, view.site_backup()
+    for piece in coverage.as_recorded(view, backup.earlier_volumes if backup is not None else {}):
+        if piece.source is None:
+            paths = sorted({use.mount.target for use in piece.uses})
+            row = MissingData(name=piece.name, services=piece.services, paths=paths, state=piece.state, hint=piece.hint)
+            rows[(*row.services, row.name, row.state)] = row
+    return [rows[key] for key in sorted(rows)]
 
 
 def site_problems(view: View, now: int) -> Iterator[Problem]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from typing import Final, NamedTuple
 
 from msgspec.structs import replace
@@ -37,6 +38,7 @@ class RunResult(NamedTuple):
     taken_at: int = 0
     digest: str = ""
     missing_builds: tuple[str, ...] = ()
+    earlier_volumes: Mapping[str, list[str]] = {}
     error: str = ""
     checked: bool = False
     check_error: str = ""
@@ -105,6 +107,7 @@ def ended(stored: SiteBackup, began: SiteBackup, result: RunResult, now: int) ->
         snapshot=result.snapshot,
         taken_at=result.taken_at,
         digest=result.digest,
+        earlier_volumes=dict(result.earlier_volumes),
         claims=stored.claims and not began.claims,
         missing_builds=list(result.missing_builds),
     )

@@ -268,6 +268,7 @@ def reported(service: Service, node_id: str, report: VolumeReport, now: int) -> 
             status = replace(status, snapshot=report.snapshot, taken_at=report.taken_at, freeze_ns=report.freeze_ns)
             notice = "; ".join(filter(None, (report.notice, UNCHECKED if status.check_error else "")))
             status = replace(status, repository_id=report.repository_id, notice=notice)
-            status = replace(status, volumes=labels.volume_names(service, number))
+            names = [*labels.volume_names(service, number), *labels.bind_sources(service, number)]
+            status = replace(status, volumes=names)
         return replace(service, slots=service.slots | {number: replace(slot, backup=status)})
     return service

@@ -199,9 +199,10 @@ FIELDS: Final[dict[str, Fields]] = {
         "About Kind ID Name Key Severity Since", What=own_text, Why=OfObject(problem_reason), Cure=own_text
     ),
     "secret.DependencySpec": Fields("Name Labels Templating", Data=hidden),
+    "site.MissingData": Fields("Name Services Paths State Hint"),
     "site.SiteReport": Fields(
         "Rehearsal ReplacedBy Snapshot Time Checked Pending MissingBuilds Services Unprotected Scheduled Held "
-        "Unchecked",
+        "Unchecked MissingData",
         Waiting=error,
         Repository=text,
         Error=error,

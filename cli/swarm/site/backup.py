@@ -57,7 +57,10 @@ def status(client: Client, given: argparse.Namespace) -> str:
         rows.append(("Not checked:", f"the own repositories of {names}; add the label shoal.backup.check=@weekly"))
     if failure := _failure(report):
         rows.append(("Problem:", failure))
-    return output.table(rows)
+    if not report.missing_data:
+        return output.table(rows)
+    missing = [(row.name, ", ".join(row.services), ", ".join(row.paths), row.state) for row in report.missing_data]
+    return f"{output.table(rows)}\n\n{output.table([('NOT RESTORED', 'SERVICE', 'PATH', 'REASON'), *missing])}"
 
 
 def configure(client: Client, given: argparse.Namespace) -> str:

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from api.types.site import SiteReport
+from api.types.labels import DISPOSABLE
+from api.types.site import NO_BACKUP, SCHEDULED, MissingData, SiteReport
 from cli.swarm.common.times import age
 
 
@@ -33,10 +34,26 @@ def warnings(report: SiteReport) -> Iterator[tuple[str, str]]:
         return
     if report.services and not report.repository:
         yield "the site has no backup, so the loss of its hosts would be final", "set it up with shoal site set"
-    if unlabelled := [name for name in report.unprotected if name not in report.scheduled]:
-        yield f"the data of {', '.join(unlabelled)} has no backup", "add the label shoal.backup=@daily"
-    if report.scheduled:
-        yield (
-            f"the data of {', '.join(report.scheduled)} has not had its first backup yet",
-            f"shoal volume backup {report.scheduled[0]} makes it now",
-        )
+    groups: dict[tuple[str, str], list[MissingData]] = {}
+    for row in report.missing_data or _of_earlier_release(report):
+        if row.state in (NO_BACKUP, SCHEDULED):
+            groups.setdefault((row.state, row.hint), []).append(row)
+    for (state, hint), rows in sorted(groups.items()):
+        services = ", ".join(sorted({service for row in rows for service in row.services}))
+        names = ", ".join(dict.fromkeys(row.name for row in rows))
+        if state == SCHEDULED:
+            yield f"the data of {services} has not had its first backup yet ({names})", hint
+        else:
+            paths = {path for row in rows for path in row.paths}
+            path = paths.pop() if len(paths) == 1 else "PATH"
+            hint = f"{hint.replace('=PATH', f'={path}')}. If it may be lost, add the label {DISPOSABLE}={path}"
+            yield f"the data of {services} has no backup ({names})", hint
+
+
+def _of_earlier_release(report: SiteReport) -> Iterator[MissingData]:
+    """A manager of 0.4.0 names only the services."""
+    for name in report.unprotected:
+        state, hint = NO_BACKUP, "add the label shoal.backup=@daily"
+        if name in report.scheduled:
+            state, hint = SCHEDULED, f"shoal volume backup {name} makes it now"
+        yield MissingData(name="volumes or directories", services=[name], paths=[], state=state, hint=hint)

@@ -10,7 +10,7 @@ from typing import Final
 from api.client.client import Client
 from api.errors import Conflict, InvalidArgument
 from api.types.servicestatus import ServiceReport
-from api.types.site import NO_BACKUP, PRESENT, RESTORE, DataPlan, SiteRestoreBody, SiteRestoreView
+from api.types.site import DECLARED_DISPOSABLE, NO_BACKUP, PRESENT, RESTORE, DataPlan, SiteRestoreBody, SiteRestoreView
 from api.types.swarm_views import TaskView
 from cli import output
 from cli.progress import waiting
@@ -129,7 +129,7 @@ def _data_line(row: DataPlan, now: int, *, allow_empty: bool) -> str:
         return f"restore {name} on {row.node} from snapshot {row.snapshot}, {age(row.time, now)} old"
     if row.state == PRESENT:
         return f"use {name} as it is on {row.node}"
-    if row.state == NO_BACKUP and allow_empty:
+    if row.state == DECLARED_DISPOSABLE or (row.state == NO_BACKUP and allow_empty):
         return f"start without the files of {name} on {row.node}"
     return f"cannot restore {name}: {row.message or 'it has no backup'}"
 

@@ -1,0 +1,223 @@
+"""What a restore brings back of the services' data, and what it does not. Pure.
+
+A restore asks this about the state in the backup. The site's report asks it about the present state, so that whatever a
+restore would lack is named while the site still runs.
+"""
+
+from __future__ import annotations
+
+import posixpath
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Final, NamedTuple
+
+from msgspec.structs import replace
+
+from api.errors import InvalidArgument
+from api.types.labels import BACKUP
+from api.types.mountsharing import is_local_volume, is_system_path, place_of, written_directories
+from api.types.objects import Service
+from api.types.site import DECLARED_DISPOSABLE, EXTERNAL, NO_BACKUP, RESTORE, SCALED_AWAY, SCHEDULED
+from api.types.swarm import Mount
+from api.types.volumepeers import Snapshot
+from api.types.volumesets import Member
+from api.wire import templates
+from api.wire.volumenames import bind_name
+from manager.labels import disposable, volumelabels
+from manager.site import contents, data
+from manager.site.data import Place, Source
+from manager.store.view import View
+
+Snapshots = Mapping[str, Sequence[Snapshot]]
+"""By service name, those in the service's repository."""
+
+ADD_LABEL: Final = f"add the label {BACKUP}=@daily"
+_ADD_BINDS: Final = f"add the labels {BACKUP}=@daily and {volumelabels.BINDS}=PATH (a single file belongs in a config)"
+_NAME_IT: Final = f"mount a named volume there, and {ADD_LABEL}"
+_UNSUPPORTED: Final = "keep it in a plain named volume of a replicated service, which can have backups"
+_HAS_ENDED: Final = "a restore leaves out a service that has ended, so mount the data in one that has backups"
+_TEMPORARY: Final = ("/tmp", "/var/tmp")
+
+
+class Use(NamedTuple):
+    """A mount of one slot. The tasks of a global service, and those that have not started, have the slot 0."""
+
+    service: Service
+    slot: int
+    mount: Mount
+
+    @property
+    def member(self) -> Member:
+        return Member(service=self.service.spec.name, slot=self.slot)
+
+
+class Piece(NamedTuple):
+    """A volume or a directory, and what a restore does about it."""
+
+    name: str
+    """For users, with its kind."""
+    uses: list[Use]
+    state: str
+    hint: str = ""
+    """How to protect it."""
+    place: Place | None = None
+    """None if no service waits for it in a restore."""
+    source: Source | None = None
+
+    @property
+    def services(self) -> list[str]:
+        return sorted({use.service.spec.name for use in self.uses})
+
+
+def of_data(view: View, snapshots: Snapshots, owners: Sequence[str]) -> list[Piece]:
+    """All data that the services' mounts and images declare. `owners`: as for `data.source_of`."""
+    places = data.places(view)
+    pieces = [_placed(view, place, members, snapshots, owners) for place, members in places.items()]
+    placed = {(use.service.id, use.mount.target) for piece in pieces for use in piece.uses}
+    restored = {service.id for service in contents.restored_services(view)}
+    for service in contents.lasting_services(view):
+        for mount in _data_mounts(view, service):
+            use = Use(service, 0, mount)
+            if mount.type == "volume" and not mount.source:
+                pieces.append(_lacking(f"anonymous volume at {mount.target}", [use], NO_BACKUP, _NAME_IT))
+            elif mount.type == "volume" and not is_local_volume(mount):
+                pieces.append(_lacking(_name(mount), [use], EXTERNAL, "back it up on its own storage"))
+            elif service.id not in restored:
+                if not mount.read_only and not _places_of_tasks(view, service, mount) <= places.keys():
+                    pieces.append(_lacking(_name(mount), [use], NO_BACKUP, _HAS_ENDED))
+            elif (service.id, mount.target) in placed:
+                pieces += _scaled_away(service, mount)
+            elif not mount.read_only and not _is_scheduled(use):  # it has not started yet
+                pieces.append(_without_snapshot(_name(mount), [use]))
+    return pieces
+
+
+def as_recorded(view: View, earlier: Mapping[str, list[str]]) -> list[Piece]:
+    """`of_data` with the snapshots that the store knows. `earlier`: as `SiteBackup.earlier_volumes`."""
+    found = {}
+    for service in view.all(Service):
+        if BACKUP not in service.spec.labels:
+            continue
+        volumes = dict(earlier) if volumelabels.inherits_repository(service.spec.labels) else {}
+        for number, slot in service.slots.items():
+            if slot.backup is not None and slot.backup.snapshot:
+                # Releases before 0.4.0 did not record the volumes.
+                own = slot.backup.volumes or volumelabels.volume_names(service, number)
+                name = f"{service.spec.name}.{number}"
+                volumes[name] = [*volumes.get(name, ()), *own]
+        found[service.spec.name] = [Snapshot(id="", name=name, time=0, volumes=volumes[name]) for name in volumes]
+    return of_data(view, found, [""])
+
+
+def earlier_volumes(view: View, listed: Sequence[Snapshot], owners: Sequence[str]) -> dict[str, list[str]]:
+    """For `SiteBackup.earlier_volumes`. `listed`: the snapshots in the site's repository."""
+    unrecorded = {piece.place for piece in as_recorded(view, {}) if piece.source is None}
+    heirs = [
+        service.spec.name for service in view.all(Service) if volumelabels.inherits_repository(service.spec.labels)
+    ]
+    found: dict[str, list[str]] = {}
+    for piece in of_data(view, dict.fromkeys(heirs, listed), owners):
+        if piece.source is not None and piece.place in unrecorded:
+            snapshot = piece.source.snapshot
+            found[snapshot.name] = sorted({*found.get(snapshot.name, ()), *snapshot.volumes})
+    return found
+
+
+def _placed(view: View, place: Place, members: Sequence[Member], snapshots: Snapshots, owners: Sequence[str]) -> Piece:
+    uses = []
+    for member in members:
+        service = view.service_named(member.service)
+        assert service is not None
+        mounts = contents.proven_spec(view, service).task_template.container_spec.mounts
+        own = [use for mount in mounts if _expanded(use := Use(service, member.slot, mount)) == place.name]
+        unmounted = Mount(type="bind" if place.is_directory else "volume", source=place.name)
+        uses += own or [Use(service, member.slot, unmounted)]
+    # A name that differs for each task or node is shown as the user wrote it.
+    name = _name(uses[0].mount, "" if "{{" in uses[0].mount.source and not _can_have_backups(uses[0]) else place.name)
+    if place.is_directory:
+        sources = [
+            data.source_of(view, Place(place.node_id, name_in_snapshots(use)), [use.member], snapshots, owners)
+            for use in filter(_is_scheduled, uses)
+        ]
+        source = next(filter(None, sources), None)
+    else:
+        source = data.source_of(view, place, members, snapshots, owners)
+    if source is not None:
+        return Piece(name, uses, RESTORE, place=place, source=source)
+    return _without_snapshot(name, uses)._replace(place=place)
+
+
+def name_in_snapshots(use: Use) -> str:
+    """Of a bind mount."""
+    return bind_name(posixpath.normpath(use.mount.target))
+
+
+def _without_snapshot(name: str, uses: list[Use]) -> Piece:
+    for use in filter(_is_scheduled, uses):
+        return _lacking(name, uses, SCHEDULED, f"shoal volume backup {use.service.spec.name} makes it now")
+    if not any(map(_can_have_backups, uses)):
+        return _lacking(name, uses, NO_BACKUP, _UNSUPPORTED)
+    return _lacking(name, uses, NO_BACKUP, _ADD_BINDS if uses[0].mount.type == "bind" else ADD_LABEL)
+
+
+def _lacking(name: str, uses: list[Use], state: str, hint: str) -> Piece:
+    """One service cannot give up data that another also uses."""
+    if all(disposable.covers(use.service.spec.labels, use.mount.target) for use in uses):
+        return Piece(name, uses, DECLARED_DISPOSABLE)
+    return Piece(name, uses, state, hint)
+
+
+def _is_scheduled(use: Use) -> bool:
+    labels = use.service.spec.labels
+    is_listed = posixpath.normpath(use.mount.target) in volumelabels.included_binds(labels)
+    return BACKUP in labels and (use.mount.type == "volume" or is_listed)
+
+
+def _can_have_backups(use: Use) -> bool:
+    """A hint must not name a label that the managers would refuse."""
+    labels = {BACKUP: "@daily", volumelabels.BINDS: use.mount.target if use.mount.type == "bind" else ""}
+    try:
+        volumelabels.check(replace(use.service.spec, labels=labels))
+    except InvalidArgument:
+        return False
+    return True
+
+
+def _data_mounts(view: View, service: Service) -> list[Mount]:
+    """With a mount for each `VOLUME` of the image, which only a task's node knows."""
+    mounts = contents.proven_spec(view, service).task_template.container_spec.mounts
+    targets = {posixpath.normpath(mount.target) for mount in mounts}
+    started = [task for task in view.tasks_of_service(service.id) if task.status.container_id]
+    newest = max(started, key=lambda task: task.meta.created_at, default=None)
+    paths = newest.status.anonymous_volumes if newest is not None else []
+    volumes = [mount for mount in mounts if mount.type == "volume" and (mount.source or not mount.read_only)]
+    for path in paths:
+        if path not in targets and path not in _TEMPORARY and not is_system_path(path):
+            volumes.append(Mount(type="volume", target=path))
+    return [*volumes, *written_directories(mounts)]
+
+
+def _places_of_tasks(view: View, service: Service, mount: Mount) -> set[Place]:
+    tasks = [task for task in view.tasks_of_service(service.id) if task.status.container_id]
+    return {Place(task.node_id, _expanded(Use(service, task.slot, mount))) for task in tasks}
+
+
+def _scaled_away(service: Service, mount: Mount) -> Iterator[Piece]:
+    for number in sorted(service.slots.keys() - contents.kept_slots(service).keys()):
+        if service.slots[number].removed_at and not mount.read_only:
+            use = Use(service, number, mount)
+            name = f"{_name(mount, _expanded(use))} of replica {number}"
+            yield _lacking(name, [use], SCALED_AWAY, "scale the service up if you need it")
+
+
+def _expanded(use: Use) -> str:
+    """The name of the mount's place, as in `data.places`."""
+    spec, mount = use.service.spec, use.mount
+    known = templates.names(service_name=spec.name, labels=spec.labels, slot=use.slot)
+    try:
+        return templates.expand(place_of(mount) if mount.type == "bind" else mount.source, known, "mount")
+    except InvalidArgument:  # the node rejects such a task
+        return ""
+
+
+def _name(mount: Mount, expanded: str = "") -> str:
+    return f"{'directory' if mount.type == 'bind' else 'volume'} {expanded or mount.source}"
