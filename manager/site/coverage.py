@@ -193,7 +193,7 @@ def _data_mounts(view: View, service: Service) -> list[Mount]:
     for path in paths:
         if path not in targets and path not in _TEMPORARY and not is_system_path(path):
             volumes.append(Mount(type="volume", target=path))
-    return [*volumes, *written_directories(mounts)]
+    return [*volumes, *written_directories(replace(mount, read_only=False) for mount in mounts)]
 
 
 def _places_of_tasks(view: View, service: Service, mount: Mount) -> set[Place]:
@@ -203,7 +203,7 @@ def _places_of_tasks(view: View, service: Service, mount: Mount) -> set[Place]:
 
 def _scaled_away(service: Service, mount: Mount) -> Iterator[Piece]:
     for number in sorted(service.slots.keys() - contents.kept_slots(service).keys()):
-        if service.slots[number].removed_at and not mount.read_only:
+        if service.slots[number].removed_at:
             use = Use(service, number, mount)
             name = f"{_name(mount, _expanded(use))} of replica {number}"
             yield _lacking(name, [use], SCALED_AWAY, "scale the service up if you need it")

@@ -114,6 +114,19 @@ class Drill:
             self.wait_for_alert("cpu", "busy")
             self.check_database()
 
+    def backup(self):
+        """The containers leave restic too little memory. It is killed in their place, and succeeds once it has room."""
+        self.sql("CREATE TABLE filler AS SELECT sha512(n::text::bytea) FROM generate_series(1, 1000000) AS n")
+        self.run("mkdir -p /var/lib/backups; echo RESTIC_PASSWORD=secret >/run/backup.env")
+        command = "shoal volume backup db --volume data --repository /var/lib/backups --credentials /run/backup.env"
+        holder = f"{self.here} --mount=source=held,target=/held"
+        for megabytes in (500, 700):
+            with self.culprit("holder", hold_memory(megabytes // 10, processes=10), holder):
+                task = until(lambda: self.run("docker ps -q -f name=holder") or None, what="holder", interval_s=1)
+                printed = self.run(f"{command} 2>&1 || true")
+                assert "made snapshot" in printed or (megabytes == 700 and "may be out of memory" in printed), printed
+                assert self.run(f"docker inspect -f '{{{{.State.OOMKilled}}}}' {task}") == "false"
+
     def greedy_build(self):
         self.wait_for_resolution("memory")
         dockerfile = b"FROM busybox\nRUN exec dd if=/dev/zero of=/dev/null bs=900M count=1000000\n"
@@ -123,4 +136,4 @@ class Drill:
         self.check_database()
 
 
-INCIDENTS = ("leak", "fork_bomb", "disk_filler", "busy_loops", "greedy_build")
+INCIDENTS = ("leak", "fork_bomb", "disk_filler", "busy_loops", "greedy_build", "backup")

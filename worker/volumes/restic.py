@@ -258,7 +258,7 @@ class Restic:
 def _memory_settings() -> dict[str, str]:
     """By default Go lets its heap double before it collects garbage, and restic has buffers for each CPU."""
     cpus = min(len(os.sched_getaffinity(0)), max(host_memory().limit >> 30, 1))
-    return {"GOGC": "10", "GOMAXPROCS": str(cpus)}
+    return {"GOGC": "20", "GOMAXPROCS": str(cpus)}
 
 
 def _tags(owner: str, data: str) -> str:

@@ -26,7 +26,7 @@ from base.supervise import alongside
 from lab.paths import XFS_TOOLS
 from tests.integration.volumes.copies import described, fill, mounted, node_in, volume
 from tests.support.waiting import DEADLINE_S
-from worker.volumes import backups, programs
+from worker.volumes import backups, programs, watchdog
 from worker.volumes.backups import Observer
 from worker.volumes.filesystems import has_reflinks
 
@@ -192,14 +192,35 @@ async def test_a_stale_lock_is_named_postpones_retention_and_blocks_no_restore(n
         assert "locked exclusively by PID 4711 on dead-host" in await shown.get()
 
 
-async def test_a_check_finds_a_damaged_repository(node, location):
-    ((await volume(node)) / "file").write_bytes(os.urandom(100_000))
-    check = order(location, check=(await node.backups.run(order(location))).snapshot)
-    assert (await node.backups.run(check)).done
+def damage(location):
     pack = max((location / "data").glob("*/*"), key=lambda path: path.stat().st_size)
     with open(pack, "r+b") as file:
         file.seek(1000)
         file.write(b"damage")
+
+
+async def test_a_backup_to_storage_that_hangs_fails_and_the_next_one_runs(node, location, monkeypatch):
+    ((await volume(node)) / "file").write_text("data")
+    await node.backups.run(order(location))
+    (index,) = (location / "index").iterdir()
+    content = index.read_bytes()
+    shutil.rmtree(node.backups._cache)
+    index.unlink()
+    os.mkfifo(index)  # a read waits forever, as on a server that has stopped
+    with monkeypatch.context() as patch:
+        patch.setattr(watchdog, "STALL_S", 2.0)
+        with pytest.raises(Upstream, match=f"restic backup made no progress for 2 s: the repository {location}"):
+            await node.backups.run(order(location))
+    index.unlink()
+    index.write_bytes(content)
+    assert not (await node.backups.run(order(location, keep={"last": 1}))).error
+
+
+async def test_a_check_finds_a_damaged_repository(node, location):
+    ((await volume(node)) / "file").write_bytes(os.urandom(100_000))
+    check = order(location, check=(await node.backups.run(order(location))).snapshot)
+    assert (await node.backups.run(check)).done
+    damage(location)
     with pytest.raises(Upstream, match="restic restore failed"):
         await node.backups.run(check)
     assert node.copies.ids() == []

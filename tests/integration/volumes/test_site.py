@@ -3,17 +3,18 @@
 import asyncio
 import contextlib
 import json
+import os
 import shutil
 from types import SimpleNamespace
 
 import pytest
 from msgspec.structs import replace
 
-from api.errors import Conflict, Forbidden, InvalidArgument, Unavailable, Upstream
+from api.errors import Conflict, Forbidden, InvalidArgument, NotFound, Unavailable, Upstream
 from api.types.alerts import ReceiverBody, SettingsBody
 from api.types.objects import BackupStatus, NodeState, Service, TaskState
 from api.types.secret import DependencySpec
-from api.types.site import SiteRestoreBody, SiteSettingsBody, SiteSource
+from api.types.site import SiteForgetBody, SiteRestoreBody, SiteSettingsBody, SiteSource
 from api.types.swarm import GlobalService, Mount, PinnedImage, RestartPolicy, ServiceMode
 from base.supervise import alongside
 from daemon.services.volumes.api import VolumeApi
@@ -27,7 +28,7 @@ from manager import operations as ops
 from manager.site.report import site_problems
 from manager.volumes.backups import planned, repository_of
 from tests.integration.volumes.copies import node_in, volume
-from tests.integration.volumes.test_backups import location, order, plain_restic, template
+from tests.integration.volumes.test_backups import damage, location, lock, order, plain_restic, template
 from tests.unit.manager.swarm import CLOCK, Swarm, service_spec
 from tests.unit.manager.test_alert_delivery import alerts, break_service, hook
 from worker.volumes.restic import Restic
@@ -404,3 +405,101 @@ async def test_replicas_with_their_own_copies_need_their_nodes_or_are_scaled_awa
     await new.control.update_service(service.id, one, service.meta.version)
     await new.swarm.until(lambda: any(slot.removed_at for slot in new.slots("files")))
     assert [state for _, state, _ in await planned_data()] == ["restore"]
+
+
+async def back_up_volume(site, location, content):
+    """As the node does for the service `db`."""
+    ((await volume(site.node, "db_data")) / "file").write_bytes(content)
+    owner = site.store.view().cluster().id
+    return (await site.node.backups.run(order(location, volumes=["db_data"], owner=owner))).snapshot
+
+
+async def test_a_damaged_volume_is_a_fault_and_the_hint_leads_to_a_good_backup(sites, location, tmp_path):
+    site, content = await sites("site"), os.urandom(300_000)
+    await site.set(location)
+    await back_up_volume(site, location, content)
+    damage(location)
+    await back_up_volume(site, location, content)
+    for _ in range(4):  # new settings cause a check as the schedule does
+        report = await site.set(location)
+    assert "the repository is damaged" in report.check_error
+    assert "the repository is damaged" in (await site.back_up(check=True)).check_error
+    (problem,) = site_problems(site.store.view(), CLOCK.now_ns())
+    assert (problem.what, problem.severity) == ("The site's repository is damaged", "fault")
+
+    assert "shoal site set --repository NEW" in problem.hint
+    (fresh := tmp_path / "fresh").mkdir()
+    await site.set(fresh)
+    assert plain_restic(fresh, "dump", await back_up_volume(site, fresh, content), "/db_data/file") == content
+    assert site.problems() == []
+
+
+async def test_a_replaced_swarm_stops_and_a_restore_does_not_hide_its_newer_data(sites, location, hook):
+    old, new, third = await sites("old"), await sites("new"), await sites("third")
+    await old.set(location)
+    await old.add_database(labels={"shoal.backup": "@yearly"})
+    state = (await old.back_up()).snapshot
+    await new.restore(location, allow_empty_volumes=True)
+    await alerts(old.swarm.first).add("chat", ReceiverBody(url=hook.url("chat")))
+    await alerts(old.swarm.first).update(SettingsBody(delay_seconds=1))
+    await new.api().take_over(force=True)
+    taken = (await new.backed_up()).snapshot
+    await back_up_volume(new, location, b"row 1")
+    newest = await back_up_volume(old, location, b"row 1, row 2")
+
+    assert (await old.back_up()).replaced_by == new.store.view().cluster().id
+    await alerts(old.swarm.first).update(SettingsBody(heartbeat_url=hook.url("beat")))
+    await old.swarm.until(lambda: hook.requests)
+    assert "has taken the site over" in str(hook.requests[0])
+    with pytest.raises(Conflict, match="claims the site back"):
+        await old.back_up()
+
+    with pytest.raises(InvalidArgument, match=f"newer data of volume db_data, in snapshot {newest}"):
+        await third.restore(location, dry_run=True)
+    assert newest in (await third.restore(location, dry_run=True, snapshot=taken)).notes[0]
+    assert (await third.restore(location, dry_run=True, snapshot=state)).data[0].snapshot == newest
+    assert [name for name, _, _ in hook.requests] == ["chat"]
+
+    await old.api().take_over()
+    claimed = await old.backed_up()
+    await old.swarm.until(lambda: any(name == "beat" for name, _, _ in hook.requests))
+    assert (await new.back_up()).replaced_by == old.store.view().cluster().id
+    plan = await third.restore(location, dry_run=True)
+    assert (plan.snapshot.id, plan.data[0].snapshot) == (claimed.snapshot, newest)
+
+
+async def test_an_old_swarm_is_forgotten_only_when_no_restore_needs_it(sites, location):
+    old, new, other = await sites("old"), await sites("new"), await sites("other")
+    old_id, new_id, other_id = (site.store.view().cluster().id for site in (old, new, other))
+    await other.set(location, key=b"o" * 40)
+    await old.set(location)
+    await old.add_database(labels={"shoal.backup": "@yearly"})
+    await old.back_up()
+    await new.restore(location, allow_empty_volumes=True)
+    await back_up_volume(old, location, b"rows")
+    await new.api().take_over(force=True)
+    await new.backed_up()
+    await new.swarm.until_running("db", 1)
+    for swarm in (new_id, other_id, ""):
+        with pytest.raises(NotFound, match="no other swarm of this site"):
+            await new.api().forget(SiteForgetBody(swarm=swarm))
+    with pytest.raises(Conflict, match=r"needs a good backup|taken the site over"):
+        await old.api().forget(SiteForgetBody(swarm=new_id))
+    with pytest.raises(Conflict, match="shoal volume backup db"):
+        await new.api().forget(SiteForgetBody(swarm=old_id))
+    await back_up_volume(new, location, b"rows")
+    assert (await new.api().forget(SiteForgetBody(swarm=old_id))).volumes == 1
+    owners = {tag for snapshot in listed(location) for tag in snapshot["tags"] if tag.startswith("owner=")}
+    assert owners == {f"owner={new_id}", f"owner={other_id}"}
+    source = SiteSource(repository=str(location), credentials=CREDENTIALS, key=KEY)
+    rows = await (await sites("empty")).api().snapshots(source)
+    assert {(row.swarm, row.restored_from, row.term, row.services) for row in rows} == {(new_id, old_id, 1, 1)}
+
+
+async def test_a_backup_that_waits_for_a_lock_says_so(sites, location, template):
+    site = await sites("site")
+    await site.set(location)
+    lock(location, template[1], exclusive=True)
+    await site.api().back_up(check=False)
+    await site.swarm.until(lambda: site.problems() == ["The backup of the site waits"])
+    assert "PID 4711 on dead-host" in (await site.api().report()).waiting

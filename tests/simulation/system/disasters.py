@@ -57,7 +57,7 @@ async def lose_all_hosts(user, rng):
     specs = await _specs(world)
     with_backup = _databases_with_backup(world, specs)
 
-    await _replace_hosts(user, rng)
+    await replace_hosts(user, rng)
     for container, last_row in with_backup.items():
         dataset = world.observer.datasets[container.env["DATASET"]]
         dataset.last_row, dataset.may_be_stale, dataset.may_be_gone = last_row, False, False
@@ -109,14 +109,14 @@ def _databases_with_backup(world, specs):
     return last_rows
 
 
-async def _replace_hosts(user, rng):
+async def replace_hosts(user, rng, workers=None):
     world = user.world
     world.note("# all hosts are lost, and new ones form a swarm")
     world.is_being_restored = user.had_trouble = True
     for host in world.hosts.values():
         host.power_off()
     world.hosts = {}
-    await world.form_swarm(workers=rng.choice([0, 1, 2]))
+    await world.form_swarm(workers=rng.choice([0, 1, 2]) if workers is None else workers)
     await asyncio.sleep(5)
 
 

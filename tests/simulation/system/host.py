@@ -75,6 +75,7 @@ class Engine:
         self.registries = Registries(self.store, RegistryConfig())
         self.volumes = VolumeStore(self.records, root, self.events, clock)
         self.containers, self.networks, self.runtime = host.containers, host.networks, None
+        self.reserve = SimpleNamespace(cgroup_of_copies=None)
         self.store.container_running = lambda holder: any(found.id == holder for found in self.containers.running())
         self.store.blobs.put = partial(_unless_disk_is_full, host, self.store.blobs.put)
 

@@ -35,7 +35,9 @@ from tests.simulation.system.loop import Thread, current_process
 from tests.simulation.system.network import Stream
 from worker.engine.files import openat2
 from worker.engine.registry.pull import Puller
+from worker.engine.volumes.local import LocalDirectories
 from worker.volumes import directories, filesystems, indexes
+from worker.volumes.backups import Backups
 from worker.volumes.local import LocalVolumes
 from worker.volumes.replica import Replica
 
@@ -139,6 +141,11 @@ def _programs(world):
     def has_data(path):
         return has_real_data(str(current_process().computer.volume_path(path)))
 
+    async def bind_directories(backups, order):
+        return {name: current_process().computer.volume_path(path) for name, path in order.binds.items()}
+
+    Backups._bind_directories = bind_directories
+    LocalDirectories.mount = lambda storage, name, plan: None  # a volume with options is a plain directory here
     has_real_data, directories._has_data = directories._has_data, has_data
     worker.volumes.programs.require = lambda program: program
     worker.volumes.programs.output = partial(programs.output, world.repository)

@@ -12,6 +12,7 @@ from worker.engine.reserve import limits, reserve, usage
 from worker.engine.reserve.limits import MIB, Capacity
 from worker.engine.runtime import scopes
 from worker.engine.runtime.cgroups import find_groups
+from worker.volumes import programs
 
 GIB = 1024 * MIB
 
@@ -69,3 +70,10 @@ def test_the_setting_is_a_size(tmp_path):
     assert load([f"--config-file={file}", "--host-reserve=300MB"]).host_reserve == 300 * MIB
     with pytest.raises(InvalidArgument, match="host-reserve: 'much' is not a size"):
         load([f"--config-file={file}", "--host-reserve=much"])
+
+
+async def test_a_program_that_copies_volumes_enters_the_limit_and_is_killed_first(cgroup, monkeypatch):
+    monkeypatch.setattr(programs, "cgroup", reserve.HostReserve(None, "/shoal", cgroup.parent).cgroup_of_copies)
+    code, printed, errors = await programs.output(["sh", "-c", "cat /proc/self/oom_score_adj; kill -9 $$"])
+    assert (code, printed, (cgroup / "copies/cgroup.procs").read_text()) == (-9, b"1000\n", "0\n")
+    assert "may be out of memory" in errors

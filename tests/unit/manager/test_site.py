@@ -5,8 +5,9 @@ import argparse
 import pytest
 from msgspec.structs import replace
 
-from api.errors import Conflict, InvalidArgument, NotFound, Unavailable
+from api.errors import Conflict, InvalidArgument, NotFound, NotSupported, Unavailable
 from api.server.access.fields import FIELDS
+from api.types.levels import LEVEL, OLDEST_LEVEL, Need
 from api.types.objects import (
     BackupStatus,
     CanaryStatus,
@@ -16,15 +17,17 @@ from api.types.objects import (
     SwarmNetwork,
     TaskState,
 )
-from api.types.site import SiteBackup, SiteRestore, SiteSettings
+from api.types.site import SiteBackup, SiteReport, SiteRestore, SiteSettings
 from api.types.stacks import StackLock
 from api.types.swarm import Mount, NetworkSpec, RestartPolicy
 from api.types.volumeidentity import Member, VolumeIdentity
 from api.types.volumepeers import Snapshot
 from api.types.volumesets import VolumeSet
-from base.clock import NS
+from base.clock import NS, SystemClock
 from cli.swarm.site import protection
 from cli.swarm.site.backup import back_up
+from daemon.site import state
+from manager.labels import disposable
 from manager.scheduler import restoring
 from manager.site import contents, data, objects, outlook, schedule, snapshots, successors
 from manager.site.report import report, site_problems
@@ -32,6 +35,7 @@ from manager.site.schedule import DAY_NS, Changes, RunResult
 from manager.site.snapshots import SiteSnapshot
 from manager.site.successors import Successors
 from manager.store.memory import Memory
+from manager.store.store import Store
 from manager.store.tables import TABLE_OF
 from manager.store.view import View
 from manager.volumes import backups
@@ -98,8 +102,11 @@ def test_a_late_backup_is_a_fault():
 def test_a_service_that_has_the_label_is_not_told_to_add_it():
     cache = named("cache", mounts=database().spec.task_template.container_spec.mounts)
     assert list(protection.warnings(report(view_of(FRESH, database(), cache)))) == [
-        ("the data of cache has no backup", "add the label shoal.backup=@daily"),
-        ("the data of db has not had its first backup yet", "shoal volume backup db makes it now"),
+        (
+            "the data of cache has no backup (volume data)",
+            "add the label shoal.backup=@daily. If it may be lost, add the label shoal.disposable=/data",
+        ),
+        ("the data of db has not had its first backup yet (volume data)", "shoal volume backup db makes it now"),
     ]
 
 
@@ -262,3 +269,79 @@ def test_a_restore_repeats_no_finished_job_and_promotes_no_canary():
     assert set(found) == {"n", "migrate", "web"}
     assert found["web"].spec.task_template.container_spec.image == "good"
     assert not found["n"].vni, "the new swarm's ingress network may have that ID"
+
+
+def test_a_failed_job_is_left_out_and_a_crashed_server_is_not():
+    once, limited = RestartPolicy(condition="none"), RestartPolicy(condition="on-failure", max_attempts=3)
+    failed = [named("migrate", restart=once), named("api", restart=limited), database(restart=once)]
+    retried, web = named("retried", restart=limited), named("web", {"shoal.after": "migrate:completed"})
+    tasks = [make.task(service, state=TaskState.FAILED) for service in (*failed, retried)]
+    services = *failed, retried, web
+    old, new = view_of(*services, *tasks, make.task(retried, state=TaskState.COMPLETE)), view_of(make.node("x"))
+    assert {service.id for service in contents.restored_services(old)} == {"api", "db", "web"}
+    assert "migrate had failed, and is not restored" in " ".join(objects.notes(old, new, Successors(old, new, {})))
+    assert "migrate, which had failed" in outlook.of_services(old, new, Successors(old, new, {}), {}).blocked["web"]
+    assert contents.digest(old) != contents.digest(view_of(*services)), "the end of a job causes a backup"
+
+
+def test_a_backup_has_the_level_that_its_data_needs(monkeypatch):
+    def open_in_the_last_release():
+        store = Store(SystemClock())
+        saved = state.SiteState(level=state.level_of(view_of(database())), taken_at=NOW, store=store.snapshot())
+        return state.opened(state.sealed(saved, SETTINGS.key), SETTINGS.key, store.clock)[0]
+
+    monkeypatch.setattr(state, "LEVEL", OLDEST_LEVEL)
+    assert open_in_the_last_release().level == OLDEST_LEVEL
+    monkeypatch.setattr(state, "kept", lambda view: Need(LEVEL, "a new feature"))
+    with pytest.raises(NotSupported, match="later release"):
+        open_in_the_last_release()
+
+
+def made(owner, time, term=None, *ancestors):
+    return SiteSnapshot(f"{owner}{time}", time, owner, "key", ancestors, term)
+
+
+def test_the_swarm_with_the_latest_term_is_the_site_whatever_the_clocks_say():
+    listed = [made("b", 1, 1, "a"), made("a", 5, 0), made("stranger", 6, 9)]
+    assert (snapshots.replacement(listed, "a", []), snapshots.replacement(listed, "b", ["a"])) == ("b", "")
+    assert snapshots.term_of(listed, "a", [], claims=False) == 0
+    listed.append(made("a", 7, snapshots.term_of(listed, "a", [], claims=True)))
+    assert (snapshots.replacement(listed, "a", []), snapshots.replacement(listed, "b", ["a"])) == ("", "a")
+    assert snapshots.chosen([found for found in listed if found.owner != "stranger"], "key").id == "a7"
+
+
+def test_of_two_copies_of_one_swarm_the_later_take_over_counts():
+    listed = [made("a", 1, 0), made("b", 2, 1, "a"), made("c", 3, 1, "a"), made("b", 4, 1, "a")]
+    assert [snapshots.replacement(listed, swarm, ["a"]) for swarm in "abc"] == ["c", "c", ""]
+
+
+def test_a_copy_that_took_over_under_0_4_0_stops_the_site_only_if_it_still_makes_backups():
+    listed = [made("a", 1), made("drill", 2, None, "a"), made("a", 3 * DAY_NS)]
+    assert snapshots.replacement(listed, "a", []) == ""
+    assert snapshots.replacement([*listed, made("drill", 3 * DAY_NS + 1, None, "a")], "a", []) == "drill"
+
+
+def test_the_checks_read_each_share_in_turn_and_repeat_one_that_has_failed():
+    backup, read = FRESH, []
+    for error in ("", "damaged", "", "", "", ""):
+        read.append(schedule.share_to_check(backup)[0])
+        backup = schedule.ended(backup, backup, RunResult(checked=True, check_error=error), NOW)
+    assert read == [1, 2, 2, 3, 4, 1]
+
+
+def test_data_is_disposable_only_if_all_its_services_say_so():
+    def states(*values):
+        mounts = database().spec.task_template.container_spec.mounts
+        services = [named(f"s{n}", {"shoal.disposable": value}, mounts, "a") for n, value in enumerate(values)]
+        return [row.state for row in report(view_of(FRESH, *services)).missing_data]
+
+    assert states("true", "/logs, /data/") == ["disposable"]
+    assert states("true", "/logs") == states("false") == ["no backup"]
+    for value in ("yes", "", "data", "/data,"):
+        with pytest.raises(InvalidArgument, match="paths in the container"):
+            disposable.check({"shoal.disposable": value})
+
+
+def test_the_warnings_of_an_earlier_manager_are_shown():
+    ((what, _),) = protection.warnings(SiteReport(repository="/backups", unprotected=["cache"]))
+    assert what.startswith("the data of cache has no backup")

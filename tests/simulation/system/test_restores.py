@@ -1,0 +1,14 @@
+"""The site says beforehand what a restore would not bring back, and only one swarm is the site."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.simulation.system import restores
+from tests.simulation.system.processes import play
+
+
+@pytest.mark.parametrize("case", ["1", "a_renamed_service_has_its_backup", "old_hosts_return"])
+def test_a_restore(case):
+    done = play(restores, case)
+    assert done.returncode == 0, done.stdout + done.stderr
