@@ -10,6 +10,7 @@ from api.types.labels import STANDBY
 from api.types.objects import Node, Service
 from api.types.overview import Problem
 from api.types.volumesets import OldCopyKind, Standby, VolumeSet
+from api.wire.logins import without_logins
 from api.wire.volumenames import old_copy_name
 from base.clock import NS
 from manager.controlapi.pendingreasons import span
@@ -63,12 +64,12 @@ def _backups(view: View, service: Service, now: int) -> Iterator[Finding]:
         policy = labels.backup_policy(service.spec.labels)
         if policy is None:
             return
-        backups.repository_of(view, service)
+        location = without_logins(backups.repository_of(view, service).location)
     except InvalidArgument as error:
         yield "backup", "", f"{name} cannot be backed up", error.message, "correct the labels or the secret"
         return
     for number, slot in sorted(service.slots.items()):
-        status, hint = slot.backup, f"shoal volume backup {name} tries again now"
+        status, hint = slot.backup, f"check the repository {location}; shoal volume backup {name} tries again now"
         if status is None or slot.removed_at:
             continue
         last = (
@@ -81,7 +82,7 @@ def _backups(view: View, service: Service, now: int) -> Iterator[Finding]:
                 str(number),
                 what,
                 status.check_error,
-                "examine the repository with restic check; the check is repeated in an hour",
+                "the check is repeated in an hour. If it fails again, back up to a new repository, and keep the old one",
             )
         if status.waiting:
             what = f"The backup of {name}.{number} waits"
