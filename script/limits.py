@@ -120,14 +120,13 @@ SECTIONS: dict[str, list[Limit]] = {
     "Volumes and backups": [
         Limit("`shoal.backup.command`", "worker.volumes.backups.COMMAND_S", seconds),
         Limit("the wait of `shoal site backup` (`--timeout`)", "cli.swarm.site.command.BACKUP_TIMEOUT_S", seconds),
-        Limit("a backup of the site's state and builds", "daemon.site.backups.RUN_S", seconds),
         Limit("the delay before a failed backup is retried", "manager.volumes.backups.RETRY_NS", nanoseconds),
         Limit(
             "the delay before a failed check of a repository is retried",
             "manager.volumes.backups.CHECK_RETRY_NS",
             nanoseconds,
         ),
-        Limit("a copy that makes no progress", "worker.volumes.watchdog.STALL_S", seconds),
+        Limit("a copy or a restic that makes no progress", "worker.volumes.watchdog.STALL_S", seconds),
         Limit("the interval at which a standby copy is read completely", "worker.volumes.replica.REREAD_S", seconds),
         Limit("from a missed heartbeat to the stop of a `shoal.exclusive` task", "api.types.lease.LEASE_S", seconds),
         Limit("from that stop to SIGKILL", "api.types.lease.STOP_GRACE_S", seconds),

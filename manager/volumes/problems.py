@@ -82,7 +82,7 @@ def _backups(view: View, service: Service, now: int) -> Iterator[Finding]:
                 str(number),
                 what,
                 status.check_error,
-                "the check is repeated in an hour. If it fails again, back up to a new repository, and keep the old one",
+                "it is repeated in an hour. If it fails again, back up to a new repository, and keep the old one",
             )
         if status.waiting:
             what = f"The backup of {name}.{number} waits"

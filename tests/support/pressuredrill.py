@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 import shlex
 from contextlib import contextmanager
 
@@ -115,17 +116,17 @@ class Drill:
             self.check_database()
 
     def backup(self):
-        """The containers leave restic too little memory. It is killed in their place, and succeeds once it has room."""
+        """Beside a task with data that holds most of the memory, restic fits into the containers' limit."""
         self.sql("CREATE TABLE filler AS SELECT sha512(n::text::bytea) FROM generate_series(1, 1000000) AS n")
         self.run("mkdir -p /var/lib/backups; echo RESTIC_PASSWORD=secret >/run/backup.env")
         command = "shoal volume backup db --volume data --repository /var/lib/backups --credentials /run/backup.env"
-        holder = f"{self.here} --mount=source=held,target=/held"
-        for megabytes in (500, 700):
-            with self.culprit("holder", hold_memory(megabytes // 10, processes=10), holder):
-                task = until(lambda: self.run("docker ps -q -f name=holder") or None, what="holder", interval_s=1)
-                printed = self.run(f"{command} 2>&1 || true")
-                assert "made snapshot" in printed or (megabytes == 700 and "may be out of memory" in printed), printed
-                assert self.run(f"docker inspect -f '{{{{.State.OOMKilled}}}}' {task}") == "false"
+        watch = "for pid in $(pidof restic); do cat /proc/$pid/oom_score_adj /proc/$pid/cgroup || true; done; sleep 0.2"
+        with self.culprit("holder", hold_memory(62, processes=10), f"{self.here} --mount=source=held,target=/held"):
+            task = until(lambda: self.run("docker ps -q -f name=holder") or None, what="holder", interval_s=1)
+            printed = self.run(f"{command} & while kill -0 $!; do {watch}; done; wait $!")
+            assert "made snapshot" in printed
+            assert re.search(r"^1000$.*^\d+:(memory)?:/shoal", printed, re.MULTILINE | re.DOTALL), printed
+            assert self.run(f"docker inspect -f '{{{{.State.OOMKilled}}}}' {task}") == "false"
 
     def greedy_build(self):
         self.wait_for_resolution("memory")

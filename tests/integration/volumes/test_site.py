@@ -421,7 +421,8 @@ async def test_a_damaged_volume_is_a_fault_and_the_hint_leads_to_a_good_backup(s
     damage(location)
     await back_up_volume(site, location, content)
     for _ in range(4):  # new settings cause a check as the schedule does
-        report = await site.set(location)
+        if (report := await site.set(location)).check_error:
+            break
     assert "the repository is damaged" in report.check_error
     assert "the repository is damaged" in (await site.back_up(check=True)).check_error
     (problem,) = site_problems(site.store.view(), CLOCK.now_ns())

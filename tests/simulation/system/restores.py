@@ -155,8 +155,9 @@ async def every_kind_of_data(user, rng):
     await world.sleep(40)  # the backup of the state follows by itself
     rows = (await _report(world))["MissingData"]
     named = {service for row in rows for service in row["Services"]}
-    warnings = (await world.shoal("status")).output
+    warnings, table = (await world.shoal("status")).output, (await world.shoal("site")).output
     for row in rows:
+        assert row["Name"] in table.partition("NOT RESTORED")[2], row
         is_warned = any(row["Name"] in line for line in warnings.splitlines() if "Hint" in line)
         assert is_warned or row["State"] in ("disposable", "external", "scaled away"), row
 
@@ -243,6 +244,9 @@ async def old_hosts_return(user, rng):
     assert (await world.shoal("site", "take-over", "--yes")).status == 0
     assert await work_in(old, 320) == (True, True)
     assert await work_in(new, 130) == (False, False)
+    replaced = new["m1"].swarm.manager().store.view().cluster().id
+    assert replaced in (await world.shoal("site", "snapshots", *SOURCE[:3])).output
+    assert "removed" in (await world.shoal("site", "forget", replaced, "--yes")).output
 
 
 def _runs(hosts):
