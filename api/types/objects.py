@@ -432,6 +432,8 @@ class TaskStatus(Record, frozen=True, kw_only=True):
     the time. A manager then notes the time itself, and misses a run whose status RUNNING never arrived."""
     port_check: PortCheck = PortCheck.NONE
     """Of a task that is starting, or was stopped meanwhile. `err` has the details."""
+    anonymous_volumes: list[str] = []
+    """Their paths in the container. Only the node knows those that the image declares."""
 
 
 class EvictionCause(enum.StrEnum):

@@ -14,11 +14,23 @@ SITE_ID: Final = "site"
 KEY_LENGTH_MIN: Final = 32
 DEFAULT_KEEP: Final = "last=10,daily=14,weekly=8"
 KEEP_ALL: Final = "all"
+CHECK_SHARES: Final = 4
+"""Each weekly check reads one of so many shares of the repository."""
+CHECK_HINT: Final = (
+    "shoal site backup --check reads it again. If that fails too, run shoal site set --repository NEW, which backs "
+    "up the state and the volumes afresh, and keep the old repository for its earlier snapshots"
+)
+"""restic does not store again what it believes to have, so later backups to a damaged repository share the damage."""
 RESTORE: Final = "restore"
 PRESENT: Final = "present"
 NO_BACKUP: Final = "no backup"
 FAILED: Final = "failed"
+DECLARED_DISPOSABLE: Final = "disposable"
 """The states of a `DataPlan`."""
+SCHEDULED: Final = "no backup yet"
+EXTERNAL: Final = "external"
+SCALED_AWAY: Final = "scaled away"
+"""With `NO_BACKUP` and `DECLARED_DISPOSABLE`, the states of a `MissingData`."""
 
 
 class SiteSettings(Record, frozen=True, kw_only=True):
@@ -61,7 +73,22 @@ class SiteBackup(Record, frozen=True, kw_only=True):
     checked_at: int = 0
     """When the last check ended; 0 if the next run has to make one."""
     check_error: str = ""
+    checked_shares: int = 0
+    """How many shares of the repository the checks have read without an error. It selects the next one."""
+    check_all: bool = False
+    """A user has asked for a check of the whole repository, and none has passed since."""
+    damaged: bool = False
+    """The last check has found errors in the repository."""
+    waiting: str = ""
+    """The lock in the repository for which the run waits."""
     retention_error: str = ""
+    earlier_volumes: dict[str, list[str]] = {}
+    """By `service.slot`, the volumes of snapshots that a restore would take although no slot records them, as after a
+    rename. The last run has found them in the repository."""
+    replaced_by: str = ""
+    """The ID of the swarm that has taken the site over, as the repository showed. Only a take-over clears it."""
+    claims: bool = False
+    """A user has declared this swarm to be the site, and no snapshot says so yet."""
 
 
 class SiteRestore(Record, frozen=True, kw_only=True):
@@ -95,19 +122,37 @@ class SiteSettingsBody(Api, kw_only=True):
     new_repository: bool = False
 
 
+class MissingData(Api, kw_only=True):
+    """A volume or a directory that a restore would not bring back."""
+
+    name: str
+    services: list[str]
+    paths: list[str]
+    """In their containers."""
+    state: str
+    hint: str = ""
+
+
 class SiteReport(Api, kw_only=True):
     repository: str = ""
     """Empty if the site is not backed up."""
     rehearsal: bool = False
+    replaced_by: str = ""
+    """The ID of the swarm that has taken the site over."""
     snapshot: str = ""
     time: str = ""
     checked: str = ""
     pending: bool = False
     """A backup that a user has asked for has not ended."""
+    waiting: str = ""
+    """The lock in the repository for which a backup waits."""
     error: str = ""
     check_error: str = ""
+    unchecked: list[str] = []
+    """The services with their own repository, which nothing checks."""
     missing_builds: list[str] = []
     services: int = 0
+    missing_data: list[MissingData] = []
     unprotected: list[str] = []
     """The services with local data of which there is no backup."""
     scheduled: list[str] = []
@@ -119,16 +164,34 @@ class SiteReport(Api, kw_only=True):
 class SiteSource(Api, kw_only=True):
     repository: str = ""
     credentials: bytes = b""
+    key: bytes = b""
 
 
 class SiteSnapshotView(Api, kw_only=True):
     id: str
     time: str
     swarm: str
+    restored_from: str = ""
+    """The ID of another swarm."""
+    term: int = 0
+    """Grows with each take-over."""
+    services: int | None = None
+    """How many it restores; unknown for a snapshot of release 0.4.0."""
+
+
+class SiteForgetBody(Api, kw_only=True):
+    swarm: str = ""
+    dry_run: bool = False
+
+
+class SiteForgetView(Api, kw_only=True):
+    """The numbers of snapshots that are removed."""
+
+    states: int
+    volumes: int
 
 
 class SiteRestoreBody(SiteSource, kw_only=True):
-    key: bytes = b""
     snapshot: str = ""
     nodes: dict[str, str] = {}
     """By the name or ID of an old node, the node that takes its place."""

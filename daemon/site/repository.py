@@ -12,18 +12,21 @@ from typing import Final
 from api.errors import Internal
 from api.wire.backups import RETENTION_UNITS
 from base.clock import parse_time
+from base.text import whole
 from manager.site.snapshots import SiteSnapshot
 from worker.volumes.restic import ListedSnapshot, Restic, Summary, decoded_output
 
 TAG: Final = "shoal-site"
 STATE: Final = "state"
 BLOBS: Final = "blobs"
+REMOVED_AT_ONCE: Final = 1000
 
 
 class SiteRepository(Restic):
-    async def save(self, directory: Path, owner: str, ancestors: Sequence[str], fingerprint: str) -> str:
+    async def save(self, directory: Path, facts: SiteSnapshot) -> str:
         """Returns the ID of the new snapshot."""
-        tags = [TAG, f"owner={owner}", f"key={fingerprint}", *(f"after={ancestor}" for ancestor in ancestors)]
+        tags = [TAG, f"owner={facts.owner}", f"key={facts.key}", f"term={facts.term}", f"services={facts.services}"]
+        tags += [f"after={ancestor}" for ancestor in facts.ancestors]
         options = ["--json", "--quiet", "--force", "--host=site", f"--tag={','.join(tags)}"]
         data = await self._run(["backup", *options, "--", STATE, BLOBS], directory)
         summary = decoded_output(data.strip().rpartition(b"\n")[2], Summary)
@@ -55,6 +58,12 @@ class SiteRepository(Restic):
         if rules:
             await self._run(["forget", "--quiet", "--prune", "--group-by=host", f"--tag={TAG},owner={owner}", *rules])
 
+    async def remove(self, snapshots: Sequence[str]) -> None:
+        """In parts, because a command line has a limit."""
+        for start in range(0, len(snapshots), REMOVED_AT_ONCE):
+            await self._run(["forget", "--quiet", "--", *snapshots[start : start + REMOVED_AT_ONCE]])
+        await self._run(["prune", "--quiet"])
+
 
 def _described(listed: ListedSnapshot) -> SiteSnapshot:
     pairs = [tag.partition("=")[::2] for tag in listed.tags]
@@ -64,4 +73,6 @@ def _described(listed: ListedSnapshot) -> SiteSnapshot:
         owner=dict(pairs).get("owner", ""),
         key=dict(pairs).get("key", ""),
         ancestors=tuple(value for name, value in pairs if name == "after"),
+        stated_term=whole(dict(pairs).get("term", "")),
+        services=whole(dict(pairs).get("services", "")),
     )

@@ -2,97 +2,79 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Iterator, Mapping
 from typing import Final
 
 from api.types.labels import BACKUP
-from api.types.mountsharing import writable_local_volumes, written_directories
-from api.types.objects import Service, SlotStatus
 from api.types.overview import Problem
-from api.types.site import SiteReport
-from base.clock import NS, rfc3339nano
+from api.types.site import CHECK_HINT, NO_BACKUP, SCHEDULED, MissingData, SiteReport
+from api.wire.logins import without_logins
+from base.clock import rfc3339nano
 from manager.controlapi.pendingreasons import span
-from manager.data.unprotected import written_volumes
-from manager.labels.volumelabels import volume_names
-from manager.site import contents
-from manager.site.schedule import DAY_NS
+from manager.labels.volumelabels import CHECK, inherits_repository
+from manager.site import contents, coverage
+from manager.site.schedule import OVERDUE_NS
 from manager.spec.checks import as_warning, swarm_problem
 from manager.store.view import View
 
-OVERDUE_NS: Final = DAY_NS + 3600 * NS
 SUSPENDED_CHECKS: Final = frozenset({"backup", "no-backup", "backup-check", "run-overdue", "no-success"})
-"""Those about work that a rehearsal leaves out on purpose."""
+"""Those about work that a rehearsal or a replaced swarm leaves out on purpose."""
 
 
 def report(view: View) -> SiteReport:
     services, restore, backup = contents.lasting_services(view), view.site_restore(), view.site_backup()
     held = restore.held if restore is not None else []
-    backed_up = _volumes_with_snapshots(services)
-    unprotected = [service for service in services if _is_unprotected(service, backed_up)]
+    missing = _missing_data(view)
     result = SiteReport(
         rehearsal=view.is_rehearsal,
         services=len(services),
-        unprotected=sorted(service.spec.name for service in unprotected),
-        scheduled=sorted(service.spec.name for service in unprotected if BACKUP in service.spec.labels),
+        missing_data=missing,
+        unprotected=sorted({name for row in missing if row.state in (NO_BACKUP, SCHEDULED) for name in row.services}),
+        scheduled=sorted({name for row in missing if row.state == SCHEDULED for name in row.services}),
         held=sorted(service.spec.name for service in services if service.id in held),
     )
     if backup is not None:
         result.repository, result.snapshot = backup.settings.location, backup.snapshot
         result.time, result.checked = time_text(backup.taken_at), time_text(backup.checked_at)
-        result.pending = backup.requested > backup.served
+        result.pending, result.waiting = backup.requested > backup.served, backup.waiting
+        result.unchecked = sorted(service.spec.name for service in services if _is_unchecked(service.spec.labels))
         result.error, result.check_error = backup.error, backup.check_error
-        result.missing_builds = backup.missing_builds
+        result.missing_builds, result.replaced_by = backup.missing_builds, backup.replaced_by
     return result
+
+
+def _is_unchecked(labels: Mapping[str, str]) -> bool:
+    return BACKUP in labels and not inherits_repository(labels) and CHECK not in labels
 
 
 def time_text(time_ns: int) -> str:
     return rfc3339nano(time_ns) if time_ns else ""
 
 
-def _volumes_with_snapshots(services: Iterable[Service]) -> set[tuple[str, str]]:
-    """Pairs of a node's ID and a volume's name."""
-    found = set()
-    for service in services:
-        for number, slot in contents.kept_slots(service).items():
-            if BACKUP in service.spec.labels and not _lacks_snapshot(service, number, slot):
-                found |= {(slot.home, name) for name in written_volumes(service, number)}
-    return found
-
-
-def _is_unprotected(service: Service, backed_up: Collection[tuple[str, str]]) -> bool:
-    """Global services and jobs cannot have backups, so a warning about them could never be ended."""
-    if service.spec.mode.on_each_node or service.spec.mode.is_job:
-        return False
-    if BACKUP in service.spec.labels:
-        return any(_lacks_snapshot(service, number, slot) for number, slot in contents.kept_slots(service).items())
-    mounts = service.spec.task_template.container_spec.mounts
-    if written_directories(mounts):
-        return True
-    slots = contents.kept_slots(service)
-    if not slots:
-        return bool(writable_local_volumes(mounts))
-    # A restore brings a volume back for all its users, so one service's backup is enough.
-    volumes = [(slot.home, name) for number, slot in slots.items() for name in written_volumes(service, number)]
-    return any(volume not in backed_up for volume in volumes)
-
-
-def _lacks_snapshot(service: Service, number: int, slot: SlotStatus) -> bool:
-    """Also of a volume that was added after the last backup. Earlier releases did not record the volumes."""
-    if slot.backup is None or not slot.backup.snapshot:
-        return True
-    if not slot.backup.volumes:
-        return False
-    return not set(volume_names(service, number)).issubset(slot.backup.volumes)
+def _missing_data(view: View) -> list[MissingData]:
+    """The copies of one volume on several nodes share a row."""
+    rows, backup = {}, view.site_backup()
+    for piece in coverage.as_recorded(view, backup.earlier_volumes if backup is not None else {}):
+        if piece.source is None:
+            paths = sorted({use.mount.target for use in piece.uses})
+            row = MissingData(name=piece.name, services=piece.services, paths=paths, state=piece.state, hint=piece.hint)
+            rows[(*row.services, row.name, row.state)] = row
+    return [rows[key] for key in sorted(rows)]
 
 
 def site_problems(view: View, now: int) -> Iterator[Problem]:
     backup = view.site_backup()
     if backup is None or view.is_rehearsal:
         return
+    if backup.replaced_by:
+        what = f"Swarm {backup.replaced_by} has taken the site over: this one runs no schedules, backups or heartbeat"
+        hint = "shut this swarm's hosts down. If it should be the site instead, run shoal site take-over"
+        yield swarm_problem("site-backup", what, "", hint, part="replaced")
+        return
     last = "it has no backup"
     if backup.taken_at:
         last = f"the last backup is {span(max(now - backup.taken_at, 0))} old"
-    retry = "shoal site backup tries again now"
+    retry = f"check the repository {without_logins(backup.settings.location)}; shoal site backup tries again now"
     if backup.error:
         yield swarm_problem("site-backup", "The backup of the site failed", f"{last}; {backup.error}", retry)
     elif now > max(backup.taken_at, backup.since) + OVERDUE_NS:
@@ -102,8 +84,10 @@ def site_problems(view: View, now: int) -> Iterator[Problem]:
         hint = "start the node that has it, or build and deploy it again"
         yield swarm_problem("site-backup", what, "", hint, part="builds")
     if backup.check_error:
-        hint = "examine the repository with restic check, then run shoal site backup --check"
-        yield swarm_problem("site-backup", "The site's backup cannot be read", backup.check_error, hint, part="check")
+        what = "The site's repository is damaged" if backup.damaged else "The site's backup cannot be read"
+        yield swarm_problem("site-backup", what, backup.check_error, CHECK_HINT, part="check")
+    if backup.waiting:
+        yield swarm_problem("backup-lock", "The backup of the site waits", backup.waiting, "see restic list locks")
     if backup.retention_error:
         hint = "for storage that allows no removal, run shoal site set --keep all"
         what = "Old backups of the site were not removed"

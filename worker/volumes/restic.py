@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import functools
 import os
 import re
 import socket
@@ -22,7 +23,8 @@ from base.clock import NS, parse_time
 from base.supervise import alongside
 from base.text import whole
 from worker.engine.files import pathcalls
-from worker.volumes import programs
+from worker.engine.reserve.usage import host_memory
+from worker.volumes import programs, watchdog
 
 T = TypeVar("T")
 
@@ -35,6 +37,7 @@ OPEN_S = 120.0
 """restic retries an unreachable repository for a long time."""
 _DIGEST = "sha256."
 _LOCKED = "repository is already locked"
+_DAMAGED = "repository contains errors"
 _MISSING = "Is there a repository at the following location?"
 _ABSENT = re.compile(
     r"no such file or directory|(?:file|repository|specified key|specified bucket) does not exist"
@@ -69,6 +72,10 @@ class Summary(msgspec.Struct):
 
 class Locked(Upstream):
     """Another restic has a lock in the repository, or has left one."""
+
+
+class Damaged(Upstream):
+    """A check has found files that are missing or have changed."""
 
 
 class Restic:
@@ -159,8 +166,10 @@ class Restic:
             selection = ["--group-by=host", f"--host={name}", f"--tag={_tags(owner, data)}"]
             await self._run(["forget", "--quiet", "--prune", *selection, *rules], wait_s=0)
 
-    async def check(self) -> None:
-        await self._run(["check", "--quiet"])
+    async def check(self, share: tuple[int, int] | None = None) -> None:
+        """The structure, and the content of one of several shares of the files. Raises Damaged."""
+        reading = [f"--read-data-subset={share[0]}/{share[1]}"] if share is not None else []
+        await self._run(["check", "--quiet", *reading])
 
     async def snapshots(self) -> list[Snapshot]:
         """Oldest first."""
@@ -194,6 +203,8 @@ class Restic:
             await self._attempt(["unlock"], None)  # removes only stale locks
             async with alongside(self._running_again(wait_s)):
                 code, data, errors = await self._attempt(words, directory)
+        if code and words[0] == "check" and _DAMAGED in errors:
+            raise Damaged(f"the repository is damaged: {programs.first_lines(errors)}")
         if code:
             raise Upstream(f"restic {words[0]} failed: {programs.first_lines(errors) or f'exit code {code}'}")
         return data
@@ -210,9 +221,18 @@ class Restic:
         environment = {name: os.environ[name] for name in _PROXIES if name in os.environ}
         environment |= self._credentials.variables
         environment |= {"RESTIC_REPOSITORY": self._location, "RESTIC_CACHE_DIR": str(self._cache), "TZ": "UTC"}
+        # restic assembles its files in TMPDIR, and /tmp is in memory on many hosts.
+        self._cache.mkdir(mode=0o700, exist_ok=True)
+        environment |= {"TMPDIR": str(self._cache), **_memory_settings()}
         with ExitStack() as files:
             argv = ["restic", "--cleanup-cache", *self._options(files), *words]
-            return await programs.output(argv, environment, cwd=directory or "/")
+            try:
+                return await programs.output(argv, environment, stall_s=watchdog.STALL_S, cwd=directory or "/")
+            except programs.Stalled:
+                raise Upstream(
+                    f"restic {words[0]} made no progress for {watchdog.STALL_S:g} s: the repository {self._location} "
+                    "did not respond"
+                ) from None
 
     def _options(self, files: ExitStack) -> list[str]:
         def path_of(content: str) -> str:
@@ -232,6 +252,13 @@ class Restic:
                 ssh += ["-oStrictHostKeyChecking=yes", f"-oUserKnownHostsFile={path_of(credentials.known_hosts)}"]
             options.append(f"--option=sftp.command={' '.join(ssh)} -s {destination[0]} sftp")
         return options
+
+
+@functools.cache
+def _memory_settings() -> dict[str, str]:
+    """By default Go lets its heap double before it collects garbage, and restic has buffers for each CPU."""
+    cpus = min(len(os.sched_getaffinity(0)), max(host_memory().limit >> 30, 1))
+    return {"GOGC": "20", "GOMAXPROCS": str(cpus)}
 
 
 def _tags(owner: str, data: str) -> str:

@@ -1,4 +1,4 @@
-"""`shoal site` with `status`, `set`, `off`, `backup` and `snapshots`."""
+"""`shoal site` with `status`, `set`, `off`, `backup`, `snapshots` and `forget`."""
 
 from __future__ import annotations
 
@@ -9,12 +9,22 @@ from typing import Final
 
 from api.client.client import Client
 from api.errors import Cancelled, InvalidArgument, Unavailable, Upstream
-from api.types.site import SiteReport, SiteSettingsBody, SiteSnapshotView, SiteSource
+from api.types.site import (
+    CHECK_HINT,
+    CHECK_SHARES,
+    SiteForgetBody,
+    SiteForgetView,
+    SiteReport,
+    SiteSettingsBody,
+    SiteSnapshotView,
+    SiteSource,
+)
 from cli import output
 from cli.progress import waiting
 from cli.swarm.common.polling import Poll
 from cli.swarm.common.retry import retried
 from cli.swarm.common.times import age
+from cli.swarm.nodes.swarm import confirm
 from cli.swarm.site import protection
 from cli.swarm.site.files import content_of, create_key
 
@@ -36,14 +46,21 @@ def status(client: Client, given: argparse.Namespace) -> str:
     warn_about(report)
     if not report.repository:
         return f"the site has no backup; {output.program} site set turns it on"
+    checked = f"{age(report.checked, now)} ago" if report.checked else "none"
     rows = [
         ("Repository:", report.repository),
         ("Last backup:", f"{report.snapshot}, {age(report.time, now)} old" if report.time else "none"),
-        ("Last check:", f"{age(report.checked, now)} ago" if report.checked else "none"),
+        ("Last check:", f"{checked}; the checks read the whole repository in {CHECK_SHARES} weeks"),
     ]
+    if report.unchecked:
+        names = ", ".join(report.unchecked)
+        rows.append(("Not checked:", f"the own repositories of {names}; add the label shoal.backup.check=@weekly"))
     if failure := _failure(report):
         rows.append(("Problem:", failure))
-    return output.table(rows)
+    if not report.missing_data:
+        return output.table(rows)
+    missing = [(row.name, ", ".join(row.services), ", ".join(row.paths), row.state) for row in report.missing_data]
+    return f"{output.table(rows)}\n\n{output.table([('NOT RESTORED', 'SERVICE', 'PATH', 'REASON'), *missing])}"
 
 
 def configure(client: Client, given: argparse.Namespace) -> str:
@@ -92,14 +109,17 @@ def back_up(client: Client, given: argparse.Namespace) -> str:
 
 def _await_backup(client: Client, timeout_s: float) -> str:
     """The managers end a run whose node has gone, and a new leader repeats an unfinished one."""
-    poll = Poll(timeout_s, POLL_S)
+    poll, lock = Poll(timeout_s, POLL_S), ""
     with waiting("backing up the site"):
         while (report := report_of(client)).pending:
+            if report.waiting not in ("", lock):
+                output.note(output.printable(f"the backup waits: {report.waiting}"))
+            lock = report.waiting
             if poll.expired:
+                reason = f"It waits: {lock}" if lock else f"It may wait for backups in {output.program} volume ls"
                 raise Unavailable(
-                    f"the backup has not ended after {timeout_s:g} s, and continues in the background. It waits for "
-                    f"running backups of volumes, which {output.program} volume ls shows. {output.program} site shows "
-                    "its result"
+                    f"the backup has not ended after {timeout_s:g} s, and continues in the background. {reason}. "
+                    f"{output.program} site shows its result"
                 )
             poll.pause()
     if not report.repository:
@@ -111,20 +131,43 @@ def _await_backup(client: Client, timeout_s: float) -> str:
 
 
 def _failure(report: SiteReport) -> str:
+    if report.replaced_by:
+        return f"swarm {report.replaced_by} has taken the site over, so this one makes no backups"
     if report.error:
         return f"the last backup failed: {report.error}"
     if report.check_error:
-        return f"the last check could not read the backup: {report.check_error}"
+        return f"the last check could not read the backup: {report.check_error}. Hint: {CHECK_HINT}"
     if report.missing_builds:
         return f"snapshot {report.snapshot} lacks the build of {', '.join(report.missing_builds)}, which no node has"
     return ""
 
 
 def snapshots(client: Client, given: argparse.Namespace) -> str:
-    source = SiteSource(repository=given.repository, credentials=content_of(given.credentials, "--credentials"))
+    source = SiteSource(
+        repository=given.repository,
+        credentials=content_of(given.credentials, "--credentials"),
+        key=content_of(given.key_file, "--key-file"),
+    )
     with client.timeout(None):
         found = client.post("/swarm/site/snapshots", list[SiteSnapshotView], source)
     if given.json:
         return output.as_json(found)
-    rows = [(snapshot.id, output.moment(snapshot.time), snapshot.swarm) for snapshot in found]
-    return output.table([("SNAPSHOT", "TIME", "SWARM"), *rows])
+    rows = [("SNAPSHOT", "TIME", "SWARM", "TERM", "RESTORED FROM", "SERVICES")]
+    for snapshot in found:
+        services = "" if snapshot.services is None else str(snapshot.services)
+        moment = output.moment(snapshot.time)
+        rows.append((snapshot.id, moment, snapshot.swarm, str(snapshot.term), snapshot.restored_from, services))
+    return output.table(rows)
+
+
+def forget(client: Client, given: argparse.Namespace) -> str:
+    with waiting("reading the repository"), client.timeout(None):
+        plan = client.post("/swarm/site/forget", SiteForgetView, SiteForgetBody(swarm=given.swarm, dry_run=True))
+    step = (
+        f"remove for good the snapshots of swarm {given.swarm}: {plan.states} of the state, {plan.volumes} of volumes"
+    )
+    if not confirm([step], given):
+        return "dry run: nothing was changed"
+    with waiting("removing the snapshots"), client.timeout(None):
+        removed = client.post("/swarm/site/forget", SiteForgetView, SiteForgetBody(swarm=given.swarm))
+    return f"removed {removed.states + removed.volumes} snapshots"

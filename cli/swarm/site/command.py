@@ -51,12 +51,16 @@ def _parser() -> Parser:
     setting.add_argument("-y", "--yes", action="store_true", help="confirm that you have stored the key")
     command("off", backup.turn_off, "stop backing up the site", "")
     backing_up = command("backup", backup.back_up, "back up the state and the builds now", "", "--check")
-    backing_up.add_argument("--check", action="store_true", help="also read the backup back, and remove old ones")
+    backing_up.add_argument("--check", action="store_true", help="also read the whole repository, and remove old ones")
     for awaiting in (setting, backing_up):
         limit = f"how long to wait for the backup (default {BACKUP_TIMEOUT_S})"
         awaiting.add_argument("--timeout", type=int, default=BACKUP_TIMEOUT_S, metavar="SECONDS", help=limit)
     listing = command("snapshots", backup.snapshots, "list the site backups in a repository", "", _SOURCE)
     _add_source(listing, required=False)
+    listing.add_argument("--key-file", type=Path, metavar="FILE", help="list only the backups that this key opens")
+    forgetting = command("forget", backup.forget, "remove the snapshots of a swarm that is no longer the site", "SWARM")
+    forgetting.add_argument("swarm", metavar="SWARM", help="its ID, from shoal site snapshots")
+    forgetting.add_argument("--dry-run", action="store_true", help="only show the plan")
     for printing in (status, listing):
         printing.add_argument("--json", action="store_true", help="print JSON")
     restoring = command(
@@ -66,10 +70,10 @@ def _parser() -> Parser:
         f"{_SOURCE} --key-file site.key --take-over",
     )
     _add_restore(restoring)
-    taking_over = command("take-over", restore.take_over, "end a rehearsal: declare this swarm to be the site", "")
+    taking_over = command("take-over", restore.take_over, "declare a rehearsal or a replaced swarm to be the site", "")
     taking_over.add_argument("--force", action="store_true", help="also if the old swarm has made newer backups")
     taking_over.set_defaults(dry_run=False)
-    for asking in (restoring, taking_over):
+    for asking in (forgetting, restoring, taking_over):
         asking.add_argument("-y", "--yes", action="store_true", help="do not ask for confirmation")
     return parser
 
