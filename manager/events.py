@@ -110,6 +110,8 @@ def is_news(change: Change) -> bool:
         schedule=new.schedule,
         spec_unchanged_since=new.spec_unchanged_since,
         started_digest=new.started_digest,
+        served_digest=new.served_digest,
+        data=new.data,
     )
     return new == quiet or new != recorded
 

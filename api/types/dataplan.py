@@ -83,4 +83,6 @@ class DataPlan(Api, kw_only=True):
     """By service: the one whose data it continues."""
     lines: list[str] = []
     warnings: list[str] = []
+    standing: list[str] = []
+    """Those of them that every deployment of the file gets."""
     refusals: list[Refusal] = []

@@ -278,6 +278,8 @@ class RouteReport(Api, kw_only=True):
     options: list[str] = []
     """The names of those in effect for the main route, such as `basic-auth`."""
     named_routes: list[NamedRouteReport] = []
+    refuses: bool = False
+    """The service has running tasks, and none accepts a proxy's connections."""
 
 
 class ProxyReport(Api, kw_only=True):

@@ -35,6 +35,8 @@ DNS: Final = "shoal.dns"
 MESH: Final = "shoal.mesh"
 """On a service: `local` keeps the routing mesh to tasks of the node that took the connection; `proxy` begins each TCP
 connection with a PROXY protocol header with the client's address."""
+PORT_CHECK: Final = "shoal.port-check"
+"""On a service: with `false`, its tasks run before the ports of their routes accept connections."""
 SCALE: Final = "shoal.scale"
 """On a service: the minimum and maximum replica count, and the target usage: `2-10 cpu=60% memory=80%`."""
 SCHEDULE: Final = "shoal.schedule"

@@ -413,6 +413,8 @@ class Service(Record, frozen=True, kw_only=True):
     relabelings: list[Relabeling] = []
     started_digest: str = ""
     """With the label `shoal.after`: identifies the template of the last task that was let start."""
+    served_digest: str = ""
+    """With a route: identifies the last version of which a task has run (`manager.spec.served`)."""
     data: DataRecord | None = None
     """None if it has never written to a volume or a directory. A leader of release 0.4.0 drops it."""
 

@@ -10,7 +10,7 @@ from collections.abc import Callable
 from typing import Final
 
 from api.types.auth import LOGIN_REFUSED
-from api.types.labels import BACKUP, STACK_LABEL, STANDBY
+from api.types.labels import BACKUP, PORT_CHECK, STACK_LABEL, STANDBY
 from api.types.mountsharing import is_local_volume, written_directories
 from api.types.objects import Task
 from api.types.swarm import Resources
@@ -143,6 +143,7 @@ _HINTS: Final[tuple[tuple[str, Callable[[Task], str]], ...]] = (
     ("no port is left", _always("choose the published ports yourself, or remove services with automatic ports")),
     ("no ingress network", _always("docker network create --driver overlay --ingress ingress")),
     # from nodes
+    ("listens on no port yet", _always(f"if other tasks must reach it first, set the label {PORT_CHECK}=false")),
     ("No such image", _image),
     ("no address here for", _always("add a constraint for nodes with that address or interface")),
     (

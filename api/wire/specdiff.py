@@ -51,7 +51,7 @@ def _mount_differences(before: ServiceSpec, after: ServiceSpec, show_values: boo
             texts = [_source_text(mount) for mount in pair]
             if texts[0] == texts[1]:  # only options differ
                 texts = [_text(mount, show_values) for mount in pair]
-            yield f"{target}: {_change(*texts)}"
+            yield f"{target}: {_change(*texts) if texts[0] != texts[1] else 'changed'}"
 
 
 def _source_text(mount: Mount | None) -> str:

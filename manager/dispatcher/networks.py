@@ -409,8 +409,8 @@ def _runs_on_lost_node(task: Task, node: Node) -> bool:
 
 
 def _hostname(task: Task, node: Node) -> str:
-    """As the node names the container; empty if the user chose no name, or an impossible one."""
-    text, host = task.spec.container_spec.hostname, node.description or NodeDescription()
+    """As the node names the container; empty for its ID, and if the user chose an impossible name."""
+    text, host = task.spec.container_spec.hostname or task.hostname, node.description or NodeDescription()
     if OPEN not in text:
         return text
     known = templates.of_task(task, hostname=host.hostname, architecture=host.architecture, os=host.os)

@@ -71,6 +71,7 @@ def route_report(view: View, service: Service, usages: Mapping[str, NodeUsage], 
         requests=sum(count.requests for count in counts),
         errors=sum(count.errors for count in counts),
         unavailable=_unavailable(view, service, routes, usages),
+        refuses=bool(_refused(view, service, routes, usages)) and not labels.policy.maintenance,
         options=httppolicy.in_effect(labels.policy),
         named_routes=[
             NamedRouteReport(

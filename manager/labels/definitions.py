@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from typing import Final
 
 from api.errors import InvalidArgument
-from api.types.labels import BACKUP, DNS, MESH, VOLUMES
+from api.types.labels import BACKUP, DNS, MESH, PORT_CHECK, VOLUMES
 from api.wire import publishing
 from base.clock import parse_duration
 
@@ -43,6 +43,12 @@ def check_dns(labels: Mapping[str, str]) -> None:
     """Raises InvalidArgument for an unknown word."""
     if labels.get(DNS, SELF) != SELF:
         raise InvalidArgument(f"label {DNS}: {labels[DNS]!r} is not {SELF}")
+
+
+def check_port_check(labels: Mapping[str, str]) -> None:
+    """Raises InvalidArgument for an unknown word."""
+    if labels.get(PORT_CHECK, "true") not in ("true", "false"):
+        raise InvalidArgument(f"label {PORT_CHECK}: {labels[PORT_CHECK]!r} is neither true nor false")
 
 
 def volume_policy(labels: Mapping[str, str]) -> str:

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import Final, NamedTuple
 
-from api.types.labels import AFTER, BACKUP, CANARY, DISPOSABLE, DNS, MESH, SCALE, SCHEDULE, VOLUMES
+from api.types.labels import AFTER, BACKUP, CANARY, DISPOSABLE, DNS, MESH, PORT_CHECK, SCALE, SCHEDULE, VOLUMES
 from api.types.lease import EXCLUSIVE
 from api.types.levels import Need
 from api.types.swarm import ServiceSpec
@@ -17,7 +17,7 @@ from api.wire import httplabels, publishing, runoptions, secretenv
 from manager.autoscaler import decide as autoscaling
 from manager.cron import schedule as cron
 from manager.labels import availability, canary, dependson, disposable, exclusive, stopdelay, volumelabels
-from manager.labels.definitions import REBALANCE, check_dns, check_mesh, check_volumes, moves_a_minute
+from manager.labels.definitions import REBALANCE, check_dns, check_mesh, check_port_check, check_volumes, moves_a_minute
 
 
 class ServiceLabel(NamedTuple):
@@ -33,6 +33,7 @@ SERVICE_LABELS: Final = (
     ServiceLabel(REBALANCE, lambda spec: moves_a_minute(spec.labels)),
     ServiceLabel(MESH, lambda spec: check_mesh(spec.labels)),
     ServiceLabel(DNS, lambda spec: check_dns(spec.labels)),
+    ServiceLabel(PORT_CHECK, lambda spec: check_port_check(spec.labels)),
     ServiceLabel(VOLUMES, lambda spec: check_volumes(spec.labels)),
     ServiceLabel(volumelabels.PREFIX, volumelabels.check),
     ServiceLabel(BACKUP, lambda spec: None),  # checked with the labels above

@@ -40,6 +40,7 @@ from manager.orchestrator.slots import (
     takes_each,
 )
 from manager.orchestrator.updater import UpdatePlan, plan_update
+from manager.spec import served
 
 DOWN_FOR_GOOD_NS: Final = 24 * 3600 * NS
 
@@ -80,7 +81,8 @@ def plan_service(context: Context, tasks: Sequence[Task], steady: Collection[int
 
 def _plan_service(context: Context, tasks: Sequence[Task], steady: Collection[int]) -> ServicePlan:
     stored, nodes = context.service, context.nodes.values()
-    context = replace(context, service=hostnames.recorded(homes.recorded(stored, tasks, context.now, nodes), tasks))
+    with_homes = homes.recorded(stored, tasks, context.now, nodes)
+    context = replace(context, service=served.recorded(hostnames.recorded(with_homes, tasks), tasks))
     plan = _plan_tasks(context, tasks, steady)
     service = plan.service or context.service
     puts = {task.id: task for group in plan.groups for task in group}

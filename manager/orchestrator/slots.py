@@ -24,8 +24,9 @@ from base.clock import NS
 from manager.data import homes, hostnames
 from manager.labels.definitions import is_pinned
 from manager.orchestrator.restart import FAILURES, SELF_ENDED, lost_with_node, release_time, runs_once, should_restart
+from manager.spec import served
 from manager.spec.specequal import specs_equal
-from manager.spec.updatestatus import PAUSES, has_turned_back, proof_ns, starts_first
+from manager.spec.updatestatus import PAUSES, proof_ns, starts_first
 
 STEADY_NS: Final = 30 * NS
 RECOVERED_NS: Final = 15 * 60 * NS
@@ -238,24 +239,12 @@ def make_task(context: Context, whole_slot: Slot, serving: Task | None = None) -
         home=_home(service, slot, context.nodes.values()),
         hostname=hostnames.of_next_task(service, slot.number, whole_slot.tasks),
         stop_first=service.job is None and not starts_first(service),
-        requires_ports=httplabels.HOST in service.spec.labels and _is_unproven(service, whole_slot),
+        requires_ports=served.is_unproven(service, whole_slot.tasks),
     )
     if slot.newest is not None and not _ended_with_host(context, slot.newest):
         task = _after_crashes(_after_failures(task, slot.newest), slot.newest)
     held = release_time(task, slot.tasks, context.nodes) != 0
     return msgspec.structs.replace(task, desired_state=TaskState.READY if held else TaskState.RUNNING)
-
-
-def _is_unproven(service: Service, slot: Slot) -> bool:
-    """Whether the slot's next task is of a new service, or of a version that the slot has not run yet."""
-    if has_turned_back(service, 0):
-        return False
-    if slot.newest is None:
-        return service.previous_spec is None
-    template, spec = service.spec.task_template, service.spec
-    same = [task for task in slot.tasks if specs_equal(task.spec, template)]
-    same = [task for task in same if not httplabels.replaces_task(task.labels, spec)]
-    return all(task.requires_ports and not task.status.ran_at for task in same)
 
 
 def _home(service: Service, slot: Slot, nodes: Iterable[Node]) -> str:

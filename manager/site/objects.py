@@ -25,6 +25,7 @@ from manager import revisions
 from manager.migrations.datarecords import Migration
 from manager.site import contents
 from manager.site.successors import Successors
+from manager.spec import served
 from manager.store.tables import StoreObject
 from manager.store.view import View
 
@@ -83,6 +84,7 @@ def _service(old: View, new: View, service: Service, successors: Successors, now
         registry_auth=service.registry_auth,
         slots={number: _slot(slot) for number, slot in contents.kept_slots(service).items()},
         newest_build=service.newest_build,
+        served_digest=served.digest(successors.spec(spec)),
         data=service.data,
     )
     created = revisions.created(new, created, now)

@@ -11,6 +11,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from api.types.labels import PORT_CHECK
 from api.types.objects import Task, TaskStatus
 from api.types.readiness import ClosedPort, Listener, PortCheck
 from api.wire import httplabels
@@ -24,7 +25,7 @@ LISTENERS_MAX: Final = 5
 
 def ports(task: Task) -> list[int]:
     """The proxy itself responds to a redirect and during maintenance, so such a route needs no port."""
-    if task.job_iteration is not None:
+    if task.job_iteration is not None or task.labels.get(PORT_CHECK) == "false":
         return []
     routes = httplabels.routes(task.labels)
     return sorted(

@@ -143,7 +143,7 @@ FIELDS: Final[dict[str, Fields]] = {
     "httpproxy.NamedRouteReport": Fields("Name Urls Port Options"),
     "httpproxy.ProxyReport": Fields("Node State", Error=error),
     "httpproxy.RouteReport": Fields(
-        "Service Urls Port TLS Certificates Requests Errors Unavailable Options NamedRoutes"
+        "Service Urls Port TLS Certificates Requests Errors Unavailable Options NamedRoutes Refuses"
     ),
     "image.GraphDriver": Fields("Name Data"),
     "image.ImageInspect": Fields(

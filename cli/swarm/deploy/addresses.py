@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from http import HTTPStatus
 from typing import Final
 
 from api.client.client import Client
-from api.errors import ShoalError
+from api.errors import InvalidArgument, ShoalError
 from api.types.httpproxy import CertificateReport, RouteReport
+from api.types.labels import PORT_CHECK
 from api.types.readiness import UrlResponse
 from api.types.servicestatus import ServiceReport
 from api.types.swarm_views import ServiceView
@@ -19,8 +20,9 @@ from cli.swarm.common.connection import service_path
 from cli.swarm.common.polling import Poll
 from cli.swarm.deploy.model import Stack
 
-CERTIFICATE_S: Final = 10.0
-"""Most orders take less. The command does not wait for a slow one."""
+WAIT_S: Final = 15.0
+"""Most orders of a certificate take less, and so does a node's next heartbeat."""
+_FAILED: Final = (HTTPStatus.BAD_GATEWAY, HTTPStatus.SERVICE_UNAVAILABLE)
 REASON_MAX: Final = 100
 PORTS_MAX: Final = 10
 _REASONS: Final = {
@@ -33,33 +35,39 @@ _REASONS: Final = {
 """By the type of ACME's error (RFC 8555 section 6.7), with which a report's error begins."""
 
 
-def report(client: Client, stack: Stack) -> list[str]:
-    """The deployment has succeeded, so an error here only shortens the report."""
+def report(client: Client, stack: Stack, changed: Collection[str]) -> list[str]:
+    """Raises InvalidArgument if no task of a changed service accepts connections. That is known only now if the tasks
+    have stayed, as when maintenance ends. Any other error only shortens the report."""
     urls: list[tuple[str, str]] = []
     ports: list[tuple[str, str]] = []
-    poll = Poll(CERTIFICATE_S)
+    poll = Poll(WAIT_S)
     for service in stack.services:
-        spec = service.spec
+        spec, route = service.spec, None
         with contextlib.suppress(ShoalError):
             if spec.endpoint_spec is not None and spec.endpoint_spec.ports:
                 ports += _ports(client.get(service_path(spec.name), ServiceView))
             if httplabels.routes(spec.labels):
-                urls += _urls(client, spec.name, poll)
+                responses, route = _responses(client, spec.name, poll)
+                urls += [(response.url, state(response, route)) for response in responses if route is not None]
+                route = route if any(response.status in _FAILED for response in responses) else None
+        if route is not None and route.refuses and spec.name in changed and spec.labels.get(PORT_CHECK) != "false":
+            raise InvalidArgument(f"the deployment of {stack.name} failed\n{spec.name}: {route.unavailable}")
     width = max((len(subject) for subject, _ in (*urls, *ports)), default=0)
     return [f"{subject:<{width}}  {text}" for subject, text in (*urls, *ports)]
 
 
-def _urls(client: Client, service: str, poll: Poll) -> Iterator[tuple[str, str]]:
+def _responses(client: Client, service: str, poll: Poll) -> tuple[list[UrlResponse], RouteReport | None]:
+    """Waits for a certificate that is being ordered, and for the managers to learn why a request has failed."""
     while True:
         route = client.get("/swarm/status", list[ServiceReport], service=service)[0].http
-        if route is None:
-            return
+        responses = client.post(f"{service_path(service)}/responses", list[UrlResponse], None)
+        if route is None or poll.expired:
+            return responses, route
         is_ordered = any(found.state == "missing" and not found.error for found in route.certificates)
-        if not is_ordered or poll.expired:
-            break
-        poll.pause()
-    for response in client.post(f"{service_path(service)}/responses", list[UrlResponse], None):
-        yield response.url, state(response, route)
+        is_unexplained = not route.unavailable and any(found.status in _FAILED for found in responses)
+        if not is_ordered and not is_unexplained:
+            return responses, route
+        poll.pause(1.0)
 
 
 def state(response: UrlResponse, route: RouteReport) -> str:

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from api.client.client import Client, segment
 from api.errors import InvalidArgument, NotFound, OutOfSequence, ShoalError
-from api.types.labels import SCHEDULE
+from api.types.labels import PORT_CHECK, SCHEDULE
 from api.types.network import Network, NetworkCreate
 from api.types.servicestatus import PlannedChange, PlannedResult, PlanRequest
 from api.types.swarm import ServiceSpec
@@ -287,6 +287,8 @@ def _replaces(before: ServiceSpec, after: ServiceSpec) -> bool:
 def _labels_change_containers(before: ServiceSpec, after: ServiceSpec) -> bool:
     """Whether the containers of `after` would be different with the labels of `before`."""
     if runoptions.wanted(before.labels) != runoptions.wanted(after.labels):
+        return True
+    if before.labels.get(PORT_CHECK) != after.labels.get(PORT_CHECK) == "false":  # a task may be waiting for its port
         return True
     old, new = publishing.wanted(before.labels), publishing.wanted(after.labels)
     kept_ports = set(before.host_ports) & set(after.host_ports)

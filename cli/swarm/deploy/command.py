@@ -104,7 +104,7 @@ def _deploy(client: Client, given: argparse.Namespace) -> str:
     with locked(client, name, timeout_s=given.timeout, dry_run=given.dry_run) as lock:
         deployment = Deployment(client, name, lock, given)
         workstation = _workstation(client, project, info, name, given)
-        stack = _read(name, config, workstation, deployment.notes, given)
+        stack = _read(name, config, workstation, deployment.standing_notes, given)
         chosen = {service.spec.name for service in stack.services}
         to_build = {key: entry for key, entry in config["services"].items() if service_name(name, key) in chosen}
         _refuse_mistakes(client, project, config, stack)
@@ -112,16 +112,16 @@ def _deploy(client: Client, given: argparse.Namespace) -> str:
         options += [f"--build-arg={argument}" for argument in given.build_arg]
         with built(client, project, name, {} if given.no_build else to_build, options, dry_run=given.dry_run) as builds:
             current = services_of(client, name)
-            deployment.notes += _check_references(client, name, to_build, config, current)
+            deployment.standing_notes += _check_references(client, name, to_build, config, current)
             last = cache(partial(_last_specs, client, name))
             for service in stack.services:
                 before = current.get(service.spec.name)
-                deployment.notes.append(images.pin(client, service, before, builds, pull=given.pull))
-                deployment.notes += kept.file_modes(service, before)
+                deployment.standing_notes.append(images.pin(client, service, before, builds, pull=given.pull))
+                deployment.standing_notes += kept.file_modes(service, before)
                 kept.selinux_options(service, before)
                 with kept.container_labels(service, before):
-                    deployment.notes += kept.volumes(client, service, before, last)
-                    is_fresh = given.pull or given.no_cache or given.no_build
+                    deployment.standing_notes += kept.volumes(client, service, before, last)
+                    is_fresh = given.pull or given.no_cache or given.no_build or service.builds_afresh
                     deployment.notes.append(images.keep_equal_build(client, service, before, is_fresh=is_fresh))
                 if before is not None:
                     lost = accesscontrol.lost_protections(before.spec, service.spec)
@@ -129,15 +129,15 @@ def _deploy(client: Client, given: argparse.Namespace) -> str:
                 if service.may_be_one_shot and before is None:
                     deployment.notes.append(f"{service.spec.name}: {RESTARTED}")
                 if given.no_build and service.build and before and _build_of(before.spec) == _build_of(service.spec):
-                    output.warn(f"{service.spec.name}: {NOT_BUILT}")  # each time, because the flag causes it
+                    deployment.notes.append(f"{service.spec.name}: {NOT_BUILT}")
             deployment.notes += _fit_to_nodes(client, stack, current, info.swarm.node_id)
             absent = current.keys() - {service_name(name, key) for key in config["services"]}
             orphans = _orphans(project, name, absent)
-            deployment.notes += [
+            deployment.standing_notes += [
                 f"{orphan}: is not in the file; --prune removes it" for orphan in orphans if not given.prune
             ]
             removals = pruning.order(stack, current, orphans if given.prune else [], detach=given.detach)
-            output.warn(*removals.notes)  # each time, because --prune has asked for more
+            deployment.notes += removals.notes
             deployment.known_warnings = _known_warnings(client, name) if current else set()
             if not current:
                 output.note(differences.GENERAL)
@@ -171,7 +171,7 @@ def _refuse_mistakes(client: Client, project: Project, config: Json, stack: Stac
     updated = {
         service.spec.name: current[service.spec.name] for service in stack.services if service.spec.name in current
     }
-    if updated and (emptied := unset.refusals(stack.name, [config, *project.with_marks(unset.mark)], updated)):
+    if updated and (emptied := unset.refusals(stack.name, config, project.with_marks(unset.mark), updated)):
         advice = "Set each variable, or pass --env-file. To empty one on purpose, set it to an empty value"
         raise refusal(", because running services would lose values", emptied, advice)
     if used := usedports.refusals(client, stack, current):

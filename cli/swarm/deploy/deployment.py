@@ -99,9 +99,11 @@ class Deployment:
         """The revision to which it returns."""
         self._data_request = DataRequest()
         self.notes: list[str] = []
-        """Printed together, before the plan."""
+        """About what this deployment does. Printed together with the next ones, before the plan."""
+        self.standing_notes: list[str] = []
+        """About the file or the swarm. Their cause lasts, so they are not repeated."""
         self.known_warnings: set[str] | None = None
-        """The digests of the notes of the last deployment, which are not repeated. None: no file is deployed."""
+        """The digests of those of the last deployment. None: no file is deployed."""
         self.warnings: list[str] | None = None
         """The digests to store with this one."""
         self._locations: list[Location] = []
@@ -147,7 +149,7 @@ class Deployment:
                 self._require_successor_images(current)
                 self._note_outages(stack, current, set(orphans) - set(changes.removed_names))
                 self.notes += replacement.skipped_canaries(stack, current, sorted(changes.removed_names))
-            self.notes += changes.notes
+            self.standing_notes += changes.notes
         finally:
             self._warn()
         for line in changes.lines:
@@ -157,11 +159,11 @@ class Deployment:
         return changes
 
     def _warn(self) -> None:
-        notes, known = list(filter(None, self.notes)), self.known_warnings
+        standing, known = list(filter(None, self.standing_notes)), self.known_warnings
         if known is not None:
-            self.warnings = sorted({*(self.warnings or ()), *map(digest, notes)})
-        output.warn(*grouped(note for note in notes if digest(note) not in (known or ())))
-        self.notes, self.known_warnings = [], None
+            self.warnings = sorted({*(self.warnings or ()), *map(digest, standing)})
+        output.warn(*grouped([*(note for note in standing if digest(note) not in (known or ())), *self.notes]))
+        self.notes, self.standing_notes, self.known_warnings = [], [], None
 
     def _plan_data(self, stack: Stack, leaving: list[str], removed: list[str], *, is_restore: bool) -> DataPlan:
         """Asks the managers, and puts their placement into the specs."""
@@ -181,7 +183,8 @@ class Deployment:
         data = dataplan.ask(self._client, stack, self._data_request)
         dataplan.apply_placements(data, stack)
         self._locations = data.locations
-        self.notes += data.warnings
+        self.notes += [text for text in data.warnings if text not in data.standing]
+        self.standing_notes += data.standing
         return data
 
     def _order_removals(
@@ -371,6 +374,7 @@ class Deployment:
         self._lock.begin(revision)
         try:
             self._roll_out(changes)
+            report = [] if self._given.detach else addresses.report(self._client, changes.stack, changes.changed)
         except Cancelled:
             raise
         except ShoalError as error:
@@ -379,7 +383,7 @@ class Deployment:
         self._clean_up()
         if self._given.detach:
             return f"{self._name} is submitted; {output.program} status {self._name} shows its rollout"
-        for line in addresses.report(self._client, changes.stack):
+        for line in report:
             output.say(line)
         if revision.rollback_to:
             return f"{self._name} is {'back' if changes.lines else 'already'} at revision {revision.rollback_to}"

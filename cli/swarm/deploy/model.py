@@ -88,6 +88,8 @@ class StackService(msgspec.Struct, kw_only=True):
     """Its tasks are replaced even if nothing has changed."""
     build: bool = False
     """The deployment builds its image, for this service or another one."""
+    builds_afresh: bool = False
+    """Its `build` has `no_cache` or `pull`."""
     pull: bool = False
     may_be_one_shot: bool = False
     has_order: bool = False

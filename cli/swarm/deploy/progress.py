@@ -92,7 +92,9 @@ def judge(
         wanted = min(wanted, report.canary.count)
     if sent and state == "paused" and (last is not None or len(up) < wanted):
         return Progress(Phase.FAILED, "failed, update paused", last)
-    if len(up) >= wanted and not (is_job and report.running_tasks):
+    # After a change of a route's port, the old tasks have the same template.
+    awaits_port = any(_state(task) == "starting" and task.status.port_check for task in slots.values())
+    if len(up) >= wanted and not awaits_port and not (is_job and report.running_tasks):
         return _ready(report, wanted, running, old, completed=bool(completed) and not running)
     counts = Counter(task.slot or task.node_id for task in failures)
     given_up = [

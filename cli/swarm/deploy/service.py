@@ -113,6 +113,7 @@ def translate(stack: str, name: str, document: Section, files: Files, workstatio
         copied_files=[file.name for file in mounts.copied],
         may_be_one_shot=_may_be_one_shot(service, spec),
         build=service.get("build") is not None,
+        builds_afresh=any(service.get("build", {}).get(key) for key in ("no_cache", "pull")),
         pull=service.text("pull_policy") not in ("", "missing", "if_not_present", "never", "build"),
         has_order="order" in deploy.section("update_config"),
         project_paths=sorted(set(mounts.project_paths)),

@@ -29,7 +29,9 @@ def translate(name: str, config: Mapping[str, Any], workstation: Workstation) ->
     if not services:
         raise InvalidArgument("cannot deploy: the file has no services, or none in the enabled profiles")
     built = {tagged(translated.spec.labels[IMAGE]) for translated in services if translated.build}
+    afresh = {tagged(translated.spec.labels[IMAGE]) for translated in services if translated.builds_afresh}
     for member in services:
+        member.builds_afresh = tagged(member.spec.labels[IMAGE]) in afresh
         member.build = tagged(member.spec.labels[IMAGE]) in built
     stack = Stack(name=name, services=_ordered(services))
     stack.files = list({(file.kind, file.spec.name): file for file in files.used.values()}.values())

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping
 from typing import Final
 
 from api.types.swarm import ServiceSpec
@@ -18,52 +18,50 @@ def mark(variable: str) -> str:
     return f"unset0variable0{variable}0end0"
 
 
-def refusals(stack: str, configs: Iterable[Json], current: Mapping[str, Deployed]) -> list[str]:
-    """`configs`: the file, read with marks for the unset variables. `current`: the services to be updated."""
+def refusals(stack: str, config: Json, marked: Iterable[Json], current: Mapping[str, Deployed]) -> list[str]:
+    """`marked`: the file, read with marks for the unset variables. `current`: the services to be updated."""
     found = []
-    for config in configs:
-        for key, service in config["services"].items():
+    for with_marks in (config, *marked):
+        for key, service in with_marks["services"].items():
             if (before := current.get(service_name(stack, key))) is None:
                 continue
-            for what, value, present in _values(service, before.spec):
-                # A variable that is listed without a value passes the caller's on, and Compose does not warn.
-                names = [what] if value is None else _emptied(str(value), present)
-                found += [f"{before.spec.name}: {name} is not set, which would empty {what}" for name in names]
+            deployed, running = _values(config["services"][key]), _running_values(before.spec)
+            for what, value in _values(service).items():
+                if (present := running.get(what)) and present != deployed.get(what):
+                    # A variable that is listed without a value passes the caller's on, and Compose does not warn.
+                    names = [what] if value is None else _emptied(value, deployed.get(what) or "", present)
+                    found += [f"{before.spec.name}: {name} is not set, which would empty {what}" for name in names]
     return list(dict.fromkeys(found))
 
 
-def _values(service: Json, spec: ServiceSpec) -> Iterator[tuple[str, object, str]]:
-    """What each value is called, its form in the file, and the running service's value, unless that is empty."""
-    container = spec.task_template.container_spec
-    variables = dict(entry.partition("=")[::2] for entry in container.env)
-    for name, value in (service.get("environment") or {}).items():
-        if variables.get(name):
-            yield name, value, variables[name].replace('{{"{{"}}', "{{")
+def _values(service: Json) -> dict[str, str | None]:
+    """By what each is called. The words of a command are on separate lines."""
     labels = (service.get("labels") or {}) | ((service.get("deploy") or {}).get("labels") or {})
-    for name, value in labels.items():
-        if present := spec.labels.get(name) or container.labels.get(name):
-            yield f"the label {name}", value or "", present
-    for key, words in (("command", container.args), ("entrypoint", container.command)):
-        if service.get(key) and words:
-            yield f"a part of its {key}", _joined(service[key]), _joined(words)
+    values = {name: None if value is None else str(value) for name, value in (service.get("environment") or {}).items()}
+    values |= {f"the label {name}": str(value or "") for name, value in labels.items()}
+    return values | {f"a part of its {key}": "\n".join(service.get(key) or ()) for key in ("command", "entrypoint")}
 
 
-def _joined(words: Sequence[str] | str) -> str:
-    return words if isinstance(words, str) else " ".join(words)
+def _running_values(spec: ServiceSpec) -> dict[str, str | None]:
+    container = spec.task_template.container_spec
+    variables = dict(entry.replace('{{"{{"}}', "{{").partition("=")[::2] for entry in container.env)
+    labels = container.labels | spec.labels
+    return _values(
+        {"environment": variables, "labels": labels, "command": container.args, "entrypoint": container.command}
+    )
 
 
-def _emptied(value: str, present: str) -> list[str]:
-    """The variables of `value` that stand for something in `present`."""
-    parts = _MARK.split(value)
-    texts, names = parts[::2], parts[1::2]
-    if not names or "".join(texts).split() == present.split():
-        return []
-    # With every other part unchanged, the difference is that of the variables.
-    rest = present.removeprefix(texts[0]).removesuffix(texts[-1])
-    if len(rest) != len(present) - len(texts[0]) - len(texts[-1]):
-        return []
-    for text in texts[1:-1]:
-        if text not in rest:
-            return []
-        rest = rest[rest.index(text) + len(text) :]
-    return names
+def _emptied(marked: str, deployed: str, running: str) -> Iterator[str]:
+    """The variables that stand for something in the running value, and for nothing in the deployed one. Only the text
+    next to each counts, because the file may have changed the rest."""
+    parts = _MARK.split(marked)
+    for index in range(1, len(parts), 2):
+        before = re.search(r"(?:\w+(?=\n\Z)|\w+\Z|[^\n]\Z)", parts[index - 1])
+        after = re.match(r"\w+|[^\n]", parts[index + 1])
+        left = "^" if before is None else re.escape(before[0]) + ("\n" if parts[index - 1].endswith("\n") else "")
+        right = re.escape(after[0]) if after else "$"
+        empty, filled = (re.compile(left + between + right, re.MULTILINE) for between in ("", ".+"))
+        # A default may fill the deployed value, although another use of the variable has none.
+        has_default = deployed.split() != _MARK.sub("", marked).split() and not empty.search(deployed)
+        if not has_default and not empty.search(running) and filled.search(running):
+            yield parts[index]

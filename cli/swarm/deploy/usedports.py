@@ -11,6 +11,7 @@ from api.types.readiness import Listener, NodeListeners
 from api.types.swarm import PortConfig, ServiceSpec
 from api.wire import publishing
 from cli.swarm.common.retry import retried
+from cli.swarm.deploy.differences import uses_host_network
 from cli.swarm.deploy.model import Stack
 from cli.swarm.deploy.swarm import Deployed
 
@@ -21,6 +22,9 @@ def refusals(client: Client, stack: Stack, current: Mapping[str, Deployed]) -> l
     """Only for new ports, so that what already runs keeps deploying."""
     present = {entry for service in current.values() for entry in _entries(service.spec)}
     new = {service.spec.name: set(_entries(service.spec)) - present for service in stack.services}
+    for name, before in current.items():
+        if uses_host_network(before.spec) and name in new:  # the program is its own task, which the update replaces
+            new[name] = set()
     if not any(new.values()):
         return []
     try:

@@ -56,7 +56,11 @@ def nodes_with_volume(plan: Plan, name: str, group: Sequence[Planned]) -> set[st
     if inherited and {row.node_id for row in inherited} <= allowed(plan, group):
         chosen = [row for row in chosen if row in inherited or not row.owners or _is_kept(plan, row.slots)]
     if unused := [row.node_id for row in rows if row not in chosen and not row.slots]:
-        plan.warn(group[0], f"volume {name} also exists on {plan.node_names(unused)}, where no service uses it")
+        plan.warn(
+            group[0],
+            f"volume {name} also exists on {plan.node_names(unused)}, where no service uses it",
+            is_standing=True,
+        )
     return {row.node_id for row in chosen} or silent_nodes(plan, name)
 
 

@@ -83,7 +83,9 @@ class Placer:
                 members = [*(member for _, group in joined for member in group), service]
                 groups.append((names.union(*(theirs for theirs, _ in joined)), members))
             elif service.given.project_paths or self._shared_volume(service):
-                self._plan.warn(service, "each node has its own copy of its data; check that its placement fits")
+                self._plan.warn(
+                    service, "each node has its own copy of its data; check that its placement fits", is_standing=True
+                )
         return [group for _, group in groups]
 
     def _shared_volume(self, service: Planned) -> str:
@@ -214,7 +216,9 @@ class Placer:
         present, policy = self._present_location(service), service.spec.labels.get(VOLUMES, STAY)
         if present is None:
             if together and len(self._eligible([service])) > 1:
-                self._plan.warn(service, "each node has its own copy of its data; check that its placement fits")
+                self._plan.warn(
+                    service, "each node has its own copy of its data; check that its placement fits", is_standing=True
+                )
         # A location follows a volume that moves, which the constraint of an earlier release does not.
         elif together or policy == STAY or (moves(service.spec.labels) and present.name):
             self._locate(service, present.node_id)
@@ -288,7 +292,11 @@ class Placer:
         nodes = used & eligible or {self._home_node()} & eligible
         if len(nodes) == 1 and first.replicas <= 1 and self._is_active(min(nodes)):
             return min(nodes)
-        self._plan.warn(first, f"each node has its own {directories(first)[0]}, and a task stays on its first node")
+        self._plan.warn(
+            first,
+            f"each node has its own {directories(first)[0]}, and a task stays on its first node",
+            is_standing=True,
+        )
         return ""
 
     def _is_active(self, node_id: str) -> bool:
@@ -325,7 +333,11 @@ class Placer:
             if self._this_node in filled and node not in filled and not copies.has_run_with(service, path):
                 plan.risk([service], f"its data is on {name}, which has no files in {path}. Deploy from {name}")
                 return
-        plan.warn(service, f"mounts the project's paths of {name}, which has its data, and not those of this node")
+        plan.warn(
+            service,
+            f"mounts the project's paths of {name}, which has its data, and not those of this node",
+            is_standing=True,
+        )
 
     # --- constraints that exclude the node with the data ------------------------------------------------------------
 
@@ -420,7 +432,7 @@ class Placer:
         elif nodes & eligible or (
             service.before and any(mount.source == path for mount in _mounts(service.before.spec))
         ):
-            plan.warn(service, f"{where}, and is empty on other nodes")
+            plan.warn(service, f"{where}, and is empty on other nodes", is_standing=True)
         else:
             plan.risk([service], f"{where}, where the service cannot run", _REACH, places=[path])
 
@@ -450,7 +462,9 @@ class Placer:
             plan.risk([service], text, "To share the volume, constrain the service to that node")
         else:
             plan.warn(
-                service, f"each node has its own volume {volume}. To share it, constrain the replicas to one node"
+                service,
+                f"each node has its own volume {volume}. To share it, constrain the replicas to one node",
+                is_standing=True,
             )
 
     def _locate_bind_mounts(self, service: Planned) -> None:

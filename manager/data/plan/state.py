@@ -129,8 +129,10 @@ class Plan:
     def node_names(self, nodes: Iterable[str]) -> str:
         return " and ".join(sorted(map(self.view.node_name, set(nodes))))
 
-    def warn(self, service: Planned, text: str) -> None:
+    def warn(self, service: Planned, text: str, *, is_standing: bool = False) -> None:
         self.result.warnings.append(f"{service.name}: {text}")
+        if is_standing:
+            self.result.standing.append(self.result.warnings[-1])
 
     def refuse(self, service: Planned, code: RefusalCode, text: str) -> None:
         """No flag allows this."""

@@ -44,6 +44,14 @@ def test_a_version_that_listens_on_loopback_does_not_replace_the_site(project):
     assert serving[0] in running(project)
 
 
+def test_the_end_of_maintenance_fails_if_no_task_accepts_connections(project):
+    project.write({"compose.yaml": SITE.replace("shoal.http.path: /", "shoal.http.maintenance: 'true'")})
+    project.environment["LISTEN"] = "127.0.0.1:80"
+    project.deploy("s")
+    project.write({"compose.yaml": SITE})
+    assert "s_web: no task accepts connections to port 80" in project.deploy("s", status=1)
+
+
 def test_mistakes_that_the_file_and_the_host_show(project):
     variables = "    environment: {URL: 'pg://u:${PASSWORD}@db', AGAIN: '${PASSWORD}'}\n    cpu_shares: 2${UNSET}\n"
     project.write({"compose.yaml": SLEEPER + variables, ".env": "PASSWORD=x\n"})

@@ -311,5 +311,7 @@ def test_the_plan_names_the_late_health_check_of_an_image_and_a_protection_that_
     project.write({"compose.yaml": compose, "Dockerfile": "FROM busybox\nHEALTHCHECK --interval=1m CMD true\n"})
     assert "no connections for 60 s" in project.deploy("shop")
     project.docker("service", "update", "--detach", "--label-add", "shoal.http.allow=10.0.0.0/8", "shop_app")
+    project.deploy("shop")
+    project.docker("service", "update", "--detach", "--label-add", "shoal.http.allow=10.0.0.0/8", "shop_app")
     second = project.deploy("shop")
     assert ("no connections" in second, "shop.test loses its present allow protection" in second) == (False, True)

@@ -108,3 +108,9 @@ def test_since_takes_durations_and_times():
 def test_a_bad_port_is_refused(text):
     with pytest.raises(InvalidArgument):
         ports_of(text)
+
+
+def test_a_changed_mount_is_shown_by_its_path():
+    text = '{"TaskTemplate": {"ContainerSpec": {"Mounts": [{"Source": "old", "Target": "/data"}]}}}'
+    old, new = spec(text), spec(text.replace("old", "new"))
+    assert list(differences(old, new)) == ["    /data: old -> new"]

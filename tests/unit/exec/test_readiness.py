@@ -70,6 +70,7 @@ def test_a_version_that_has_run_before_serves_its_other_ports_after_a_while():
     ("labels", "ports"),
     [
         ({}, []),
+        (ROUTE | {"shoal.port-check": "false"}, []),
         (ROUTE | {"shoal.http.route.a.path": "/a", "shoal.http.route.a.port": "81"}, [81, 8000]),
         (ROUTE | {"shoal.http.redirect": "https://other.test"}, []),
         (ROUTE | {"shoal.http.maintenance": "true"}, []),

@@ -7,7 +7,9 @@ from msgspec.structs import replace
 
 from api.types.objects import Service, SlotStatus, TaskState, TaskStatus, UpdateStatus
 from manager.data import hostnames, records
+from manager.dispatcher import networks
 from manager.orchestrator.slots import Slot, make_task
+from manager.spec import served
 from tests.unit.data.stacks import Swarm, at, copy, specs_of, stack_of
 from tests.unit.manager import make
 
@@ -34,9 +36,10 @@ def test_only_a_version_that_has_not_run_must_accept_connections():
     updated = service_of({"image": "app:2", "deploy": {"labels": ROUTE}}, previous_spec=site.spec)
     other_port = service_of({"image": "app", "deploy": {"labels": ROUTE | {"shoal.http.port": "81"}}})
     unproven = [first, next_task(site, first), next_task(updated, old), next_task(other_port, old)]
-    assert [task.requires_ports for task in unproven] == [True] * 4
+    unproven.append(next_task(replace(updated, served_digest=served.digest(site.spec)), number=2))
+    assert [task.requires_ports for task in unproven] == [True] * 5
     rolling_back = replace(updated, update_status=UpdateStatus(state="rollback_started"))
-    proven = [next_task(site, old), next_task(updated, number=2), next_task(rolling_back, old)]
+    proven = [next_task(site, old), next_task(served.recorded(site, [old]), number=2), next_task(rolling_back, old)]
     assert [task.requires_ports for task in proven] == [False] * 3
 
 
@@ -52,6 +55,10 @@ def test_a_running_one_keeps_the_id_of_its_container_as_its_name():
     service, old = replace(service, data=records.record_of(service)), having_run(service)
     assert next_task(service, old).hostname == "0123456789ab"
     assert next_task(hostnames.recorded(service, [old])).hostname == "0123456789ab"
+
+
+def test_other_tasks_resolve_that_name():
+    assert networks._hostname(next_task(service_of(at("data"))), make.node("n1")) == "s-db-1"
 
 
 @pytest.mark.parametrize("entry", [{"image": "app"}, at("data", replicas=2)])

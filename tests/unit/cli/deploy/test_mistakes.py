@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import json
+
 import pytest
 
 from api.types.httpproxy import CertificateReport, RouteReport
@@ -13,9 +15,11 @@ from tests.unit.cli.deploy.test_translation import spec_of, stack_of
 PASSWORD = unset.mark("PASSWORD")
 
 
-def emptied(running, file):
+def emptied(running, file, default=""):
     stack, _ = stack_of({"a": running})
-    return unset.refusals("s", [{"services": {"a": file}}], {"s_a": Deployed("id", 1, stack.services[0].spec)})
+    marked = {"services": {"a": file}}
+    config = json.loads(json.dumps(marked).replace(PASSWORD, default))
+    return unset.refusals("s", config, [marked], {"s_a": Deployed("id", 1, stack.services[0].spec)})
 
 
 @pytest.mark.parametrize(
@@ -25,6 +29,8 @@ def emptied(running, file):
         ({"environment": {"PASSWORD": "x"}}, {"environment": {"PASSWORD": None}}),
         ({"environment": {"URL": "pg://u:x@db"}}, {"environment": {"URL": f"pg://u:{PASSWORD}@db"}}),
         ({"command": ["redis", "--requirepass", "x"]}, {"command": ["redis", "--requirepass", PASSWORD]}),
+        ({"environment": {"URL": "pg://u:x@db"}}, {"environment": {"URL": f"pg://other:{PASSWORD}@db2"}}),
+        ({"command": ["redis", "--requirepass", "x"]}, {"command": ["redis", "--requirepass", PASSWORD, "--new"]}),
         ({"labels": {"users": "ann:x"}}, {"labels": {"users": f"ann:{PASSWORD}"}}),
     ],
 )
@@ -45,6 +51,11 @@ def test_an_unset_variable_does_not_empty_a_value(running, file):
 )
 def test_a_variable_that_was_never_set_or_is_emptied_on_purpose_passes(running, file):
     assert emptied({"environment": running}, {"environment": file}) == []
+
+
+@pytest.mark.parametrize("running", ["UTC", "an earlier default"])
+def test_a_value_with_a_default_passes_although_another_use_has_none(running):
+    assert emptied({"environment": {"TZ": running}}, {"environment": {"TZ": PASSWORD}}, default="UTC") == []
 
 
 class Manager:
