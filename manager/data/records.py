@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from api.types.datarecords import DataRecord, Grant, RecordedMount
 from api.types.labels import STACK_LABEL
 from api.types.lease import is_exclusive
-from api.types.mountsharing import is_anonymous, repository_of
+from api.types.mountsharing import is_anonymous, overlap, repository_of
 from api.types.objects import Service, TaskState
 from api.types.stacks import ONE_OFF_LABEL, Result, StackLock, StackRevision
 from api.types.swarm import IMAGE_ID_LABEL, MONITOR_NS, ServiceSpec
@@ -157,15 +157,27 @@ def _following(record: DataRecord, spec: ServiceSpec, *, accepts: bool) -> DataR
     not. `accepts`: the user has named the data of the spec."""
     recorded = {mount.target: mount for mount in record.mounts}
     for mount in mounts_of(spec):
-        earlier = recorded.get(mount.target)
+        earlier = _replaced(record, spec, mount)
         same = next((other for other in record.mounts if is_same(other.place, mount.place)), None)
         if same is not None:
             recorded[mount.target] = continued(mount, same)
         elif earlier is None:
             recorded[mount.target] = mount
         elif accepts or not _needs_consent(record, spec, mount):
+            recorded.pop(earlier.target, None)
             recorded[mount.target] = continued(mount, earlier)
     return replace(record, mounts=list(recorded.values())[-KEPT_MAX - len(mounts_of(spec)) :])
+
+
+def _replaced(record: DataRecord, spec: ServiceSpec, mount: RecordedMount) -> RecordedMount | None:
+    """The recorded data in whose place the spec has this mount. A new major version may mount it a level higher."""
+    mounted = {other.place for other in mounts_of(spec)}
+    given_up = [other for other in record.mounts if other.place not in mounted]
+    candidates = [
+        *(other for other in record.mounts if other.target == mount.target),
+        *(other for other in given_up if mount.place in other.left or overlap(other.target, mount.target)),
+    ]
+    return next(iter(candidates), None)
 
 
 def _needs_consent(record: DataRecord, spec: ServiceSpec, mount: RecordedMount) -> bool:
@@ -184,10 +196,10 @@ def unaccepted_changes(service: Service) -> Iterator[tuple[RecordedMount, Record
     """For each path at which the spec has other data than the record: the recorded mount, and that of the spec."""
     record = record_of(service)
     known = [mount.place for mount in (*record.mounts, *(record.accepted or ()))]
-    recorded = {mount.target: mount for mount in record.mounts}
     for mount in mounts_of(service.spec):
-        if mount.target in recorded and not any(is_same(mount.place, place) for place in known):
-            yield recorded[mount.target], mount
+        is_known = any(is_same(mount.place, place) for place in known)
+        if not is_known and (earlier := _replaced(record, service.spec, mount)) is not None:
+            yield earlier, mount
 
 
 def settled(view: View, service: Service, *, has_run: bool) -> Service:
@@ -201,14 +213,27 @@ def settled(view: View, service: Service, *, has_run: bool) -> Service:
     accepted = {mount.place for mount in record.accepted}
     have_them = [{mount.place for mount in mounts_of(spec)} == accepted for spec in specs]
     if not any(have_them):
-        return replace(service, data=replace(record, accepted=None))
+        tried = mounts_of(service.previous_spec) if service.previous_spec is not None else []
+        return replace(service, data=_without_consent(record, tried))
     if not has_run or not all(have_them):
         return service
     # A path that the file drops is remembered for the places that it has left.
     targets = {mount.target for mount in record.accepted}
-    dropped = [mount for mount in record.mounts if mount.target not in targets and mount.place not in accepted]
+    continuing = accepted.union(*(mount.left for mount in record.accepted))
+    dropped = [mount for mount in record.mounts if mount.target not in targets and mount.place not in continuing]
     mounts = [*[mount for mount in dropped if mount.left][-KEPT_MAX:], *record.accepted]
     return replace(service, data=replace(record, mounts=mounts, accepted=None))
+
+
+def _without_consent(record: DataRecord, tried: Sequence[RecordedMount]) -> DataRecord:
+    """After a change of data has failed. Its task has created the new volume, which must not pass for one that the user
+    has prepared. `tried`: the mounts of the version that has failed."""
+    failed = [new for new in record.accepted or () if any(new.place == mount.place for mount in tried)]
+    mounts = []
+    for mount in record.mounts:
+        places = [new.place for new in failed if mount.place in new.left]
+        mounts.append(replace(mount, left=list(dict.fromkeys([*places, *mount.left]))[:KEPT_MAX]))
+    return replace(record, mounts=mounts, accepted=None)
 
 
 def proven_at(view: View, service: Service) -> int | None:
@@ -226,12 +251,11 @@ def after_removal(view: View, service: Service) -> DataLocation | None:
     record = service.data
     if record is None or not record.mounts:
         return None
+    record = _without_consent(record, mounts_of(service.spec) if proven_at(view, service) is None else [])
     stack, name, first = stack_of(service.spec), service.spec.name, service.slots.get(1)
     identifier = location_id(stack, f"service {name}")  # no volume has a space in its name
     row = view.get(DataLocation, identifier) or DataLocation(id=identifier, stack=stack, name=name, node_id="")
-    return replace(
-        row, node_id=first.home if first is not None else "", removed=replace(record, command="", accepted=None)
-    )
+    return replace(row, node_id=first.home if first is not None else "", removed=replace(record, command=""))
 
 
 def removed_records(view: View, stack: str) -> dict[str, DataLocation]:

@@ -14,6 +14,7 @@ from manager.data import records
 from manager.data.places import is_path, of_slot, places_of, replicas_of, shown, slots_of
 from manager.data.plan import copies
 from manager.data.plan.state import Plan, Planned
+from manager.labels.definitions import is_pinned
 
 
 class _Earlier(NamedTuple):
@@ -45,6 +46,7 @@ def check(plan: Plan) -> None:
             )
         _note_other_changes(plan, service, continued, in_use)
         _check_new_volumes(plan, service)
+        _check_node(plan, service)
         service.record = replace(service.record, accepted=accepted)
         if service.before is None:  # if it fails, its predecessor returns to data that was not left
             service.record = _as_successor(plan, service, replace(service.record, mounts=until_it_runs))
@@ -173,6 +175,8 @@ def _judge(
         # To create the new volume beforehand is the choice to use it.
         if not plan.has_data(new):
             plan.warn(service, f"{text}, which is empty")
+        elif mount.place in earlier.mount.left:  # a directory, in a rollback
+            plan.warn(service, f"{text}, which lacks what was written since")
         return False
     remedy = _remedy(plan, earlier.mount, old, new)
     plan.risk([service], f"{text}, which {why}. {remedy}", places=[of_slot(mount.place, 1), new, old], code=code)
@@ -209,6 +213,23 @@ def _note_other_changes(
                     f"gets an empty volume at {mount.target}, above its data in {shown(old)}. If the new image keeps "
                     f"its files there, it starts without that data",
                 )
+
+
+def _check_node(plan: Plan, service: Planned) -> None:
+    """A `docker` command may have removed the label that keeps a service with its data. A deployment that adds it again
+    would end the fault about that, and keep the service on the wrong copy."""
+    before = service.before
+    if before is None or not service.record.is_from_file or len(before.slots) != 1:
+        return
+    if is_pinned(before.spec.labels) or not is_pinned(service.spec.labels):
+        return
+    (slot,) = before.slots.values()
+    for name, nodes in slot.left_volumes.items():
+        if nodes and name in copies.volumes(service):
+            old = plan.node_names(nodes[:1])
+            text = f"it has started on {plan.node_names([slot.home])} without the data that volume {name} has on {old}"
+            remedy = f"To return to that data, deploy with the flag, and run shoal volume adopt {service.name} {old}"
+            plan.risk([service], text, remedy, places=[name])
 
 
 def _check_new_volumes(plan: Plan, service: Planned) -> None:

@@ -118,7 +118,11 @@ class _Meeting:
                 self._refuse(
                     f"takes over {self._where} from {name}, which still writes to it. Also pass --service {key}"
                 )
-        elif is_new and not self._is_granted and (declared is None or self._judge_stranger()):
+        elif is_new and not self._is_granted and declared is None:
+            # An earlier client has checked its own file. Guarded data of another stack becomes a fault.
+            is_guarded = self._place.is_guarded or self._theirs.is_guarded
+            return [grant] if records.stack_of(self._other.spec) == plan.stack or not is_guarded else []
+        elif is_new and not self._is_granted and self._judge_stranger():
             return [grant]
         return []
 

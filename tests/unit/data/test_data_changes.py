@@ -8,8 +8,10 @@ import pytest
 from msgspec.structs import replace
 
 from api.types.dataplan import RefusalCode
-from api.types.labels import ANONYMOUS_LABEL
+from api.types.labels import ANONYMOUS_LABEL, STACK_LABEL
+from api.types.objects import SlotStatus
 from cli.swarm.deploy.model import IMAGE_ID
+from manager.data import records
 from tests.unit.data.stacks import Swarm, at, copy, mounting, plan, specs_of, stack_of, swarm_with, texts
 
 OLD, NEW = copy("old", "w1", "s_db.1"), copy("new", "w1")
@@ -230,3 +232,47 @@ def test_a_new_directory_deploys_with_the_name_of_a_node_that_may_have_files() -
         [],
         ["s_db: starts on an empty /srv/a. w1 did not respond, and may have files there"],
     )
+
+
+SEVENTEEN, EIGHTEEN = {"db": at("old", "/pg/data")}, {"db": at("new", "/pg")}
+
+
+def upgraded():
+    swarm = Swarm()
+    swarm.deploy(SEVENTEEN)
+    swarm.deploy(EIGHTEEN, OLD, allow_empty=True)
+    return swarm
+
+
+def test_each_change_between_two_major_versions_needs_consent() -> None:
+    swarm = upgraded()
+    for services in (SEVENTEEN, EIGHTEEN, SEVENTEEN):
+        assert texts(swarm.admit(stack_of(services), OLD, NEW).plan, RefusalCode.LEFT_DATA)
+        swarm.deploy(services, OLD, NEW, allow_empty=True)
+
+
+def test_a_docker_rollback_to_the_earlier_major_version_is_a_change_of_data() -> None:
+    swarm = upgraded()
+    before = swarm.view.service_named("s_db")
+    after = records.admitted(swarm.view, before, replace(before, spec=specs_of(SEVENTEEN)[0]), "")
+    assert [(old.place, new.place) for old, new in records.unaccepted_changes(after)] == [("new", "old")]
+    assert not list(records.unaccepted_changes(records.adopted(after)))
+
+
+def test_the_volume_of_a_failed_attempt_does_not_pass_for_a_prepared_one() -> None:
+    swarm = Swarm()
+    swarm.deploy(SEVENTEEN)
+    record = swarm.admit(stack_of(EIGHTEEN), OLD, allow_empty=True).records["s_db"]
+    swarm.run(specs_of(SEVENTEEN)[0], ["w1"], record, previous_spec=specs_of(EIGHTEEN)[0])
+    swarm.put(records.settled(swarm.view, swarm.view.service_named("s_db"), has_run=True))
+    assert texts(swarm.admit(stack_of(EIGHTEEN), OLD, NEW).plan)
+    assert not texts(swarm.admit(stack_of(SEVENTEEN), OLD, NEW).plan)
+
+
+def test_a_deployment_does_not_accept_the_node_to_which_a_docker_command_has_sent_the_service() -> None:
+    swarm, (spec,) = Swarm(), specs_of({"db": at("old")})
+    swarm.run(replace(spec, labels={STACK_LABEL: "s"}), ["m1"])
+    slots = {1: SlotStatus(home="m1", left_volumes={"old": ["w1"]})}
+    swarm.put(replace(swarm.view.service_named("s_db"), slots=slots))
+    (text,) = texts(swarm.admit(stack_of({"db": at("old")}), copy("old", "w1"), copy("old", "m1", "s_db.1")).plan)
+    assert "has started on m1 without the data that volume old has on w1" in text

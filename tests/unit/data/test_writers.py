@@ -5,12 +5,13 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from api.types.dataplan import RefusalCode
+from api.types.dataplan import DataRequest, DataService, RefusalCode
 from api.types.datarecords import Grant
 from api.types.objects import UpdateStatus
 from api.types.volumelocations import SHARE_LABEL
 from cli.swarm.deploy import dataplan
 from manager.data import records
+from manager.data.plan.admit import begin
 from manager.migrations.datarecords import Migration
 from tests.unit.data.stacks import Swarm, at, copy, mounting, plan, present, specs_of, stack_of, swarm_with, texts
 
@@ -213,3 +214,11 @@ def test_the_migration_grants_a_volume_that_one_service_names_by_its_slot() -> N
         swarm.put(replace(swarm.view.service_named(spec.name), data=None))
     record = Migration(swarm.view).record(swarm.view.service_named("s_db"))
     assert record.grants == [Grant(place="d-{{.Task.Slot}}", service="s_backup")]
+
+
+@pytest.mark.parametrize(("labels", "is_granted"), [({}, True), ({"shoal.volumes": "move"}, False)])
+def test_an_earlier_client_gets_no_grant_for_guarded_data_of_another_stack(labels, is_granted) -> None:
+    swarm = Swarm()
+    swarm.run(specs_of(stack_of({"db": at("outside", labels=labels)}, "t"))[0], ["w1"])
+    request = DataRequest(services=[DataService(spec=spec) for spec in specs_of({"copy": at("outside")})])
+    assert bool(begin(swarm.view, "s", request, has_file=False).records["s_copy"].grants) == is_granted
