@@ -17,6 +17,8 @@ FAULT: Final = "fault"
 """Somebody has to act."""
 WARNING: Final = "warning"
 """Planned, passing, or harmless so far."""
+DEGRADED: Final = "degraded"
+DOWN: Final = "down"
 
 
 class NodeSummary(msgspec.Struct, kw_only=True, rename=docker_name, omit_defaults=True):
@@ -119,6 +121,8 @@ class ProblemEntry(msgspec.Struct, kw_only=True, frozen=True, rename=docker_name
     """`FAULT` or `WARNING`."""
     since: str = ""
     """When the managers first saw it, in RFC 3339."""
+    level: str = ""
+    """`DOWN` if something does not serve at all because of it, otherwise `DEGRADED`. Empty before release 0.5.0."""
 
 
 class Problem(ProblemEntry, kw_only=True, frozen=True):

@@ -175,7 +175,7 @@ _OWN_REASONS: Final = frozenset(
     "inodes volume-disk mount memory forwarding conntrack open-files clock clock-drift no-leader alerts heartbeat "  # noqa: SIM905
     "split node-down flapping clone raft-log node-certificate disk mtu low-mtu label port address no-route site-down "
     "http-errors update-stalled run-overdue no-success schedule volume-left volume-shared volume-lost volume-home "
-    "pids cpu slow-disk no-backup deployment old-release".split()
+    "pids cpu slow-disk no-backup deployment old-release service-down".split()
 )
 """The checks of `manager/spec/checks.py` whose reasons never quote an error."""
 _OTHER_REASONS: Final = (

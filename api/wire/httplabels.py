@@ -344,3 +344,12 @@ def _paths(text: str) -> tuple[str, ...]:
     if len(paths) > PATHS_MAX:
         raise ValueError(f"it has {len(paths)} prefixes, and the limit is {PATHS_MAX}")
     return tuple(paths)
+
+
+def sites(routes: Sequence[HttpLabels]) -> dict[str, str]:
+    """By route name, what people call each route that is not in maintenance: `shop.example.com/api`."""
+    return {
+        route.name: route.hosts[0] + (route.paths[0].rstrip("/") if route.name else "")
+        for route in routes
+        if not route.policy.maintenance
+    }

@@ -194,7 +194,8 @@ def _problems(problems: Sequence[Problem]) -> Iterator[str]:
         lines = [f"- {sentence(consequence)}" for consequence in root.consequences]
         if root.hint:
             lines.append(f"Hint: {root.hint}")
-        lines.append(f"Since {output.moment(root.since)}; key {root.key}")
+        level = f"; level {root.level}" if root.level else ""
+        lines.append(f"Since {output.moment(root.since)}{level}; key {root.key}")
         yield from (f"{'':<9}{printable(line)}" for line in lines)
 
 

@@ -1,7 +1,7 @@
 """Which faults and resolutions a receiver gets, and when. Pure.
 
 A receiver's mailbox has the set of open faults: those of which it was told. A message is due when a fault outside that
-set has lasted for the delay, or an open one was last sent a day ago. Causes only arrange the text.
+set has lasted for the delay, when an open one rises to the level `DOWN`, or when it was last sent a day ago.
 
 Invariant: a fault is opened or closed in the same change of a mailbox that queues its message. So a new leader neither
 repeats nor forgets one.
@@ -19,13 +19,13 @@ from msgspec.structs import asdict, replace
 from api.types.alerts import ALL, FIRING, RESOLVED, Incident, Mailbox, Message, Silence
 from api.types.labels import STACK_LABEL
 from api.types.objects import Node, Service
-from api.types.overview import FAULT, Problem, ProblemEntry, flattened
+from api.types.overview import DEGRADED, DOWN, FAULT, Problem, ProblemEntry, flattened
 from api.wire.descriptions import problem_reason
 from api.wire.logins import without_logins
 from base.clock import NS, rfc3339nano
 from manager.alerts.formats import title
 from manager.problems.starttimes import StartTimes
-from manager.spec.checks import Entry, check_of, damage_first, key
+from manager.spec.checks import CHECKS, Entry, check_of, damage_first, key
 from manager.store.view import View
 
 REPEAT_NS: Final = 24 * 3600 * NS
@@ -88,11 +88,18 @@ def planned(
         resolved = [incidents.pop(name).problem for name in list(incidents) if times.gone_ns(name) >= delay_ns]
         resolved = [replace(problem, why=_why_ended(view, problem)) for problem in resolved]
 
+    # A fault that has improved for as long as a resolution takes can rise again.
+    for name, incident in incidents.items():
+        if incident.problem.level == DOWN and not times.gone_ns(name) and times.improved_ns(name) > 2 * delay_ns:
+            incidents[name] = replace(incident, problem=replace(incident.problem, level=DEGRADED))
+
     # What is not yet due is sent along, so that one event gives one message.
     known = {name for name, incident in incidents.items() if abs(now - incident.sent_at) < REPEAT_NS}
     # A message cannot have told of a later update. A start from a clock that is ahead waits, or it would repeat.
     known -= {name for name in known if incidents[name].sent_at < starts.get(name, 0) <= now}
-    if any(fault.key not in known and times.fault_ns(fault.key) >= delay_ns for fault in flattened(faults)):
+    risen = {fault.key for fault in flattened(faults) if has_risen(fault, incidents.get(fault.key))}
+    known -= risen
+    if risen or any(fault.key not in known and times.fault_ns(fault.key) >= delay_ns for fault in flattened(faults)):
         firing = [root for root in faults if any(fault.key not in known for fault in flattened([root]))]
         firing = firing[: max(OPEN_MAX - len(known), 0)]
         for fault in flattened(firing):
@@ -104,11 +111,17 @@ def planned(
     for message in _messages(RESOLVED, resolved, origin, now):
         ends = {problem.key: times.last_seen(problem.key) for problem in message.problems}
         ended = {name: end for name, end in ends.items() if end}
-        resolutions.append(replace(message, ended=ended, still_open=_still_open(incidents.values())))
+        resolutions.append(replace(message, ended=ended, still_open=_still_open(incidents, faults)))
 
-    if not resolutions and not messages:
-        return mailbox
-    return replace(mailbox, open=list(incidents.values()), queue=_bounded(mailbox.queue + resolutions + messages))
+    queue = _bounded(mailbox.queue + resolutions + messages) if resolutions or messages else mailbox.queue
+    return replace(mailbox, open=list(incidents.values()), queue=queue)
+
+
+def has_risen(fault: ProblemEntry, incident: Incident | None) -> bool:
+    if incident is None or fault.level != DOWN:
+        return False
+    # Managers of 0.4.0 store no level.
+    return (incident.problem.level or CHECKS[check_of(fault)].level) != DOWN
 
 
 def _why_ended(view: View, problem: Problem) -> str:
@@ -127,9 +140,11 @@ def _why_ended(view: View, problem: Problem) -> str:
     return ""
 
 
-def _still_open(incidents: Iterable[Incident]) -> list[str]:
-    problems = damage_first(incident.problem for incident in incidents)
-    return [problem.what for problem in problems[:STILL_OPEN_MAX]]
+def _still_open(incidents: Mapping[str, Incident], faults: Sequence[Problem]) -> list[str]:
+    """As they are now, which may differ from what was sent."""
+    present = {fault.key: fault for fault in flattened(faults)}
+    problems = damage_first(present.get(name, incident.problem) for name, incident in incidents.items())
+    return [_shortened(problem).what for problem in problems[:STILL_OPEN_MAX]]
 
 
 def _shortened(problem: Entry) -> Entry:

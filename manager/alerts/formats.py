@@ -38,8 +38,8 @@ def title(message: Message) -> str:
         return message.title
     if message.status == TEST:
         return _line(f"[{message.swarm}] Test message")
-    damage = [problem for problem in damage_first(flattened(message.problems)) if check_of(problem) in DAMAGE]
-    first, *others = dict.fromkeys(_summary(message, problem) for problem in [*damage, *message.problems])
+    damage = [problem for problem in flattened(message.problems) if check_of(problem) in DAMAGE]
+    first, *others = dict.fromkeys(_summary(message, each) for each in damage_first([*damage, *message.problems]))
     heading = f"[{message.swarm}] {'Resolved' if message.status == RESOLVED else 'Fault'}: {first}"[:TITLE_MAX]
     while others and len(f"{heading}; {others[0]}") <= TITLE_MAX:
         heading += f"; {others.pop(0)}"
@@ -67,6 +67,8 @@ def text(message: Message, *, brief: bool = False) -> str:
         lines += [f"  - {entry.what if brief else _sentence(entry)}" for entry in problem.consequences]
         if problem.hint:
             lines.append(f"  Hint: {problem.hint}")
+        if problem.level and message.status == FIRING:
+            lines.append(f"  Level: {problem.level}")
         lines.append(f"  Began: {_moment(problem.since)}")
         if problem.key in message.ended:
             lines.append(f"  Ended: {_moment(message.ended[problem.key])}")

@@ -24,7 +24,7 @@ from api.wire.httplabels import INTERNAL, OFF, PORT, SECRET, TLS, HttpLabels, dn
 from base.clock import NS, rfc3339nano
 from manager.httpproxy import renewal
 from manager.httpproxy.routes import config_of, is_selected, routed_services, users_of
-from manager.spec.checks import node_problem, service_problem, swarm_problem
+from manager.spec.checks import as_down, node_problem, service_problem, swarm_problem
 from manager.store.view import View
 
 EXPIRY_WARNING_NS: Final = 21 * 86400 * NS
@@ -185,12 +185,9 @@ def _proxy(view: View, node: Node, usage: NodeUsage | None) -> ProxyReport:
 def proxy_problems(view: View, usages: Mapping[str, NodeUsage]) -> Iterator[Problem]:
     nodes = _proxy_nodes(view)
     if not nodes and any(routed_services(view)):
-        yield swarm_problem(
-            "proxy",
-            what="No node runs the HTTP proxy",
-            why=f"no node meets its constraints: {', '.join(config_of(view).constraints)}",
-            hint="change a node's labels, or the constraints with shoal http set --constraint",
-        )
+        why = f"no node meets its constraints: {', '.join(config_of(view).constraints)}"
+        hint = "change a node's labels, or the constraints with shoal http set --constraint"
+        yield as_down(swarm_problem("proxy", "No node runs the HTTP proxy", why, hint))
     for node in nodes:
         proxy = _proxy(view, node, usages.get(node.id))
         if proxy.error:
@@ -226,7 +223,7 @@ def service_problems(view: View, service: Service, now: int) -> Iterator[Problem
         }[report.state]
         hint = _hint(config, labels, host, report.error)
         problem = service_problem("certificate", service, what, report.error, hint, part=host)
-        yield replace(problem, about="certificates") if report.state == "valid" else problem
+        yield replace(problem, about="certificates") if report.state == "valid" else as_down(problem)
 
 
 _REFUSALS = {

@@ -8,13 +8,13 @@ from typing import Final
 from msgspec.structs import replace
 
 from api.types.objects import Node, NodeState, Service, Task, TaskState
-from api.types.overview import FAULT, WARNING, Problem
+from api.types.overview import DOWN, FAULT, WARNING, Problem
 from api.types.victims import HOST_OUT_OF_MEMORY
 from api.types.volumesets import VolumeSet
 from base.clock import NS, parse_time
 from manager.orchestrator.slots import meets
 from manager.problems.planned import ends_by_itself
-from manager.spec.checks import as_warning, check_of, key
+from manager.spec.checks import as_down, as_warning, check_of, key
 from manager.store.view import View
 
 PLANNED_NS: Final = 10 * 60 * NS
@@ -26,6 +26,7 @@ _NEVER_PLANNED: Final = ("no-success", "no-backup", "update-stalled", "volume-le
 _SEEN_WITHOUT_LEADER: Final = ("node-down", "site-down", "route", "http-errors")
 _OF_SAME_OBJECT: Final = {
     "site-down": ("crash-loop", "missing-tasks", "route"),
+    "service-down": ("crash-loop", "missing-tasks"),
     "no-success": ("run-failed", "run-overdue", "missing-tasks"),
     "update-stalled": ("crash-loop", "missing-tasks"),
     "http-errors": ("route", "crash-loop"),
@@ -46,15 +47,27 @@ def grouped(view: View, problems: Sequence[Problem], now: int = 0) -> list[Probl
     """The problems without a known cause, faults first, each with all its consequences."""
     by_key = _by_key(problems)
     causes = {name: _cause(view, problem, by_key) for name, problem in by_key.items()}
+    chains = {name: list(_chain(causes, name)) for name in by_key}
     groups: dict[str, list[Problem]] = {name: [] for name in by_key if not causes[name]}
-    for name, problem in by_key.items():
-        root = name
-        while causes[root]:
-            root = causes[root]
-        if root != name:
-            groups[root].append(problem)
-    found = [_group(view, by_key[name], consequences, now) for name, consequences in groups.items()]
-    return sorted(found, key=lambda problem: problem.severity != FAULT)
+    for name, chain in chains.items():
+        if chain:
+            groups[chain[-1]].append(by_key[name])
+    found = [_with_levels(_group(view, by_key[name], members, now), chains) for name, members in groups.items()]
+    return sorted(found, key=lambda problem: (problem.severity != FAULT, problem.level != DOWN))
+
+
+def _chain(causes: Mapping[str, str], name: str) -> Iterator[str]:
+    """The cause of a problem, then the cause of that, and so on."""
+    while name := causes[name]:
+        yield name
+
+
+def _with_levels(root: Problem, chains: Mapping[str, Sequence[str]]) -> Problem:
+    """A problem is as bad as the worst fault that it causes."""
+    outages = [each for each in root.consequences if each.level == DOWN and each.severity == FAULT]
+    raised = {name for outage in outages for name in chains[outage.key]}
+    consequences = [replace(each, level=DOWN) if each.key in raised else each for each in root.consequences]
+    return replace(as_down(root) if outages else root, consequences=consequences)
 
 
 def _by_key(problems: Sequence[Problem]) -> Mapping[str, Problem]:
@@ -126,6 +139,8 @@ def _needed_nodes(view: View, service: Service, problem: Problem) -> Iterator[st
         yield from _awaited_nodes(view, tasks)
     elif check in ("route", "run-overdue"):
         yield from (task.node_id for task in tasks if task.desired_state <= TaskState.RUNNING)
+    elif check == "service-down" and not any(task.wanted for task in tasks):
+        yield from (task.node_id for task in tasks if task.status.state is TaskState.RUNNING)
     elif check == "volume-left":
         yield problem.key.rpartition("/")[2]
     elif check in ("volume-home", "volume-move", "standby", "backup", "no-backup"):

@@ -32,20 +32,19 @@ def leaderless_problems(view: View, contacts: Contacts, usage: NodeUsage | None)
     refusing = usage.http_proxy.unreachable if usage is not None and usage.http_proxy is not None else []
     at_risk = []
     for service in view.all(Service):
-        routes = httplabels.routes(service.spec.labels)
-        if not routes or routes[0].policy.maintenance:
+        site = next(iter(httplabels.sites(httplabels.routes(service.spec.labels)).values()), "")
+        if not site:
             continue
+        what = f"The site {site} is down at {here}"
         tasks = view.tasks_of_service(service.id)
         nodes = {task.node_id for task in tasks if task.wanted and task.status.state is TaskState.RUNNING}
         if nodes and nodes <= cut_off:
-            what = f"The site {routes[0].hosts[0]} is down at {here}"
             yield service_problem("site-down", service, what, f"its tasks on {_names(view, nodes)} are unreachable")
         elif service.id in refusing:
             # Without a leader, the store does not learn that tasks have ended, and nothing restarts them.
-            what = f"The site {routes[0].hosts[0]} is down at {here}"
             yield service_problem("site-down", service, what, f"no task of {service.spec.name} accepts connections")
         elif nodes and nodes <= contacts.unreachable | cut_off:  # tasks outlive their daemon
-            at_risk.append(routes[0].hosts[0])
+            at_risk.append(site)
     yield _no_leader(view, contacts, here, at_risk)
 
 

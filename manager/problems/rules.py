@@ -45,7 +45,7 @@ from manager.problems.publishedports import port_problems
 from manager.problems.secondwriters import writer_problems
 from manager.site.report import SUSPENDED_CHECKS, site_problems
 from manager.spec import releases, updatestatus
-from manager.spec.checks import as_warning, check_of, key, node_problem, service_problem, swarm_problem
+from manager.spec.checks import as_down, as_warning, check_of, key, node_problem, service_problem, swarm_problem
 from manager.store.view import View
 from manager.volumes import problems as volume_problems
 
@@ -295,13 +295,14 @@ def _certificate(node: Node, now: int) -> Iterator[Problem]:
     left = ends - now
     if ends and left < RENEWAL_SHARE * (ends - begins):
         when = f"expires in {span(left)}" if left > 0 else "has expired"
-        yield node_problem(
+        problem = node_problem(
             "node-certificate",
             node,
             f"The certificate of {node.shown_name} {when}, and was not renewed",
             "",
             "see the cause in that node's log: journalctl -u shoald",
         )
+        yield problem if left > 0 else as_down(problem)
 
 
 @lru_cache(maxsize=10_000)
@@ -361,7 +362,7 @@ def _of_service(view: View, service: Service, now: int) -> Iterator[Problem]:
         found += stalls.schedule_problems(view, service, tasks, now)
     else:
         found = [*failures.crash_loop(view, service, tasks, now), *_missing(view, service, tasks, now)]
-        found += _site_down(view, service, tasks, now, explained=bool(found))
+        found += _down(view, service, tasks, now, explained=bool(found))
     yield from found
     yield from stalls.update_problems(service, tasks, now)
     yield from stalls.backup_problems(service, now)
@@ -420,11 +421,9 @@ def _awaits_activation(view: View, task: Task) -> bool:
     return bool(nodes) and all(node.spec.availability != "active" for node in nodes)
 
 
-def _site_down(view: View, service: Service, tasks: Sequence[Task], now: int, *, explained: bool) -> Iterator[Problem]:
-    """Not during the first start, or a quick replacement. `explained`: the service's tasks have a problem."""
-    routes = httplabels.routes(service.spec.labels)
-    if not routes or routes[0].policy.maintenance:
-        return
+def _down(view: View, service: Service, tasks: Sequence[Task], now: int, *, explained: bool) -> Iterator[Problem]:
+    """No task runs. Not during the first start, or a quick replacement. `explained`: the tasks have a problem."""
+    name, routes = service.spec.name, httplabels.routes(service.spec.labels)
     # The last status of a task on a lost node stays, also if the task was to stop.
     nodes = [
         view.get(Node, task.node_id)
@@ -433,19 +432,24 @@ def _site_down(view: View, service: Service, tasks: Sequence[Task], now: int, *,
     ]
     if any(node is None or node.status.state is not NodeState.DOWN for node in nodes):
         return
-    if (
+    hint = f"see why with docker service ps --no-trunc {name}"
+    # A service without a route may be meant to end, so it takes a problem of its tasks, or of their nodes.
+    if not routes and (explained or _is_left_on_nodes(tasks)):
+        yield service_problem("service-down", service, f"The service {name} is down", "it has no running task", hint)
+    sites = httplabels.sites(routes)
+    if sites and (
         explained
         or any(task.wanted and task.crashes for task in tasks)
         or _stays_without_task(view, service, tasks, now)
     ):
-        name = service.spec.name
-        yield service_problem(
-            "site-down",
-            service,
-            f"The site {routes[0].hosts[0]} is down",
-            f"no task of {name} is running and healthy, so requests get a 503",
-            f"see why with docker service ps --no-trunc {name}",
-        )
+        why = f"no task of {name} is running and healthy, so requests get a 503"
+        yield service_problem("site-down", service, f"The site {next(iter(sites.values()))} is down", why, hint)
+
+
+def _is_left_on_nodes(tasks: Sequence[Task]) -> bool:
+    """Whether the last tasks were given up while they ran. Those of a global service get no successors."""
+    ran = any(task.status.state is TaskState.RUNNING and task.desired_state < TaskState.REMOVE for task in tasks)
+    return ran and not any(task.wanted for task in tasks)
 
 
 def _stays_without_task(view: View, service: Service, tasks: Sequence[Task], now: int) -> bool:
@@ -509,7 +513,7 @@ def is_sound(view: View, service: Service) -> bool:
         return False
     if volume_problems.is_watched(service) or cron.error_of(service.spec.labels) or any(map(_is_leaving, tasks)):
         return False
-    if label_names.warnings(service.spec):
+    if label_names.warnings(service.spec) or _is_left_on_nodes(tasks):
         return False
     if httplabels.HOST in service.spec.labels:  # its certificates expire
         return False

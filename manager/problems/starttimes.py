@@ -10,7 +10,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from api.types.overview import FAULT, WARNING, Problem, flattened
+from api.types.overview import DOWN, FAULT, WARNING, Problem, flattened
 from base.clock import NS, rfc3339nano
 from manager.spec.checks import CHECKS, check_of
 
@@ -90,6 +90,8 @@ class StartTimes:
         self._ends = {key: end for key, end in self._ends.items() if now - end <= ENDS_KEPT_NS}
         for problem in flattened(problems):
             self._ends[problem.key] = now
+            if problem.level == DOWN:
+                self._ends[_while_down(problem.key)] = now
             if problem.severity == FAULT:
                 continues = self._fault_seen.get(problem.key) == self._looked
                 self._fault_ns[problem.key] = self.fault_ns(problem.key) + (elapsed if continues else 0)
@@ -107,6 +109,10 @@ class StartTimes:
             return self._looked - self._ends[key]
         return max(self._watched_ns - UNSEEN_NS, 0)
 
+    def improved_ns(self, key: str) -> int:
+        """For how long the problem has not had the level `DOWN`. As `gone_ns`."""
+        return self.gone_ns(_while_down(key))
+
     def last_seen(self, key: str) -> str:
         """Empty if this manager has not seen the problem."""
         return rfc3339nano(self._ends[key] - self._ends[key] % NS) if key in self._ends else ""
@@ -114,3 +120,7 @@ class StartTimes:
     def _forget(self, key: str) -> None:
         for times in (self.times, self._seen, self._grace_began):
             times.pop(key, None)
+
+
+def _while_down(key: str) -> str:
+    return f"{DOWN} {key}"

@@ -8,7 +8,7 @@ from typing import Final, NamedTuple, TypeVar
 from msgspec.structs import replace
 
 from api.types.objects import Node, Service
-from api.types.overview import FAULT, WARNING, Problem, ProblemEntry
+from api.types.overview import DEGRADED, DOWN, FAULT, WARNING, Problem, ProblemEntry
 
 
 class Check(NamedTuple):
@@ -16,6 +16,8 @@ class Check(NamedTuple):
     severity: str
     grace_s: int = 0
     """A fault is only a warning for this long, because ordinary operation causes it for a moment."""
+    level: str = DEGRADED
+    """Unless the rule or a consequence raises it."""
 
 
 HOST_CHECKS: Final = {
@@ -58,12 +60,13 @@ CHECKS: Final = HOST_CHECKS | {
     "address": Check("labels", WARNING),
     "proxy": Check("http", FAULT),
     "no-route": Check("http", FAULT),
-    "route": Check("http", FAULT),
-    "site-down": Check("http", FAULT, 15),
+    "route": Check("http", FAULT, level=DOWN),
+    "site-down": Check("http", FAULT, 15, DOWN),
+    "service-down": Check("tasks", FAULT, 15, DOWN),
     "http-errors": Check("http", FAULT),
     "certificate": Check("http", FAULT),
     "unprocessable": Check("tasks", FAULT),
-    "deployment": Check("updates", FAULT),
+    "deployment": Check("updates", FAULT, level=DOWN),
     "update": Check("updates", FAULT),
     "update-stalled": Check("updates", FAULT),
     "crash-loop": Check("tasks", FAULT),
@@ -76,7 +79,7 @@ CHECKS: Final = HOST_CHECKS | {
     "volume-left": Check("volumes", FAULT),
     "two-writers": Check("volumes", FAULT, 10),
     "volume-shared": Check("volumes", WARNING),
-    "volume-lost": Check("volumes", FAULT),
+    "volume-lost": Check("volumes", FAULT, level=DOWN),
     "volume-move": Check("volumes", FAULT),
     "volume-home": Check("volumes", FAULT),
     "standby": Check("volumes", FAULT),
@@ -91,6 +94,7 @@ CHECKS: Final = HOST_CHECKS | {
 
 DAMAGE: Final = (
     "site-down",
+    "service-down",
     "route",
     "http-errors",
     "volume-lost",
@@ -113,14 +117,19 @@ def check_of(problem: ProblemEntry) -> str:
 
 
 def damage_first(problems: Iterable[Entry]) -> list[Entry]:
-    def rank(problem: Entry) -> int:
-        return DAMAGE.index(check_of(problem)) if check_of(problem) in DAMAGE else len(DAMAGE)
+    def rank(problem: Entry) -> tuple[bool, int]:
+        check = check_of(problem)
+        return problem.level != DOWN, DAMAGE.index(check) if check in DAMAGE else len(DAMAGE)
 
     return sorted(problems, key=rank)
 
 
 def as_warning(problem: Problem) -> Problem:
     return replace(problem, severity=WARNING)
+
+
+def as_down(problem: Problem) -> Problem:
+    return replace(problem, level=DOWN)
 
 
 def swarm_problem(check: str, what: str, why: str = "", hint: str = "", *, part: str = "") -> Problem:
@@ -139,7 +148,7 @@ def service_problem(
 
 
 def _problem(check: str, kind: str, id_: str, name: str, what: str, why: str, hint: str, part: str) -> Problem:
-    about, severity, _ = CHECKS[check]
+    about, severity, _, level = CHECKS[check]
     return Problem(
         about=about,
         kind=kind,
@@ -150,4 +159,5 @@ def _problem(check: str, kind: str, id_: str, name: str, what: str, why: str, hi
         hint=hint,
         key=key(check, id_, part),
         severity=severity,
+        level=level,
     )

@@ -12,14 +12,14 @@ import pytest
 from msgspec.structs import replace
 
 from api.errors import InvalidArgument
-from api.types.alerts import FIRING, Destination, Mailbox, ReceiverBody, Silence
+from api.types.alerts import FIRING, Destination, Incident, Mailbox, ReceiverBody, Silence
 from api.types.labels import STACK_LABEL
 from api.types.objects import UpdateStatus
 from api.types.overview import Problem, flattened
 from base.clock import NS, rfc3339nano
 from manager.alerts import decide, formats, validate
 from manager.problems.starttimes import StartTimes
-from manager.spec.checks import as_warning, node_problem, service_problem
+from manager.spec.checks import as_down, as_warning, node_problem, service_problem
 from tests.unit.manager import make
 from tests.unit.manager.test_problems import NOW, view
 
@@ -81,6 +81,24 @@ def test_a_site_that_goes_down_is_sent_although_a_milder_fault_is_open(check: st
     assert formats.title(leader.sent[-1]) == "[prod] Fault: The site is down; web crashes"
     assert leader.sees(61, mild) == [("resolved", CRASH.what, SITE.what)]
     assert leader.sees(31, replace(mild, consequences=[SITE])) == [("firing", "mild", SITE.what)]
+
+
+def test_a_rise_is_sent_at_once_and_again_after_a_lasting_improvement() -> None:
+    leader, expired = Leader(), as_down(replace(CRASH, what="worse"))
+    assert leader.sees(100, CRASH) == [("firing", CRASH.what)]
+    assert leader.sees(1, expired) == [("firing", "worse")]
+    assert "Level: down" in formats.text(leader.sent[-1])
+    assert [leader.sees(20, CRASH) + leader.sees(20, expired) for _ in range(5)] == [[]] * 5
+    assert leader.sees(70, CRASH) == []
+    assert leader.sees(1, expired) == [("firing", "worse")]
+    leader.times = StartTimes()
+    assert leader.sees(600, expired) + leader.sees(61) == [("resolved", "worse")]
+
+
+def test_an_outage_that_an_earlier_release_has_sent_is_no_rise() -> None:
+    leader = Leader()
+    leader.mailbox = Mailbox(open=[Incident(problem=replace(SITE, level=""), sent_at=NOW)])
+    assert leader.sees(100, SITE) == []
 
 
 def test_a_consequence_stays_open_when_its_cause_is_resolved() -> None:

@@ -133,6 +133,27 @@ def test_a_planned_absence_does_not_excuse_what_a_lost_node_causes():
     assert DOWN in faults(changed(DRAINED, state=NodeState.DOWN), make.node("n3", state=NodeState.DOWN), web, *waiting)
 
 
+def test_a_service_without_a_route_is_down_with_its_last_task_and_so_are_the_causes():
+    web, lost = make.service(2), make.node("n2", state=NodeState.DOWN)
+    waiting = [replace(WAITS, id=f"waits{slot}", slot=slot, home="n2") for slot in (1, 2)]
+
+    def levels(seconds, *tasks):
+        return {problem.key.partition("/")[0]: problem.level for problem in after(seconds, N1, lost, web, *tasks)}
+
+    assert levels(20, make.task(web), waiting[1]) == {"node-down": "degraded", "missing-tasks": "degraded"}
+    assert levels(10, *waiting) == {"node-down": "degraded", "missing-tasks": "degraded"}
+    assert levels(20, *waiting) == {"node-down": "down", "missing-tasks": "down", "service-down": "down"}
+
+
+def test_a_global_service_is_down_with_its_only_node():
+    service = replace(GLOBAL_SITE, spec=replace(GLOBAL_SITE.spec, labels={}))
+    left = make.task(service, 0, on="n2", desired=TaskState.SHUTDOWN)
+    assert not is_sound(view(service, left), service)
+    root, outage = after(20, N1, make.node("n2", state=NodeState.DOWN), service, left)
+    assert (root.key, root.level, outage.what) == ("node-down/n2", "down", "The service web is down")
+    assert after(20, N1, make.node("n2", **AWAY), service, left) == []
+
+
 # --- schedules, backups and updates -----------------------------------------------------------------------------------
 
 NO_SUCCESS = "No scheduled run of web has succeeded for two periods"
