@@ -11,6 +11,8 @@ FINDINGS_MAX: Final = 30
 TIGHT_SHARE: Final = 0.1
 TIGHT_BYTES: Final = 5 * 2**30
 """A disk with less free space than both is nearly full."""
+WAITS_S: Final = (2, 4, 8, 15, 30, 45, 70, 100, 150, 200, 300, 450, 600)
+"""The waits of requests are rounded down to these. Shorter ones are not reported."""
 
 
 def is_tight(used_bytes: int, size: int) -> bool:
@@ -33,6 +35,22 @@ class ForwardedCounts(NamedTuple):
     """Those that a task has begun, with any status."""
 
 
+class RouteTraffic(Record, frozen=True, kw_only=True):
+    """The requests for a route's tasks, since the start of the node's daemon. The proxy's own responses are left out."""
+
+    service_id: str
+    route: str = ""
+    answered: int = 0
+    """Responses with a status below 500."""
+    errors: int = 0
+    slow: dict[int, int] = {}
+    """By wait (`WAITS_S`), as are the next two: those that got a response after it."""
+    abandoned: dict[int, int] = {}
+    """Those whose clients gave up."""
+    waiting: dict[int, int] = {}
+    """Those that wait now."""
+
+
 class ProxyUsage(Record, frozen=True, kw_only=True):
     """The state of a node's HTTP proxy."""
 
@@ -42,7 +60,9 @@ class ProxyUsage(Record, frozen=True, kw_only=True):
     unreachable: list[str] = []
     """The ids of the services whose tasks accepted no connection for the latest requests."""
     forwarded: dict[str, ForwardedCounts] = {}
-    """By service id. Empty from nodes before 0.4.0."""
+    """By service id. Only for swarms with nodes of 0.4.0."""
+    routes: list[RouteTraffic] | None = None
+    """None from nodes of 0.4.0."""
 
 
 class BackgroundProblem(Record, frozen=True, kw_only=True):

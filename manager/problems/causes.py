@@ -114,6 +114,8 @@ def _causes(view: View, problem: Problem) -> Iterator[str]:
     if service is not None:
         yield from (key("node-down", node_id) for node_id in _needed_nodes(view, service, problem))
         yield from _of_hosts(view, service, check)
+    if check == "site-down":
+        yield key("http-errors", problem.key.partition("/")[2])
     if check == "no-backup":
         yield key("backup", problem.key.partition("/")[2])
     yield from (key(other, problem.id) for other in _OF_SAME_OBJECT.get(check, ()))

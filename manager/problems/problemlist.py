@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import math
 from collections.abc import Awaitable, Callable, Iterable
 from contextlib import suppress
 from pathlib import Path
@@ -23,10 +24,9 @@ from base.clock import NS
 from manager import operations as ops
 from manager.leadership import without_leader_problems
 from manager.problems.causes import grouped
-from manager.problems.errorrates import ErrorRates
-from manager.problems.hungsites import HungSites
 from manager.problems.leaderless import Contacts
 from manager.problems.nodehealth import NodeHealth
+from manager.problems.requests import FailingRequests
 from manager.problems.rules import Observations, Split, is_sound, judge, of_service
 from manager.problems.starttimes import StartTimes
 from manager.store.store import Store
@@ -68,8 +68,7 @@ class ProblemList:
         self._split = split
         self._path = path
         self.start_times = StartTimes()
-        self._error_rates = ErrorRates()
-        self._hung_sites = HungSites()
+        self._requests = FailingRequests()
         self._reports: dict[str, tuple[float, NodeUsage]] = {}
         """By node: its last report, and when it was fetched."""
         self._watch: Watch | None = None
@@ -88,8 +87,7 @@ class ProblemList:
                     self._suspect(await watch.next(0))
                     await self._ask_leader()
                     await self._look_around()
-                    for counters in (self._error_rates, self._hung_sites):
-                        counters.read(self._store.view(), self._usages(), self._monotonic_ns())
+                    self._requests.read(self._store.view(), self._usages(REPORT_KEPT_S), self._monotonic_ns())
                     await self.look()
                     if (times := dict(self.start_times.times)) != saved:
                         saved = times
@@ -180,12 +178,13 @@ class ProblemList:
             and (now - at < REPORT_KEPT_S or not self._leader())
         } | {node_id: (now, usage) for node_id, usage in usages.items()}
 
-    def _usages(self) -> ops.Usages:
-        return {node_id: usage for node_id, (_, usage) in self._reports.items()}
+    def _usages(self, age_max_s: float = math.inf) -> ops.Usages:
+        now = self._store.clock.monotonic()
+        return {node_id: usage for node_id, (at, usage) in self._reports.items() if now - at < age_max_s}
 
     def _observations(self) -> Observations:
         view, now, leader = self._store.view(), self._monotonic_ns(), self.leading()
-        errors = [*self._error_rates.problems(view, now), *self._hung_sites.problems(view, now)]
+        errors = list(self._requests.problems(view, now))
         silent = self._node_health.silent if leader or not self._contacts.own else self._contacts.unreachable
         return Observations(
             leader, silent, self._usages(), self.start_times.times, self._split(), errors, self._contacts

@@ -97,7 +97,7 @@ class Observations(msgspec.Struct, frozen=True):
     """By key: the start times of known problems, ns."""
     split: Split = Split()
     http_errors: Sequence[Problem] = ()
-    """From `ErrorRates` and `HungSites`."""
+    """From `FailingRequests`."""
     contacts: Contacts = Contacts()
     """Only without a leader."""
 

@@ -29,7 +29,6 @@ from daemon.services.hostchecks import rules, shortages
 from manager.dispatcher import absences
 from manager.orchestrator.slots import Slot, make_task
 from manager.problems.causes import grouped
-from manager.problems.errorrates import ErrorRates
 from manager.problems.rules import Observations, is_sound, judge
 from tests.unit.manager import make
 from tests.unit.manager.test_problems import DATABASE, NOW, NOW_S, changed, ended, labelled, slot_history, view
@@ -223,27 +222,6 @@ def test_a_node_reports_only_on_its_own_services_and_their_present_login() -> No
 
 
 # --- requests ---------------------------------------------------------------------------------------------------------
-
-
-@pytest.mark.parametrize(
-    ("readings", "said"),
-    [
-        ([(10, 10)] * 5, ["web fails 100% of its requests"]),
-        ([(90, 90)] + [(0, 0)] * 10, ["web fails 100% of its requests"]),
-        ([(9, 3)] * 5, ["web fails 33% of its requests"]),
-        ([(10, 10)] * 2 + [(10, 0)] * 2, []),
-        ([(10, 10)] * 9 + [(10, 0)] * 3, []),
-        ([(1000, 5)] * 9, []),
-        ([(1, 1)] + [(0, 0)] * 9, []),
-    ],
-)
-def test_lasting_server_errors_are_a_fault(readings: list[tuple[int, int]], said: list[str]) -> None:
-    web, rates, total = with_labels(make.service(), ROUTE), ErrorRates(), RequestCounts(500, 400)
-    store = view(N1, web, make.task(web))
-    for number, (requests, errors) in enumerate([(0, 0), *readings]):
-        total, now = RequestCounts(total.requests + requests, total.errors + errors), NOW + 5 * number * NS
-        rates.read(store, {"n1": NodeUsage(http_proxy=ProxyUsage(services={web.id: total}))}, now)
-    assert [each.what for each in rates.problems(store, now)] == said
 
 
 def test_requests_that_fail_while_their_only_node_reboots_are_no_fault() -> None:

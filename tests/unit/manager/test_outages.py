@@ -20,13 +20,11 @@ from api.types.objects import (
 )
 from api.types.overview import FAULT, flattened
 from api.types.swarm import GlobalJob, GlobalService, ServiceMode, UpdateConfig
-from api.types.usage import ForwardedCounts, NodeUsage, ProxyUsage, RequestCounts
+from api.types.usage import NodeUsage
 from api.types.volumesets import Member, Phase, Transfer, TransferKind, VolumeSet
 from base.clock import NS
 from manager.problems import stalls
 from manager.problems.causes import grouped
-from manager.problems.errorrates import ErrorRates
-from manager.problems.hungsites import HungSites
 from manager.problems.leaderless import Contacts
 from manager.problems.rules import Observations, is_sound, judge
 from manager.problems.starttimes import StartTimes
@@ -49,32 +47,6 @@ def after(seconds, *items, observations=None):
 
 
 # --- sites ------------------------------------------------------------------------------------------------------------
-
-
-@pytest.mark.parametrize(
-    ("readings", "down"),
-    [
-        ([(2, 0)] * 10, True),
-        ([(2, 0)] * 8, False),
-        ([(2, 0)] * 10 + [(0, 1)], False),
-        ([(2, 0), (2, 1)] * 10, False),
-        ([(1, 0)] + [(0, 0)] * 20, False),
-    ],
-)
-def test_a_site_that_takes_requests_and_responds_to_none_is_down(readings, down):
-    store, sites, total = view(N1, SITE, make.task(SITE)), HungSites(), ForwardedCounts(50, 50)
-    for number, (requests, responses) in enumerate([(0, 0), *readings]):
-        total, now = ForwardedCounts(total.requests + requests, total.responses + responses), NOW + 5 * number * NS
-        sites.read(store, {"n1": NodeUsage(http_proxy=ProxyUsage(forwarded={SITE.id: total}))}, now)
-    assert [problem.what for problem in sites.problems(store, now)] == ([DOWN] if down else [])
-
-
-def test_no_more_requests_fail_than_were_made():
-    store, rates = view(N1, SITE, make.task(SITE)), ErrorRates()
-    for number, counts in enumerate([RequestCounts(60, 0), RequestCounts(72, 13)]):
-        rates.read(store, {"n1": NodeUsage(http_proxy=ProxyUsage(services={SITE.id: counts}))}, NOW + number * NS)
-    (problem,) = rates.problems(store, NOW + 46 * NS)
-    assert problem.why == "13 of 13 requests in 45 s got status 5xx"
 
 
 @pytest.mark.parametrize("successor", [TaskState.READY, TaskState.PREPARING, TaskState.STARTING, None])

@@ -22,6 +22,7 @@ from base.libc import pidfd_getfd, pidfd_open, pidfd_send_signal
 from worker.engine.networks.httpproxy import config
 from worker.engine.networks.httpproxy.desired import Desired
 from worker.engine.networks.httpproxy.runtimeapi import Counters, RuntimeApi
+from worker.engine.networks.httpproxy.traffic import OpenRequest
 from worker.engine.networks.kernel.sysctls import sysctl
 from worker.engine.syscalls import netns
 
@@ -209,6 +210,9 @@ class HaproxyProcess:
         """By pool, for those that have had a request."""
         counts = await self.api.counters()
         return {pool: counts[name] for pool, name in config.backends_in(self._routes).items() if counts[name].requests}
+
+    async def open_requests(self) -> list[OpenRequest]:
+        return await self.api.open_requests({name: pool for pool, name in config.backends_in(self._routes).items()})
 
     def has_rules(self, desired: Desired) -> bool:
         return all(config.backend_with_rules(pool) in self._backends for pool in desired.rules)

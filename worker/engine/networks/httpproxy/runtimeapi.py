@@ -6,6 +6,7 @@ import asyncio
 import csv
 import os
 import re
+from collections.abc import Mapping
 from ipaddress import IPv4Address, IPv6Address
 from pathlib import Path
 from typing import NamedTuple
@@ -13,10 +14,12 @@ from typing import NamedTuple
 from api.errors import Internal
 from base.starvation import Silence
 from worker.engine.networks.httpproxy import config
+from worker.engine.networks.httpproxy.traffic import OpenRequest, Outcomes, Responses
 
 RESPONSE_S = 10.0
 RESPONSE_BYTES = 64 << 20
 _PROMPT = b"\n> "
+_BELOW_500 = ("hrsp_1xx", "hrsp_2xx", "hrsp_3xx", "hrsp_4xx")
 _MAINTENANCE = 0x01
 """In a server's `srv_admin_state`."""
 
@@ -35,6 +38,8 @@ class Counters(NamedTuple):
     """Requests that were passed to its present servers."""
     begun: int = 0
     """Responses that these servers have begun. The counts above include a response only when it has ended."""
+    open: int = 0
+    outcomes: Outcomes = Outcomes({}, 0, 0, 0)
 
 
 class HealthChecks(NamedTuple):
@@ -146,6 +151,14 @@ class RuntimeApi:
             rows.setdefault(row["pxname"], []).append(row)
         return {name: _counters(own) for name, own in rows.items() if name != config.ONCE}
 
+    async def forget_maximums(self) -> None:
+        """Totals stay."""
+        await self.change("clear counters")
+
+    async def open_requests(self, pools: Mapping[str, str]) -> list[OpenRequest]:
+        """`pools`: by backend."""
+        return []
+
 
 def _counters(rows: list[dict[str, str]]) -> Counters:
     backend = [row for row in rows if row["svname"] == "BACKEND"]
@@ -160,5 +173,14 @@ def _counters(rows: list[dict[str, str]]) -> Counters:
         answered=total(backend, "hrsp_2xx", "hrsp_3xx", "hrsp_4xx"),
         unconnected=total(backend, "econ"),
         forwarded=total(servers, "stot"),
-        begun=total(servers, "hrsp_1xx", "hrsp_2xx", "hrsp_3xx", "hrsp_4xx", "hrsp_5xx"),
+        begun=total(servers, *_BELOW_500, "hrsp_5xx"),
+        open=total(backend, "scur"),
+        outcomes=Outcomes(
+            by_server={
+                row["svname"]: Responses(total([row], *_BELOW_500), total([row], "hrsp_5xx")) for row in servers
+            },
+            errors=total(backend, "hrsp_5xx"),
+            broken=total(backend, "econ", "eresp"),
+            slowest_s=total(backend, "rtime_max") / 1000,
+        ),
     )

@@ -17,7 +17,7 @@ import resource
 import shutil
 import socket
 import time
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from pathlib import Path
 
 import msgspec
@@ -36,12 +36,15 @@ from worker.engine.networks.httpproxy.logfiles import LogFiles
 from worker.engine.networks.httpproxy.logreceiver import LogReceiver, listen
 from worker.engine.networks.httpproxy.process import HaproxyProcess, launch
 from worker.engine.networks.httpproxy.runtimeapi import Counters, HealthChecks
+from worker.engine.networks.httpproxy.traffic import Traffic
 from worker.engine.networks.httpproxy.users import UserFiles
 
 log = logging.getLogger(__name__)
 
 CHECK_S = 2.0
 """How often the counters are read, and a failed start is repeated."""
+TRAFFIC_PAUSE_FACTOR = 30
+"""Tens of thousands of open requests take long to list. So the pause after that is this many times as long."""
 RESTART_S = 0.2
 """The least time between two checks, for a process that keeps crashing."""
 DRAIN_S = 5.0
@@ -95,6 +98,8 @@ class HttpProxy:
         self._error = ""
         self._retry_s = 0.0
         self._counters: dict[str, Counters] = {}
+        self._traffic = Traffic()
+        self._traffic_due_s = 0.0
         self._unreachable: set[str] = set()
         """Pools that have accepted no connection since a request failed. New tasks or another port prove nothing."""
 
@@ -115,7 +120,10 @@ class HttpProxy:
             requests, errors = counts.get(service_of(pool), (0, 0))
             counts[service_of(pool)] = RequestCounts(requests + each.requests, errors + each.errors)
         unreachable = {service_of(pool) for pool in self._unreachable if self._desired.servers.get(pool)}
-        return ProxyUsage(error=error, services=counts, unreachable=sorted(unreachable), forwarded=forwarded)
+        routes = self._traffic.report(self._desired.servers)
+        return ProxyUsage(
+            error=error, services=counts, unreachable=sorted(unreachable), forwarded=forwarded, routes=routes
+        )
 
     async def apply(self, assignment: Assignment | None) -> None:
         """On return, no new request goes to a task that is not serving. None stops the proxy. Failures are reported by
@@ -336,6 +344,7 @@ class HttpProxy:
     async def _read_counts(self, process: HaproxyProcess) -> None:
         try:
             counters = await process.counters()
+            await self._read_traffic(process, counters)
         except OSError as error:
             await self._kill_current(error)
             self._changed.set()
@@ -350,6 +359,15 @@ class HttpProxy:
             elif now.unconnected > before.unconnected and servers.get(pool):
                 self._unreachable.add(pool)
         self._counters = counters
+
+    async def _read_traffic(self, process: HaproxyProcess, counters: Mapping[str, Counters]) -> None:
+        if (began_s := time.monotonic()) < self._traffic_due_s:
+            return
+        began_cpu_s = time.thread_time()
+        requests = await process.open_requests() if any(each.open for each in counters.values()) else []
+        await process.api.forget_maximums()
+        self._traffic.read({pool: each.outcomes for pool, each in counters.items()}, requests, began_s)
+        self._traffic_due_s = began_s + TRAFFIC_PAUSE_FACTOR * (time.thread_time() - began_cpu_s)
 
     async def _kill_current(self, error: OSError) -> None:
         process, self._current = self._current, None
@@ -377,6 +395,7 @@ class HttpProxy:
             await self._retire(previous)
         self._close_sockets(keep=(listeners.http_port, listeners.https_port) if https else (listeners.http_port,))
         self._current, self._counters = HaproxyProcess.find(self._directory), {}
+        self._traffic.start_process()
         if self._current is None:
             raise Internal(f"{program} exited right after its start")
         try:
