@@ -65,10 +65,10 @@ class Node:
         self.received: list[str] = []
         """The method and the target of each request that has reached a task."""
 
-    async def apply(self, *services: OverlayService, **listeners: Any) -> str:
+    async def apply(self, *services: OverlayService, is_cut_off: bool = False, **listeners: Any) -> str:
         """Returns the proxy's error."""
         namespace = Path(f"/proc/{os.getpid()}/task/{threading.get_native_id()}/ns/net")
-        await self.proxy.apply(Assignment(HttpListeners(**listeners), services, namespace))
+        await self.proxy.apply(Assignment(HttpListeners(**listeners), services, namespace, is_cut_off))
         return self.proxy.usage().error
 
     @property

@@ -1,9 +1,10 @@
-"""The recipes of docs/site-address.md, while each node shuts down in turn and one leaves the swarm."""
+"""The recipes of docs/site-address.md, while each node shuts down in turn, one leaves the swarm, or nodes are cut off."""
 
 import contextlib
 import re
 import subprocess
 import threading
+import time
 from concurrent.futures import ThreadPoolExecutor
 from http.client import HTTPException
 
@@ -99,20 +100,74 @@ def test_a_shutdown_and_leaving_the_swarm_fail_the_health_path_while_the_site_is
         check_departure(lambda: lab.docker("m1", "swarm", "leave", "--force"))
 
 
-def test_clients_of_both_recipes_are_served_throughout(tmp_path, processes):
-    (tmp_path / "haproxy.cfg").write_text(LOAD_BALANCER.replace("192.0.2.", "10.99.0."))
-    (tmp_path / "keepalived.conf").write_text(FLOATING_ADDRESS.replace("192.0.2.10", FLOATING))
-    keepalived = (KEEPALIVED, "--dont-fork", "--vrrp", "--use-file", tmp_path / "keepalived.conf")
-    with running(f"{RUN}-address", managers=3, workers=0) as lab:
+@contextlib.contextmanager
+def both_recipes(name, directory, processes):
+    """Yields the lab, and a function that starts keepalived on a node."""
+    (directory / "haproxy.cfg").write_text(LOAD_BALANCER.replace("192.0.2.", "10.99.0."))
+    (directory / "keepalived.conf").write_text(FLOATING_ADDRESS.replace("192.0.2.10", FLOATING))
+    keepalived = (KEEPALIVED, "--dont-fork", "--vrrp", "--use-file", directory / "keepalived.conf")
+
+    def start_keepalived(node):
+        wait_served(lab, node, "shop.test")
+        processes.append(start(lab, node, *keepalived))
+
+    with running(f"{RUN}-{name}", managers=3, workers=0) as lab:
         swarm.form(lab)
         app(lab, "shop", *labels("shop.test", tls="off"), replicas=3)
-        processes.append(start(lab, OUTSIDE, HTTP_TOOLS / "haproxy", "-f", tmp_path / "haproxy.cfg"))
+        processes.append(start(lab, OUTSIDE, HTTP_TOOLS / "haproxy", "-f", directory / "haproxy.cfg"))
         for node in NODES:
-            wait_served(lab, node, "shop.test")
-            processes.append(start(lab, node, *keepalived))
+            start_keepalived(node)
+        yield lab, start_keepalived
+
+
+def holders(lab):
+    return [node for node in NODES if FLOATING in lab.run(node, "ip", "address").stdout]
+
+
+@pytest.mark.timed
+def test_a_cut_off_node_gets_no_requests_unless_all_are_cut_off(tmp_path, processes):
+    def cut_off(node):
+        """As the loss of a private network: clients and VRRP still pass."""
+        rules = "add table inet cut; add chain inet cut in { type filter hook input priority -10; }; "
+        others = ", ".join(lab.host(other).address for other in NODES if other != node)
+        rules += f"add rule inet cut in ip saddr {{ {others} }} meta l4proto {{ tcp, udp }} drop"
+        assert lab.run(node, "nft", rules).returncode == 0
+
+    def served_by():
+        """The nodes that get the requests to both addresses, by their access logs."""
+        path = f"/{time.monotonic_ns()}"
+        for address in (lab.host(OUTSIDE).address, FLOATING) * 6:
+            assert lab.run(OUTSIDE, "curl", "-fsm5", "-HHost:shop.test", f"http://{address}{path}").returncode == 0
+
+        def counts():
+            script = f"cat /var/lib/shoal/access-log/* | grep -c {path}"
+            found = {node: int(lab.run(node, "sh", "-c", script).stdout) for node in NODES}
+            return sum(found.values()) == 12 and found
+
+        return {node for node, count in until(counts, what="the access logs").items() if count}
+
+    with both_recipes("cutoff", tmp_path, processes) as (lab, _):
+        until(lambda: len(holders(lab)) == 1 and served_by() == set(NODES), what="requests at all nodes")
+        (first,) = holders(lab)
+        others = set(NODES) - {first}
+        cut_off(first)
+        time.sleep(15)  # the promise
+        assert served_by() == others
+
+        for node in others:
+            cut_off(node)
+        strict = ("curl", "-fs", f"http://127.0.0.1{HEALTH_PATH}?strict")
+        with requests(lab, lab.host(OUTSIDE).address) as balanced:
+            until(lambda: all(lab.run(node, *strict).returncode for node in NODES), what="all to be cut off")
+            until(lambda: served_by() == set(NODES), what="the fallback")
+        assert balanced[-1] == 200
+
+
+def test_clients_of_both_recipes_are_served_throughout(tmp_path, processes):
+    with both_recipes("address", tmp_path, processes) as (lab, start_keepalived):
 
         def holder():
-            return next(node for node in NODES if FLOATING in lab.run(node, "ip", "address").stdout)
+            return holders(lab)[0]
 
         with requests(lab, lab.host(OUTSIDE).address) as balanced, requests(lab, FLOATING) as floating:
             for node in sorted(NODES, key=lambda name: name != holder()):
@@ -121,8 +176,7 @@ def test_clients_of_both_recipes_are_served_throughout(tmp_path, processes):
                 # Ask this node: the others can still list it as Ready before its manager is back.
                 swarm.wait_ready(lab, len(NODES), via=node)
                 wait_running(lab, "shop", 3)
-                wait_served(lab, node, "shop.test")
-                processes.append(start(lab, node, *keepalived))
+                start_keepalived(node)
 
             leaving = holder()
             staying = next(node for node in NODES if node != leaving)

@@ -16,6 +16,7 @@ import pytest
 from aiohttp import web
 from msgspec.structs import replace
 
+from api.wire.httplabels import HEALTH_PATH
 from base.supervise import alongside
 from base.unprivileged import User
 from lab.paths import HTTP_TOOLS, NEWER_HTTP_TOOLS
@@ -508,5 +509,23 @@ def test_a_proxy_that_gets_no_cpu_is_not_replaced(run: Run, monkeypatch: pytest.
         await node.apply(service("shop", "shop.test", 3))
         assert (node.pid, await node.task_of("http://shop.test/")) == (pid, 3)
         assert len(verdicts) >= 3
+
+    run(test)
+
+
+def test_a_cut_off_node_fails_the_strict_check_and_without_a_task_also_the_plain_one(run: Run) -> None:
+    async def test(node: Node) -> None:
+        shop, pids = service("shop", "shop.test", 2), set()
+        elsewhere = replace(shop, tasks=[replace(task, node="192.0.2.2") for task in shop.tasks])
+        for routed, is_cut_off, expected in [
+            (shop, True, [200, 503]),
+            (elsewhere, True, [503, 503]),
+            (elsewhere, False, [200, 200]),
+        ]:
+            await node.apply(routed, is_cut_off=is_cut_off)
+            assert [await node.status(f"http://any.test{HEALTH_PATH}{query}") for query in ("", "?strict")] == expected
+            assert await node.task_of("http://shop.test/") == 2
+            pids.add(node.pid)
+        assert len(pids) == 1
 
     run(test)

@@ -30,6 +30,8 @@ CHECKER_S: Final = 20
 """For this long after a request of the health path, its client counts as a load balancer."""
 CONFIG: Final = "haproxy.cfg"
 ROUTES: Final = "routes.map"
+CUT_OFF_KEY: Final = "~cut-off/"
+"""In the route map while the node reaches no other node. No host name matches it."""
 CERTIFICATES: Final = "certificates.list"
 CERTIFICATE_DIRECTORY: Final = "certificates"
 ADMIN_SOCKET: Final = "admin.sock"
@@ -121,6 +123,10 @@ frontend web
   http-request track-sc1 url_param(floating),ipmask(32,128) if health from_this_host
   http-request sc-set-gpt0(1) 1 if health from_this_host
   http-request set-log-level silent if health || challenge
+  acl strict query -m reg '(^|&)strict($|[=&])'
+  acl cut_off str({cut_off_key}),map_beg({routes}) -m found
+  acl has_no_task str({cut_off_key}),map_beg({routes}) -m end |no-task
+  http-request return status 503 if health cut_off strict || health has_no_task
   http-request return status {health} if health
   http-request return status 200 content-type text/plain lf-string {key_authorization} if challenge token
   http-request set-var(txn.reason) str(route) if !routed
@@ -249,6 +255,8 @@ def map_entries(desired: Desired, backends: Mapping[str, str]) -> dict[str, str]
     """The route map. `backends`: by pool. A value is `BACKEND|POOL|tls or plain|COOKIE PATH|COOKIE NAME|PREFIX|log or
     silent`, or `-|THUMBPRINT|challenge|-`. `@SERVICE/` has the backend for forward authentication."""
     entries = {key: f"-|{thumbprint}|challenge|-" for key, thumbprint in desired.challenges.items()}
+    if desired.is_cut_off:
+        entries[CUT_OFF_KEY] = "-|no-task" if desired.needs_others else "-|task"
     for key, route in desired.routes.items():
         scheme, prefix, log = "tls" if route.tls else "plain", key[key.index("/") :], "log" if route.log else "silent"
         cookie = route.cookie or ("-", "-")
@@ -343,6 +351,8 @@ def _frontend(
         health=200 if https_fds and not departing else 503,
         checker_s=CHECKER_S,
         health_path=HEALTH_PATH,
+        cut_off_key=CUT_OFF_KEY,
+        routes=ROUTES,
         real_ip="\n".join(_real_ip(trusted)) if trusted else "",
         key_authorization="%[path,field(4,/)].%[var(txn.route),field(2,|)]",
         https_origin=listeners.origin("%[var(txn.host)]", tls=True),

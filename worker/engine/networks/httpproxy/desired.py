@@ -58,6 +58,11 @@ class Desired(msgspec.Struct):
     """Pools by service name, for forward authentication."""
     task_names: dict[str, str] = msgspec.field(default_factory=dict)
     """By server name."""
+    is_cut_off: bool = False
+    """The node reaches no other node, so the strict health check fails."""
+    needs_others: bool = False
+    """No route has a task on this node. Only then does the plain check of a cut-off node fail too: it cannot tell
+    whether the others still serve, and a load balancer without a fallback must not lose the last node that does."""
 
 
 class _Claim(NamedTuple):

@@ -68,6 +68,9 @@ class Assignment(msgspec.Struct, frozen=True):
     services: Sequence[OverlayService]
     namespace: Path
     """Of the ingress sandbox."""
+    is_cut_off: bool = False
+    local: str = ""
+    """This node's underlay address."""
 
 
 class HttpProxy:
@@ -301,6 +304,12 @@ class HttpProxy:
 
     def _derive(self, assignment: Assignment) -> None:
         self._desired = derive(assignment.services, assignment.listeners, self._certificates.ids, self._users.lines)
+        tasks = [task for service in assignment.services for task in service.tasks]
+        self._desired.is_cut_off = assignment.is_cut_off
+        # Routes without any task, such as a maintenance page, need no other node.
+        self._desired.needs_others = bool(tasks) and not any(
+            task.serving and task.node == assignment.local for task in tasks
+        )
         if self._receiver is not None:
             self._receiver.learn(self._desired.task_names)
 

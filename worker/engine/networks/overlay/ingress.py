@@ -148,7 +148,8 @@ class Ingress:
         if ingress_sandbox is not None:
             namespace = Path(ingress_sandbox.netns)
             if listeners is not None:
-                await self._update_http_proxy(Assignment(listeners, list(plan.routed.values()), namespace))
+                services, is_cut_off = list(plan.routed.values()), self._state.is_cut_off(ingress)
+                await self._update_http_proxy(Assignment(listeners, services, namespace, is_cut_off, ingress.local))
             await self._write_ingress_sandbox(namespace)
         failure = await self._tried(self._look_at_addresses()) or failure
         gateway = on_gateway(ingress_sandbox) if ingress_sandbox is not None else ""

@@ -196,6 +196,11 @@ class OverlayState:
                     return task
         return None
 
+    def is_cut_off(self, ingress: Overlay) -> bool:
+        """Whether the swarm has other nodes, and the probes have lost all of them."""
+        others = ingress.ingress_endpoints
+        return bool(others) and all(self._nodes.get(endpoint.node) in LOST for endpoint in others)
+
     def ingress(self) -> Overlay | None:
         return next((network for network in self.networks.values() if network.ingress), None)
 

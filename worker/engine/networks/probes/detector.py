@@ -120,6 +120,8 @@ class Detector:
         """Judge all nodes, and return those to probe now. Call `replied` for all received replies first."""
         for peer in self.peers.values():
             if len(peer.unanswered) == LOST_MAX and now_s - peer.unanswered[-1] >= _timeout_s(peer):
+                if peer.reachability is Reachability.RESPONDS:
+                    self._probe_all()
                 known = peer.reachability in (Reachability.RESPONDS, Reachability.SILENT)
                 peer.reachability = Reachability.SILENT if known else Reachability.NO_CONTACT
                 peer.recovering_s = None
@@ -141,6 +143,13 @@ class Detector:
 
     def verdicts(self) -> dict[str, Reachability]:
         return self._former | {node: peer.reachability for node, peer in self.peers.items() if peer.reachability}
+
+    def _probe_all(self) -> None:
+        """After the loss of one node: this node may be the one that is cut off, which its health check has to tell
+        long before the rare probes would."""
+        for peer in self.peers.values():
+            if not peer.lost and not peer.unanswered:
+                peer.sent_s = float("-inf")
 
     def _is_due(self, node: str, peer: Peer, now_s: float) -> bool:
         overdue = bool(peer.unanswered) and now_s - peer.unanswered[0] >= 0.75 * _timeout_s(peer)
