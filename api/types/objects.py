@@ -194,6 +194,8 @@ class Node(Record, frozen=True, kw_only=True):
     refuse its connections to them."""
     away_until: int = 0
     """The node's daemon announced its stop, so its absence is planned until this time, ns."""
+    has_returned: bool = False
+    """It has sent a heartbeat since that stop, so the stop does not explain a later absence."""
     losses: list[int] = []
     """The latest times at which the node went down unplanned, ns."""
     wireguard: WireGuardMember | None = None

@@ -215,6 +215,8 @@ class SwarmMember:
         other = self._original or self.agent.identity_holder
         if other:
             return CLONED.format(other)
+        if self.agent.is_removed:
+            return "this node was removed from the swarm. Run docker swarm leave --force before it joins again"
         return self.error or clock_fault(self._clock.now_ns(), self.identity.issued_ns, self.agent.problem)
 
     @property

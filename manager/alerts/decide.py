@@ -77,9 +77,17 @@ def planned(
     delay_ns: int,
     now: int,
     starts: Mapping[str, int],
+    left_to_leader: Sequence[Incident] = (),
 ) -> Mailbox:
-    """The mailbox with the messages that are due. `faults`: from `unsilenced`. `starts`: from `update_starts`."""
-    incidents = {incident.problem.key: incident for incident in mailbox.open}
+    """The mailbox with the messages that are due.
+
+    Args:
+        faults: from `unsilenced`.
+        starts: from `update_starts`.
+        left_to_leader: for a manager without a leader, the leader's open faults. It will resolve them.
+    """
+    elsewhere = {incident.problem.key for incident in left_to_leader}
+    incidents = {incident.problem.key: incident for incident in mailbox.open if incident.problem.key not in elsewhere}
     messages = []
     resolved = []
 
@@ -97,14 +105,16 @@ def planned(
     known = {name for name, incident in incidents.items() if abs(now - incident.sent_at) < REPEAT_NS}
     # A message cannot have told of a later update. A start from a clock that is ahead waits, or it would repeat.
     known -= {name for name in known if incidents[name].sent_at < starts.get(name, 0) <= now}
-    risen = {fault.key for fault in flattened(faults) if has_risen(fault, incidents.get(fault.key))}
+    known |= elsewhere
+    risen = {fault.key for fault in flattened(faults) if _has_risen(fault, incidents.get(fault.key))}
     known -= risen
     if risen or any(fault.key not in known and times.fault_ns(fault.key) >= delay_ns for fault in flattened(faults)):
         firing = [root for root in faults if any(fault.key not in known for fault in flattened([root]))]
         firing = firing[: max(OPEN_MAX - len(known), 0)]
         for fault in flattened(firing):
             summary = replace(Problem(**asdict(_shortened(fault))), why="", hint="", consequences=[])
-            incidents[fault.key] = Incident(problem=summary, sent_at=now)
+            if fault.key not in elsewhere:
+                incidents[fault.key] = Incident(problem=summary, sent_at=now)
         messages += _messages(FIRING, firing, origin, now)
 
     resolutions = []
@@ -117,7 +127,7 @@ def planned(
     return replace(mailbox, open=list(incidents.values()), queue=queue)
 
 
-def has_risen(fault: ProblemEntry, incident: Incident | None) -> bool:
+def _has_risen(fault: ProblemEntry, incident: Incident | None) -> bool:
     if incident is None or fault.level != DOWN:
         return False
     # Managers of 0.4.0 store no level.

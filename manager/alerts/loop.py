@@ -122,6 +122,7 @@ class Notifier:
                 decide.planned,
                 view,
                 faults=[fault for fault in faults if fault.key != key("alerts", receiver.id)],
+                left_to_leader=receiver.mailbox.open if leaderless else (),
                 times=self._problem_list.start_times,
                 origin=origin_of(view, self._node_id),
                 delay_ns=settings.delay_s * NS,

@@ -19,8 +19,11 @@ def announced(node: Node, away_s: int, now: int) -> Node:
     """The node after a heartbeat; the same object if there is nothing to write."""
     if away_s > 0:
         until = now + min(away_s, AWAY_MAX_S) * NS
-        return replace(node, away_until=until) if until - node.away_until > RETURN_NS else node
-    return replace(node, away_until=now + RETURN_NS) if node.away_until > now + RETURN_NS else node
+        is_news = node.has_returned or until - node.away_until > RETURN_NS
+        return replace(node, away_until=until, has_returned=False) if is_news else node
+    if node.away_until > now + RETURN_NS or (node.away_until and not node.has_returned):
+        return replace(node, away_until=min(node.away_until, now + RETURN_NS), has_returned=True)
+    return node
 
 
 def lost(node: Node, now: int) -> Node:

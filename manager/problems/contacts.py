@@ -9,7 +9,7 @@ from typing import Final
 import grpc
 import msgspec
 
-from api.errors import ShoalError
+from api.errors import Forbidden, ShoalError
 from api.rpc.client import Exchanges
 from api.rpc.swarm_methods import CONTROL_CALL
 from api.types.dispatch import ForwardRequest
@@ -27,7 +27,7 @@ _FOLLOWER: Final = _WITHOUT_LEADER.partition(";")[0]
 async def ask_managers(store: Store, own: str, channels: Callable[[str], grpc.aio.Channel]) -> Contacts:
     """Managers of every release refuse an operation unless they lead, and say whether another does."""
     request = ForwardRequest(method=ops.WIRE_NAMES[ops.GetMembers], arguments=msgspec.msgpack.encode(ops.GetMembers()))
-    unreachable, led = set(), set()
+    unreachable, led, refusing = set(), set(), set()
 
     async def ask(node_id: str, addr: str) -> None:
         way = Exchanges(channels(addr), CONTROL_CALL)
@@ -38,7 +38,9 @@ async def ask_managers(store: Store, own: str, channels: Callable[[str], grpc.ai
         except TimeoutError:
             unreachable.add(node_id)
         except ShoalError as error:
-            if not error.message.startswith(_FOLLOWER):
+            if isinstance(error, Forbidden) and error.message.endswith(f"node {own} was removed from the swarm"):
+                refusing.add(node_id)
+            elif not error.message.startswith(_FOLLOWER):
                 unreachable.add(node_id)
             elif error.message != _WITHOUT_LEADER:
                 led.add(node_id)
@@ -49,4 +51,4 @@ async def ask_managers(store: Store, own: str, channels: Callable[[str], grpc.ai
         for node in store.view().all(Node):
             if node.manager_status is not None and node.id != own:
                 group.create_task(ask(node.id, node.manager_status.addr))
-    return Contacts(own, frozenset(unreachable), frozenset(led))
+    return Contacts(own, frozenset(unreachable), frozenset(led), is_removed=bool(refusing))

@@ -11,23 +11,29 @@ from api.types.overview import Problem
 from api.types.usage import NodeUsage
 from api.wire import httplabels
 from manager.problems.datapaths import listed
-from manager.spec.checks import service_problem, swarm_problem
+from manager.spec.checks import as_warning, service_problem, swarm_problem
 from manager.spec.underlay import underlay
 from manager.store.view import View
 
 
 class Contacts(msgspec.Struct, frozen=True):
-    """The results of asking the other managers for their leader. All fields are IDs of nodes."""
+    """The results of asking the other managers for their leader. Nodes are named by ID."""
 
     own: str = ""
     unreachable: frozenset[str] = frozenset()
     led: frozenset[str] = frozenset()
     """Those that have a leader."""
+    is_removed: bool = False
+    """One of them has said that this node was removed from the swarm."""
 
 
 def leaderless_problems(view: View, contacts: Contacts, usage: NodeUsage | None) -> Iterator[Problem]:
     """`usage`: this node's own report."""
     here = _names(view, [contacts.own]) or "This manager"
+    if contacts.is_removed:  # the swarm has others to speak for it
+        hint = f"docker swarm leave --force on {here}, then join it again if it is needed"
+        yield as_warning(swarm_problem("no-leader", f"{here} was removed from the swarm", hint=hint))
+        return
     cut_off = {node.id for node in view.all(Node) if usage is not None and underlay(node) in usage.unreachable}
     refusing = usage.http_proxy.unreachable if usage is not None and usage.http_proxy is not None else []
     at_risk = []

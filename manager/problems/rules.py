@@ -28,6 +28,7 @@ from manager.cron import schedule as cron
 from manager.httpproxy.report import proxy_problems, service_problems
 from manager.labels import names as label_names
 from manager.labels.availability import DRAIN_TIMEOUT
+from manager.labels.definitions import MOVE
 from manager.labels.dependson import ABSENT, WAITING
 from manager.orchestrator.progress import progress
 from manager.orchestrator.slots import meets
@@ -56,6 +57,8 @@ DOWNS: Final = 3
 DOWNS_NS: Final = 30 * 60 * NS
 DRAINED_MANAGER_NS: Final = 60 * NS
 """Many managers are drained permanently, so a drain excuses only a short absence."""
+JOIN_NS: Final = 60 * NS
+"""A new node has this long for its first heartbeat."""
 NO_TASK_NS: Final = 45 * NS
 """A site that has served may wait this long for a task to start: a minute, with the grace period of `site-down`."""
 MOVE_NS: Final = 60 * NS
@@ -215,10 +218,14 @@ def _nodes(view: View, observations: Observations, now: int) -> Iterator[Problem
 def _absent(view: View, node: Node, observations: Observations, now: int) -> Problem:
     """A fault, unless the node announced its stop or its drain has finished."""
     name, manager = node.shown_name, node.manager_status is not None
+    if node.description is None and now - node.meta.created_at < JOIN_NS:
+        return as_warning(node_problem("node-down", node, f"Node {name} is joining"))
     if ready := node.status.state is NodeState.READY:
         asker = "the leader" if observations.leader else view.node_name(observations.contacts.own)
         what, why = f"Manager {name} is unreachable", [f"it does not respond to {asker}"]
-        hint = "run shoal doctor on that node, and check that no firewall blocks its swarm port"
+        if services := services_with_data(view, node.id):
+            why.append(f"it has the local volumes of {', '.join(services)}")
+        hint = "check that it is running, and that no firewall blocks its swarm port"
     else:
         what, why = f"Node {name} is {node.status.state.value}", [node.status.message]
         hint = _hint_for_lost(view, node)
@@ -226,12 +233,14 @@ def _absent(view: View, node: Node, observations: Observations, now: int) -> Pro
     drained = node.spec.availability == "drain" and (not manager or absent_ns < DRAINED_MANAGER_NS)
     # The user expects that service on another node, and it stays down until this one returns or a failover.
     drained = drained and not awaits_move_from(view, node)
-    if now < node.away_until:
+    if now < node.away_until and not node.has_returned:
         why = [f"it was stopped, and is expected back within {span(node.away_until - now)}"]
     elif drained:
         why.append("it is drained")
-    elif node.away_until > now - absent_ns:
+    elif node.away_until > now - absent_ns and not node.has_returned:
         why = ["it was stopped, and has not come back"]
+    elif not ready:
+        why.append("it may be off, or only cut off")
     if node.is_outdated and not ready:  # a start alone does not help, because an upgraded leader refuses it
         why.append(f"its release is before {OLDEST_RELEASE}, so it cannot return, and its tasks may still run")
         hint = f"{releases.REMEDY}, then {hint}"
@@ -260,12 +269,14 @@ def _hint_for_lost(view: View, node: Node) -> str:
 
 
 def _hint_for_flapping(view: View, node: Node) -> str:
-    if services := services_with_data(view, node.id):
-        return (
-            f"check its network and load. It has the local volumes of {', '.join(services)}: "
-            f"the service label {VOLUMES}=stay keeps their tasks with the data"
-        )
-    return f"check its network and load; docker node update --availability drain {node.shown_name} moves its tasks"
+    hint, names = "check its network and load", services_with_data(view, node.id)
+    if not names:
+        return f"{hint}; docker node update --availability drain {node.shown_name} moves its tasks"
+    hint += f". It has the local volumes of {', '.join(names)}"
+    # A standby copy needs the value `move`, so such a service must not get `stay`.
+    if any(service.spec.labels.get(VOLUMES) == MOVE for service in filter(None, map(view.service_named, names))):
+        return f"{hint}: shoal volume move takes those with {VOLUMES}={MOVE} to another node"
+    return f"{hint}: the service label {VOLUMES}=stay keeps their tasks with the data"
 
 
 def _identity(node: Node, now: int) -> Iterator[Problem]:

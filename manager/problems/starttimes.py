@@ -15,7 +15,7 @@ from base.clock import NS, rfc3339nano
 from manager.spec.checks import CHECKS, check_of
 
 RETURN_NS: Final = 60 * NS
-"""A problem that returns within this time is the same problem."""
+"""A problem that returns within this time is the same problem, unless it was expected, as a reboot is."""
 GAP_NS: Final = 8 * NS
 """More than the time between two looks. After a gap, a grace period that has not ended begins again."""
 UNSEEN_NS: Final = 45 * NS
@@ -30,7 +30,10 @@ class StartTimes:
         """By key, ns."""
         self._seen: dict[str, int] = {}
         self._grace_began: dict[str, int] = {}
-        self._restored: set[str] = set()
+        self._unseen: set[str] = set()
+        """Those that this manager knows only from its file or from the leader."""
+        self._expected: set[str] = set()
+        """Those that were last seen as warnings."""
         self._fault_ns: dict[str, int] = {}
         self._fault_seen: dict[str, int] = {}
         self._ends: dict[str, int] = {}
@@ -44,13 +47,12 @@ class StartTimes:
     def restore(self, times: Mapping[str, int], now: int) -> None:
         """Take the times from before a restart."""
         self.adopt(times, now)
-        self._restored = set(times)
 
     def adopt(self, times: Mapping[str, int], now: int) -> None:
-        """Take the leader's times. A restored problem that the leader does not know has ended meanwhile."""
-        for key in self._restored - times.keys():
+        """Take the leader's times. A problem that neither the leader nor this manager sees has ended meanwhile."""
+        for key in self._unseen - times.keys():
             self._forget(key)
-        self._restored = set()
+        self._unseen = (self._unseen | (times.keys() - self.times.keys())) & times.keys()
         self.times.update(times)
         self._seen.update({key: self._seen.get(key, now) for key in times})
 
@@ -68,8 +70,10 @@ class StartTimes:
         # A time from a clock that is ahead would prolong the grace period.
         for times in (self.times, self._seen, self._grace_began):
             times.update({key: now for key, time in times.items() if time > now})
-        for key in [key for key, seen in self._seen.items() if now - seen > RETURN_NS]:
-            self._forget(key)
+        for key, seen in list(self._seen.items()):
+            was_expected = key in self._expected and key not in self._fault_seen
+            if now - seen > RETURN_NS or (was_expected and self._looked - seen > GAP_NS):
+                self._forget(key)
         found = []
         for problem in problems:
             grace_ns = CHECKS[check_of(problem)].grace_s * NS
@@ -78,6 +82,8 @@ class StartTimes:
             if now - seen > GAP_NS and seen - began < grace_ns:
                 began = now
             self._seen[problem.key], self._grace_began[problem.key] = now, began
+            self._unseen.discard(problem.key)
+            (self._expected.add if problem.severity == WARNING else self._expected.discard)(problem.key)
             severity = WARNING if grace_ns and now - began < grace_ns else problem.severity
             found.append(replace(problem, since=rfc3339nano(since), severity=severity))
         return found
@@ -120,6 +126,7 @@ class StartTimes:
     def _forget(self, key: str) -> None:
         for times in (self.times, self._seen, self._grace_began):
             times.pop(key, None)
+        self._expected.discard(key)
 
 
 def _while_down(key: str) -> str:

@@ -95,6 +95,8 @@ class Agent:
         """Why the last session ended, or did not begin; empty while one lives."""
         self.identity_holder = ""
         """The address of another host that runs as this node, if a dispatcher has said so since the last session."""
+        self.is_removed = False
+        """A manager has said so since the last session."""
 
     @property
     def managers(self) -> list[ManagerPeer]:
@@ -184,6 +186,7 @@ class Agent:
                 previous, logged = session_id, {}
             if error is not None:
                 if dismissed(error):
+                    self.is_removed = True
                     await self._tasks.retire_all()
                 _log_end(addr, error, again=logged.get(addr) == error.message)
                 logged[addr] = self.problem = error.message
@@ -232,6 +235,7 @@ class Agent:
 
     def _heard(self, message: SessionMessage) -> None:
         self.problem = self.identity_holder = ""
+        self.is_removed = False
         self._tunnel_client.heard(message.tunnels)
         if message.volumes is not None:
             self.volume_orders(message.volumes)

@@ -167,7 +167,7 @@ def _of_node(old: Node, new: Node) -> Iterator[_Event]:
     state = new.status.state
     if state is not old.status.state and state in (NodeState.DOWN, NodeState.READY):
         down = state is NodeState.DOWN
-        if down and new.meta.updated_at < new.away_until:
+        if down and new.meta.updated_at < new.away_until and not new.has_returned:
             yield "state", "was stopped", "it has announced its return", ""
         elif down or old.status.state is NodeState.DOWN:
             yield "state", f"is {state.value}", new.status.message if down else "", WARNING if down else ""

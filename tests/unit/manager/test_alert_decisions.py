@@ -19,7 +19,7 @@ from api.types.overview import Problem, flattened
 from base.clock import NS, rfc3339nano
 from manager.alerts import decide, formats, validate
 from manager.problems.starttimes import StartTimes
-from manager.spec.checks import as_down, as_warning, node_problem, service_problem
+from manager.spec.checks import as_down, as_warning, node_problem, service_problem, swarm_problem
 from tests.unit.manager import make
 from tests.unit.manager.test_problems import NOW, view
 
@@ -34,6 +34,7 @@ class Leader:
     def __init__(self) -> None:
         self.now, self.times, self.mailbox = NOW, StartTimes(), Mailbox()
         self.sent, self.silences, self.view = [], [], view(make.service(), make.node("n2"))
+        self.left_to_leader = []
 
     def sees(self, seconds: int, *problems: Problem) -> list[tuple[str, ...]]:
         """The messages of this time."""
@@ -42,7 +43,7 @@ class Leader:
             self.times.count(problems, self.now)
             faults = decide.unsilenced(self.view, self.silences, problems, self.now)
             starts = decide.update_starts(self.view, faults)
-            self.mailbox = decide.planned(self.view, self.mailbox, faults, self.times, ORIGIN, DELAY, self.now, starts)
+            self.mailbox = decide.planned(self.view, self.mailbox, faults, self.times, ORIGIN, DELAY, self.now, starts, self.left_to_leader)
         queue, self.mailbox = self.mailbox.queue, replace(self.mailbox, queue=[])
         self.sent += queue
         return [(message.status, *(problem.what for problem in flattened(message.problems))) for message in queue]
@@ -99,6 +100,14 @@ def test_an_outage_that_an_earlier_release_has_sent_is_no_rise() -> None:
     leader = Leader()
     leader.mailbox = Mailbox(open=[Incident(problem=replace(SITE, level=""), sent_at=NOW)])
     assert leader.sees(100, SITE) == []
+
+
+def test_a_manager_without_a_leader_leaves_a_resolution_to_the_leader_that_knows_the_fault() -> None:
+    manager, leaderless = Leader(), replace(swarm_problem("no-leader", "No leader"), consequences=[DOWN, SITE])
+    manager.left_to_leader = [Incident(problem=DOWN)]
+    assert manager.sees(100, leaderless) == [("firing", "No leader", SITE.what, DOWN.what)]
+    manager.left_to_leader.append(Incident(problem=SITE))
+    assert manager.sees(100) == [("resolved", "No leader")]
 
 
 def test_a_consequence_stays_open_when_its_cause_is_resolved() -> None:

@@ -22,7 +22,8 @@ from api.types.overview import FAULT, flattened
 from api.types.swarm import GlobalJob, GlobalService, ServiceMode, UpdateConfig
 from api.types.usage import NodeUsage
 from api.types.volumesets import Member, Phase, Transfer, TransferKind, VolumeSet
-from base.clock import NS
+from base.clock import NS, rfc3339nano
+from manager.dispatcher import absences
 from manager.problems import stalls
 from manager.problems.causes import grouped
 from manager.problems.leaderless import Contacts
@@ -276,6 +277,40 @@ def test_a_new_cluster_is_advised_only_if_no_others_can_have_a_quorum(unreachabl
 def test_a_new_cluster_is_not_advised_before_the_others_were_asked():
     (problem,) = after(20, *MANAGERS, observations=Observations(""))
     assert (problem.key, "--force-new-cluster" in problem.hint) == ("no-leader", False)
+
+
+def test_a_removed_manager_says_so_and_reports_no_fault():
+    seen = Observations("", contacts=Contacts("n1", is_removed=True))
+    assert after(60, *MANAGERS, observations=seen) == []
+    assert [problem.what for problem in judge(view(*MANAGERS), [], seen, NOW)] == ["host-n1 was removed from the swarm"]
+
+
+def test_only_an_announced_stop_is_called_one_and_it_does_not_date_the_next_outage():
+    stopped = absences.announced(make.node("n2"), 300, NOW)
+    returned = absences.announced(stopped, 0, NOW + 20 * NS)
+    assert absences.announced(returned, 0, NOW + 25 * NS) is returned
+    assert not absences.announced(returned, 1, NOW + 25 * NS).has_returned
+    times, seen = StartTimes(), {}
+    for second in range(60):
+        node = changed(stopped, state=NodeState.DOWN) if second < 20 else returned
+        node, now = changed(node, state=NodeState.DOWN) if second >= 50 else node, NOW + second * NS
+        seen[second] = times.stamped(judge(view(N1, node), [], Observations("n1", since=times.times), now), now)
+        times.count(seen[second], now)
+    assert seen[19][0].why.startswith("it was stopped")
+    assert (seen[59][0].why, seen[59][0].since) == ("it may be off, or only cut off", rfc3339nano(NOW + 50 * NS))
+
+
+def test_a_node_that_is_joining_is_no_fault_at_first():
+    new = make.node("n2", state=NodeState.UNKNOWN)
+    new = replace(new, description=None, meta=replace(new.meta, created_at=NOW))
+    assert (len(after(50, N1, new)), len(after(65, N1, new))) == (0, 1)
+
+
+def test_a_flapping_node_with_a_standby_copy_is_not_told_to_give_it_up():
+    service, node = labelled(DATABASE, "move"), make.node("n2", losses=[NOW - NS] * 3)
+    (problem,) = [each for each in listed(node, service, make.task(service, on="n2")) if each.key == "flapping/n2"]
+    assert "shoal volume move" in problem.hint
+    assert "=stay" not in problem.hint
 
 
 def test_a_lost_manager_must_be_demoted_before_its_removal():
