@@ -68,6 +68,8 @@ def running_backup(backup: BackupView) -> str:
 
 def transfer(view: TransferView) -> str:
     steps = {"copying": f"copying{_share(view.progress)}", "stopping": "stopping the task"}
+    if view.kind == "failover":  # nothing can stop a task on a node that is unreachable
+        steps["stopping"] = "giving up the old task"
     return f"{view.kind} to {view.target}: {steps.get(view.state, view.state)}" + (
         f" ({view.message})" if view.message else ""
     )

@@ -261,8 +261,7 @@ def _hint_for_lost(view: View, node: Node) -> str:
     if services := services_with_data(view, node.id):
         hint = f"start its shoald: it has the local volumes of {', '.join(services)}"
         if commands := volume_problems.failovers(view, node.id):
-            advice = "If it does not come back, use the standby copy, which lacks the latest writes"
-            return f"{hint}. {advice}: {'; '.join(commands)}"
+            return f"{hint}. If it does not come back, {'; '.join(commands)}. A standby copy lacks the latest writes"
         return f"{hint}, which are empty on other nodes"
     demote = f"docker node demote {node.shown_name}, then " if node.manager_status is not None else ""
     return f"start its shoald; if the node won't come back: {demote}docker node rm --force {node.shown_name}"

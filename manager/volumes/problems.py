@@ -7,6 +7,7 @@ from typing import Final
 
 from api.errors import InvalidArgument
 from api.types.labels import STANDBY
+from api.types.lease import is_exclusive
 from api.types.objects import Node, Service
 from api.types.overview import Problem
 from api.types.volumesets import OldCopyKind, Standby, VolumeSet
@@ -20,13 +21,14 @@ from manager.spec.checks import key, service_problem
 from manager.store.view import View
 from manager.volumes import backups, standby
 from manager.volumes.locations import needed_directory
-from manager.volumes.membership import services_of
+from manager.volumes.membership import services_of, tasks_on_source
 from manager.volumes.targets import is_intact, is_ready
 
 OVERDUE_NS: Final = 3600 * NS
 """A backup is overdue this long after its scheduled time."""
 NOTICE_NS: Final = 24 * 3600 * NS
 STANDBY_SLACK_NS: Final = 60 * NS
+SWITCH_OFF: Final = "switch it off, because it may still take writes, and run"
 
 Finding = tuple[str, str, str, str, str]
 """The check, the part of the key, what, why, and the hint."""
@@ -191,7 +193,7 @@ def _standby(view: View, volume_set: VolumeSet, now: int) -> Iterator[Finding]:
     if not is_ready(view.get(Node, volume_set.node_id)):
         if _has_usable_standby(view, volume_set):
             what = f"Volume {volumes} is on node {view.node_name(volume_set.node_id)}, which is down"
-            yield "volume-home", "", what, age, f"if the node does not come back: {_failover(view, volume_set)}"
+            yield "volume-home", "", what, age, f"if the node does not come back, {_advice(view, volume_set)}"
     elif state.unwanted_since:
         return
     elif state.error:
@@ -228,14 +230,28 @@ def _has_usable_standby(view: View, volume_set: VolumeSet) -> bool:
     return state is not None and bool(state.taken_at) and is_ready(view.get(Node, state.node_id))
 
 
+def _advice(view: View, volume_set: VolumeSet) -> str:
+    return f"{SWITCH_OFF if may_take_writes(view, volume_set) else 'run'} {_failover(view, volume_set)}"
+
+
+def may_take_writes(view: View, volume_set: VolumeSet) -> bool:
+    """Whether a task may still run on the set's node, which the managers cannot reach. They wait for the end of an
+    exclusive task."""
+    if is_ready(node := view.get(Node, volume_set.node_id)):
+        return False
+    if node is None:  # its tasks were deleted with it
+        return not all(is_exclusive(service.spec.labels) for service, _ in services_of(view, volume_set))
+    return not all(is_exclusive(task.labels) for task in tasks_on_source(view, volume_set))
+
+
 def failovers(view: View, node_id: str) -> list[str]:
-    """The commands that start the services of a lost node on their standby copies."""
+    """The advice that starts the services of a lost node on their standby copies."""
     commands = []
     for volume_set in view.all(VolumeSet):
         if volume_set.node_id != node_id or volume_set.transfer is not None:
             continue
         if _has_usable_standby(view, volume_set) and any(services_of(view, volume_set)):
-            commands.append(_failover(view, volume_set))
+            commands.append(_advice(view, volume_set))
     return sorted(commands)
 
 

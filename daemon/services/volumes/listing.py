@@ -18,6 +18,7 @@ from manager.labels.volumelabels import bind_sources, volume_names
 from manager.store.view import View
 from manager.volumes.locations import constrained_with
 from manager.volumes.membership import may_run
+from manager.volumes.problems import may_take_writes
 
 UNCHECKED = "release 0.2.0 made or served this copy, so no checksums confirm it"
 
@@ -192,6 +193,11 @@ def transfer_view(view: View, volume_set: VolumeSet) -> TransferView:
 
 
 def _transfer_warnings(view: View, volume_set: VolumeSet, transfer: Transfer) -> Iterator[str]:
+    if transfer.kind is TransferKind.FAILOVER and may_take_writes(view, volume_set):
+        yield (
+            f"{view.node_name(volume_set.node_id)} may still take writes, because its task is not known to have ended. "
+            "Switch it off, or those writes are missing too"
+        )
     if transfer.kind is TransferKind.FAILOVER and volume_set.standby is not None and volume_set.standby.unchecked:
         yield UNCHECKED
     if transfer.kind is TransferKind.FAILOVER and _predates_restore(volume_set):
