@@ -6,7 +6,9 @@ import time
 from collections.abc import Callable
 from typing import Final, TypeVar
 
+from api.client.client import Unreachable
 from api.errors import Unavailable
+from cli import output
 
 T = TypeVar("T")
 
@@ -27,7 +29,9 @@ def once(request: Callable[[], T], outcome: Callable[[], T | None]) -> T:
         try:
             found = None if deadline is None else outcome()
             return request() if found is None else found
-        except Unavailable:
+        except Unavailable as error:
+            if deadline is None and isinstance(error, Unreachable):
+                output.note(f"{error.message}; trying again for {UNAVAILABLE_S:g} s")
             deadline = deadline or time.monotonic() + UNAVAILABLE_S
             if time.monotonic() > deadline:
                 raise

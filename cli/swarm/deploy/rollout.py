@@ -12,7 +12,7 @@ from typing import Final
 import msgspec
 from msgspec.structs import replace
 
-from api.client.client import Client
+from api.client.client import Client, Unreachable
 from api.errors import Cancelled, Conflict, Internal, InvalidArgument, NotFound, OutOfSequence, ShoalError, Unavailable
 from api.types.container import ContainerBrief
 from api.types.labels import CANARY, SCHEDULE
@@ -111,6 +111,9 @@ class Rollout:
         except KeyboardInterrupt:
             lines = ["interrupted. Updates that have started continue; run the command again to complete the rest"]
             raise Cancelled("\n".join([*lines, *self._skipped()])) from None
+        except Unreachable as error:
+            advice = "Updates that have started continue without it. Run the command again through another manager"
+            raise Unavailable("\n".join([error.message, advice, *self._skipped()])) from None
 
     def _data_for(self, service: StackService) -> set[str]:
         """A removed service may still write to it. A service without such data waits for no removal."""
