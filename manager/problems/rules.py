@@ -61,6 +61,8 @@ JOIN_NS: Final = 60 * NS
 """A new node has this long for its first heartbeat."""
 NO_TASK_NS: Final = 45 * NS
 """A site that has served may wait this long for a task to start: a minute, with the grace period of `site-down`."""
+MEASURING_NS: Final = 40 * NS
+"""For a node to find out who has filled its disk."""
 MOVE_NS: Final = 60 * NS
 """For a task that waits for the last step of its volume's move."""
 ROLLBACK_NS: Final = 24 * 60 * 60 * NS
@@ -174,7 +176,7 @@ def _background(view: View, observations: Observations) -> Iterator[Problem]:
 def unprocessable(service: Service, why: str, hint: str = "") -> Problem:
     """An unexpected error about one service."""
     name = service.spec.name
-    hint = "; ".join(filter(None, (f"undo the last change of {name}, or remove it", hint)))
+    hint = "; ".join(filter(None, (f"undo the last change of {name}", hint)))
     what = f"The managers cannot process {name}"
     return service_problem("unprocessable", service, what, why, hint)
 
@@ -203,16 +205,24 @@ def _nodes(view: View, observations: Observations, now: int) -> Iterator[Problem
             )
         usage = observations.usages.get(node.id)
         if usage is not None and usage.tight:
-            yield node_problem(
-                "disk",
-                node,
-                f"The disk of {node.shown_name} is {usage.disk_bytes / usage.disk_size:.0%} full",
-                "",
-                "remove the largest user with docker service rm, or with docker volume rm on that node. "
-                "There, docker system prune -a removes unused images and containers",
-            )
+            yield _full_disk(node, usage, observations, now)
         yield from _certificate(node, now)
         yield from _identity(node, now)
+
+
+def _full_disk(node: Node, usage: NodeUsage, observations: Observations, now: int) -> Problem:
+    """The node's own finding adds who has the space. A message is sent only once, so it waits for that."""
+    problem = node_problem(
+        "disk",
+        node,
+        f"The disk of {node.shown_name} is {usage.disk_bytes / usage.disk_size:.0%} full",
+        "",
+        "if a volume has grown, enlarge the disk, or take it to another node with shoal volume move. "
+        f"On {node.shown_name}, docker system prune -a removes unused images and stopped containers",
+    )
+    is_measured = any(finding.check == "disk" for finding in usage.findings)
+    is_new = now - observations.since.get(problem.key, now) < MEASURING_NS
+    return as_warning(problem) if is_new and not is_measured else problem
 
 
 def _absent(view: View, node: Node, observations: Observations, now: int) -> Problem:

@@ -15,6 +15,8 @@ MEMORY: Final = 0.95
 PIDS: Final = 0.9
 WAITING_PER_CPU: Final = 3
 """Runnable threads. A busy host with fewer still serves each of them soon."""
+STARVED: Final = 0.25
+"""If waiting containers get less of the CPUs than this, a limit for one of them would not help."""
 NAMED: Final = 3
 BUILDS: Final = "build steps"
 PLAIN: Final = "container "
@@ -107,7 +109,7 @@ def disk(users: Amounts, cleared: Amounts) -> Iterator[HostFinding]:
             check="disk",
             what=what,
             why=_users(f"{user} ({human_size(amount)})" for user, amount in largest(peaks)),
-            hint="give what a service writes a volume or a limit, or remove the service",
+            hint="give what a service writes a volume or a limit, or enlarge the disk",
         )
 
 
@@ -128,13 +130,15 @@ def cpu(cpus: int, runnable: int, users: Amounts) -> Iterator[HostFinding]:
         runnable: the threads of competing containers that run or wait for a CPU.
         users: in CPUs.
     """
-    if is_contended(runnable, cpus) and largest(users):
-        yield HostFinding(
-            check="cpu",
-            what="all CPUs are in use, and containers wait for them",
-            why=_users(f"{user} ({amount / cpus:.0%})" for user, amount in largest(users)),
-            hint="give the largest service --limit-cpu, or spread its tasks over more nodes",
-        )
+    if not is_contended(runnable, cpus) or not largest(users):
+        return
+    what = "all CPUs are in use, and containers wait for them"
+    hint = "give the largest service --limit-cpu, or spread its tasks over more nodes"
+    if (share := sum(users.values()) / cpus) < STARVED:
+        what = f"containers wait for the CPUs, and get only {share:.0%} of them"
+        hint = "top shows whether other programs of the host take the rest, or the provider does (st)"
+    why = _users(f"{user} ({amount / cpus:.0%})" for user, amount in largest(users))
+    yield HostFinding(check="cpu", what=what, why=why, hint=hint)
 
 
 def _users(texts: Iterable[str]) -> str:

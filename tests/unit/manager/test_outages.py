@@ -20,7 +20,7 @@ from api.types.objects import (
 )
 from api.types.overview import FAULT, flattened
 from api.types.swarm import GlobalJob, GlobalService, ServiceMode, UpdateConfig
-from api.types.usage import NodeUsage
+from api.types.usage import HostFinding, NodeUsage
 from api.types.volumesets import Member, Phase, Transfer, TransferKind, VolumeSet
 from base.clock import NS, rfc3339nano
 from manager.dispatcher import absences
@@ -229,6 +229,19 @@ def test_a_stored_login_in_a_backup_location_is_listed_without_its_password():
     found = listed(with_labels(make.service(), {"shoal.backup.repository": "s3:https://ann:hunter2@host/bucket"}))
     assert "web has a login in its label shoal.backup.repository" in [problem.what for problem in found]
     assert "hunter2" not in repr(found)
+
+
+def test_a_full_disk_waits_for_its_culprit_and_the_hint_removes_no_data():
+    full = NodeUsage(disk_bytes=95, disk_size=100)
+    finding = HostFinding(check="disk", what="full", why="the largest users are volume shop_data (95B)")
+
+    def seen(usage, age_s):
+        return after(0, N1, observations=Observations("n1", usages={"n1": usage}, since={"disk/n1": NOW - age_s * NS}))
+
+    assert (len(seen(full, 10)), len(seen(full, 45))) == (0, 1)
+    (problem,) = seen(replace(full, findings=[finding]), 10)
+    assert problem.why == finding.why
+    assert " rm" not in problem.hint
 
 
 # --- without a leader -------------------------------------------------------------------------------------------------
