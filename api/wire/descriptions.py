@@ -3,7 +3,7 @@
 An error text begins with Shoal's own clauses, and may go on to quote a program, the kernel or a spec. No pattern finds
 every password in a quotation, so nothing is searched for passwords: a clause is shown only if it is listed here, and
 the first unknown clause begins the quotation. This also covers stored texts, and those of older nodes. A new clause
-that is missing here is hidden from readers and alerts, but leaks nothing.
+that is missing here leaks nothing, and fails `tests/unit/api/test_own_words.py`, which finds it in the source.
 """
 
 from __future__ import annotations
@@ -28,6 +28,7 @@ _PLACEHOLDERS: Final = {
     "{image}": r"[\w.-]+(?::\d+(?=/))?[\w./-]*(?::[\w.-]+)?(?:@sha256:[0-9a-f]+)?",
     "{task}": r"[\w./-]+",
     "{path}": r"/[\w./-]*",
+    "{url}": r"https?://[\w.-]+(?::\d+)?[\w./-]*",
     "{...}": r"[^:;]*",
 }
 """They stand for values that readers see anyway. `{...}` is the rest of a clause, so it may only follow an opening that
@@ -64,6 +65,7 @@ _PLACEMENT: Final = (
     "missing plugin on {...}|host-mode port already in use on {...}|max replicas per node limit exceed",
     "an older release, which does not know {...}|options of shoal.{...}",
     "no label with an address for the published port {...}|the label {name} keeps the task on node {...}",
+    "the label {name}={name} keeps the task on node {...}",
     "no ingress network for its published ports|no port is left to publish for {...}",
     "one of its networks has no subnet|no space left on {n} node|no space left on {n} nodes",
     "its node is down|its node is drained|its node no longer meets the constraints|it is being moved",
@@ -112,6 +114,7 @@ _HTTP: Final = (
     "no ACME directory is set|the CA's terms of service are not accepted|secret {name} does not exist",
     "cannot use secret {name}|line {n} is not NAME=value {...}|the order is invalid|lego|lego is not installed",
     "the CA offers no HTTP-01 challenge for this name|lego did not finish within {n} s",
+    "cannot reach {url}|unexpected response from {url}|HTTP {n}",
     "its release has no HTTP proxy{...}|its release does not serve the routes of {...}",
 )
 _NODES: Final = (
@@ -171,13 +174,19 @@ _CAUSES: Final = (
 """Fixed phrases that are reported if a quotation has them. The result has the phrase from this list, and nothing of the
 quotation itself."""
 
-_OWN_REASONS: Final = frozenset(
+OWN_CHECKS: Final = frozenset(
     "inodes volume-disk mount memory forwarding conntrack open-files clock clock-drift no-leader alerts heartbeat "  # noqa: SIM905
     "split node-down flapping clone raft-log node-certificate disk mtu low-mtu label port address no-route site-down "
     "http-errors update-stalled run-overdue no-success schedule volume-left volume-shared volume-lost volume-home "
-    "pids cpu slow-disk no-backup deployment old-release service-down".split()
+    "pids cpu slow-disk no-backup deployment old-release service-down two-writers".split()
 )
 """The checks of `manager/spec/checks.py` whose reasons never quote an error."""
+QUOTING_CHECKS: Final = frozenset(
+    "log-receiver registry-login host daemon overlay proxy route certificate unprocessable update crash-loop "  # noqa: SIM905
+    "missing-tasks run-failed eviction volume-move standby old-copy backup backup-check site-backup backup-lock "
+    "volume-notice".split()
+)
+"""All others. The checks of later releases count as such too."""
 _OTHER_REASONS: Final = (
     "probes over VXLAN get no response, {...}|no node meets its constraints|it may have writes that the current {...}",
     "the service does not use it|{name} was removed|{name} was removed from the swarm|{name} was scaled to 0",
@@ -230,4 +239,4 @@ def _summary(quotation: str) -> str:
 
 def problem_reason(key: str, reason: str) -> str:
     """The description in the reason of the problem with this key."""
-    return without_logins(reason) if key.partition("/")[0] in _OWN_REASONS else description(reason)
+    return without_logins(reason) if key.partition("/")[0] in OWN_CHECKS else description(reason)

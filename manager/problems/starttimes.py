@@ -20,6 +20,9 @@ GAP_NS: Final = 8 * NS
 """More than the time between two looks. After a gap, a grace period that has not ended begins again."""
 UNSEEN_NS: Final = 45 * NS
 """A manager that has just started needs this long to be sure that a problem which it has never seen is gone."""
+RELAPSE_NS: Final = 10 * 60 * NS
+UNSTEADY_NS: Final = 5 * 60 * NS
+"""A manager is unsteady for this long after it has lost its leader twice within `RELAPSE_NS`."""
 ENDS_KEPT_NS: Final = 3 * 3600 * NS
 """More than the longest wait for a resolution, which is twice the alerts' delay."""
 
@@ -43,6 +46,8 @@ class StartTimes:
         self._looked = 0
         self._watched_ns = 0
         """For how long this manager has been looking."""
+        self._leader_losses: list[int] = []
+        """The last two, by `_watched_ns`."""
 
     def restore(self, times: Mapping[str, int], now: int) -> None:
         """Take the times from before a restart."""
@@ -100,10 +105,20 @@ class StartTimes:
                 self._ends[_while_down(problem.key)] = now
             if problem.severity == FAULT:
                 continues = self._fault_seen.get(problem.key) == self._looked
+                if problem.key == "no-leader" and not continues:
+                    self._leader_losses = [*self._leader_losses[-1:], self._watched_ns]
                 self._fault_ns[problem.key] = self.fault_ns(problem.key) + (elapsed if continues else 0)
                 self._fault_seen[problem.key] = now
         self._looked = now
         self._watched_ns += elapsed
+
+    @property
+    def is_unsteady(self) -> bool:
+        """Whether this manager keeps losing its leader, so that what has ended will probably return."""
+        if len(self._leader_losses) < 2:
+            return False
+        earlier, last = self._leader_losses
+        return last - earlier < RELAPSE_NS and self._watched_ns - last < UNSTEADY_NS
 
     def fault_ns(self, key: str) -> int:
         """For how long the problem has been a fault. Short gaps do not count, and do not start the count again."""

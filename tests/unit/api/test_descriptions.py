@@ -6,10 +6,8 @@ import random
 
 import pytest
 
-from api.wire import descriptions
 from api.wire.descriptions import description, problem_reason
 from daemon.swarm.info import risks
-from manager.spec.checks import CHECKS
 
 OWN = [
     "",
@@ -25,6 +23,8 @@ OWN = [
     "the last backup is 90 min old; node w1 is down",
     "waiting for service shop_db, which does not exist",
     "starting container failed: unable to find user nobody2: no matching entries in passwd file",
+    "no suitable node (1 node not available for new tasks): the label shoal.volumes=move keeps the task on node m1",
+    "cannot reach https://ca.test:14000/dir: connection refused",
     *risks(2),
     *risks(4),
 ]
@@ -63,4 +63,3 @@ def test_no_form_of_a_quotation_gets_through():
 def test_the_reason_of_an_unknown_check_counts_as_a_quotation():
     assert problem_reason("of-a-later-release/x", "hunter2") == "<hidden>"
     assert problem_reason("node-down/x", "it was stopped") == "it was stopped"
-    assert descriptions._OWN_REASONS.issubset(CHECKS)

@@ -110,6 +110,13 @@ def test_a_manager_without_a_leader_leaves_a_resolution_to_the_leader_that_knows
     assert manager.sees(100) == [("resolved", "No leader")]
 
 
+def test_a_manager_that_keeps_losing_its_leader_resolves_only_when_that_has_ended() -> None:
+    manager, leaderless = Leader(), replace(swarm_problem("no-leader", "No leader"), consequences=[SITE])
+    sent = [status for _ in range(10) for status, *_ in manager.sees(40, leaderless) + manager.sees(70)]
+    assert sent == ["firing", "resolved", "firing"]
+    assert manager.sees(200) == [("resolved", "No leader", SITE.what)]
+
+
 def test_a_consequence_stays_open_when_its_cause_is_resolved() -> None:
     leader = Leader()
     assert leader.sees(100, replace(DOWN, consequences=[SITE])) == [("firing", DOWN.what, SITE.what)]

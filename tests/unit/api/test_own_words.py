@@ -1,0 +1,74 @@
+"""Readers and alert receivers get every reason that the managers write. The reasons are found in the source."""
+
+from __future__ import annotations
+
+import ast
+import itertools
+import re
+from collections.abc import Iterator
+
+from api.wire import descriptions
+from lab.paths import ROOT
+from manager.spec.checks import CHECKS
+
+STORED = re.compile(r"(^|_)(err|error|waiting|blocked|notice|reason|pinned|hindrance|loss|explain|unavailable)$")
+"""The names of the fields, variables and functions that have such a reason."""
+CONSTRUCTORS = {"swarm_problem": 2, "node_problem": 3, "service_problem": 3, "AcmeError": 0, "NodeLimit": 1}
+"""The position of the reason among the arguments."""
+VALUES = ("1", "/1", "1 s", "https://ca.test/1", "it is down", "")
+"""What a placeholder may stand for."""
+
+
+def texts(node: ast.AST | None, scope: ast.AST) -> Iterator[list[str | None]]:
+    """The texts that an expression may have, in parts. None is a placeholder."""
+    if isinstance(node, ast.Constant) and isinstance(node.value, str):
+        yield [node.value]
+    elif isinstance(node, ast.JoinedStr):
+        yield [part.value if isinstance(part, ast.Constant) else None for part in node.values]
+    elif isinstance(node, ast.IfExp):
+        yield from itertools.chain(texts(node.body, scope), texts(node.orelse, scope))
+    elif isinstance(node, ast.BoolOp):
+        yield from (text for value in node.values for text in texts(value, scope))
+    elif isinstance(node, ast.Name):
+        for assignment in ast.walk(scope):
+            if isinstance(assignment, ast.Assign) and ast.unparse(assignment.targets[0]) == node.id:
+                yield from texts(assignment.value, ast.Pass())
+
+
+def reasons(function: ast.FunctionDef | ast.AsyncFunctionDef) -> Iterator[ast.AST | None]:
+    for node in ast.walk(function):
+        if isinstance(node, ast.Return) and STORED.search(function.name):
+            yield node.value
+        elif isinstance(node, ast.keyword) and STORED.search(node.arg or ""):
+            yield node.value
+        elif isinstance(node, ast.Assign) and STORED.search(ast.unparse(node.targets[0])):
+            yield node.value
+        elif isinstance(node, ast.Call) and (position := CONSTRUCTORS.get(ast.unparse(node.func))) is not None:
+            check = node.args[0].value if node.args and isinstance(node.args[0], ast.Constant) else ""
+            if check in descriptions.QUOTING_CHECKS or not ast.unparse(node.func).endswith("_problem"):
+                yield from node.args[position : position + 1]
+                yield from (keyword.value for keyword in node.keywords if keyword.arg == "why")
+
+
+def is_shown(parts: list[str | None]) -> bool:
+    for values in itertools.product(*(VALUES if part is None else [part] for part in parts)):
+        text = "".join(values).lstrip(":;, ")
+        if descriptions.description(text) == text:
+            return True
+    return False
+
+
+def test_no_reason_that_the_managers_write_is_hidden():
+    found = {}
+    for path in sorted((ROOT / "manager").rglob("*.py")):
+        for function in ast.walk(ast.parse(path.read_text())):
+            if isinstance(function, ast.FunctionDef | ast.AsyncFunctionDef):
+                for parts in (parts for reason in reasons(function) for parts in texts(reason, function)):
+                    text = "".join("{}" if part is None else part for part in parts)
+                    found[f"{path.relative_to(ROOT)}: {text}"] = is_shown(parts)
+    assert len(found) > 50
+    assert [text for text, shown in found.items() if not shown] == [], "add them to api/wire/descriptions.py"
+
+
+def test_each_check_says_whether_its_reasons_quote_errors():
+    assert sorted([*descriptions.OWN_CHECKS, *descriptions.QUOTING_CHECKS]) == sorted(CHECKS)
