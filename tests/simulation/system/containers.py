@@ -259,7 +259,8 @@ class Containers:
     # --- the program ------------------------------------------------------------------------------------------------
 
     async def _program(self, container):
-        if container.env.get("BROKEN") or (container.role == "web" and self._world.site_crashes):
+        is_doomed = container.slot in self._world.crashing_slots.get(container.service, ())
+        if is_doomed or container.env.get("BROKEN") or (container.role == "web" and self._world.site_crashes):
             await asyncio.sleep(0.5)
             self.end(container, 1)
         elif container.role == "job":

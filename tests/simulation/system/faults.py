@@ -2,16 +2,22 @@
 
 from __future__ import annotations
 
-from tests.simulation.system.steps import new_build, step
+from dataclasses import replace
+
+from tests.simulation.system.networks import HANGS
+from tests.simulation.system.outages import SENT_WITHIN_S
+from tests.simulation.system.project import Service
+from tests.simulation.system.steps import new_build, step, toggle_admin_page
 from tests.simulation.system.world import MANAGERS
 
 FAULTS = []
+QUEUE = Service("queue", "worker", replicas=2)
 
 
-def fault(weight):
+def fault(weight, *, since=0):
     def register(function):
         FAULTS.append(function.__name__)
-        return step(weight)(function)
+        return step(weight, since=since)(function)
 
     return register
 
@@ -128,6 +134,45 @@ async def crash_loop(user, rng):
             if container.role == "web":
                 container.host.containers.end(container, 1)
         await world.sleep(rng.choice([20, 140]))
+
+
+def _course(rng, mild, *total):
+    """The states of a fault that worsens, improves and returns. None: it is gone."""
+    states = [mild, rng.choice(total), rng.choice([mild, None]), rng.choice(total)]
+    return [(state, rng.choice([20, SENT_WITHIN_S + 10, SENT_WITHIN_S + 10])) for state in states[rng.randrange(2) :]]
+
+
+@fault(1, since=11_000)
+async def failing_route(user, rng):
+    world, route = user.world, rng.choice(["", "admin"])
+    if route and not any(service.has_admin for service in world.project.services):
+        await toggle_admin_page(user, rng)
+    if (name := f"route {route}") not in user.faults:
+        user.begin_fault(name, f"# the {name} begins to fail", "# it works again", lambda: world.failing_routes.pop(route))
+        user.replayable = False
+        for state, seconds in _course(rng, 0.25, 1, HANGS):
+            world.note(f"# its share of errors: {state or 0}")
+            world.failing_routes[route] = state or 0
+            await world.sleep(seconds)
+
+
+@fault(1, since=11_000)
+async def failing_replicas(user, rng):
+    """Of a service without a route."""
+    world, name = user.world, QUEUE.full_name
+    if all(service.name != QUEUE.name for service in world.project.services):
+        world.project = replace(world.project, services=(*world.project.services, QUEUE))
+        await user.deploy()
+    if "replicas" not in user.faults:
+        user.begin_fault("replicas", f"# {name} begins to crash", "# it works again", world.crashing_slots.clear)
+        user.replayable = False
+        for slots, seconds in _course(rng, ("1",), ("1", "2")):
+            world.note(f"# its crashing slots: {slots}")
+            world.crashing_slots[name] = slots or ()
+            for container in world.containers(name):
+                if container.slot in (slots or ()):
+                    container.host.containers.end(container, 1)
+            await world.sleep(seconds)
 
 
 @fault(2)

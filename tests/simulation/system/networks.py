@@ -3,10 +3,13 @@
 from __future__ import annotations
 
 import base64
+from collections import Counter
 
 from api.errors import NotFound
 from api.types import usage
 from api.types.wireguard import WireGuardReport
+
+HANGS = "hangs"
 
 
 class Networks:
@@ -14,7 +17,7 @@ class Networks:
 
     def __init__(self, host, world):
         self._host, self._world = host, world
-        self._forwarded, self._counted_s = {}, 0.0
+        self._requests, self._counted_s = {}, 0.0
         self.overlays, self.services = {}, {}
         self.wireguard_plan = None
         self.refresh_description = None
@@ -54,20 +57,36 @@ class Networks:
         """No load balancer is simulated."""
 
     def http_proxy_usage(self):
-        """Clients send one request a second to each node."""
+        """Clients send one request a second to each route of each node."""
         now_s = self._host.network.loop.time()
         requests, self._counted_s = int(now_s) - int(self._counted_s), now_s
         if not self.routed():
             return None
-        if not hasattr(usage, "ForwardedCounts"):  # release 0.3.1, against which the checkers are tried
+        if not hasattr(usage, "RouteTraffic"):  # release 0.3.1, against which the checkers are tried
             return usage.ProxyUsage()
-        for service in self.routed():
-            if any(task.serving for task in service.tasks):
-                sent, answered = self._forwarded.get(service.id, (0, 0))
-                responses = 0 if self._world.site_hangs else requests
-                self._forwarded[service.id] = usage.ForwardedCounts(sent + requests, answered + responses)
+        routes = [self._count(service, route.name, requests) for service in self.routed() for route in service.http.served]
         refusing = [service.id for service in self.routed() if self._refuses_connections(service)]
-        return usage.ProxyUsage(forwarded=dict(self._forwarded), unreachable=refusing)
+        return usage.ProxyUsage(routes=routes, unreachable=refusing)
+
+    def _count(self, service, route, requests):
+        """The main route also has long polls, and visitors who leave them."""
+        counts = self._requests.setdefault((service.id, route), Counter())
+        trouble = HANGS if self._world.site_hangs else self._world.failing_routes.get(route, 0)
+        if any(task.serving for task in service.tasks):
+            if trouble == HANGS:
+                counts["abandoned"] += requests
+            else:
+                counts.update(errors=requests * trouble, answered=requests * (1 - trouble))
+                counts.update(polls=0 if route else requests / 50, abandoned=0 if route else requests / 5)
+        return usage.RouteTraffic(
+            service_id=service.id,
+            route=route,
+            answered=int(counts["answered"]),
+            errors=int(counts["errors"]),
+            slow={} if route else {45: int(counts["polls"]) + int(counts["answered"] > 0)},
+            abandoned={4: int(counts["abandoned"])},
+            waiting={} if route else {8: 1, 45: 1},
+        )
 
     def _refuses_connections(self, service):
         """Whether the proxy has tasks for it, and all of them have ended."""

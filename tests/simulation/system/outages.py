@@ -1,4 +1,4 @@
-"""An outside monitor. It decides when a site, node, schedule or backup is down, and looks at what receivers got."""
+"""An outside monitor. It decides what is down or degraded, and looks at what receivers got."""
 
 from __future__ import annotations
 
@@ -6,6 +6,7 @@ import asyncio
 import re
 from dataclasses import dataclass
 
+from tests.simulation.system.networks import HANGS
 from tests.simulation.system.project import PERIOD_S, SITE, STACK
 from tests.simulation.system.world import MANAGERS
 
@@ -34,6 +35,8 @@ class Monitor:
         self._seen_snapshots = 0
         self._works_since = {receiver.name: 0.0 for receiver in world.receivers.all}
         self._site_has_served = False
+        self._database_hosts = {}
+        """By service: where it ran last."""
 
     async def run(self):
         while True:
@@ -57,10 +60,12 @@ class Monitor:
         down = {f"node {host.name}": rf"\b{host.name}\b" for host in watched if self._is_missed(host)}
         if not world.site_hangs and any(found.role == "web" and found.serving for found in world.containers()):
             self._site_has_served = True
+            down |= self._failing_routes()
         elif self._site_has_served:
             down["the site"] = re.escape(SITE)
         # Without a quorum nothing is scheduled. That is an outage of its own, which the nodes' names tell.
         in_force = self._user.deployed.services if self._user.deployed and world.leader() else ()
+        down |= self._failing_services(in_force)
         for snapshot in world.repository.snapshots[self._seen_snapshots :]:
             self._last_snapshot[snapshot.hostname.rpartition(".")[0]] = world.now_s
         self._seen_snapshots = len(world.repository.snapshots)
@@ -78,6 +83,34 @@ class Monitor:
             if world.now_s - max(last_s or 0, self._expected_since[name] + PERIOD_S) > 2 * PERIOD_S + RUN_S:
                 down[name] = re.escape(name.rpartition(" ")[2])
         return down
+
+    def _failing_routes(self):
+        """A message about a mild state does not count for a total one."""
+        leader, found = self._world.leader(), {}
+        for route in (route for service in (leader.networks.routed() if leader else ()) for route in service.http.served):
+            site = SITE + route.paths[0].rstrip("/")
+            trouble, is_down = self._world.failing_routes.get(route.name), re.escape(f"The site {site} is down")
+            if trouble in (1, HANGS):
+                found[f"the route {site}"] = is_down
+            elif trouble:
+                found[f"a part of {site}"] = "% of its requests" + (f" for {site}" if route.name else "(?! for)")
+        return found
+
+    def _failing_services(self, in_force):
+        """Those without a route: their replicas crash, or a database's host is off."""
+        world, found = self._world, {}
+        self._database_hosts |= {each.service: each.host for each in world.containers() if each.role == "db"}
+        for service in () if self._user.scaled or self._user.drained else in_force:
+            name = service.full_name
+            crashing, host = world.crashing_slots.get(name, ()), self._database_hosts.get(name)
+            works = any(container.slot not in crashing for container in world.containers(name))
+            if service.replicas == 0:
+                continue
+            if not works and (crashing or (host is not None and not host.powered)):
+                found[f"the service {name}"] = f"The service {name} is down"
+            elif crashing:
+                found[f"a part of {name}"] = f"{name} (exits|is missing)"
+        return found
 
     def _is_missed(self, host):
         """A drained worker may be switched off, unless a database that should have moved away is down with it."""

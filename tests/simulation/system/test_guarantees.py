@@ -67,6 +67,12 @@ FOUND_BY_SEARCH = {
     "a site that crashes without a quorum": "--seed 4099",
 }
 
+WORSENING = {
+    "the main route": "--seed 6 --steps failing_route:1",
+    "a named route": "--seed 6 --steps failing_route:5",
+    "a service without a route": "--seed 6 --steps failing_replicas:1",
+}
+
 DISASTERS = {
     "a new build that only the automatic backup has": (
         "--seed 6 --steps back_up:1 back_up_site:1 new_build:1 lose_all_hosts:1 rollback:1 deploy:1"
@@ -91,6 +97,12 @@ def test_a_sequence_that_violated_a_guarantee_keeps_it(guarantee):
 
 @pytest.mark.parametrize("words", FOUND_BY_SEARCH.values(), ids=FOUND_BY_SEARCH)
 def test_a_sequence_that_a_search_found_keeps_every_guarantee(words):
+    done = simulate(*words.split(), "--output")
+    assert done.returncode == 0, done.stdout + done.stderr
+
+
+@pytest.mark.parametrize("words", WORSENING.values(), ids=WORSENING)
+def test_a_fault_that_worsens_improves_and_returns_is_sent_each_time(words):
     done = simulate(*words.split(), "--output")
     assert done.returncode == 0, done.stdout + done.stderr
 

@@ -66,6 +66,10 @@ class World:
         self.images = {}
         """The service of the Compose file that each image was built for, by the image's ID."""
         self.site_hangs = self.site_crashes = False
+        self.failing_routes = {}
+        """By the name of a route of the site: the share of its requests that get a 500, or `HANGS`."""
+        self.crashing_slots = {}
+        """By service: the slots whose program crashes."""
         self.is_being_restored = False
         """All hosts were lost, and the new swarm is not the site yet."""
         self.transcript = []
