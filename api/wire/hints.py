@@ -45,7 +45,9 @@ def _unavailable(task: Task) -> str:
     if BACKUP in task.labels:
         commands.append(f"shoal volume restore --replace {service}")
     if commands and _local_volumes(task):
-        text += f". If the node with its data does not come back, make sure that it is off, and run {' or '.join(commands)}"
+        text += (
+            f". If the node with its data does not come back, make sure that it is off, and run {' or '.join(commands)}"
+        )
     return text
 
 

@@ -168,7 +168,9 @@ class FailingRequests:
             route = self._routes.setdefault(key, _Route())
             route.add(of_nodes, now)
             # Without a task the proxy itself responds with 503, which is intended or a problem of its own.
-            if not any(task.wanted and task.status.state is TaskState.RUNNING for task in view.tasks_of_service(key[0])):
+            if not any(
+                task.wanted and task.status.state is TaskState.RUNNING for task in view.tasks_of_service(key[0])
+            ):
                 route.readings, route.waiting = [], Counter()
 
     def problems(self, view: View, now: int) -> Iterator[Problem]:

@@ -148,7 +148,9 @@ async def failing_route(user, rng):
     if route and not any(service.has_admin for service in world.project.services):
         await toggle_admin_page(user, rng)
     if (name := f"route {route}") not in user.faults:
-        user.begin_fault(name, f"# the {name} begins to fail", "# it works again", lambda: world.failing_routes.pop(route))
+        user.begin_fault(
+            name, f"# the {name} begins to fail", "# it works again", lambda: world.failing_routes.pop(route)
+        )
         user.replayable = False
         for state, seconds in _course(rng, 0.25, 1, HANGS):
             world.note(f"# its share of errors: {state or 0}")

@@ -64,7 +64,9 @@ class Networks:
             return None
         if not hasattr(usage, "RouteTraffic"):  # release 0.3.1, against which the checkers are tried
             return usage.ProxyUsage()
-        routes = [self._count(service, route.name, requests) for service in self.routed() for route in service.http.served]
+        routes = [
+            self._count(service, route.name, requests) for service in self.routed() for route in service.http.served
+        ]
         refusing = [service.id for service in self.routed() if self._refuses_connections(service)]
         return usage.ProxyUsage(routes=routes, unreachable=refusing)
 

@@ -87,7 +87,9 @@ class Monitor:
     def _failing_routes(self):
         """A message about a mild state does not count for a total one."""
         leader, found = self._world.leader(), {}
-        for route in (route for service in (leader.networks.routed() if leader else ()) for route in service.http.served):
+        for route in (
+            route for service in (leader.networks.routed() if leader else ()) for route in service.http.served
+        ):
             site = SITE + route.paths[0].rstrip("/")
             trouble, is_down = self._world.failing_routes.get(route.name), re.escape(f"The site {site} is down")
             if trouble in (1, HANGS):

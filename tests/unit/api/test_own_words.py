@@ -37,11 +37,11 @@ def texts(node: ast.AST | None, scope: ast.AST) -> Iterator[list[str | None]]:
 
 def reasons(function: ast.FunctionDef | ast.AsyncFunctionDef) -> Iterator[ast.AST | None]:
     for node in ast.walk(function):
-        if isinstance(node, ast.Return) and STORED.search(function.name):
-            yield node.value
-        elif isinstance(node, ast.keyword) and STORED.search(node.arg or ""):
-            yield node.value
-        elif isinstance(node, ast.Assign) and STORED.search(ast.unparse(node.targets[0])):
+        if (
+            (isinstance(node, ast.Return) and STORED.search(function.name))
+            or (isinstance(node, ast.keyword) and STORED.search(node.arg or ""))
+            or (isinstance(node, ast.Assign) and STORED.search(ast.unparse(node.targets[0])))
+        ):
             yield node.value
         elif isinstance(node, ast.Call) and (position := CONSTRUCTORS.get(ast.unparse(node.func))) is not None:
             check = node.args[0].value if node.args and isinstance(node.args[0], ast.Constant) else ""
@@ -67,7 +67,8 @@ def test_no_reason_that_the_managers_write_is_hidden():
                     text = "".join("{}" if part is None else part for part in parts)
                     found[f"{path.relative_to(ROOT)}: {text}"] = is_shown(parts)
     assert len(found) > 50
-    assert [text for text, shown in found.items() if not shown] == [], "add them to api/wire/descriptions.py"
+    hidden = [text for text, shown in found.items() if not shown]
+    assert not hidden, "\n".join(["add these clauses to api/wire/descriptions.py:", *hidden])
 
 
 def test_each_check_says_whether_its_reasons_quote_errors():

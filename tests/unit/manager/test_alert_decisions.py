@@ -43,7 +43,9 @@ class Leader:
             self.times.count(problems, self.now)
             faults = decide.unsilenced(self.view, self.silences, problems, self.now)
             starts = decide.update_starts(self.view, faults)
-            self.mailbox = decide.planned(self.view, self.mailbox, faults, self.times, ORIGIN, DELAY, self.now, starts, self.left_to_leader)
+            self.mailbox = decide.planned(
+                self.view, self.mailbox, faults, self.times, ORIGIN, DELAY, self.now, starts, self.left_to_leader
+            )
         queue, self.mailbox = self.mailbox.queue, replace(self.mailbox, queue=[])
         self.sent += queue
         return [(message.status, *(problem.what for problem in flattened(message.problems))) for message in queue]

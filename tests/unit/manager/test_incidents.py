@@ -23,7 +23,7 @@ from api.types.objects import (
 )
 from api.types.overview import FAULT, WARNING, Problem, flattened
 from api.types.swarm import ReplicatedJob, RestartPolicy, ServiceMode
-from api.types.usage import NodeUsage, ProxyUsage, RequestCounts
+from api.types.usage import NodeUsage, ProxyUsage
 from base.clock import NS
 from daemon.services.hostchecks import rules, shortages
 from manager.dispatcher import absences
