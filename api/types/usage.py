@@ -36,7 +36,7 @@ class ForwardedCounts(NamedTuple):
 
 
 class RouteTraffic(Record, frozen=True, kw_only=True):
-    """The requests for a route's tasks, since the start of the node's daemon. The proxy's own responses are left out."""
+    """The requests for a route's tasks, since the start of the node's daemon. The proxy's refusals are left out."""
 
     service_id: str
     route: str = ""

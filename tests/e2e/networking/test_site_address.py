@@ -1,4 +1,4 @@
-"""The recipes of docs/site-address.md, while each node shuts down in turn, one leaves the swarm, or nodes are cut off."""
+"""The recipes of docs/site-address.md, while nodes shut down, leave the swarm, or are cut off."""
 
 import contextlib
 import re

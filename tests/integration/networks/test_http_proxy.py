@@ -16,6 +16,7 @@ import pytest
 from aiohttp import web
 from msgspec.structs import replace
 
+from api.types.httpproxy import HttpPolicy
 from api.wire.httplabels import HEALTH_PATH
 from base.supervise import alongside
 from base.unprivileged import User
@@ -447,6 +448,55 @@ def test_a_request_that_hangs_is_counted_apart_from_a_long_response(run: Run) ->
         ):
             await eventually(lambda: node.proxy.usage().forwarded == {"shop": (1, 1), "hung": (1, 0)})
             node.release.set()
+
+    run(test)
+
+
+def test_the_requests_of_each_route_are_counted_by_what_becomes_of_them(run: Run) -> None:
+    async def test(node: Node) -> None:
+        async def hang(request):
+            await node.release.wait()
+            return web.Response()
+
+        def counts(field: str) -> dict[str, int]:
+            values = {each.service_id: getattr(each, field) for each in node.proxy.usage().routes}
+            return {
+                name: value if isinstance(value, int) else sum(value.values())
+                for name, value in values.items()
+                if value
+            }
+
+        hung = [service(name, f"{name}.test", 5) for name in ("get", "post", "upload", "gone")]
+        hung.append(service("gone2", "gone2.test", 5, certificates=[certificate("gone2.test")]))
+        closed = service("closed", "closed.test", 2, policy=HttpPolicy(maintenance=True))
+        await node.apply(service("shop", "shop.test", 2), closed, *hung, access_log=False)
+        urls = ("shop.test/", "shop.test/fail", "shop.test/crash", "closed.test/")
+        assert [await node.status(f"http://{url}", "-d", "x") for url in urls] == [200, 500, 502, 503]
+        async with (
+            node.serving(5, hang),
+            node.request("http://shop.test/stream"),
+            node.session.ws_connect("http://127.0.0.1/websocket", headers={"Host": "shop.test"}),
+            asyncio.TaskGroup() as clients,
+        ):
+            _, upload = await asyncio.open_connection("127.0.0.1", 80)
+            upload.write(b"POST / HTTP/1.1\r\nHost: upload.test\r\nContent-Length: 9\r\n\r\nx")
+            clients.create_task(node.curl("http://get.test/"))
+            clients.create_task(node.curl("http://post.test/", "-d", "x"))
+            http2 = await asyncio.create_subprocess_exec(
+                *("curl", "-qsk", "--connect-to", "::127.0.0.1:", "https://gone2.test/"), env={"PATH": os.defpath}
+            )
+            _, http1 = await asyncio.open_connection("::1", 80)
+            http1.write(b"GET / HTTP/1.1\r\nHost: gone.test\r\n\r\n")
+            await eventually(lambda: counts("waiting") == {"get": 1, "post": 1, "gone": 1, "gone2": 1})
+            assert (counts("answered"), counts("errors"), counts("abandoned")) == ({"shop": 3}, {"shop": 2}, {})
+            http1.close()
+            http2.kill()
+            await http2.wait()
+            await eventually(lambda: counts("abandoned") == {"gone": 1, "gone2": 1})
+            upload.close()
+            node.release.set()
+            await eventually(lambda: counts("slow") == {"get": 1, "post": 1})
+            assert (counts("waiting"), counts("abandoned")) == ({}, {"gone": 1, "gone2": 1})
 
     run(test)
 

@@ -9,11 +9,9 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
-import struct
 import time
 from collections.abc import AsyncIterator, Collection
 from ipaddress import IPv4Address, IPv6Address, ip_address
-from pathlib import Path
 from typing import Final
 
 from api.errors import Internal
@@ -29,8 +27,8 @@ FINISH_S = 4.0
 HOLD_S: Final = 20
 """The kernel ends the hold by itself, in case the daemon dies."""
 POLL_S: Final = 0.05
-_FINISHED_STATES: Final = ("05", "06", "07", "0A")
-"""FIN_WAIT2, TIME_WAIT, CLOSE and LISTEN: no client waits for data."""
+_OPEN_STATES: Final = frozenset(range(1, 13)) - {5, 6, 7, 10}
+"""Without FIN_WAIT2, TIME_WAIT, CLOSE and LISTEN, in which no client waits for data."""
 
 
 @contextlib.asynccontextmanager
@@ -91,20 +89,8 @@ async def finish_connections(addresses: Collection[Address], ports: Collection[i
 
 def _connections(addresses: Collection[Address], ports: Collection[int]) -> list[tcpsockets.Connection]:
     """Those that are open, in the calling thread's namespace. Blocking."""
-    found = []
-    for name in ("tcp", "tcp6"):
-        with contextlib.suppress(FileNotFoundError):  # a kernel without IPv6
-            for line in Path("/proc/thread-self/net", name).read_text().splitlines()[1:]:
-                _, local, remote, state = line.split()[:4]
-                connection = tcpsockets.Connection(*_endpoint(local), *_endpoint(remote))
-                is_ours = int.from_bytes(connection.local_port) in ports and ip_address(connection.local) in addresses
-                if is_ours and state not in _FINISHED_STATES:
-                    found.append(connection)
-    return found
-
-
-def _endpoint(text: str) -> tuple[bytes, bytes]:
-    """The kernel prints an address as 32-bit words in the host's byte order."""
-    address, _, port = text.partition(":")
-    words = [int(address[start : start + 8], 16) for start in range(0, len(address), 8)]
-    return struct.pack(f"={len(words)}I", *words), bytes.fromhex(port)
+    return [
+        connection
+        for connection in tcpsockets.listed(_OPEN_STATES)
+        if int.from_bytes(connection.local_port) in ports and ip_address(connection.local) in addresses
+    ]

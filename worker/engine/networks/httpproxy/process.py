@@ -23,6 +23,7 @@ from worker.engine.networks.httpproxy import config
 from worker.engine.networks.httpproxy.desired import Desired
 from worker.engine.networks.httpproxy.runtimeapi import Counters, RuntimeApi
 from worker.engine.networks.httpproxy.traffic import OpenRequest
+from worker.engine.networks.kernel import tcpsockets
 from worker.engine.networks.kernel.sysctls import sysctl
 from worker.engine.syscalls import netns
 
@@ -81,6 +82,15 @@ def _check_version(program: str) -> None:
         if found and (version := (int(found[1]), int(found[2]))) < config.OLDEST_VERSION:
             has, needs = (".".join(map(str, each)) for each in (version, config.OLDEST_VERSION))
             raise Internal(f"{program} is HAProxy {has}, and Shoal needs {needs} or later. Upgrade it on this node")
+
+
+def _connected_clients() -> set[str]:
+    """As HAProxy prints them. Blocking."""
+    return {
+        f"{socket.inet_ntop(socket.AF_INET if len(each.remote) == 4 else socket.AF_INET6, each.remote)}"
+        f":{int.from_bytes(each.remote_port)}"
+        for each in tcpsockets.listed([tcpsockets.ESTABLISHED])
+    }
 
 
 class HaproxyProcess:
@@ -212,7 +222,13 @@ class HaproxyProcess:
         return {pool: counts[name] for pool, name in config.backends_in(self._routes).items() if counts[name].requests}
 
     async def open_requests(self) -> list[OpenRequest]:
-        return await self.api.open_requests({name: pool for pool, name in config.backends_in(self._routes).items()})
+        pools = {backend: pool for pool, backend in config.backends_in(self._routes).items()}
+        streams = [stream for stream in await self.api.waiting_streams() if stream.backend in pools]
+        # HAProxy does not read from a client of HTTP/1 while it waits, so only the kernel knows that one has left.
+        left = {each.client for each in streams if not each.is_new and not each.client.startswith("unix:")}
+        if left:
+            left -= await asyncio.to_thread(_connected_clients)
+        return [OpenRequest(each.id, pools[each.backend], each.is_closed or each.client in left) for each in streams]
 
     def has_rules(self, desired: Desired) -> bool:
         return all(config.backend_with_rules(pool) in self._backends for pool in desired.rules)

@@ -6,7 +6,6 @@ import asyncio
 import csv
 import os
 import re
-from collections.abc import Mapping
 from ipaddress import IPv4Address, IPv6Address
 from pathlib import Path
 from typing import NamedTuple
@@ -14,7 +13,7 @@ from typing import NamedTuple
 from api.errors import Internal
 from base.starvation import Silence
 from worker.engine.networks.httpproxy import config
-from worker.engine.networks.httpproxy.traffic import OpenRequest, Outcomes, Responses
+from worker.engine.networks.httpproxy.traffic import Outcomes, Responses
 
 RESPONSE_S = 10.0
 RESPONSE_BYTES = 64 << 20
@@ -22,6 +21,18 @@ _PROMPT = b"\n> "
 _BELOW_500 = ("hrsp_1xx", "hrsp_2xx", "hrsp_3xx", "hrsp_4xx")
 _MAINTENANCE = 0x01
 """In a server's `srv_admin_state`."""
+_STREAM = re.compile(
+    r"^(?P<address>\w+): proto=\S+ src=(?P<client>\S+) fe=\S+ be=(?P<backend>\S+) .*? epoch=(?P<epoch>\w+) "
+    r"age=(?P<age>\S+) .*? rq\[f=(?P<request>\w+)h.*? rp\[\S*?an=(?P<response>\w+)h.*? scf=\[\d+,(?P<front>\w+)h",
+    re.MULTILINE,
+)
+# The manual does not describe these flags of `show sess`, so the tests check them with each supported version.
+_AWAITS_RESPONSE = 0x400000
+"""AN_RES_WAIT_HTTP"""
+_REQUEST_ENDED, _CLOSED = 0x8000000, 0x20
+"""CF_EOI and CF_SHUTR of version 2.6."""
+_FRONT_INPUT_ENDED = 0x2
+"""SC_FL_EOI of version 3.0."""
 
 
 class Counters(NamedTuple):
@@ -40,6 +51,18 @@ class Counters(NamedTuple):
     """Responses that these servers have begun. The counts above include a response only when it has ended."""
     open: int = 0
     outcomes: Outcomes = Outcomes({}, 0, 0, 0)
+
+
+class Stream(NamedTuple):
+    """An open request."""
+
+    id: str
+    backend: str
+    client: str
+    """`ADDRESS:PORT`, or `unix:N` behind the frontend `once`."""
+    is_new: bool
+    is_closed: bool
+    """By a client of HTTP/2."""
 
 
 class HealthChecks(NamedTuple):
@@ -155,9 +178,16 @@ class RuntimeApi:
         """Totals stay."""
         await self.change("clear counters")
 
-    async def open_requests(self, pools: Mapping[str, str]) -> list[OpenRequest]:
-        """`pools`: by backend."""
-        return []
+    async def waiting_streams(self) -> list[Stream]:
+        """Those whose request has arrived in full, and whose response has not begun."""
+        found = []
+        for stream in _STREAM.finditer(await self.request("show sess")):
+            request, response, front = (int(flags, 16) for flags in stream.group("request", "response", "front"))
+            if response & _AWAITS_RESPONSE and (request & _REQUEST_ENDED or front & _FRONT_INPUT_ENDED):
+                # An address is used again at once, but the epoch grows with each listing.
+                identity, is_new = stream["address"] + stream["epoch"], stream["age"] in ("0s", "1s")
+                found.append(Stream(identity, stream["backend"], stream["client"], is_new, bool(request & _CLOSED)))
+        return found
 
 
 def _counters(rows: list[dict[str, str]]) -> Counters:

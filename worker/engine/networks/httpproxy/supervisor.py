@@ -43,7 +43,7 @@ log = logging.getLogger(__name__)
 
 CHECK_S = 2.0
 """How often the counters are read, and a failed start is repeated."""
-TRAFFIC_PAUSE_FACTOR = 30
+TRAFFIC_PAUSE_FACTOR, TRAFFIC_PAUSE_MAX_S = 10, 10.0
 """Tens of thousands of open requests take long to list. So the pause after that is this many times as long."""
 RESTART_S = 0.2
 """The least time between two checks, for a process that keeps crashing."""
@@ -372,11 +372,10 @@ class HttpProxy:
     async def _read_traffic(self, process: HaproxyProcess, counters: Mapping[str, Counters]) -> None:
         if (began_s := time.monotonic()) < self._traffic_due_s:
             return
-        began_cpu_s = time.thread_time()
         requests = await process.open_requests() if any(each.open for each in counters.values()) else []
         await process.api.forget_maximums()
         self._traffic.read({pool: each.outcomes for pool, each in counters.items()}, requests, began_s)
-        self._traffic_due_s = began_s + TRAFFIC_PAUSE_FACTOR * (time.thread_time() - began_cpu_s)
+        self._traffic_due_s = began_s + min(TRAFFIC_PAUSE_FACTOR * (time.monotonic() - began_s), TRAFFIC_PAUSE_MAX_S)
 
     async def _kill_current(self, error: OSError) -> None:
         process, self._current = self._current, None

@@ -86,7 +86,7 @@ class Traffic:
         ended, self._waits = self._waits, {}
         for request in requests:
             wait = ended.pop(request.id, _Wait(request, now_s, now_s, is_abandoned=False))._replace(last_s=now_s)
-            # Over HTTP/1, a request stays open after its client has left.
+            # Mostly, a request stays open after its client has left.
             if request.client_left and wait.step_s and not wait.is_abandoned:
                 self._of(request.pool).abandoned[wait.step_s] += 1
                 wait = wait._replace(is_abandoned=True)

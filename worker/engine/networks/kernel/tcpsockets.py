@@ -1,12 +1,15 @@
-"""Aborts TCP sockets of other processes, as `ss --kill` does. Wire format: include/uapi/linux/inet_diag.h."""
+"""Lists and aborts TCP sockets of other processes, as `ss` does. Wire format: include/uapi/linux/inet_diag.h."""
 
 from __future__ import annotations
 
+import contextlib
 import socket
 import struct
-from collections.abc import Sequence
+from collections.abc import Container, Sequence
+from pathlib import Path
 from typing import NamedTuple
 
+ESTABLISHED = 1
 _NETLINK_SOCK_DIAG, _SOCK_DESTROY, _REQUEST_AND_ACK = 4, 21, 5
 _ALL_STATES = _NO_COOKIE = 0xFFFFFFFF
 _MESSAGE = struct.Struct("=IHHII" + "BBxxI" + "2s2s16s16sIII")
@@ -36,3 +39,22 @@ def abort(connections: Sequence[Connection]) -> None:
             ends = (tcp.local_port, tcp.remote_port, tcp.local, tcp.remote, 0, _NO_COOKIE, _NO_COOKIE)
             link.send(_MESSAGE.pack(*header, *request, *ends))
             link.recv(4096)
+
+
+def listed(states: Container[int]) -> list[Connection]:
+    """Those in one of the kernel's states, in the calling thread's namespace. Blocking."""
+    found = []
+    for name in ("tcp", "tcp6"):
+        with contextlib.suppress(FileNotFoundError):  # a kernel without IPv6
+            for line in Path("/proc/thread-self/net", name).read_text().splitlines()[1:]:
+                _, local, remote, state, _ = line.split(maxsplit=4)
+                if int(state, 16) in states:
+                    found.append(Connection(*_endpoint(local), *_endpoint(remote)))
+    return found
+
+
+def _endpoint(text: str) -> tuple[bytes, bytes]:
+    """The kernel prints an address as 32-bit words in the host's byte order."""
+    address, _, port = text.partition(":")
+    words = [int(address[start : start + 8], 16) for start in range(0, len(address), 8)]
+    return struct.pack(f"={len(words)}I", *words), bytes.fromhex(port)
