@@ -15,7 +15,7 @@ import msgspec
 from msgspec.structs import replace
 
 from api.types.alerts import FIRING, RESOLVED, TEST, Destination, Message
-from api.types.overview import ProblemEntry, complete, flattened
+from api.types.overview import DOWN, ProblemEntry, complete, flattened
 from manager.spec.checks import DAMAGE, check_of, damage_first
 
 TITLE_MAX: Final = 180
@@ -39,6 +39,10 @@ def title(message: Message) -> str:
     if message.status == TEST:
         return _line(f"[{message.swarm}] Test message")
     damage = [problem for problem in flattened(message.problems) if check_of(problem) in DAMAGE]
+    # A service without a route has no such check: the problem of its tasks says that it is down.
+    named = {problem.id for problem in damage}
+    consequences = (each for problem in message.problems for each in problem.consequences)
+    damage += [each for each in consequences if each.level == DOWN and each.kind == "service" and each.id not in named]
     first, *others = dict.fromkeys(_summary(message, each) for each in damage_first([*damage, *message.problems]))
     heading = f"[{message.swarm}] {'Resolved' if message.status == RESOLVED else 'Fault'}: {first}"[:TITLE_MAX]
     while others and len(f"{heading}; {others[0]}") <= TITLE_MAX:

@@ -26,7 +26,6 @@ _NEVER_PLANNED: Final = ("no-success", "no-backup", "update-stalled", "volume-le
 _SEEN_WITHOUT_LEADER: Final = ("node-down", "site-down", "route", "http-errors")
 _OF_SAME_OBJECT: Final = {
     "site-down": ("crash-loop", "missing-tasks", "route"),
-    "service-down": ("crash-loop", "missing-tasks"),
     "no-success": ("run-failed", "run-overdue", "missing-tasks"),
     "update-stalled": ("crash-loop", "missing-tasks"),
     "http-errors": ("route", "crash-loop"),
@@ -141,7 +140,7 @@ def _needed_nodes(view: View, service: Service, problem: Problem) -> Iterator[st
         yield from _awaited_nodes(view, tasks)
     elif check in ("route", "run-overdue"):
         yield from (task.node_id for task in tasks if task.desired_state <= TaskState.RUNNING)
-    elif check == "service-down" and not any(task.wanted for task in tasks):
+    elif check == "service-down":
         yield from (task.node_id for task in tasks if task.status.state is TaskState.RUNNING)
     elif check == "volume-left":
         yield problem.key.rpartition("/")[2]

@@ -61,6 +61,8 @@ JOIN_NS: Final = 60 * NS
 """A new node has this long for its first heartbeat."""
 NO_TASK_NS: Final = 45 * NS
 """A site that has served may wait this long for a task to start: a minute, with the grace period of `site-down`."""
+STEADY_NS: Final = 10 * NS
+"""A task that keeps crashing serves only once it has run for this long."""
 MEASURING_NS: Final = 40 * NS
 """For a node to find out who has filled its disk."""
 MOVE_NS: Final = 60 * NS
@@ -382,7 +384,10 @@ def _of_service(view: View, service: Service, now: int) -> Iterator[Problem]:
         found += stalls.schedule_problems(view, service, tasks, now)
     else:
         found = [*failures.crash_loop(view, service, tasks, now), *_missing(view, service, tasks, now)]
-        found += _down(view, service, tasks, now, explained=bool(found))
+        if httplabels.HOST in service.spec.labels:
+            found += _site_down(view, service, tasks, now, explained=bool(found))
+        elif not any(_serves(view, task, now) for task in tasks):
+            found = list(_service_down(service, tasks, found))
     yield from found
     yield from stalls.update_problems(service, tasks, now)
     yield from stalls.backup_problems(service, now)
@@ -441,29 +446,49 @@ def _awaits_activation(view: View, task: Task) -> bool:
     return bool(nodes) and all(node.spec.availability != "active" for node in nodes)
 
 
-def _down(view: View, service: Service, tasks: Sequence[Task], now: int, *, explained: bool) -> Iterator[Problem]:
-    """No task runs. Not during the first start, or a quick replacement. `explained`: the tasks have a problem."""
-    name, routes = service.spec.name, httplabels.routes(service.spec.labels)
-    # The last status of a task on a lost node stays, also if the task was to stop.
-    nodes = [
-        view.get(Node, task.node_id)
-        for task in tasks
-        if task.status.state is TaskState.RUNNING and not task.unreachable
-    ]
-    if any(node is None or node.status.state is not NodeState.DOWN for node in nodes):
+def _site_down(view: View, service: Service, tasks: Sequence[Task], now: int, *, explained: bool) -> Iterator[Problem]:
+    """Not during the first start, or a quick replacement. `explained`: the service's tasks have a problem."""
+    site = next(iter(httplabels.sites(httplabels.routes(service.spec.labels)).values()), "")
+    if not site or any(_is_running(view, task) for task in tasks):
         return
-    hint = f"see why with docker service ps --no-trunc {name}"
-    # A service without a route may be meant to end, so it takes a problem of its tasks, or of their nodes.
-    if not routes and (explained or _is_left_on_nodes(tasks)):
-        yield service_problem("service-down", service, f"The service {name} is down", "it has no running task", hint)
-    sites = httplabels.sites(routes)
-    if sites and (
+    if (
         explained
         or any(task.wanted and task.crashes for task in tasks)
         or _stays_without_task(view, service, tasks, now)
     ):
-        why = f"no task of {name} is running and healthy, so requests get a 503"
-        yield service_problem("site-down", service, f"The site {next(iter(sites.values()))} is down", why, hint)
+        name = service.spec.name
+        yield service_problem(
+            "site-down",
+            service,
+            f"The site {site} is down",
+            f"no task of {name} is running and healthy, so requests get a 503",
+            f"see why with docker service ps --no-trunc {name}",
+        )
+
+
+def _is_running(view: View, task: Task) -> bool:
+    """The last status of a task on a lost node stays, also if the task was to stop."""
+    if task.status.state is not TaskState.RUNNING or task.unreachable:
+        return False
+    node = view.get(Node, task.node_id)
+    return node is None or node.status.state is not NodeState.DOWN
+
+
+def _serves(view: View, task: Task, now: int) -> bool:
+    """A restart between two long runs is no outage, and a run of a few seconds between two crashes does not end one."""
+    status = task.status
+    if _is_running(view, task):
+        return now - status.ran_at >= STEADY_NS or not failures.in_loop(view, task, now)
+    has_just_ended = status.state.terminal and now - status.timestamp < TOLERANCE_NS
+    return has_just_ended and 0 < status.ran_at <= status.timestamp - STEADY_NS
+
+
+def _service_down(service: Service, tasks: Sequence[Task], found: Sequence[Problem]) -> Iterator[Problem]:
+    """Raises the problems of a service that has no route and no task. Without any, it may be meant to end."""
+    for problem in found:
+        yield as_down(msgspec.structs.replace(problem, what=f"{problem.what}, and is down"))
+    if not found and _is_left_on_nodes(tasks):
+        yield service_problem("service-down", service, f"{service.spec.name} is down", "all its nodes are down")
 
 
 def _is_left_on_nodes(tasks: Sequence[Task]) -> bool:

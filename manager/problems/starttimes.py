@@ -33,8 +33,8 @@ class StartTimes:
         """By key, ns."""
         self._seen: dict[str, int] = {}
         self._grace_began: dict[str, int] = {}
-        self._unseen: set[str] = set()
-        """Those that this manager knows only from its file or from the leader."""
+        self._taken: set[str] = set()
+        """Those from this manager's file or from the leader, which it had not seen itself."""
         self._expected: set[str] = set()
         """Those that were last seen as warnings."""
         self._fault_ns: dict[str, int] = {}
@@ -54,10 +54,10 @@ class StartTimes:
         self.adopt(times, now)
 
     def adopt(self, times: Mapping[str, int], now: int) -> None:
-        """Take the leader's times. A problem that neither the leader nor this manager sees has ended meanwhile."""
-        for key in self._unseen - times.keys():
+        """Take the leader's times. A problem that the leader no longer knows has ended meanwhile."""
+        for key in self._taken - times.keys():
             self._forget(key)
-        self._unseen = (self._unseen | (times.keys() - self.times.keys())) & times.keys()
+        self._taken = times.keys() - self._ends.keys()
         self.times.update(times)
         self._seen.update({key: self._seen.get(key, now) for key in times})
 
@@ -87,7 +87,6 @@ class StartTimes:
             if now - seen > GAP_NS and seen - began < grace_ns:
                 began = now
             self._seen[problem.key], self._grace_began[problem.key] = now, began
-            self._unseen.discard(problem.key)
             (self._expected.add if problem.severity == WARNING else self._expected.discard)(problem.key)
             severity = WARNING if grace_ns and now - began < grace_ns else problem.severity
             found.append(replace(problem, since=rfc3339nano(since), severity=severity))

@@ -109,7 +109,7 @@ class Monitor:
             if service.replicas == 0:
                 continue
             if not works and (crashing or (host is not None and not host.powered)):
-                found[f"the service {name}"] = f"The service {name} is down"
+                found[f"the service {name}"] = f"{name} [^;\n]*, and is down"
             elif crashing:
                 found[f"a part of {name}"] = f"{name} (exits|is missing)"
         return found

@@ -31,7 +31,7 @@ from manager.problems.rules import Observations, is_sound, judge
 from manager.problems.starttimes import StartTimes
 from tests.unit.manager import make
 from tests.unit.manager.test_incidents import GONE, JOB, N1, PINNED, ROUTE, WAITS, faults, listed, with_labels
-from tests.unit.manager.test_problems import DATABASE, NOW, NOW_S, changed, ended, labelled, slot_history, view
+from tests.unit.manager.test_problems import DATABASE, NOW, NOW_S, again, changed, ended, labelled, slot_history, view
 
 SITE = with_labels(make.service(), ROUTE)
 DOWN = "The site shop.test is down"
@@ -114,8 +114,15 @@ def test_a_service_without_a_route_is_down_with_its_last_task_and_so_are_the_cau
         return {problem.key.partition("/")[0]: problem.level for problem in after(seconds, N1, lost, web, *tasks)}
 
     assert levels(20, make.task(web), waiting[1]) == {"node-down": "degraded", "missing-tasks": "degraded"}
-    assert levels(10, *waiting) == {"node-down": "degraded", "missing-tasks": "degraded"}
-    assert levels(20, *waiting) == {"node-down": "down", "missing-tasks": "down", "service-down": "down"}
+    assert levels(0, *waiting) == {"node-down": "down", "missing-tasks": "down"}
+
+
+@pytest.mark.parametrize(("ran_s", "level"), [(2, "down"), (45, "degraded")])
+@pytest.mark.parametrize("state", [TaskState.READY, TaskState.RUNNING])
+def test_a_crash_loop_has_one_level_during_and_between_its_runs(ran_s, level, state):
+    web = make.service()
+    tasks = ended(web, "task: non-zero exit (3)", at=NOW_S - 5, ran_s=ran_s), again(web, 5, since_s=300, state=state)
+    assert [problem.level for problem in after(0, N1, web, *tasks)] == [level]
 
 
 def test_a_global_service_is_down_with_its_only_node():
@@ -123,7 +130,7 @@ def test_a_global_service_is_down_with_its_only_node():
     left = make.task(service, 0, on="n2", desired=TaskState.SHUTDOWN)
     assert not is_sound(view(service, left), service)
     root, outage = after(20, N1, make.node("n2", state=NodeState.DOWN), service, left)
-    assert (root.key, root.level, outage.what) == ("node-down/n2", "down", "The service web is down")
+    assert (root.key, root.level, outage.what) == ("node-down/n2", "down", "web is down")
     assert after(20, N1, make.node("n2", **AWAY), service, left) == []
 
 
