@@ -28,6 +28,7 @@ _PLACEHOLDERS: Final = {
     "{image}": r"[\w.-]+(?::\d+(?=/))?[\w./-]*(?::[\w.-]+)?(?:@sha256:[0-9a-f]+)?",
     "{task}": r"[\w./-]+",
     "{path}": r"/[\w./-]*",
+    "{place}": r"(?:volume [\w.-]*\w|directory /[\w./-]*)",
     "{url}": r"https?://[\w.-]+(?::\d+)?[\w./-]*",
     "{...}": r"[^:;]*",
 }
@@ -85,6 +86,11 @@ _VOLUMES: Final = (
     "its data {path} of {name} is on node {name}",
     "its data {path} is on node {name}|its data {name} is on node {name}|which has left the swarm",
     "Copy the directory to another node, and run shoal deploy|{names}: it lacks the directory {path} of service {name}",
+    "another replica has its data in volume {name} on {names}, and two writers can corrupt it",
+    "{name} writes to {place}|{name} writes to {place} there|and shoal.exclusive allows no second writer",
+    "For data per replica, put {...}|For a volume per replica, put {...}|To share it, {...}|After a rename, run {...}",
+    "Move replica {n} to a node without a replica|add a node if there is none",
+    "node {name} has another volume named {...}",
     "cannot move|the swarm has no other node|no other node is suitable|the volumes no longer have to move",
     "{names}: it runs an older release|{names}: it has left the swarm|{names}: it is down",
     "{names}: it does not meet the constraints of {...}|{names}: its availability is {...}",
@@ -109,11 +115,15 @@ _VOLUMES: Final = (
     "snapshot {name} was made, but old ones were not removed|the last check of the repository failed, {...}",
 )
 _HTTP: Final = (
-    "the label shoal.http.maintenance is set|no task is running and healthy|no task accepts connections to port {...}",
+    "the label {name} is set|no task is running and healthy|no task accepts connections to port {...}",
     "shoal.http.{name}|there is no service {name} with a route|no task of {name} is running and healthy",
     "no ACME directory is set|the CA's terms of service are not accepted|secret {name} does not exist",
     "cannot use secret {name}|line {n} is not NAME=value {...}|the order is invalid|lego|lego is not installed",
     "the CA offers no HTTP-01 challenge for this name|lego did not finish within {n} s",
+    "lego needs a contact address: shoal http set --acme-email ADDRESS",
+    "the CA has issued a certificate for another name",
+    "the new certificate is due for renewal already: check the leader's clock|cannot use the CA's response",
+    "the CA is still processing the order|{name} is a label of its containers",
     "cannot reach {url}|unexpected response from {url}|HTTP {n}",
     "its release has no HTTP proxy{...}|its release does not serve the routes of {...}",
 )

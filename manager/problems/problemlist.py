@@ -183,8 +183,7 @@ class ProblemList:
         return {node_id: usage for node_id, (at, usage) in self._reports.items() if now - at < age_max_s}
 
     def _observations(self) -> Observations:
-        view, now, leader = self._store.view(), self._monotonic_ns(), self.leading()
-        errors = list(self._requests.problems(view, now))
+        leader, errors = self.leading(), self._requests.problems
         silent = self._node_health.silent if leader or not self._contacts.own else self._contacts.unreachable
         return Observations(
             leader, silent, self._usages(), self.start_times.times, self._split(), errors, self._contacts

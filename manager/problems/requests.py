@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
+from itertools import takewhile
 from typing import Final, NamedTuple
 
 from api.types.objects import Service, TaskState
@@ -31,8 +32,8 @@ FAILURES_IN_A_ROW_MIN: Final = 3
 LASTING_NS: Final = 15 * NS
 """Failures count after this time, and end after as long with good requests. So the restart of a task is no fault."""
 
-OVERDUE_S: Final = 30
-"""A request that still waits has failed after this time, or after twice the usual wait."""
+OVERDUE_S, OVERDUE_FACTOR = 30, 1.5
+"""A request that still waits has failed after this time, or after so many times the usual wait."""
 FIRST_SLOW_S: Final = 70
 """The first slow requests of a route may be long polls, so they get this long. With the alerts' delay, a route that
 hangs is still sent within two minutes."""
@@ -120,17 +121,21 @@ class _Route:
         may_be_polls = self.has_been_slow or self.answered < QUICK_RESPONSES
         if may_be_polls and max(self.waiting, default=0) < FIRST_SLOW_S:
             return 0
-        return sum(count for wait_s, count in self.waiting.items() if wait_s >= max(OVERDUE_S, 2 * self.usual_s))
+        limit_s = max(OVERDUE_S, OVERDUE_FACTOR * self.usual_s)
+        return sum(count for wait_s, count in self.waiting.items() if wait_s >= limit_s)
 
     def window(self, now: int) -> Sequence[_Reading]:
         """The readings of the last minute, and on a quiet route as many more as it takes."""
         if self.overdue():
             return [each for each in self.readings if now - each.at < WINDOW_NS]
+        # The good requests before an outage would make it look mild at first, so they are left out.
+        in_a_row = list(takewhile(lambda each: not each.answered, reversed(self.readings)))[::-1]
+        if _tally(in_a_row).failures >= FAILURES_IN_A_ROW_MIN and now - in_a_row[0].at >= LASTING_NS:
+            return in_a_row
         start, failures = len(self.readings), 0
         while start and (now - self.readings[start - 1].at < WINDOW_NS or failures < FAILURES_MIN):
             start -= 1
             failures += _tally([self.readings[start]]).failures
-        # The good requests before an outage would make it look mild at first.
         first_bad = (at for at in range(start, len(self.readings)) if _is_bad(self.readings[at]))
         return self.readings[next(first_bad, len(self.readings)) :]
 
@@ -151,6 +156,8 @@ class FailingRequests:
         self._reports: dict[str, Mapping[RouteKey, RouteTraffic]] = {}
         """By node, its last one."""
         self._routes: dict[RouteKey, _Route] = {}
+        self.problems: list[Problem] = []
+        """By the last reading."""
 
     def read(self, view: View, usages: Mapping[str, NodeUsage], now: int) -> None:
         """A node's first report is only the base for the next one."""
@@ -160,7 +167,8 @@ class FailingRequests:
         for node_id in before.keys() & self._reports.keys():
             for key, report in self._reports[node_id].items():
                 increases.setdefault(key, []).append(_increase(before[node_id].get(key), report))
-        for key, of_nodes in increases.items():
+        self.problems = []
+        for key, of_nodes in sorted(increases.items()):
             service = view.get(Service, key[0])
             if service is None or key[1] not in _sites(service):
                 self._routes.pop(key, None)
@@ -172,12 +180,7 @@ class FailingRequests:
                 task.wanted and task.status.state is TaskState.RUNNING for task in view.tasks_of_service(key[0])
             ):
                 route.readings, route.waiting = [], Counter()
-
-    def problems(self, view: View, now: int) -> Iterator[Problem]:
-        for (service_id, name), route in sorted(self._routes.items()):
-            service = view.get(Service, service_id)
-            if service is not None and name in _sites(service):
-                yield from _judge(service, name, route, now)
+            self.problems += _judge(service, key[1], route, now)
 
 
 def _sites(service: Service) -> dict[str, str]:
@@ -209,7 +212,10 @@ def _increase(old: RouteTraffic | None, new: RouteTraffic) -> RouteTraffic:
 
 
 def _judge(service: Service, route_name: str, route: _Route, now: int) -> Iterator[Problem]:
-    window, overdue = route.window(now), route.overdue()
+    overdue = route.overdue()
+    if not overdue and not any(each.errors or each.abandoned or each.left for each in route.readings):
+        return
+    window = route.window(now)
     tally, lasted_ns = _tally(window, overdue), WINDOW_NS if overdue else now - window[0].at if window else 0
     enough = FAILURES_IN_A_ROW_MIN if tally.failures == tally.requests else FAILURES_MIN
     share = min(tally.share, route.latest(window, now).share)

@@ -196,6 +196,36 @@ def test_a_reboot_sends_nothing_and_a_lost_node_one_message_and_one_resolution()
         drill.expect_resolutions(lost)
 
 
+def test_faults_that_become_outages_are_sent_again() -> None:
+    with drill_on("worse", managers=1) as drill:
+        drill.docker.ok("swarm", "update", "--dispatcher-heartbeat=2s")
+        drill.alerts("set --delay 3s")
+        page = "#!/bin/sh\\n[ -e /tmp/lock ] && sleep 1d\\necho Status: 500\\necho\\n"
+        program = f"mkdir /tmp/cgi-bin; printf '{page}' >/tmp/cgi-bin/x; chmod +x /tmp/cgi-bin/x; {SERVE}"
+        drill.create("web", *route("web"), "busybox", "sh", "-c", program, on="m1")
+        drill.create("queue", "--replicas=2", "--replicas-max-per-node=1", *SLEEP, on="w1")
+        drill.wait_running("web")
+
+        def visitors(*paths: str) -> AbstractContextManager[None]:
+            curl = f"curl -sm5 -HHost:web.test http://{drill.lab.host('m1').address}$path"
+            return drill.background(
+                "registry", "sh", "-c", f"while sleep 1; do for path in {' '.join(paths)}; do {curl} & done; done"
+            )
+
+        def levels() -> dict[str, str]:
+            return {name_of(each): each["Level"] for each in drill.told("firing")}
+
+        with visitors("/", "/", "/", "/cgi-bin/x"):
+            drill.expect_faults(mild := {"http-errors:web": "web fails ", "missing-tasks:queue": "missing 1 task"})
+            assert levels() == dict.fromkeys(mild, "degraded")
+        drill.sh("m1", "docker exec $(docker ps -qf name=web) touch /tmp/lock")
+        drill.lab.power_off("w1")
+        with visitors("/cgi-bin/x"):
+            outages = dict.fromkeys([*mild, "site-down:web", "node-down:w1"], "down")
+            until(lambda: levels() == outages, what="the outages", interval_s=1)
+        assert any("got no response" in each.get("Why", "") for each in drill.told("firing"))
+
+
 # --- the whole drill --------------------------------------------------------------------------------------------------
 
 
@@ -299,6 +329,7 @@ def test_incidents_of_services(drill: Drill) -> None:
         "crash-loop:crash": "crash exits with code 3 after ",
         "run-failed:cron": "The last run of cron failed",
         "http-errors:errors": "errors fails 100% of its requests",
+        "site-down:errors": "The site errors.test is down",
         "route:port": "Requests for port get a 503",
         "site-down:sick": "The site sick.test is down",
         "crash-loop:image": "image cannot pull its image",

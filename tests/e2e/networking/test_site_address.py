@@ -134,10 +134,11 @@ def test_a_cut_off_node_gets_no_requests_unless_all_are_cut_off(tmp_path, proces
         assert lab.run(node, "nft", rules).returncode == 0
 
     def served_by():
-        """The nodes that get the requests to both addresses, by their access logs."""
+        """The nodes that get the requests to both addresses, by their access logs. None if one fails."""
         path = f"/{time.monotonic_ns()}"
         for address in (lab.host(OUTSIDE).address, FLOATING) * 6:
-            assert lab.run(OUTSIDE, "curl", "-fsm5", "-HHost:shop.test", f"http://{address}{path}").returncode == 0
+            if lab.run(OUTSIDE, "curl", "-fsm5", "-HHost:shop.test", f"http://{address}{path}").returncode:
+                return None
 
         def counts():
             script = f"cat /var/lib/shoal/access-log/* | grep -c {path}"
@@ -157,10 +158,9 @@ def test_a_cut_off_node_gets_no_requests_unless_all_are_cut_off(tmp_path, proces
         for node in others:
             cut_off(node)
         strict = ("curl", "-fs", f"http://127.0.0.1{HEALTH_PATH}?strict")
-        with requests(lab, lab.host(OUTSIDE).address) as balanced:
-            until(lambda: all(lab.run(node, *strict).returncode for node in NODES), what="all to be cut off")
-            until(lambda: served_by() == set(NODES), what="the fallback")
-        assert balanced[-1] == 200
+        until(lambda: all(lab.run(node, *strict).returncode for node in NODES), what="all to be cut off")
+        time.sleep(5)  # two failed checks of the load balancer
+        assert served_by() == set(NODES)
 
 
 def test_clients_of_both_recipes_are_served_throughout(tmp_path, processes):

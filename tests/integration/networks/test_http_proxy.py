@@ -470,8 +470,8 @@ def test_the_requests_of_each_route_are_counted_by_what_becomes_of_them(run: Run
         hung.append(service("gone2", "gone2.test", 5, certificates=[certificate("gone2.test")]))
         closed = service("closed", "closed.test", 2, policy=HttpPolicy(maintenance=True))
         await node.apply(service("shop", "shop.test", 2), closed, *hung, access_log=False)
-        urls = ("shop.test/", "shop.test/fail", "shop.test/crash", "closed.test/")
-        assert [await node.status(f"http://{url}", "-d", "x") for url in urls] == [200, 500, 502, 503]
+        urls = ("shop.test/crash", "shop.test/", "shop.test/fail", "closed.test/")
+        assert [await node.status(f"http://{url}", "-d", "x") for url in urls] == [502, 200, 500, 503]
         async with (
             node.serving(5, hang),
             node.request("http://shop.test/stream"),

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from functools import partial
 
 from tests.simulation.system.networks import HANGS
 from tests.simulation.system.outages import SENT_WITHIN_S
@@ -147,10 +148,9 @@ async def failing_route(user, rng):
     world, route = user.world, rng.choice(["", "admin"])
     if route and not any(service.has_admin for service in world.project.services):
         await toggle_admin_page(user, rng)
-    if (name := f"route {route}") not in user.faults:
-        user.begin_fault(
-            name, f"# the {name} begins to fail", "# it works again", lambda: world.failing_routes.pop(route)
-        )
+    if (name := f"{route or 'main'} route") not in user.faults:
+        repair = partial(world.failing_routes.update, {route: 0})
+        user.begin_fault(name, f"# the {name} begins to fail", "# it works again", repair)
         user.replayable = False
         for state, seconds in _course(rng, 0.25, 1, HANGS):
             world.note(f"# its share of errors: {state or 0}")

@@ -68,8 +68,8 @@ FOUND_BY_SEARCH = {
 }
 
 WORSENING = {
-    "the main route": "--seed 6 --steps failing_route:1",
-    "a named route": "--seed 6 --steps failing_route:5",
+    "the main route": "--seed 6 --steps failing_route:2",
+    "a named route": "--seed 6 --steps failing_route:11",
     "a service without a route": "--seed 6 --steps failing_replicas:1",
 }
 

@@ -15,7 +15,9 @@ STORED = re.compile(r"(^|_)(err|error|waiting|blocked|notice|reason|pinned|hindr
 """The names of the fields, variables and functions that have such a reason."""
 CONSTRUCTORS = {"swarm_problem": 2, "node_problem": 3, "service_problem": 3, "AcmeError": 0, "NodeLimit": 1}
 """The position of the reason among the arguments."""
-VALUES = ("1", "/1", "1 s", "https://ca.test/1", "it is down", "")
+NOT_FILTERED = ("alerts/api.py", "balance.py", "rebalancer.py", "canary.py", "overview/status.py")
+"""Their texts reach administrators only, or readers in full."""
+VALUES = ("1", "it is down", "/1", "1 s", "https://ca.test/1", "volume 1 is gone", "volume 1", "shoal.exclusive")
 """What a placeholder may stand for."""
 
 
@@ -51,17 +53,19 @@ def reasons(function: ast.FunctionDef | ast.AsyncFunctionDef) -> Iterator[ast.AS
 
 
 def is_shown(parts: list[str | None]) -> bool:
-    for values in itertools.product(*(VALUES if part is None else [part] for part in parts)):
-        text = "".join(values).lstrip(":;, ")
-        if descriptions.description(text) == text:
-            return True
-    return False
+    """Sentence by sentence, because the combinations of all placeholders would be too many."""
+    template = "".join("\0" if part is None else part for part in parts).lstrip(":;, ")
+    for sentence in template.split(". "):
+        pieces = [[piece] if piece != "\0" else VALUES for piece in re.split("(\0)", sentence)]
+        if all(descriptions.description(text) != text for text in map("".join, itertools.product(*pieces))):
+            return False
+    return True
 
 
 def test_no_reason_that_the_managers_write_is_hidden():
     found = {}
     for path in sorted((ROOT / "manager").rglob("*.py")):
-        for function in ast.walk(ast.parse(path.read_text())):
+        for function in () if str(path).endswith(NOT_FILTERED) else ast.walk(ast.parse(path.read_text())):
             if isinstance(function, ast.FunctionDef | ast.AsyncFunctionDef):
                 for parts in (parts for reason in reasons(function) for parts in texts(reason, function)):
                     text = "".join("{}" if part is None else part for part in parts)

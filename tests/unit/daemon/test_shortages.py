@@ -19,6 +19,12 @@ def test_busy_cpus_name_the_largest_users():
     assert finding.why == "the largest users are miner (90%), web (5%)"
 
 
+def test_a_host_that_is_starved_from_outside_blames_no_service():
+    (finding,) = shortages.cpu(2, 30, {"db": 0.02})
+    assert finding.what == "containers wait for the CPUs, and get only 1% of them"
+    assert "--limit-cpu" not in finding.hint
+
+
 def test_busy_cpus_are_no_fault_while_few_threads_wait():
     assert list(shortages.cpu(2, 4, {"batch": 2.0})) == []
 

@@ -149,7 +149,7 @@ async def test_a_manager_without_a_quorum_says_so_and_its_heartbeat_stops(tmp_pa
 @pytest.mark.parametrize(
     ("refused", "title"),
     [
-        (b"Began", "[shoal] Fault: web is missing 1 task"),
+        (b"Began", "[shoal] Fault: web is missing 1 task, and is down"),
         (b"is missing", "A message was refused: shoal alerts lists the problems"),
     ],
 )

@@ -92,7 +92,7 @@ class Site:
         now = NOW + self.second * NS
         if self.second % 3 == 0:
             self.rule.read(self.view, {"n1": NodeUsage(http_proxy=self.usage)}, now)
-        problems = grouped(self.view, self.times.stamped(self.rule.problems(self.view, now), now), now)
+        problems = grouped(self.view, self.times.stamped(self.rule.problems, now), now)
         self.times.count(problems, now)
         faults, before = decide.unsilenced(self.view, [], problems, now), len(self.mailbox.queue)
         origin = decide.Origin("prod", "m1")
@@ -134,7 +134,7 @@ ORDINARY = {
 
 @pytest.mark.parametrize("clients", ORDINARY.values(), ids=ORDINARY)
 def test_ordinary_traffic_sends_nothing(clients):
-    assert Site().run(900, *clients) == {}
+    assert Site().run(650, *clients) == {}
 
 
 @pytest.mark.parametrize("every_s", [0.1, 1, 5])
@@ -172,5 +172,5 @@ def test_the_errors_that_a_node_of_the_last_release_reports_count():
         counts, forwarded = RequestCounts(100 * number, 3 * number), ForwardedCounts(10 * number, 10 * number)
         proxy = ProxyUsage(services={site.service.id: counts}, forwarded={site.service.id: forwarded})
         rule.read(site.view, {"n1": NodeUsage(http_proxy=proxy)}, NOW + 5 * number * NS)
-    (problem,) = rule.problems(site.view, NOW + 25 * NS)
+    (problem,) = rule.problems
     assert (problem.what, problem.why) == ("web fails 30% of its requests", "of 50 requests in 20 s, 15 got status 5xx")

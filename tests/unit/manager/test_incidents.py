@@ -160,7 +160,7 @@ def test_a_reboot_is_planned_until_the_node_is_overdue() -> None:
     assert faults(node, PINNED, GONE, WAITS, now=NOW + 200 * NS) == []
     (found,) = listed(node, PINNED, GONE, WAITS, now=NOW + 301 * NS, since={"node-down/n2": NOW + 16 * NS})
     assert (found.severity, found.why) == (FAULT, "it was stopped, and has not come back")
-    assert [each.what for each in found.consequences] == ["web is missing 1 task"]
+    assert [each.what for each in found.consequences] == ["web is missing 1 task, and is down"]
     assert absences.announced(node, 0, NOW + 30 * NS).away_until == NOW + 45 * NS
 
 

@@ -61,7 +61,8 @@ def test_the_tasks_that_wait_for_a_lost_node_are_its_consequences() -> None:
         found = grouped(store, judge(store, [web], Observations("n1"), NOW))
         assert [each.key for each in found] == keys
         (own,) = [each for each in complete(found) if each.name == "web"]
-        assert (own.what, own.cause) == ("web is missing 1 task", "node-down/n2" * (state is NodeState.DOWN))
+        assert own.what.startswith("web is missing 1 task")
+        assert (own.level, own.cause) == (("down", "node-down/n2") if state is NodeState.DOWN else ("degraded", ""))
 
 
 def test_a_clock_that_was_ahead_does_not_keep_a_fault_in_its_grace_period() -> None:

@@ -53,7 +53,7 @@ def again(of: Service, failures: int, *, since_s: float, state: TaskState = Task
 
 def said(*items: Task, service: Service | None = None) -> list[str]:
     of = service or make.service()
-    return [each.what for each in of_service(view(of, *items), of, NOW)]
+    return [each.what.removesuffix(", and is down") for each in of_service(view(of, *items), of, NOW)]
 
 
 @pytest.mark.parametrize(
@@ -127,7 +127,7 @@ def test_a_task_that_no_node_takes_is_reported_at_once_with_its_hint() -> None:
     reason = "no suitable node (scheduling constraints not satisfied on 1 node)"
     task = changed(make.task(web, state=TaskState.PENDING, on="", created=NOW_S), err=reason)
     (found,) = of_service(view(web, task), web, NOW)
-    assert (found.about, found.what, found.why) == ("tasks", "web is missing 1 task", reason)
+    assert (found.about, found.what, found.why) == ("tasks", "web is missing 1 task, and is down", reason)
     assert "docker node update --label-add zone=a NODE" in found.hint
 
 
@@ -152,7 +152,11 @@ def test_nodes_tell_what_is_wrong_with_them() -> None:
     well, down = make.node("n1"), changed(make.node("n2", state=NodeState.DOWN), message="heartbeat failure")
     assert nodes(well) == []
     (found,) = nodes(well, down, silent=["n2"])
-    assert (found.id, found.what, found.why) == ("n2", "Node host-n2 is down", "heartbeat failure")
+    assert (found.id, found.what, found.why) == (
+        "n2",
+        "Node host-n2 is down",
+        "heartbeat failure; it may be off, or only cut off",
+    )
     (found,) = nodes(well, silent=["n1"])
     assert (found.about, found.what) == ("managers", "Manager host-n1 is unreachable")
     (found,) = nodes(well, usages={"n1": NodeUsage(disk_bytes=99 * 2**30, disk_size=100 * 2**30)})

@@ -5,13 +5,16 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from api.types.objects import NodeState
+from api.types.lease import EXCLUSIVE
+from api.types.objects import NodeState, TaskState
 from api.types.overview import FAULT, WARNING
-from api.types.volumesets import Member, Standby, VolumeSet
+from api.types.volumesets import Member, Phase, Standby, Transfer, TransferKind, VolumeSet
 from base.clock import NS
+from cli.swarm import volumetext
+from daemon.services.volumes.listing import transfer_view
 from tests.unit.manager import make
 from tests.unit.manager.test_incidents import listed, with_labels
-from tests.unit.manager.test_problems import DATABASE, NOW, slot_history
+from tests.unit.manager.test_problems import DATABASE, NOW, slot_history, view
 
 SERVICE = with_labels(DATABASE, {"shoal.volumes": "move", "shoal.volumes.standby": "1m"})
 COPY = Standby(target="n1", node_id="n1", taken_at=NOW)
@@ -45,3 +48,20 @@ def test_the_hint_for_a_lost_node_names_the_failover_to_a_usable_copy(standby, a
     (problem,) = listed(make.node("n2", state=NodeState.DOWN), SERVICE, volume_set(standby), *tasks)
     assert problem.hint.startswith("start its shoald: it has the local volumes of web")
     assert ("shoal volume failover web" in problem.hint) == advised
+
+
+@pytest.mark.parametrize(
+    ("state", "labels", "warned"),
+    [(TaskState.RUNNING, {}, True), (TaskState.SHUTDOWN, {}, False), (TaskState.RUNNING, {EXCLUSIVE: "true"}, False)],
+)
+def test_a_failover_warns_of_further_writes_unless_the_task_is_known_to_end(state, labels, warned):
+    task = replace(make.task(SERVICE, on="n2", state=state), labels=labels)
+    items = make.node("n2", state=NodeState.DOWN), SERVICE, task
+    (problem,) = listed(*items, volume_set(COPY))
+    assert ("may still take writes" in problem.hint) == warned
+    transfer = Transfer(
+        id="t", kind=TransferKind.FAILOVER, target="n1", phase=Phase.STOPPING, started_at=NOW, generation=1
+    )
+    shown = transfer_view(view(make.node("n1"), *items), replace(volume_set(COPY), transfer=transfer))
+    assert ("host-n2 may still take writes" in volumetext.loss(shown, NOW)) == warned
+    assert "stopping" not in volumetext.transfer(shown)

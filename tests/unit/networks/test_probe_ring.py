@@ -236,3 +236,12 @@ def test_an_alarm_may_name_a_node_that_has_just_left() -> None:
     detector.watch([node for node in peers if node != left], (), "10.0.0.1")
     detector.received(Notice(peers[9], (left,), alarm=True), 0.04)
     assert left not in detector.due(0.05)
+
+
+@pytest.mark.parametrize(("size", "backends"), [(3, slice(0)), (100, slice(3))])
+def test_a_node_that_is_cut_off_soon_loses_all_others(size, backends) -> None:
+    swarm = Swarm(size, backends=backends)
+    swarm.run(3)
+    swarm.power_off(swarm.nodes[:-1])
+    swarm.run(8)
+    assert all(peer.lost for peer in swarm.detectors[swarm.nodes[-1]].peers.values())

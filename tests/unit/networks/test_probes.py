@@ -269,3 +269,14 @@ def test_verdicts_change_the_backends_but_not_what_is_stored() -> None:
     assert state.backends(["net"]) == {"10.1.0.2": ("10.1.0.3",)}
     state.set_reachability({THERE: RESPONDS})
     assert list(state.on("net")) == [grown]
+
+
+@pytest.mark.parametrize(
+    ("verdicts", "is_cut_off"),
+    [({THERE: SILENT, THIRD: NO_CONTACT}, True), ({THERE: SILENT, THIRD: RESPONDS}, False), ({THERE: SILENT}, False)],
+)
+def test_a_node_is_cut_off_once_it_has_lost_every_other_node(verdicts, is_cut_off) -> None:
+    state, others = OverlayState(), [IngressEndpoint(address="10.0.0.9", node=node) for node in (THERE, THIRD)]
+    state.set_reachability(verdicts)
+    assert state.is_cut_off(replace(overlay(), ingress_endpoints=others)) == is_cut_off
+    assert not state.is_cut_off(overlay())
