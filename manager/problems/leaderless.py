@@ -11,41 +11,46 @@ from api.types.overview import Problem
 from api.types.usage import NodeUsage
 from api.wire import httplabels
 from manager.problems.datapaths import listed
-from manager.spec.checks import service_problem, swarm_problem
+from manager.spec.checks import as_warning, service_problem, swarm_problem
 from manager.spec.underlay import underlay
 from manager.store.view import View
 
 
 class Contacts(msgspec.Struct, frozen=True):
-    """The results of asking the other managers for their leader. All fields are IDs of nodes."""
+    """The results of asking the other managers for their leader. Nodes are named by ID."""
 
     own: str = ""
     unreachable: frozenset[str] = frozenset()
     led: frozenset[str] = frozenset()
     """Those that have a leader."""
+    is_removed: bool = False
+    """One of them has said that this node was removed from the swarm."""
 
 
 def leaderless_problems(view: View, contacts: Contacts, usage: NodeUsage | None) -> Iterator[Problem]:
     """`usage`: this node's own report."""
     here = _names(view, [contacts.own]) or "This manager"
+    if contacts.is_removed:  # the swarm has others to speak for it
+        hint = f"docker swarm leave --force on {here}, then join it again if it is needed"
+        yield as_warning(swarm_problem("no-leader", f"{here} was removed from the swarm", hint=hint))
+        return
     cut_off = {node.id for node in view.all(Node) if usage is not None and underlay(node) in usage.unreachable}
     refusing = usage.http_proxy.unreachable if usage is not None and usage.http_proxy is not None else []
     at_risk = []
     for service in view.all(Service):
-        routes = httplabels.routes(service.spec.labels)
-        if not routes or routes[0].policy.maintenance:
+        site = next(iter(httplabels.sites(httplabels.routes(service.spec.labels)).values()), "")
+        if not site:
             continue
+        what = f"The site {site} is down at {here}"
         tasks = view.tasks_of_service(service.id)
         nodes = {task.node_id for task in tasks if task.wanted and task.status.state is TaskState.RUNNING}
         if nodes and nodes <= cut_off:
-            what = f"The site {routes[0].hosts[0]} is down at {here}"
             yield service_problem("site-down", service, what, f"its tasks on {_names(view, nodes)} are unreachable")
         elif service.id in refusing:
             # Without a leader, the store does not learn that tasks have ended, and nothing restarts them.
-            what = f"The site {routes[0].hosts[0]} is down at {here}"
             yield service_problem("site-down", service, what, f"no task of {service.spec.name} accepts connections")
         elif nodes and nodes <= contacts.unreachable | cut_off:  # tasks outlive their daemon
-            at_risk.append(routes[0].hosts[0])
+            at_risk.append(site)
     yield _no_leader(view, contacts, here, at_risk)
 
 

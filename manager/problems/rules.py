@@ -28,6 +28,7 @@ from manager.cron import schedule as cron
 from manager.httpproxy.report import proxy_problems, service_problems
 from manager.labels import names as label_names
 from manager.labels.availability import DRAIN_TIMEOUT
+from manager.labels.definitions import MOVE
 from manager.labels.dependson import ABSENT, WAITING
 from manager.orchestrator.progress import progress
 from manager.orchestrator.slots import meets
@@ -45,7 +46,7 @@ from manager.problems.planned import awaits_move_from, awaits_reboot
 from manager.problems.publishedports import port_problems
 from manager.site.report import SUSPENDED_CHECKS, site_problems
 from manager.spec import releases, updatestatus
-from manager.spec.checks import as_warning, check_of, key, node_problem, service_problem, swarm_problem
+from manager.spec.checks import as_down, as_warning, check_of, key, node_problem, service_problem, swarm_problem
 from manager.store.view import View
 from manager.volumes import problems as volume_problems
 
@@ -56,8 +57,14 @@ DOWNS: Final = 3
 DOWNS_NS: Final = 30 * 60 * NS
 DRAINED_MANAGER_NS: Final = 60 * NS
 """Many managers are drained permanently, so a drain excuses only a short absence."""
+JOIN_NS: Final = 60 * NS
+"""A new node has this long for its first heartbeat."""
 NO_TASK_NS: Final = 45 * NS
 """A site that has served may wait this long for a task to start: a minute, with the grace period of `site-down`."""
+STEADY_NS: Final = 10 * NS
+"""A task that keeps crashing serves only once it has run for this long."""
+MEASURING_NS: Final = 40 * NS
+"""For a node to find out who has filled its disk."""
 MOVE_NS: Final = 60 * NS
 """For a task that waits for the last step of its volume's move."""
 ROLLBACK_NS: Final = 24 * 60 * 60 * NS
@@ -97,7 +104,7 @@ class Observations(msgspec.Struct, frozen=True):
     """By key: the start times of known problems, ns."""
     split: Split = Split()
     http_errors: Sequence[Problem] = ()
-    """From `ErrorRates` and `HungSites`."""
+    """From `FailingRequests`."""
     contacts: Contacts = Contacts()
     """Only without a leader."""
 
@@ -171,7 +178,7 @@ def _background(view: View, observations: Observations) -> Iterator[Problem]:
 def unprocessable(service: Service, why: str, hint: str = "") -> Problem:
     """An unexpected error about one service."""
     name = service.spec.name
-    hint = "; ".join(filter(None, (f"undo the last change of {name}, or remove it", hint)))
+    hint = "; ".join(filter(None, (f"undo the last change of {name}", hint)))
     what = f"The managers cannot process {name}"
     return service_problem("unprocessable", service, what, why, hint)
 
@@ -200,25 +207,37 @@ def _nodes(view: View, observations: Observations, now: int) -> Iterator[Problem
             )
         usage = observations.usages.get(node.id)
         if usage is not None and usage.tight:
-            yield node_problem(
-                "disk",
-                node,
-                f"The disk of {node.shown_name} is {usage.disk_bytes / usage.disk_size:.0%} full",
-                "",
-                "remove the largest user with docker service rm, or with docker volume rm on that node. "
-                "There, docker system prune -a removes unused images and containers",
-            )
+            yield _full_disk(node, usage, observations, now)
         yield from _certificate(node, now)
         yield from _identity(node, now)
+
+
+def _full_disk(node: Node, usage: NodeUsage, observations: Observations, now: int) -> Problem:
+    """The node's own finding adds who has the space. A message is sent only once, so it waits for that."""
+    problem = node_problem(
+        "disk",
+        node,
+        f"The disk of {node.shown_name} is {usage.disk_bytes / usage.disk_size:.0%} full",
+        "",
+        "if a volume has grown, enlarge the disk, or take it to another node with shoal volume move. "
+        f"On {node.shown_name}, docker system prune -a removes unused images and stopped containers",
+    )
+    is_measured = any(finding.check == "disk" for finding in usage.findings)
+    is_new = now - observations.since.get(problem.key, now) < MEASURING_NS
+    return as_warning(problem) if is_new and not is_measured else problem
 
 
 def _absent(view: View, node: Node, observations: Observations, now: int) -> Problem:
     """A fault, unless the node announced its stop or its drain has finished."""
     name, manager = node.shown_name, node.manager_status is not None
+    if node.description is None and now - node.meta.created_at < JOIN_NS:
+        return as_warning(node_problem("node-down", node, f"Node {name} is joining"))
     if ready := node.status.state is NodeState.READY:
         asker = "the leader" if observations.leader else view.node_name(observations.contacts.own)
         what, why = f"Manager {name} is unreachable", [f"it does not respond to {asker}"]
-        hint = "run shoal doctor on that node, and check that no firewall blocks its swarm port"
+        if services := services_with_data(view, node.id):
+            why.append(f"it has the local volumes of {', '.join(services)}")
+        hint = "check that it is running, and that no firewall blocks its swarm port"
     else:
         what, why = f"Node {name} is {node.status.state.value}", [node.status.message]
         hint = _hint_for_lost(view, node)
@@ -226,12 +245,14 @@ def _absent(view: View, node: Node, observations: Observations, now: int) -> Pro
     drained = node.spec.availability == "drain" and (not manager or absent_ns < DRAINED_MANAGER_NS)
     # The user expects that service on another node, and it stays down until this one returns or a failover.
     drained = drained and not awaits_move_from(view, node)
-    if now < node.away_until:
+    if now < node.away_until and not node.has_returned:
         why = [f"it was stopped, and is expected back within {span(node.away_until - now)}"]
     elif drained:
         why.append("it is drained")
-    elif node.away_until > now - absent_ns:
+    elif node.away_until > now - absent_ns and not node.has_returned:
         why = ["it was stopped, and has not come back"]
+    elif not ready:
+        why.append("it may be off, or only cut off")
     if node.is_outdated and not ready:  # a start alone does not help, because an upgraded leader refuses it
         why.append(f"its release is before {OLDEST_RELEASE}, so it cannot return, and its tasks may still run")
         hint = f"{releases.REMEDY}, then {hint}"
@@ -252,20 +273,21 @@ def _hint_for_lost(view: View, node: Node) -> str:
     if services := services_with_data(view, node.id):
         hint = f"start its shoald: it has the local volumes of {', '.join(services)}"
         if commands := volume_problems.failovers(view, node.id):
-            advice = "If it does not come back, use the standby copy, which lacks the latest writes"
-            return f"{hint}. {advice}: {'; '.join(commands)}"
+            return f"{hint}. If it does not come back, {'; '.join(commands)}. A standby copy lacks the latest writes"
         return f"{hint}, which are empty on other nodes"
     demote = f"docker node demote {node.shown_name}, then " if node.manager_status is not None else ""
     return f"start its shoald; if the node won't come back: {demote}docker node rm --force {node.shown_name}"
 
 
 def _hint_for_flapping(view: View, node: Node) -> str:
-    if services := services_with_data(view, node.id):
-        return (
-            f"check its network and load. It has the local volumes of {', '.join(services)}: "
-            f"the service label {VOLUMES}=stay keeps their tasks with the data"
-        )
-    return f"check its network and load; docker node update --availability drain {node.shown_name} moves its tasks"
+    hint, names = "check its network and load", services_with_data(view, node.id)
+    if not names:
+        return f"{hint}; docker node update --availability drain {node.shown_name} moves its tasks"
+    hint += f". It has the local volumes of {', '.join(names)}"
+    # A standby copy needs the value `move`, so such a service must not get `stay`.
+    if any(service.spec.labels.get(VOLUMES) == MOVE for service in filter(None, map(view.service_named, names))):
+        return f"{hint}: shoal volume move takes those with {VOLUMES}={MOVE} to another node"
+    return f"{hint}: the service label {VOLUMES}=stay keeps their tasks with the data"
 
 
 def _identity(node: Node, now: int) -> Iterator[Problem]:
@@ -295,13 +317,14 @@ def _certificate(node: Node, now: int) -> Iterator[Problem]:
     left = ends - now
     if ends and left < RENEWAL_SHARE * (ends - begins):
         when = f"expires in {span(left)}" if left > 0 else "has expired"
-        yield node_problem(
+        problem = node_problem(
             "node-certificate",
             node,
             f"The certificate of {node.shown_name} {when}, and was not renewed",
             "",
             "see the cause in that node's log: journalctl -u shoald",
         )
+        yield problem if left > 0 else as_down(problem)
 
 
 @lru_cache(maxsize=10_000)
@@ -361,7 +384,10 @@ def _of_service(view: View, service: Service, now: int) -> Iterator[Problem]:
         found += stalls.schedule_problems(view, service, tasks, now)
     else:
         found = [*failures.crash_loop(view, service, tasks, now), *_missing(view, service, tasks, now)]
-        found += _site_down(view, service, tasks, now, explained=bool(found))
+        if httplabels.HOST in service.spec.labels:
+            found += _site_down(view, service, tasks, now, explained=bool(found))
+        elif not any(_serves(view, task, now) for task in tasks):
+            found = list(_service_down(service, tasks, found))
     yield from found
     yield from stalls.update_problems(service, tasks, now)
     yield from stalls.backup_problems(service, now)
@@ -422,16 +448,8 @@ def _awaits_activation(view: View, task: Task) -> bool:
 
 def _site_down(view: View, service: Service, tasks: Sequence[Task], now: int, *, explained: bool) -> Iterator[Problem]:
     """Not during the first start, or a quick replacement. `explained`: the service's tasks have a problem."""
-    routes = httplabels.routes(service.spec.labels)
-    if not routes or routes[0].policy.maintenance:
-        return
-    # The last status of a task on a lost node stays, also if the task was to stop.
-    nodes = [
-        view.get(Node, task.node_id)
-        for task in tasks
-        if task.status.state is TaskState.RUNNING and not task.unreachable
-    ]
-    if any(node is None or node.status.state is not NodeState.DOWN for node in nodes):
+    site = next(iter(httplabels.sites(httplabels.routes(service.spec.labels)).values()), "")
+    if not site or any(_is_running(view, task) for task in tasks):
         return
     if (
         explained
@@ -442,10 +460,41 @@ def _site_down(view: View, service: Service, tasks: Sequence[Task], now: int, *,
         yield service_problem(
             "site-down",
             service,
-            f"The site {routes[0].hosts[0]} is down",
+            f"The site {site} is down",
             f"no task of {name} is running and healthy, so requests get a 503",
             f"see why with docker service ps --no-trunc {name}",
         )
+
+
+def _is_running(view: View, task: Task) -> bool:
+    """The last status of a task on a lost node stays, also if the task was to stop."""
+    if task.status.state is not TaskState.RUNNING or task.unreachable:
+        return False
+    node = view.get(Node, task.node_id)
+    return node is None or node.status.state is not NodeState.DOWN
+
+
+def _serves(view: View, task: Task, now: int) -> bool:
+    """A restart between two long runs is no outage, and a run of a few seconds between two crashes does not end one."""
+    status = task.status
+    if _is_running(view, task):
+        return now - status.ran_at >= STEADY_NS or not failures.in_loop(view, task, now)
+    has_just_ended = status.state.terminal and now - status.timestamp < TOLERANCE_NS
+    return has_just_ended and 0 < status.ran_at <= status.timestamp - STEADY_NS
+
+
+def _service_down(service: Service, tasks: Sequence[Task], found: Sequence[Problem]) -> Iterator[Problem]:
+    """Raises the problems of a service that has no route and no task. Without any, it may be meant to end."""
+    for problem in found:
+        yield as_down(msgspec.structs.replace(problem, what=f"{problem.what}, and is down"))
+    if not found and _is_left_on_nodes(tasks):
+        yield service_problem("service-down", service, f"{service.spec.name} is down", "all its nodes are down")
+
+
+def _is_left_on_nodes(tasks: Sequence[Task]) -> bool:
+    """Whether the last tasks were given up while they ran. Those of a global service get no successors."""
+    ran = any(task.status.state is TaskState.RUNNING and task.desired_state < TaskState.REMOVE for task in tasks)
+    return ran and not any(task.wanted for task in tasks)
 
 
 def _stays_without_task(view: View, service: Service, tasks: Sequence[Task], now: int) -> bool:
@@ -509,7 +558,7 @@ def is_sound(view: View, service: Service) -> bool:
         return False
     if volume_problems.is_watched(service) or cron.error_of(service.spec.labels) or any(map(_is_leaving, tasks)):
         return False
-    if label_names.warnings(service.spec):
+    if label_names.warnings(service.spec) or _is_left_on_nodes(tasks):
         return False
     if httplabels.HOST in service.spec.labels:  # its certificates expire
         return False

@@ -10,16 +10,19 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from api.types.overview import FAULT, WARNING, Problem, flattened
+from api.types.overview import DOWN, FAULT, WARNING, Problem, flattened
 from base.clock import NS, rfc3339nano
 from manager.spec.checks import CHECKS, check_of
 
 RETURN_NS: Final = 60 * NS
-"""A problem that returns within this time is the same problem."""
+"""A problem that returns within this time is the same problem, unless it was expected, as a reboot is."""
 GAP_NS: Final = 8 * NS
 """More than the time between two looks. After a gap, a grace period that has not ended begins again."""
 UNSEEN_NS: Final = 45 * NS
 """A manager that has just started needs this long to be sure that a problem which it has never seen is gone."""
+RELAPSE_NS: Final = 10 * 60 * NS
+UNSTEADY_NS: Final = 5 * 60 * NS
+"""A manager is unsteady for this long after it has lost its leader twice within `RELAPSE_NS`."""
 ENDS_KEPT_NS: Final = 3 * 3600 * NS
 """More than the longest wait for a resolution, which is twice the alerts' delay."""
 
@@ -30,7 +33,10 @@ class StartTimes:
         """By key, ns."""
         self._seen: dict[str, int] = {}
         self._grace_began: dict[str, int] = {}
-        self._restored: set[str] = set()
+        self._taken: set[str] = set()
+        """Those from this manager's file or from the leader, which it had not seen itself."""
+        self._expected: set[str] = set()
+        """Those that were last seen as warnings."""
         self._fault_ns: dict[str, int] = {}
         self._fault_seen: dict[str, int] = {}
         self._ends: dict[str, int] = {}
@@ -40,17 +46,18 @@ class StartTimes:
         self._looked = 0
         self._watched_ns = 0
         """For how long this manager has been looking."""
+        self._leader_losses: list[int] = []
+        """The last two, by `_watched_ns`."""
 
     def restore(self, times: Mapping[str, int], now: int) -> None:
         """Take the times from before a restart."""
         self.adopt(times, now)
-        self._restored = set(times)
 
     def adopt(self, times: Mapping[str, int], now: int) -> None:
-        """Take the leader's times. A restored problem that the leader does not know has ended meanwhile."""
-        for key in self._restored - times.keys():
+        """Take the leader's times. A problem that the leader no longer knows has ended meanwhile."""
+        for key in self._taken - times.keys():
             self._forget(key)
-        self._restored = set()
+        self._taken = times.keys() - self._ends.keys()
         self.times.update(times)
         self._seen.update({key: self._seen.get(key, now) for key in times})
 
@@ -68,8 +75,10 @@ class StartTimes:
         # A time from a clock that is ahead would prolong the grace period.
         for times in (self.times, self._seen, self._grace_began):
             times.update({key: now for key, time in times.items() if time > now})
-        for key in [key for key, seen in self._seen.items() if now - seen > RETURN_NS]:
-            self._forget(key)
+        for key, seen in list(self._seen.items()):
+            was_expected = key in self._expected and key not in self._fault_seen
+            if now - seen > RETURN_NS or (was_expected and self._looked - seen > GAP_NS):
+                self._forget(key)
         found = []
         for problem in problems:
             grace_ns = CHECKS[check_of(problem)].grace_s * NS
@@ -78,6 +87,7 @@ class StartTimes:
             if now - seen > GAP_NS and seen - began < grace_ns:
                 began = now
             self._seen[problem.key], self._grace_began[problem.key] = now, began
+            (self._expected.add if problem.severity == WARNING else self._expected.discard)(problem.key)
             severity = WARNING if grace_ns and now - began < grace_ns else problem.severity
             found.append(replace(problem, since=rfc3339nano(since), severity=severity))
         return found
@@ -90,12 +100,24 @@ class StartTimes:
         self._ends = {key: end for key, end in self._ends.items() if now - end <= ENDS_KEPT_NS}
         for problem in flattened(problems):
             self._ends[problem.key] = now
+            if problem.level == DOWN:
+                self._ends[_while_down(problem.key)] = now
             if problem.severity == FAULT:
                 continues = self._fault_seen.get(problem.key) == self._looked
+                if problem.key == "no-leader" and not continues:
+                    self._leader_losses = [*self._leader_losses[-1:], self._watched_ns]
                 self._fault_ns[problem.key] = self.fault_ns(problem.key) + (elapsed if continues else 0)
                 self._fault_seen[problem.key] = now
         self._looked = now
         self._watched_ns += elapsed
+
+    @property
+    def is_unsteady(self) -> bool:
+        """Whether this manager keeps losing its leader, so that what has ended will probably return."""
+        if len(self._leader_losses) < 2:
+            return False
+        earlier, last = self._leader_losses
+        return last - earlier < RELAPSE_NS and self._watched_ns - last < UNSTEADY_NS
 
     def fault_ns(self, key: str) -> int:
         """For how long the problem has been a fault. Short gaps do not count, and do not start the count again."""
@@ -107,6 +129,10 @@ class StartTimes:
             return self._looked - self._ends[key]
         return max(self._watched_ns - UNSEEN_NS, 0)
 
+    def improved_ns(self, key: str) -> int:
+        """For how long the problem has not had the level `DOWN`. As `gone_ns`."""
+        return self.gone_ns(_while_down(key))
+
     def last_seen(self, key: str) -> str:
         """Empty if this manager has not seen the problem."""
         return rfc3339nano(self._ends[key] - self._ends[key] % NS) if key in self._ends else ""
@@ -114,3 +140,8 @@ class StartTimes:
     def _forget(self, key: str) -> None:
         for times in (self.times, self._seen, self._grace_began):
             times.pop(key, None)
+        self._expected.discard(key)
+
+
+def _while_down(key: str) -> str:
+    return f"{DOWN} {key}"

@@ -16,6 +16,8 @@ import pytest
 from aiohttp import web
 from msgspec.structs import replace
 
+from api.types.httpproxy import HttpPolicy
+from api.wire.httplabels import HEALTH_PATH
 from base.supervise import alongside
 from base.unprivileged import User
 from lab.paths import HTTP_TOOLS, NEWER_HTTP_TOOLS
@@ -450,6 +452,55 @@ def test_a_request_that_hangs_is_counted_apart_from_a_long_response(run: Run) ->
     run(test)
 
 
+def test_the_requests_of_each_route_are_counted_by_what_becomes_of_them(run: Run) -> None:
+    async def test(node: Node) -> None:
+        async def hang(request):
+            await node.release.wait()
+            return web.Response()
+
+        def counts(field: str) -> dict[str, int]:
+            values = {each.service_id: getattr(each, field) for each in node.proxy.usage().routes}
+            return {
+                name: value if isinstance(value, int) else sum(value.values())
+                for name, value in values.items()
+                if value
+            }
+
+        hung = [service(name, f"{name}.test", 5) for name in ("get", "post", "upload", "gone")]
+        hung.append(service("gone2", "gone2.test", 5, certificates=[certificate("gone2.test")]))
+        closed = service("closed", "closed.test", 2, policy=HttpPolicy(maintenance=True))
+        await node.apply(service("shop", "shop.test", 2), closed, *hung, access_log=False)
+        urls = ("shop.test/crash", "shop.test/", "shop.test/fail", "closed.test/")
+        assert [await node.status(f"http://{url}", "-d", "x") for url in urls] == [502, 200, 500, 503]
+        async with (
+            node.serving(5, hang),
+            node.request("http://shop.test/stream"),
+            node.session.ws_connect("http://127.0.0.1/websocket", headers={"Host": "shop.test"}),
+            asyncio.TaskGroup() as clients,
+        ):
+            _, upload = await asyncio.open_connection("127.0.0.1", 80)
+            upload.write(b"POST / HTTP/1.1\r\nHost: upload.test\r\nContent-Length: 9\r\n\r\nx")
+            clients.create_task(node.curl("http://get.test/"))
+            clients.create_task(node.curl("http://post.test/", "-d", "x"))
+            http2 = await asyncio.create_subprocess_exec(
+                *("curl", "-qsk", "--connect-to", "::127.0.0.1:", "https://gone2.test/"), env={"PATH": os.defpath}
+            )
+            _, http1 = await asyncio.open_connection("::1", 80)
+            http1.write(b"GET / HTTP/1.1\r\nHost: gone.test\r\n\r\n")
+            await eventually(lambda: counts("waiting") == {"get": 1, "post": 1, "gone": 1, "gone2": 1})
+            assert (counts("answered"), counts("errors"), counts("abandoned")) == ({"shop": 3}, {"shop": 2}, {})
+            http1.close()
+            http2.kill()
+            await http2.wait()
+            await eventually(lambda: counts("abandoned") == {"gone": 1, "gone2": 1})
+            upload.close()
+            node.release.set()
+            await eventually(lambda: counts("slow") == {"get": 1, "post": 1})
+            assert (counts("waiting"), counts("abandoned")) == ({}, {"gone": 1, "gone2": 1})
+
+    run(test)
+
+
 def test_tasks_that_refuse_connections_are_reported(run: Run) -> None:
     async def test(node: Node) -> None:
         await node.apply(service("shop", "shop.test", 5), service("other", "other.test", 2))
@@ -508,5 +559,23 @@ def test_a_proxy_that_gets_no_cpu_is_not_replaced(run: Run, monkeypatch: pytest.
         await node.apply(service("shop", "shop.test", 3))
         assert (node.pid, await node.task_of("http://shop.test/")) == (pid, 3)
         assert len(verdicts) >= 3
+
+    run(test)
+
+
+def test_a_cut_off_node_fails_the_strict_check_and_without_a_task_also_the_plain_one(run: Run) -> None:
+    async def test(node: Node) -> None:
+        shop, pids = service("shop", "shop.test", 2), set()
+        elsewhere = replace(shop, tasks=[replace(task, node="192.0.2.2") for task in shop.tasks])
+        for routed, is_cut_off, expected in [
+            (shop, True, [200, 503]),
+            (elsewhere, True, [503, 503]),
+            (elsewhere, False, [200, 200]),
+        ]:
+            await node.apply(routed, is_cut_off=is_cut_off)
+            assert [await node.status(f"http://any.test{HEALTH_PATH}{query}") for query in ("", "?strict")] == expected
+            assert await node.task_of("http://shop.test/") == 2
+            pids.add(node.pid)
+        assert len(pids) == 1
 
     run(test)

@@ -12,14 +12,14 @@ import pytest
 from msgspec.structs import replace
 
 from api.errors import InvalidArgument
-from api.types.alerts import FIRING, Destination, Mailbox, ReceiverBody, Silence
+from api.types.alerts import FIRING, Destination, Incident, Mailbox, ReceiverBody, Silence
 from api.types.labels import STACK_LABEL
 from api.types.objects import UpdateStatus
 from api.types.overview import Problem, flattened
 from base.clock import NS, rfc3339nano
 from manager.alerts import decide, formats, validate
 from manager.problems.starttimes import StartTimes
-from manager.spec.checks import as_warning, node_problem, service_problem
+from manager.spec.checks import as_down, as_warning, node_problem, service_problem, swarm_problem
 from tests.unit.manager import make
 from tests.unit.manager.test_problems import NOW, view
 
@@ -34,6 +34,7 @@ class Leader:
     def __init__(self) -> None:
         self.now, self.times, self.mailbox = NOW, StartTimes(), Mailbox()
         self.sent, self.silences, self.view = [], [], view(make.service(), make.node("n2"))
+        self.left_to_leader = []
 
     def sees(self, seconds: int, *problems: Problem) -> list[tuple[str, ...]]:
         """The messages of this time."""
@@ -42,7 +43,9 @@ class Leader:
             self.times.count(problems, self.now)
             faults = decide.unsilenced(self.view, self.silences, problems, self.now)
             starts = decide.update_starts(self.view, faults)
-            self.mailbox = decide.planned(self.view, self.mailbox, faults, self.times, ORIGIN, DELAY, self.now, starts)
+            self.mailbox = decide.planned(
+                self.view, self.mailbox, faults, self.times, ORIGIN, DELAY, self.now, starts, self.left_to_leader
+            )
         queue, self.mailbox = self.mailbox.queue, replace(self.mailbox, queue=[])
         self.sent += queue
         return [(message.status, *(problem.what for problem in flattened(message.problems))) for message in queue]
@@ -81,6 +84,39 @@ def test_a_site_that_goes_down_is_sent_although_a_milder_fault_is_open(check: st
     assert formats.title(leader.sent[-1]) == "[prod] Fault: The site is down; web crashes"
     assert leader.sees(61, mild) == [("resolved", CRASH.what, SITE.what)]
     assert leader.sees(31, replace(mild, consequences=[SITE])) == [("firing", "mild", SITE.what)]
+
+
+def test_a_rise_is_sent_at_once_and_again_after_a_lasting_improvement() -> None:
+    leader, expired = Leader(), as_down(replace(CRASH, what="worse"))
+    assert leader.sees(100, CRASH) == [("firing", CRASH.what)]
+    assert leader.sees(1, expired) == [("firing", "worse")]
+    assert "Level: down" in formats.text(leader.sent[-1])
+    assert [leader.sees(20, CRASH) + leader.sees(20, expired) for _ in range(5)] == [[]] * 5
+    assert leader.sees(70, CRASH) == []
+    assert leader.sees(1, expired) == [("firing", "worse")]
+    leader.times = StartTimes()
+    assert leader.sees(600, expired) + leader.sees(61) == [("resolved", "worse")]
+
+
+def test_an_outage_that_an_earlier_release_has_sent_is_no_rise() -> None:
+    leader = Leader()
+    leader.mailbox = Mailbox(open=[Incident(problem=replace(SITE, level=""), sent_at=NOW)])
+    assert leader.sees(100, SITE) == []
+
+
+def test_a_manager_without_a_leader_leaves_a_resolution_to_the_leader_that_knows_the_fault() -> None:
+    manager, leaderless = Leader(), replace(swarm_problem("no-leader", "No leader"), consequences=[DOWN, SITE])
+    manager.left_to_leader = [Incident(problem=DOWN)]
+    assert manager.sees(100, leaderless) == [("firing", "No leader", SITE.what, DOWN.what)]
+    manager.left_to_leader.append(Incident(problem=SITE))
+    assert manager.sees(100) == [("resolved", "No leader")]
+
+
+def test_a_manager_that_keeps_losing_its_leader_resolves_only_when_that_has_ended() -> None:
+    manager, leaderless = Leader(), replace(swarm_problem("no-leader", "No leader"), consequences=[SITE])
+    sent = [status for _ in range(10) for status, *_ in manager.sees(40, leaderless) + manager.sees(70)]
+    assert sent == ["firing", "resolved", "firing"]
+    assert manager.sees(200) == [("resolved", "No leader", SITE.what)]
 
 
 def test_a_consequence_stays_open_when_its_cause_is_resolved() -> None:

@@ -23,13 +23,12 @@ from api.types.objects import (
 )
 from api.types.overview import FAULT, WARNING, Problem, flattened
 from api.types.swarm import ReplicatedJob, RestartPolicy, ServiceMode
-from api.types.usage import NodeUsage, ProxyUsage, RequestCounts
+from api.types.usage import NodeUsage, ProxyUsage
 from base.clock import NS
 from daemon.services.hostchecks import rules, shortages
 from manager.dispatcher import absences
 from manager.orchestrator.slots import Slot, make_task
 from manager.problems.causes import grouped
-from manager.problems.errorrates import ErrorRates
 from manager.problems.rules import Observations, is_sound, judge
 from tests.unit.manager import make
 from tests.unit.manager.test_problems import DATABASE, NOW, NOW_S, changed, ended, labelled, slot_history, view
@@ -161,7 +160,7 @@ def test_a_reboot_is_planned_until_the_node_is_overdue() -> None:
     assert faults(node, PINNED, GONE, WAITS, now=NOW + 200 * NS) == []
     (found,) = listed(node, PINNED, GONE, WAITS, now=NOW + 301 * NS, since={"node-down/n2": NOW + 16 * NS})
     assert (found.severity, found.why) == (FAULT, "it was stopped, and has not come back")
-    assert [each.what for each in found.consequences] == ["web is missing 1 task"]
+    assert [each.what for each in found.consequences] == ["web is missing 1 task, and is down"]
     assert absences.announced(node, 0, NOW + 30 * NS).away_until == NOW + 45 * NS
 
 
@@ -223,27 +222,6 @@ def test_a_node_reports_only_on_its_own_services_and_their_present_login() -> No
 
 
 # --- requests ---------------------------------------------------------------------------------------------------------
-
-
-@pytest.mark.parametrize(
-    ("readings", "said"),
-    [
-        ([(10, 10)] * 5, ["web fails 100% of its requests"]),
-        ([(90, 90)] + [(0, 0)] * 10, ["web fails 100% of its requests"]),
-        ([(9, 3)] * 5, ["web fails 33% of its requests"]),
-        ([(10, 10)] * 2 + [(10, 0)] * 2, []),
-        ([(10, 10)] * 9 + [(10, 0)] * 3, []),
-        ([(1000, 5)] * 9, []),
-        ([(1, 1)] + [(0, 0)] * 9, []),
-    ],
-)
-def test_lasting_server_errors_are_a_fault(readings: list[tuple[int, int]], said: list[str]) -> None:
-    web, rates, total = with_labels(make.service(), ROUTE), ErrorRates(), RequestCounts(500, 400)
-    store = view(N1, web, make.task(web))
-    for number, (requests, errors) in enumerate([(0, 0), *readings]):
-        total, now = RequestCounts(total.requests + requests, total.errors + errors), NOW + 5 * number * NS
-        rates.read(store, {"n1": NodeUsage(http_proxy=ProxyUsage(services={web.id: total}))}, now)
-    assert [each.what for each in rates.problems(store, now)] == said
 
 
 def test_requests_that_fail_while_their_only_node_reboots_are_no_fault() -> None:

@@ -20,19 +20,18 @@ from api.types.objects import (
 )
 from api.types.overview import FAULT, flattened
 from api.types.swarm import GlobalJob, GlobalService, ServiceMode, UpdateConfig
-from api.types.usage import ForwardedCounts, NodeUsage, ProxyUsage, RequestCounts
+from api.types.usage import HostFinding, NodeUsage
 from api.types.volumesets import Member, Phase, Transfer, TransferKind, VolumeSet
-from base.clock import NS
+from base.clock import NS, rfc3339nano
+from manager.dispatcher import absences
 from manager.problems import stalls
 from manager.problems.causes import grouped
-from manager.problems.errorrates import ErrorRates
-from manager.problems.hungsites import HungSites
 from manager.problems.leaderless import Contacts
 from manager.problems.rules import Observations, is_sound, judge
 from manager.problems.starttimes import StartTimes
 from tests.unit.manager import make
 from tests.unit.manager.test_incidents import GONE, JOB, N1, PINNED, ROUTE, WAITS, faults, listed, with_labels
-from tests.unit.manager.test_problems import DATABASE, NOW, NOW_S, changed, ended, labelled, slot_history, view
+from tests.unit.manager.test_problems import DATABASE, NOW, NOW_S, again, changed, ended, labelled, slot_history, view
 
 SITE = with_labels(make.service(), ROUTE)
 DOWN = "The site shop.test is down"
@@ -49,32 +48,6 @@ def after(seconds, *items, observations=None):
 
 
 # --- sites ------------------------------------------------------------------------------------------------------------
-
-
-@pytest.mark.parametrize(
-    ("readings", "down"),
-    [
-        ([(2, 0)] * 10, True),
-        ([(2, 0)] * 8, False),
-        ([(2, 0)] * 10 + [(0, 1)], False),
-        ([(2, 0), (2, 1)] * 10, False),
-        ([(1, 0)] + [(0, 0)] * 20, False),
-    ],
-)
-def test_a_site_that_takes_requests_and_responds_to_none_is_down(readings, down):
-    store, sites, total = view(N1, SITE, make.task(SITE)), HungSites(), ForwardedCounts(50, 50)
-    for number, (requests, responses) in enumerate([(0, 0), *readings]):
-        total, now = ForwardedCounts(total.requests + requests, total.responses + responses), NOW + 5 * number * NS
-        sites.read(store, {"n1": NodeUsage(http_proxy=ProxyUsage(forwarded={SITE.id: total}))}, now)
-    assert [problem.what for problem in sites.problems(store, now)] == ([DOWN] if down else [])
-
-
-def test_no_more_requests_fail_than_were_made():
-    store, rates = view(N1, SITE, make.task(SITE)), ErrorRates()
-    for number, counts in enumerate([RequestCounts(60, 0), RequestCounts(72, 13)]):
-        rates.read(store, {"n1": NodeUsage(http_proxy=ProxyUsage(services={SITE.id: counts}))}, NOW + number * NS)
-    (problem,) = rates.problems(store, NOW + 46 * NS)
-    assert problem.why == "13 of 13 requests in 45 s got status 5xx"
 
 
 @pytest.mark.parametrize("successor", [TaskState.READY, TaskState.PREPARING, TaskState.STARTING, None])
@@ -131,6 +104,34 @@ def test_a_planned_absence_does_not_excuse_what_a_lost_node_causes():
     web = with_labels(make.service(2), ROUTE)
     waiting = [replace(WAITS, id=home, slot=slot, home=home) for slot, home in ((1, "n2"), (2, "n3"))]
     assert DOWN in faults(changed(DRAINED, state=NodeState.DOWN), make.node("n3", state=NodeState.DOWN), web, *waiting)
+
+
+def test_a_service_without_a_route_is_down_with_its_last_task_and_so_are_the_causes():
+    web, lost = make.service(2), make.node("n2", state=NodeState.DOWN)
+    waiting = [replace(WAITS, id=f"waits{slot}", slot=slot, home="n2") for slot in (1, 2)]
+
+    def levels(seconds, *tasks):
+        return {problem.key.partition("/")[0]: problem.level for problem in after(seconds, N1, lost, web, *tasks)}
+
+    assert levels(20, make.task(web), waiting[1]) == {"node-down": "degraded", "missing-tasks": "degraded"}
+    assert levels(0, *waiting) == {"node-down": "down", "missing-tasks": "down"}
+
+
+@pytest.mark.parametrize(("ran_s", "level"), [(2, "down"), (45, "degraded")])
+@pytest.mark.parametrize("state", [TaskState.READY, TaskState.RUNNING])
+def test_a_crash_loop_has_one_level_during_and_between_its_runs(ran_s, level, state):
+    web = make.service()
+    tasks = ended(web, "task: non-zero exit (3)", at=NOW_S - 5, ran_s=ran_s), again(web, 5, since_s=300, state=state)
+    assert [problem.level for problem in after(0, N1, web, *tasks)] == [level]
+
+
+def test_a_global_service_is_down_with_its_only_node():
+    service = replace(GLOBAL_SITE, spec=replace(GLOBAL_SITE.spec, labels={}))
+    left = make.task(service, 0, on="n2", desired=TaskState.SHUTDOWN)
+    assert not is_sound(view(service, left), service)
+    root, outage = after(20, N1, make.node("n2", state=NodeState.DOWN), service, left)
+    assert (root.key, root.level, outage.what) == ("node-down/n2", "down", "web is down")
+    assert after(20, N1, make.node("n2", **AWAY), service, left) == []
 
 
 # --- schedules, backups and updates -----------------------------------------------------------------------------------
@@ -237,6 +238,19 @@ def test_a_stored_login_in_a_backup_location_is_listed_without_its_password():
     assert "hunter2" not in repr(found)
 
 
+def test_a_full_disk_waits_for_its_culprit_and_the_hint_removes_no_data():
+    full = NodeUsage(disk_bytes=95, disk_size=100)
+    finding = HostFinding(check="disk", what="full", why="the largest users are volume shop_data (95B)")
+
+    def seen(usage, age_s):
+        return after(0, N1, observations=Observations("n1", usages={"n1": usage}, since={"disk/n1": NOW - age_s * NS}))
+
+    assert (len(seen(full, 10)), len(seen(full, 45))) == (0, 1)
+    (problem,) = seen(replace(full, findings=[finding]), 10)
+    assert problem.why == finding.why
+    assert " rm" not in problem.hint
+
+
 # --- without a leader -------------------------------------------------------------------------------------------------
 
 MANAGERS = [
@@ -283,6 +297,40 @@ def test_a_new_cluster_is_advised_only_if_no_others_can_have_a_quorum(unreachabl
 def test_a_new_cluster_is_not_advised_before_the_others_were_asked():
     (problem,) = after(20, *MANAGERS, observations=Observations(""))
     assert (problem.key, "--force-new-cluster" in problem.hint) == ("no-leader", False)
+
+
+def test_a_removed_manager_says_so_and_reports_no_fault():
+    seen = Observations("", contacts=Contacts("n1", is_removed=True))
+    assert after(60, *MANAGERS, observations=seen) == []
+    assert [problem.what for problem in judge(view(*MANAGERS), [], seen, NOW)] == ["host-n1 was removed from the swarm"]
+
+
+def test_only_an_announced_stop_is_called_one_and_it_does_not_date_the_next_outage():
+    stopped = absences.announced(make.node("n2"), 300, NOW)
+    returned = absences.announced(stopped, 0, NOW + 20 * NS)
+    assert absences.announced(returned, 0, NOW + 25 * NS) is returned
+    assert not absences.announced(returned, 1, NOW + 25 * NS).has_returned
+    times, seen = StartTimes(), {}
+    for second in range(60):
+        node = changed(stopped, state=NodeState.DOWN) if second < 20 else returned
+        node, now = changed(node, state=NodeState.DOWN) if second >= 50 else node, NOW + second * NS
+        seen[second] = times.stamped(judge(view(N1, node), [], Observations("n1", since=times.times), now), now)
+        times.count(seen[second], now)
+    assert seen[19][0].why.startswith("it was stopped")
+    assert (seen[59][0].why, seen[59][0].since) == ("it may be off, or only cut off", rfc3339nano(NOW + 50 * NS))
+
+
+def test_a_node_that_is_joining_is_no_fault_at_first():
+    new = make.node("n2", state=NodeState.UNKNOWN)
+    new = replace(new, description=None, meta=replace(new.meta, created_at=NOW))
+    assert (len(after(50, N1, new)), len(after(65, N1, new))) == (0, 1)
+
+
+def test_a_flapping_node_with_a_standby_copy_is_not_told_to_give_it_up():
+    service, node = labelled(DATABASE, "move"), make.node("n2", losses=[NOW - NS] * 3)
+    (problem,) = [each for each in listed(node, service, make.task(service, on="n2")) if each.key == "flapping/n2"]
+    assert "shoal volume move" in problem.hint
+    assert "=stay" not in problem.hint
 
 
 def test_a_lost_manager_must_be_demoted_before_its_removal():

@@ -13,12 +13,26 @@ from typing import NamedTuple
 from api.errors import Internal
 from base.starvation import Silence
 from worker.engine.networks.httpproxy import config
+from worker.engine.networks.httpproxy.traffic import Outcomes, Responses
 
 RESPONSE_S = 10.0
 RESPONSE_BYTES = 64 << 20
 _PROMPT = b"\n> "
+_BELOW_500 = ("hrsp_1xx", "hrsp_2xx", "hrsp_3xx", "hrsp_4xx")
 _MAINTENANCE = 0x01
 """In a server's `srv_admin_state`."""
+_STREAM = re.compile(
+    r"^(?P<address>\w+): proto=\S+ src=(?P<client>\S+) fe=\S+ be=(?P<backend>\S+) .*? epoch=(?P<epoch>\w+) "
+    r"age=(?P<age>\S+) .*? rq\[f=(?P<request>\w+)h.*? rp\[\S*?an=(?P<response>\w+)h.*? scf=\[\d+,(?P<front>\w+)h",
+    re.MULTILINE,
+)
+# The manual does not describe these flags of `show sess`, so the tests check them with each supported version.
+_AWAITS_RESPONSE = 0x400000
+"""AN_RES_WAIT_HTTP"""
+_REQUEST_ENDED, _CLOSED = 0x8000000, 0x20
+"""CF_EOI and CF_SHUTR of version 2.6."""
+_FRONT_INPUT_ENDED = 0x2
+"""SC_FL_EOI of version 3.0."""
 
 
 class Counters(NamedTuple):
@@ -35,6 +49,20 @@ class Counters(NamedTuple):
     """Requests that were passed to its present servers."""
     begun: int = 0
     """Responses that these servers have begun. The counts above include a response only when it has ended."""
+    open: int = 0
+    outcomes: Outcomes = Outcomes({}, 0, 0, 0)
+
+
+class Stream(NamedTuple):
+    """An open request."""
+
+    id: str
+    backend: str
+    client: str
+    """`ADDRESS:PORT`, or `unix:N` behind the frontend `once`."""
+    is_new: bool
+    is_closed: bool
+    """By a client of HTTP/2."""
 
 
 class HealthChecks(NamedTuple):
@@ -146,6 +174,21 @@ class RuntimeApi:
             rows.setdefault(row["pxname"], []).append(row)
         return {name: _counters(own) for name, own in rows.items() if name != config.ONCE}
 
+    async def forget_maximums(self) -> None:
+        """Totals stay."""
+        await self.change("clear counters")
+
+    async def waiting_streams(self) -> list[Stream]:
+        """Those whose request has arrived in full, and whose response has not begun."""
+        found = []
+        for stream in _STREAM.finditer(await self.request("show sess")):
+            request, response, front = (int(flags, 16) for flags in stream.group("request", "response", "front"))
+            if response & _AWAITS_RESPONSE and (request & _REQUEST_ENDED or front & _FRONT_INPUT_ENDED):
+                # An address is used again at once, but the epoch grows with each listing.
+                identity, is_new = stream["address"] + stream["epoch"], stream["age"] in ("0s", "1s")
+                found.append(Stream(identity, stream["backend"], stream["client"], is_new, bool(request & _CLOSED)))
+        return found
+
 
 def _counters(rows: list[dict[str, str]]) -> Counters:
     backend = [row for row in rows if row["svname"] == "BACKEND"]
@@ -160,5 +203,14 @@ def _counters(rows: list[dict[str, str]]) -> Counters:
         answered=total(backend, "hrsp_2xx", "hrsp_3xx", "hrsp_4xx"),
         unconnected=total(backend, "econ"),
         forwarded=total(servers, "stot"),
-        begun=total(servers, "hrsp_1xx", "hrsp_2xx", "hrsp_3xx", "hrsp_4xx", "hrsp_5xx"),
+        begun=total(servers, *_BELOW_500, "hrsp_5xx"),
+        open=total(backend, "scur"),
+        outcomes=Outcomes(
+            by_server={
+                row["svname"]: Responses(total([row], *_BELOW_500), total([row], "hrsp_5xx")) for row in servers
+            },
+            errors=total(backend, "hrsp_5xx"),
+            broken=total(backend, "econ", "eresp"),
+            slowest_s=total(backend, "rtime_max") / 1000,
+        ),
     )
