@@ -30,6 +30,7 @@ _PLACEHOLDERS: Final = {
     "{path}": r"/[\w./-]*",
     "{place}": r"(?:volume [\w.-]*\w|directory /[\w./-]*)",
     "{url}": r"https?://[\w.-]+(?::\d+)?[\w./-]*",
+    "{sockets}": r"(?:[\d.]+|\[[\da-f:]+\]):\d+(?:, (?:[\d.]+|\[[\da-f:]+\]):\d+)*",
     "{...}": r"[^:;]*",
 }
 """They stand for values that readers see anyway. `{...}` is the rest of a clause, so it may only follow an opening that
@@ -118,6 +119,8 @@ _VOLUMES: Final = (
 )
 _HTTP: Final = (
     "the label {name} is set|no task is running and healthy|no task accepts connections to port {...}",
+    "port {n} refuses the HTTP proxy's connections|the program listens on no port yet",
+    "the program listens on {sockets}|Let it listen on {sockets}|Check the label shoal.http.port",
     "shoal.http.{name}|there is no service {name} with a route|no task of {name} is running and healthy",
     "no ACME directory is set|the CA's terms of service are not accepted|secret {name} does not exist",
     "cannot use secret {name}|line {n} is not NAME=value {...}|the order is invalid|lego|lego is not installed",

@@ -8,6 +8,7 @@ from msgspec.structs import replace
 from api.types.objects import Task, TaskState, TaskStatus
 from api.types.readiness import ClosedPort, Listener, PortCheck
 from api.types.swarm import ContainerSpec, HealthCheck, TaskSpec
+from api.wire.descriptions import description
 from base.clock import NS
 from worker.exec import readiness
 from worker.exec.step import HEALTHY, Observation, Phase, step
@@ -43,6 +44,7 @@ def test_a_program_that_has_started_and_keeps_refusing_fails_its_check(closed, h
     assert status_after(20, NEW_VERSION, closed, health).port_check is PortCheck.CLOSED
     status = status_after(40, NEW_VERSION, closed, health)
     assert (status.state, status.port_check, text in status.err) == (TaskState.STARTING, PortCheck.FAILED, True)
+    assert description(status.err) == status.err, "alerts and readers get all of it"
 
 
 @pytest.mark.parametrize("closed", [listening(), listening("0.0.0.0:9090")])
