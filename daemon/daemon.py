@@ -207,7 +207,12 @@ class Daemon:
             *access.routes(lambda: self._swarm.manager().access, self._access_port.apply_now),
             *overview.routes(self._swarm),
             *plan.routes(self._swarm, networks, self._images),
-            *deploychecks.routes(self._swarm, listeners.of_nodes, partial(responses.of_service, self._swarm)),
+            *deploychecks.routes(
+                self._swarm,
+                listeners.of_nodes,
+                partial(responses.of_service, self._swarm),
+                partial(responses.closed_ports, self._swarm),
+            ),
             *wireguard.routes(self._swarm),
             *httpproxy.routes(self._swarm, access_logs),
             *node.routes(self._swarm),

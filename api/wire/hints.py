@@ -158,7 +158,10 @@ _HINTS: Final[tuple[tuple[str, Callable[[Task], str]], ...]] = (
     ("non-zero exit", _always("see its output: docker service logs {service}")),
     (
         "unhealthy container",
-        _always("see the health check's output in State.Health of docker inspect on its container"),
+        _always(
+            "see the health check's output in State.Health of docker inspect on its container. A program that starts "
+            "slowly needs a start_period"
+        ),
     ),
     ("executable file not found", _always("the image has no such command: check --entrypoint and the arguments")),
     ("is already allocated", _always("another program on that node uses the port: stop it, or publish another port")),

@@ -126,6 +126,7 @@ ADMINS: Final = frozenset(
         "POST /debug/network-check",
         "POST /exec/task/{id}/{exec}/{what:resize}",
         "POST /exec/{id}/resize",
+        "POST /services/{id}/closed-ports",
         "POST /services/{id}/responses",
         "POST /session",
         "GET /swarm/volumes/locations",

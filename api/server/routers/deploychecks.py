@@ -16,6 +16,7 @@ def routes(
     backend: ClusterBackend,
     listeners: Callable[[], Awaitable[list[NodeListeners]]],
     responses: Callable[[Service], Awaitable[list[UrlResponse]]],
+    closed_ports: Callable[[Service], Awaitable[list[int]]],
 ) -> list[Route]:
     """The routes of this area."""
 
@@ -26,4 +27,11 @@ def routes(
     async def request_urls(request: web.Request) -> web.StreamResponse:
         return reply(request, await responses(await backend.control().get_service(request.match_info["id"])))
 
-    return [Route("GET", "/swarm/listeners", list_listeners), Route("POST", "/services/{id}/responses", request_urls)]
+    async def try_ports(request: web.Request) -> web.StreamResponse:
+        return reply(request, await closed_ports(await backend.control().get_service(request.match_info["id"])))
+
+    return [
+        Route("GET", "/swarm/listeners", list_listeners),
+        Route("POST", "/services/{id}/responses", request_urls),
+        Route("POST", "/services/{id}/closed-ports", try_ports),
+    ]

@@ -8,7 +8,7 @@ from http import HTTPStatus
 from typing import Final
 
 from api.client.client import Client
-from api.errors import InvalidArgument, ShoalError
+from api.errors import InvalidArgument, NotFound, NotSupported, ShoalError
 from api.types.httpproxy import CertificateReport, RouteReport
 from api.types.labels import PORT_CHECK
 from api.types.readiness import UrlResponse
@@ -19,6 +19,7 @@ from cli import output
 from cli.swarm.common.connection import service_path
 from cli.swarm.common.polling import Poll
 from cli.swarm.deploy.model import Stack
+from cli.swarm.deploy.swarm import replicas_of
 
 WAIT_S: Final = 15.0
 """Most orders of a certificate take less, and so does a node's next heartbeat."""
@@ -46,6 +47,8 @@ def report(client: Client, stack: Stack, changed: Collection[str]) -> list[str]:
         with contextlib.suppress(ShoalError):
             if spec.endpoint_spec is not None and spec.endpoint_spec.ports:
                 ports += _ports(client.get(service_path(spec.name), ServiceView))
+                if spec.name in changed and replicas_of(spec, None) and not spec.mode.is_job:
+                    ports += _closed_ports(client, spec.name)
             if httplabels.routes(spec.labels):
                 responses, route = _responses(client, spec.name, poll)
                 urls += [(response.url, state(response, route)) for response in responses if route is not None]
@@ -109,3 +112,10 @@ def _ports(view: ServiceView) -> Iterator[tuple[str, str]]:
     for place, ports in by_place.items():
         more = f" and {len(ports) - PORTS_MAX} more" if len(ports) > PORTS_MAX else ""
         yield view.spec["Name"], f"port {', '.join(ports[:PORTS_MAX])}{more} on {place}"
+
+
+def _closed_ports(client: Client, service: str) -> Iterator[tuple[str, str]]:
+    """That is no failure: many files publish ports that only some settings of their program open."""
+    with contextlib.suppress(NotFound, NotSupported):  # a manager of release 0.4.0
+        for port in client.post(f"{service_path(service)}/closed-ports", list[int], None):
+            yield service, f"port {port}/tcp refuses connections: the program is starting, or listens elsewhere"

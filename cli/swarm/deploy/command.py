@@ -99,7 +99,7 @@ def _deploy(client: Client, given: argparse.Namespace) -> str:
     )
     config = project.config(given.services)
     name = given.name or config["name"]
-    if given.name in config["services"] and not services_of(client, name):
+    if given.name and not services_of(client, name):
         _refuse_second_copy(client, given, config)
     with locked(client, name, timeout_s=given.timeout, dry_run=given.dry_run) as lock:
         deployment = Deployment(client, name, lock, given)
@@ -149,6 +149,9 @@ def _deploy(client: Client, given: argparse.Namespace) -> str:
 
 def _refuse_second_copy(client: Client, given: argparse.Namespace, config: Json) -> None:
     """For a new stack with the name of a service, as when the command is typed like `docker compose up web`."""
+    keys = [key for key in config["services"] if given.name == key or given.name.endswith(service_name("", key))]
+    if not keys:
+        return
     own = Project(None, client.environment, files=given.file, env_files=given.env_file, profiles=given.profile).name()
     if own == given.name:
         return
@@ -156,13 +159,16 @@ def _refuse_second_copy(client: Client, given: argparse.Namespace, config: Json)
     for view in client.get("/services", list[ServiceView], filters={"label": [STACK_LABEL]}):
         stacks.setdefault(view.spec["Labels"][STACK_LABEL], set()).add(view.spec["Name"])
     for stack, services in sorted(stacks.items(), key=lambda entry: entry[0] != own):
-        if stack == own or services == {service_name(stack, key) for key in config["services"]}:
+        is_of_file = stack == own or services == {service_name(stack, key) for key in config["services"]}
+        named = [key for key in keys if given.name in (key, service_name(stack, key))]
+        if is_of_file and named:
             raise InvalidArgument(
                 f"nothing was deployed: {given.name} is a service of the file, but this would create a second copy of "
-                f"the stack {stack}. To deploy that service, run {output.program} deploy {stack} {given.name}. To "
+                f"the stack {stack}. To deploy that service, run {output.program} deploy {stack} {named[0]}. To "
                 f"create a stack named {given.name}, set COMPOSE_PROJECT_NAME={given.name}"
             )
-    output.warn(f"this creates a stack named {given.name}. To deploy only that service, use --service {given.name}")
+    if given.name in keys:
+        output.warn(f"this creates a stack named {given.name}. To deploy only that service, use --service {given.name}")
 
 
 def _refuse_mistakes(client: Client, project: Project, config: Json, stack: Stack) -> None:

@@ -1,4 +1,4 @@
-"""Requests the URLs of a service from one of the swarm's HTTP proxies. The names need not resolve to it yet."""
+"""Tries a service as a visitor would: its URLs at one of the HTTP proxies, and its published ports."""
 
 from __future__ import annotations
 
@@ -8,20 +8,23 @@ import ssl
 from typing import TYPE_CHECKING, Final
 from urllib.parse import urlsplit
 
+from api.types.labels import MESH
 from api.types.objects import Node, NodeState, Service
 from api.types.readiness import UrlResponse
-from api.wire import httplabels
+from api.wire import httplabels, publishing
 
 if TYPE_CHECKING:
     from daemon.swarm.swarm import Swarm
 
 RESPONSE_S: Final = 5.0
+CONNECT_S: Final = 1.5
+PORTS_MAX: Final = 10
 USER_AGENT: Final = "shoal-deploy"
 _STATUS_LINE: Final = re.compile(rb"HTTP/1\.[01] (\d{3})")
 
 
 async def of_service(swarm: Swarm, service: Service) -> list[UrlResponse]:
-    """One for each host name of each route, with its first path."""
+    """One for each host name of each route, with its first path. The names need not resolve yet."""
     from manager.httpproxy.routes import config_of, listeners_of  # a host without a swarm does not load the manager
 
     view, own_id = swarm.manager().store.view(), swarm.info().node_id
@@ -35,6 +38,28 @@ async def of_service(swarm: Swarm, service: Service) -> list[UrlResponse]:
     ]
     address = "" if proxy is None else proxy.status.addr
     return list(await asyncio.gather(*(_response(address, url) for url in urls)))
+
+
+async def closed_ports(swarm: Swarm, service: Service) -> list[int]:
+    """The published TCP ports of the mesh that accept no connection. Each is tried on this node, so those that open only
+    on some addresses or nodes are left out."""
+    if service.endpoint is None or MESH in service.spec.labels:
+        return []
+    address, on_addresses = swarm.info().node_addr, publishing.wanted(service.spec.labels)
+    ports = [port.published_port for port in service.endpoint.ports if port.protocol == "tcp" and not port.on_host]
+    ports = [port for port in ports if port not in on_addresses][:PORTS_MAX]
+    accepted = await asyncio.gather(*(_accepts(address, port) for port in ports))
+    return [port for port, accepts in zip(ports, accepted, strict=True) if not accepts]
+
+
+async def _accepts(address: str, port: int) -> bool:
+    try:
+        async with asyncio.timeout(CONNECT_S):
+            _, writer = await asyncio.open_connection(address, port)
+    except OSError:  # also a timeout
+        return False
+    writer.close()
+    return True
 
 
 async def _response(address: str, url: str) -> UrlResponse:

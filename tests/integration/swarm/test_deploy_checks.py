@@ -47,7 +47,7 @@ def test_a_version_that_listens_on_loopback_does_not_replace_the_site(project):
 def test_the_end_of_maintenance_fails_if_no_task_accepts_connections(project):
     project.write({"compose.yaml": SITE.replace("shoal.http.path: /", "shoal.http.maintenance: 'true'")})
     project.environment["LISTEN"] = "127.0.0.1:80"
-    project.deploy("s")
+    assert "port 8098/tcp refuses connections" in project.deploy("s")
     project.write({"compose.yaml": SITE})
     assert "s_web: no task accepts connections to port 80" in project.deploy("s", status=1)
 
@@ -58,7 +58,8 @@ def test_mistakes_that_the_file_and_the_host_show(project):
     assert "cpu_shares: has no effect" in project.deploy("s")
     assert "cpu_shares" not in project.deploy("s")
 
-    assert "run shoald deploy s app" in project.deploy("app", status=1)
+    for name in ("app", "s_app"):
+        assert "run shoald deploy s app" in project.deploy(name, status=1)
 
     (project.directory / ".env").unlink()
     printed = project.deploy("s", status=1)
