@@ -279,6 +279,8 @@ class ReleaseRestoredService(Operation, frozen=True, kw_only=True):
 class TakeOverSite(Operation, frozen=True, kw_only=True):
     """End a rehearsal, or claim the site back from the swarm that has replaced this one."""
 
+    term: int = 0
+
 
 class GetMembers(Operation, frozen=True, kw_only=True):
     """How the leader sees the Raft members."""

@@ -14,8 +14,8 @@ SITE_ID: Final = "site"
 KEY_LENGTH_MIN: Final = 32
 DEFAULT_KEEP: Final = "last=10,daily=14,weekly=8"
 KEEP_ALL: Final = "all"
-CHECK_SHARES: Final = 4
-"""Each weekly check reads one of so many shares of the repository."""
+CHECK_WEEKS: Final = 4
+"""The scheduled checks read the whole repository in this time, a share each."""
 CHECK_HINT: Final = (
     "shoal site backup --check reads it again. If that fails too, run shoal site set --repository NEW, which backs "
     "up the state and the volumes afresh, and keep the old repository for its earlier snapshots"
@@ -75,20 +75,19 @@ class SiteBackup(Record, frozen=True, kw_only=True):
     check_error: str = ""
     checked_shares: int = 0
     """How many shares of the repository the checks have read without an error. It selects the next one."""
+    shares: int = CHECK_WEEKS
+    """Into how many the checks divide the repository."""
     check_all: bool = False
-    """A user has asked for a check of the whole repository, and none has passed since."""
+    """A user has asked for a check of the whole repository, and it has not ended or has found damage."""
     damaged: bool = False
     """The last check has found errors in the repository."""
     waiting: str = ""
     """The lock in the repository for which the run waits."""
     retention_error: str = ""
-    earlier_volumes: dict[str, list[str]] = {}
-    """By `service.slot`, the volumes of snapshots that a restore would take although no slot records them, as after a
-    rename. The last run has found them in the repository."""
     replaced_by: str = ""
     """The ID of the swarm that has taken the site over, as the repository showed. Only a take-over clears it."""
-    claims: bool = False
-    """A user has declared this swarm to be the site, and no snapshot says so yet."""
+    term: int = 0
+    """The one that this swarm has claimed at its last take-over (`manager.site.snapshots`)."""
 
 
 class SiteRestore(Record, frozen=True, kw_only=True):

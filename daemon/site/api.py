@@ -6,7 +6,8 @@ import asyncio
 
 from msgspec.structs import replace
 
-from api.errors import Conflict, InvalidArgument, NotFound
+from api.errors import Conflict, InvalidArgument, NotFound, ShoalError
+from api.types.objects import Service
 from api.types.site import (
     DEFAULT_KEEP,
     KEEP_ALL,
@@ -31,10 +32,10 @@ from daemon.site.repository import SiteRepository
 from daemon.site.restore import Restore, snapshot_view
 from manager import operations as ops
 from manager.manager import Manager
-from manager.site import data, snapshots
+from manager.site import coverage, snapshots
 from manager.site.mutations import NOT_SET_UP
 from manager.site.report import report, time_text
-from manager.volumes.backups import require_site, stored_repository
+from manager.volumes.backups import refuse_rehearsal, require_site, stored_repository
 
 CREDENTIALS_BYTES_MAX = 100_000
 KEY_BYTES_MAX = 4096
@@ -55,7 +56,7 @@ class SiteApi:
     async def configure(self, body: SiteSettingsBody) -> None:
         """Stores only settings with which the repository has opened."""
         view = await self._manager.current_view()
-        require_site(view)
+        refuse_rehearsal(view)
         stored = view.site_backup()
         before = stored.settings if stored is not None else None
         location = body.repository or (before.location if before is not None else "")
@@ -71,7 +72,7 @@ class SiteApi:
             keep = backups.parse_retention(body.keep or DEFAULT_KEEP)
         else:
             keep = before.keep
-        repository = SiteRepository(stored_repository(view, location, credentials), self._host.cache)
+        repository = SiteRepository(Repository(location=location, credentials=credentials), self._host.cache)
         if before is not None and before.location == location and not body.new_repository:
             check_identity(location, before.repository_id, await repository.find())
             repository_id = before.repository_id
@@ -89,25 +90,26 @@ class SiteApi:
         await self._manager.execute(ops.RequestSiteBackup(check=check))
 
     async def take_over(self, *, force: bool = False) -> None:
-        if not force:
-            await self._refuse_outdated_copy()
-        await self._manager.execute(ops.TakeOverSite())
-
-    async def _refuse_outdated_copy(self) -> None:
-        """After a take-over, this swarm's backups are the site's newest. They must not hide later data."""
-        view = await self._manager.current_view()
-        restore, backup = view.site_restore(), view.site_backup()
-        if restore is None or not restore.rehearsal or backup is None or not backup.ancestors:
-            return
-        settings = backup.settings
-        source = Repository(location=settings.location, credentials=settings.credentials, read_only=True)
-        newest = await SiteRepository(source, self._host.cache).newest_time(backup.ancestors[0])
-        if newest > restore.newest_seen:
-            raise Conflict(
-                f"this swarm stays a rehearsal: the site has made backups since this copy was restored, the last at "
-                f"{time_text(newest)[:19]}Z. It may still run. To get its newest data, restore into a new swarm. To "
-                "go on with this copy's data, run shoal site take-over --force"
-            )
+        view, term = await self._manager.current_view(), 0
+        restore, backup, cluster = view.site_restore(), view.site_backup(), view.cluster()
+        if backup is not None and cluster is not None and not view.is_site:
+            source = stored_repository(view, backup.settings.location, backup.settings.credentials)
+            repository = SiteRepository(source, self._host.cache)
+            if not force and restore is not None and restore.rehearsal and backup.ancestors:
+                # After a take-over, this swarm's backups are the site's newest. They must not hide later data.
+                newest = await repository.newest_time(backup.ancestors[0])
+                if newest > restore.newest_seen:
+                    raise Conflict(
+                        "this swarm stays a rehearsal: the site has made backups since this copy was restored, the "
+                        f"last at {time_text(newest)[:19]}Z. It may still run. To get its newest data, restore into a "
+                        "new swarm. To go on with this copy's data, run shoal site take-over --force"
+                    )
+            try:
+                term = snapshots.next_term(await repository.site_snapshots(), cluster.id, backup.ancestors)
+            except ShoalError:
+                if not (force and view.is_rehearsal):  # a restored site must be able to start while its storage is down
+                    raise
+        await self._manager.execute(ops.TakeOverSite(term=term))
 
     async def snapshots(self, body: SiteSource) -> list[SiteSnapshotView]:
         stored = (await self._manager.current_view()).site_backup()
@@ -138,18 +140,19 @@ class SiteApi:
         is_replaced = snapshots.replacement(listed, cluster.id, backup.ancestors)
         if is_replaced or backup.check_error or all(snapshot.owner != cluster.id for snapshot in listed):
             raise Conflict("the site needs a good backup by this swarm first: run shoal site backup --check")
-        for place, members in data.places(view).items():
-            found = dict.fromkeys((member.service for member in members), of_volumes)
-            needed = data.source_of(view, place, members, found, [cluster.id, body.swarm])
-            if needed is not None and needed.snapshot.owner == body.swarm:
+        if held := report(view).held:
+            raise Conflict(f"the restore of {', '.join(held)} is not complete: run shoal site restore again")
+        found = {service.spec.name: of_volumes for service in view.all(Service)}
+        for piece in coverage.of_data(view, found, [cluster.id, body.swarm]):
+            if piece.source is not None and piece.source.snapshot.owner == body.swarm:
                 raise Conflict(
-                    f"this swarm has no snapshot of volume {place.name} yet. "
-                    f"Run shoal volume backup {needed.member.service} first"
+                    f"this swarm has no snapshot of {piece.name} yet. "
+                    f"Run shoal volume backup {piece.source.member.service} first"
                 )
         states = [snapshot.id for snapshot in listed if snapshot.owner == body.swarm]
         volumes = [snapshot.id for snapshot in of_volumes if snapshot.owner == body.swarm]
         if not body.dry_run:
-            await repository.remove([*volumes, *states])  # the states last: they show that the swarm was the site's
+            await repository.remove([*volumes, *states])
         return SiteForgetView(states=len(states), volumes=len(volumes))
 
     async def restore(self, body: SiteRestoreBody) -> SiteRestoreView:

@@ -8,20 +8,21 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from collections.abc import Callable
 from contextlib import suppress
 from typing import Final
 
 from msgspec.structs import replace
 
 from api.errors import Conflict, OutOfSequence, ShoalError, Unavailable
-from api.types.site import SCHEDULED, SiteBackup
+from api.types.site import SiteBackup
 from api.wire.logins import without_logins
 from base.supervise import alongside
 from daemon.site import state
 from daemon.site.host import Host, check_blob
 from daemon.site.repository import BLOBS, STATE, SiteRepository
 from manager.manager import Manager
-from manager.site import contents, coverage, schedule, snapshots
+from manager.site import contents, schedule, snapshots
 from manager.site.schedule import Changes, RunResult
 from manager.site.snapshots import SiteSnapshot
 from manager.store.store import Batch, Store
@@ -90,34 +91,33 @@ class SiteBackups:
         source = stored_repository(self._store.view(), backup.settings.location, backup.settings.credentials)
         return SiteRepository(source, self._host.cache, self._show_lock)
 
-    async def _show_lock(self, lock: str) -> None:
+    async def _change(self, change: Callable[[SiteBackup, int], SiteBackup]) -> None:
+        """`change` gets the stored record and the time. It is not called if a user has turned the backups off."""
+
         def record(batch: Batch) -> None:
             stored = batch.view.site_backup()
-            if stored is not None and stored.waiting != lock:
-                batch.put(replace(stored, waiting=lock))
+            if stored is not None and (after := change(stored, batch.now)) != stored:
+                batch.put(after)
 
         await self._store.update(Component.MANAGER, record)
 
+    async def _show_lock(self, lock: str) -> None:
+        await self._change(lambda stored, _: replace(stored, waiting=lock))
+
     async def _look_for_replacement(self, backup: SiteBackup) -> None:
         cluster = self._store.view().cluster()
-        if cluster is None or backup.claims:
+        if cluster is None:
             return
         try:
             listed = await self._repository(backup).site_snapshots()
         except (ShoalError, OSError) as error:  # the next backup reports that
             log.info("failed to read the site's repository error=%s", _text(error))
             return
-
-        def record(batch: Batch) -> None:
-            stored = batch.view.site_backup()
-            if stored is not None and stored.settings == backup.settings:
-                batch.put(replace(stored, replaced_by=other, ready_at=0, waiting="", served=stored.requested))
-
-        if other := snapshots.replacement(listed, cluster.id, backup.ancestors):
-            await self._store.update(Component.MANAGER, record)
+        if other := snapshots.replacement(listed, cluster.id, backup.ancestors, backup.term):
+            await self._change(lambda stored, now: schedule.ended(stored, backup, RunResult(replaced_by=other), now))
 
     async def run_once(self) -> None:
-        await self._store.update(Component.MANAGER, _mark_ready)
+        await self._change(lambda stored, now: replace(stored, ready_at=stored.ready_at or now))
         began = self._store.view().site_backup()
         # The run takes its turn at the repository among the backups of volumes.
         while began is not None and not is_turn_of_site(self._store.view(), began):
@@ -131,13 +131,7 @@ class SiteBackups:
             result = RunResult(error=_text(error))
         if result.error:
             log.warning("site backup failed error=%s", result.error)
-
-        def record(batch: Batch) -> None:
-            stored = batch.view.site_backup()
-            if stored is not None:
-                batch.put(schedule.ended(stored, began, result, batch.now))
-
-        await self._store.update(Component.MANAGER, record)
+        await self._change(lambda stored, now: schedule.ended(stored, began, result, now))
 
     async def _back_up(self, backup: SiteBackup) -> RunResult:
         # One state for the whole run: a deployment in the meantime changes the digest, and gets the next backup.
@@ -147,11 +141,9 @@ class SiteBackups:
         repository = self._repository(backup)
         check_identity(settings.location, settings.repository_id, await repository.find())
         listed = await repository.site_snapshots()
-        if not backup.claims and (other := snapshots.replacement(listed, cluster.id, backup.ancestors)):
+        if other := snapshots.replacement(listed, cluster.id, backup.ancestors, backup.term):
             return RunResult(replaced_by=other)
-        services, earlier = contents.restored_services(view), {}
-        if any(piece.state == SCHEDULED for piece in coverage.as_recorded(view, {})):
-            earlier = coverage.earlier_volumes(view, await repository.snapshots(), [cluster.id, *backup.ancestors])
+        services = contents.restored_services(view)
         async with self._host.directory("backup") as directory:
             (directory / BLOBS).mkdir()
             builds = {}
@@ -170,7 +162,7 @@ class SiteBackups:
                 owner=cluster.id,
                 key=await asyncio.to_thread(state.fingerprint, settings.key),
                 ancestors=tuple(backup.ancestors),
-                stated_term=snapshots.term_of(listed, cluster.id, backup.ancestors, claims=backup.claims),
+                stated_term=snapshots.term_of(listed, cluster.id, backup.ancestors, backup.term),
                 services=len(services),
             )
             snapshot = await repository.save(directory, facts)
@@ -178,14 +170,15 @@ class SiteBackups:
         log.info("site backup finished snapshot=%s", snapshot)
         missing = [service for service in services if not set(contents.needed_builds(view, service)).issubset(builds)]
         names = tuple(sorted(service.spec.name for service in missing))
-        result = RunResult(
-            snapshot=snapshot, taken_at=now, digest=contents.digest(view), missing_builds=names, earlier_volumes=earlier
-        )
+        result = RunResult(snapshot=snapshot, taken_at=now, digest=contents.digest(view), missing_builds=names)
         if not schedule.is_check_due(backup, now):
             return result
         try:
-            await repository.check(schedule.share_to_check(backup))
             await self._check(repository, snapshot, settings.key, size)
+            if schedule.reads_share(backup):
+                share = schedule.share_to_check(backup, await repository.count_packs())
+                result = result._replace(shares=share[1])
+                await repository.check(share)
         except (ShoalError, OSError) as error:
             return result._replace(checked=True, check_error=_text(error), damaged=isinstance(error, Damaged))
         try:
@@ -217,12 +210,6 @@ def check_identity(location: str, expected: str, found: str | None) -> None:
             f"the site's repository {problem}: {location}. Check that its storage is mounted on all managers. If the "
             "change is intended, run shoal site set --new-repository"
         )
-
-
-def _mark_ready(batch: Batch) -> None:
-    stored = batch.view.site_backup()
-    if stored is not None and not stored.ready_at:
-        batch.put(replace(stored, ready_at=batch.now))
 
 
 def _text(error: Exception) -> str:

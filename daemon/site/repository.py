@@ -19,7 +19,6 @@ from worker.volumes.restic import ListedSnapshot, Restic, Summary, decoded_outpu
 TAG: Final = "shoal-site"
 STATE: Final = "state"
 BLOBS: Final = "blobs"
-REMOVED_AT_ONCE: Final = 1000
 
 
 class SiteRepository(Restic):
@@ -44,6 +43,9 @@ class SiteRepository(Restic):
         data = await self._run(["snapshots", "--json", "--no-lock", f"--tag=owner={owner}"])
         return max((parse_time(listed.time) for listed in decoded_output(data, list[ListedSnapshot])), default=0)
 
+    async def count_packs(self) -> int:
+        return len((await self._run(["list", "--quiet", "--no-lock", "packs"])).splitlines())
+
     async def sealed_state(self, snapshot: str) -> bytes:
         """Past restic's cache, so that a check reads the storage."""
         return await self._run(["dump", "--quiet", "--no-lock", "--no-cache", "--", snapshot, f"/{STATE}"])
@@ -59,10 +61,8 @@ class SiteRepository(Restic):
             await self._run(["forget", "--quiet", "--prune", "--group-by=host", f"--tag={TAG},owner={owner}", *rules])
 
     async def remove(self, snapshots: Sequence[str]) -> None:
-        """In parts, because a command line has a limit."""
-        for start in range(0, len(snapshots), REMOVED_AT_ONCE):
-            await self._run(["forget", "--quiet", "--", *snapshots[start : start + REMOVED_AT_ONCE]])
-        await self._run(["prune", "--quiet"])
+        if snapshots:
+            await self._run(["forget", "--quiet", "--prune", "--", *snapshots])
 
 
 def _described(listed: ListedSnapshot) -> SiteSnapshot:

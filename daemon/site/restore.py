@@ -130,7 +130,7 @@ class Restore:
     async def _survey(self) -> None:
         """Raises InvalidArgument if only the user can tell which of two swarms has the site's data."""
         await self._volumes.survey(self._waiting(), self._swarms)
-        newer = self._volumes.newer_elsewhere()
+        newer = self._volumes.newer_elsewhere
         if newer and not self._body.snapshot and self._manager.store.view().site_restore() is None:
             raise InvalidArgument(
                 f"the newest state is snapshot {self._snapshot.id} of swarm {self._cluster.id}, but {newer[0]}. "
@@ -176,6 +176,7 @@ class Restore:
                 backup=SiteBackup(
                     settings=self._settings,
                     ancestors=self._owners,
+                    term=self._snapshot.term + 1,  # for a take-over that cannot read the repository
                     snapshot=self._snapshot.id,
                     taken_at=self._saved.taken_at,
                 ),

@@ -21,7 +21,7 @@ from daemon.site.repository import SiteRepository
 from manager.labels.volumelabels import inherits_repository
 from manager.manager import Manager
 from manager.site import coverage, data
-from manager.site.coverage import Piece
+from manager.site.coverage import Piece, Snapshots
 from manager.site.data import Place, Source
 from manager.site.report import time_text
 from manager.store.view import View
@@ -44,8 +44,6 @@ class Item:
     state: str = NO_BACKUP
     source: Source | None = None
     message: str = ""
-    newer: Snapshot | None = None
-    """Of another of the site's swarms."""
 
 
 class SiteVolumes:
@@ -68,6 +66,8 @@ class SiteVolumes:
         """The data for which no service waits."""
         self._repositories: dict[str, Repository] = {}
         """By service name."""
+        self.newer_elsewhere: list[str] = []
+        """A sentence for each piece of which another of the site's swarms has a newer snapshot."""
 
     # --- the survey -----------------------------------------------------------------------------------------------
 
@@ -111,15 +111,18 @@ class SiteVolumes:
                 item.state = DECLARED_DISPOSABLE
             elif item.place.is_directory:
                 item.message = f"copy it to {new.node_name(item.node_id)}"
-            if item.state != PRESENT:
-                item.newer = self._newer(item, snapshots, swarms)
+        taken = {item.place: pieces[item.place].source for item in self._items if item.state != PRESENT}
+        self.newer_elsewhere = list(self._newer(taken, snapshots, swarms))
         self._check_room(new)
 
-    def _newer(self, item: Item, snapshots: Mapping[str, list[Snapshot]], swarms: Collection[str]) -> Snapshot | None:
-        sources = [data.source_of(self._old, item.place, item.members, snapshots, [swarm]) for swarm in swarms]
-        taken_at = item.source.snapshot.time if item.source is not None else 0
-        newer = [source.snapshot for source in sources if source is not None and source.snapshot.time > taken_at]
-        return max(newer, key=lambda snapshot: snapshot.time, default=None)
+    def _newer(self, taken: Mapping[Place, Source | None], found: Snapshots, swarms: Collection[str]) -> Iterator[str]:
+        for swarm in sorted(swarms):
+            for piece in coverage.of_data(self._old, found, [swarm]):
+                if piece.place is not None and piece.place in taken and piece.source is not None:
+                    own, other = taken[piece.place], piece.source.snapshot
+                    if own is None or other.time > own.snapshot.time:
+                        time = time_text(other.time)[:19]
+                        yield f"swarm {swarm} has newer data of {piece.name}, in snapshot {other.id} of {time}Z"
 
     def _was_scaled_away(self, new: View, member: Member) -> bool:
         """By the user, after the first attempt. That lets a service start on fewer hosts than it had."""
@@ -294,16 +297,8 @@ class SiteVolumes:
             return f"{', '.join(lacking)} cannot be restored. Copy it to its node, or pass --allow-empty-volumes"
         return ""
 
-    def newer_elsewhere(self) -> list[str]:
-        return [
-            f"swarm {item.newer.owner} has newer data of volume {item.place.name}, in snapshot {item.newer.id} of "
-            f"{time_text(item.newer.time)[:19]}Z"
-            for item in self._items
-            if item.newer is not None
-        ]
-
     def notes(self) -> Iterator[str]:
-        yield from self.newer_elsewhere()
+        yield from self.newer_elsewhere
         for piece in self._others:
             if piece.state == NO_BACKUP:
                 yield f"{piece.name} of {', '.join(piece.services)} has no backup, and is not restored"

@@ -47,18 +47,20 @@ def dependencies_of(view: View, service: Service) -> list[Service]:
 
 
 def has_finished(view: View, service: Service) -> bool:
-    return TaskState.COMPLETE in _outcomes(view, service)
+    return TaskState.COMPLETE in outcomes(view, service)
 
 
 def has_failed(view: View, service: Service) -> bool:
-    """Whether this is a job that has failed for good. A service that has used up its restarts, or whose data has
-    backups, is a server that has crashed, and its restore is wanted."""
+    """Whether this is a job that has failed for good. A service that has used up its restarts, or that has a
+    named volume or backups, is a server that has crashed, and its restore is wanted."""
     spec, policy = service.spec, service.spec.task_template.restart_policy
-    runs_once = policy is not None and policy.condition == "none" and BACKUP not in spec.labels
-    return (spec.mode.is_job or runs_once) and TaskState.FAILED in _outcomes(view, service)
+    mounts = spec.task_template.container_spec.mounts
+    has_data = BACKUP in spec.labels or any(mount.type == "volume" and mount.source for mount in mounts)
+    runs_once = policy is not None and policy.condition == "none" and not has_data
+    return (spec.mode.is_job or runs_once) and TaskState.FAILED in outcomes(view, service)
 
 
-def _outcomes(view: View, service: Service) -> set[TaskState]:
+def outcomes(view: View, service: Service) -> set[TaskState]:
     """The state of each slot's last task, once no further task will start; otherwise empty."""
     if not cron.runs_end(service.spec) or cron.is_labelled(service.spec.labels):
         return set()

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from api.errors import InvalidArgument
 from api.types.labels import BACKUP
-from api.types.mountsharing import is_local_volume, is_system_path, place_of, written_directories
+from api.types.mountsharing import is_local_volume, is_system_path, place_of
 from api.types.objects import Service
 from api.types.site import DECLARED_DISPOSABLE, EXTERNAL, NO_BACKUP, RESTORE, SCALED_AWAY, SCHEDULED
 from api.types.swarm import Mount
@@ -91,35 +91,19 @@ def of_data(view: View, snapshots: Snapshots, owners: Sequence[str]) -> list[Pie
     return pieces
 
 
-def as_recorded(view: View, earlier: Mapping[str, list[str]]) -> list[Piece]:
-    """`of_data` with the snapshots that the store knows. `earlier`: as `SiteBackup.earlier_volumes`."""
-    found = {}
+def as_recorded(view: View) -> list[Piece]:
+    """`of_data` with the snapshots that the store knows."""
+    found: dict[str, list[Snapshot]] = {}
     for service in view.all(Service):
         if BACKUP not in service.spec.labels:
             continue
-        volumes = dict(earlier) if volumelabels.inherits_repository(service.spec.labels) else {}
+        name = service.spec.name
         for number, slot in service.slots.items():
             if slot.backup is not None and slot.backup.snapshot:
                 # Releases before 0.4.0 did not record the volumes.
-                own = slot.backup.volumes or volumelabels.volume_names(service, number)
-                name = f"{service.spec.name}.{number}"
-                volumes[name] = [*volumes.get(name, ()), *own]
-        found[service.spec.name] = [Snapshot(id="", name=name, time=0, volumes=volumes[name]) for name in volumes]
+                volumes = slot.backup.volumes or volumelabels.volume_names(service, number)
+                found.setdefault(name, []).append(Snapshot(id="", name=f"{name}.{number}", time=0, volumes=volumes))
     return of_data(view, found, [""])
-
-
-def earlier_volumes(view: View, listed: Sequence[Snapshot], owners: Sequence[str]) -> dict[str, list[str]]:
-    """For `SiteBackup.earlier_volumes`. `listed`: the snapshots in the site's repository."""
-    unrecorded = {piece.place for piece in as_recorded(view, {}) if piece.source is None}
-    heirs = [
-        service.spec.name for service in view.all(Service) if volumelabels.inherits_repository(service.spec.labels)
-    ]
-    found: dict[str, list[str]] = {}
-    for piece in of_data(view, dict.fromkeys(heirs, listed), owners):
-        if piece.source is not None and piece.place in unrecorded:
-            snapshot = piece.source.snapshot
-            found[snapshot.name] = sorted({*found.get(snapshot.name, ()), *snapshot.volumes})
-    return found
 
 
 def _placed(view: View, place: Place, members: Sequence[Member], snapshots: Snapshots, owners: Sequence[str]) -> Piece:
@@ -193,7 +177,7 @@ def _data_mounts(view: View, service: Service) -> list[Mount]:
     for path in paths:
         if path not in targets and path not in _TEMPORARY and not is_system_path(path):
             volumes.append(Mount(type="volume", target=path))
-    return [*volumes, *written_directories(replace(mount, read_only=False) for mount in mounts)]
+    return [*volumes, *data.directories(service, mounts)]
 
 
 def _places_of_tasks(view: View, service: Service, mount: Mount) -> set[Place]:

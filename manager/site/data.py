@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from api.errors import Conflict
 from api.types.mountsharing import place_of, written_directories
 from api.types.objects import Node, Service, TaskState
+from api.types.swarm import Mount
 from api.types.volumepeers import Snapshot
 from api.types.volumesets import Member, VolumeSet
 from api.wire import templates
@@ -42,16 +43,21 @@ def places(old: View) -> dict[Place, list[Member]]:
     found: dict[Place, list[Member]] = {}
     for service in contents.restored_services(old):
         template = contents.proven_spec(old, service).task_template
-        mounts = template.container_spec.mounts
-        if not service.spec.mode.on_each_node:  # what a global service only reads belongs to its host
-            mounts = [replace(mount, read_only=False) for mount in mounts]
-        directories = [place_of(mount) for mount in written_directories(mounts) if mount.source.startswith("/")]
-        for number, node_id in _nodes_of_slots(old, service, has_directories=bool(directories)):
+        mounts = directories(service, template.container_spec.mounts)
+        sources = [place_of(mount) for mount in mounts if mount.source.startswith("/")]
+        for number, node_id in _nodes_of_slots(old, service, has_directories=bool(sources)):
             known = templates.names(service_name=service.spec.name, labels=service.spec.labels, slot=number)
-            paths = [templates.expand(path, known, "bind mount") for path in directories]
+            paths = [templates.expand(path, known, "bind mount") for path in sources]
             for name in dict.fromkeys([*volume_names(service, number, template), *paths]):
                 found.setdefault(Place(node_id, name), []).append(Member(service=service.spec.name, slot=number))
     return found
+
+
+def directories(service: Service, mounts: Sequence[Mount]) -> list[Mount]:
+    """The bind mounts that have the service's data."""
+    if not service.spec.mode.on_each_node:  # what a global service only reads belongs to its host
+        mounts = [replace(mount, read_only=False) for mount in mounts]
+    return list(written_directories(mounts))
 
 
 def _nodes_of_slots(old: View, service: Service, *, has_directories: bool) -> list[tuple[int, str]]:

@@ -22,7 +22,7 @@ from manager.store.store import Batch, Store
 from manager.store.tables import DECODERS
 from manager.store.transitions import Component
 from manager.store.view import View
-from manager.volumes.backups import require_site
+from manager.volumes.backups import refuse_rehearsal, require_site
 from manager.volumes.membership import services_of
 
 NOT_SET_UP: Final = "the site has no backup: shoal site set turns it on"
@@ -45,17 +45,19 @@ def handlers(store: Store) -> ops.Handlers:
 
 
 def _set(operation: ops.SetSiteBackup, batch: Batch) -> None:
-    require_site(batch.view)
+    """A swarm that was replaced becomes a site of its own when it leaves the repository."""
+    refuse_rehearsal(batch.view)
     stored, settings = batch.view.site_backup(), operation.settings
     if settings is None:
         _turn_off(batch, stored)
     elif stored is None:
         batch.put(SiteBackup(settings=settings, since=batch.now, requested=1))
     elif stored.settings.repository_id == settings.repository_id:
-        batch.put(replace(stored, settings=settings, requested=stored.requested + 1, checked_at=0))
+        requested = stored.requested if stored.replaced_by else stored.requested + 1
+        batch.put(replace(stored, settings=settings, requested=requested, checked_at=0))
     else:  # nothing that is known about the last repository applies to this one
         fresh = SiteBackup(meta=stored.meta, settings=settings, ancestors=stored.ancestors, since=batch.now)
-        batch.put(replace(fresh, requested=stored.requested + 1, claims=stored.claims))
+        batch.put(replace(fresh, requested=stored.requested + 1, term=stored.term))
 
 
 def _turn_off(batch: Batch, stored: SiteBackup | None) -> None:
@@ -150,7 +152,8 @@ def _take_over(operation: ops.TakeOverSite, batch: Batch) -> None:
             return
         batch.put(replace(restore, rehearsal=False))
     if backup is not None:
-        batch.put(replace(backup, since=batch.now, requested=backup.requested + 1, replaced_by="", claims=True))
+        term = max(backup.term, operation.term)
+        batch.put(replace(backup, since=batch.now, requested=backup.requested + 1, replaced_by="", term=term))
 
 
 def _restore_of(view: View) -> SiteRestore:

@@ -16,7 +16,7 @@ from api.errors import Conflict
 from api.types.access import ApiClient
 from api.types.alerts import AlertReceiver, AlertSettings, Mailbox
 from api.types.httpproxy import HttpCertificate, HttpConfig
-from api.types.objects import BackupStatus, Node, Service, SlotStatus, SwarmNetwork, WireGuardConfig
+from api.types.objects import BackupStatus, Node, Service, SlotStatus, SwarmNetwork, TaskState, WireGuardConfig
 from api.types.secret import TYPES
 from api.types.stacks import StackRevision
 from api.types.volumelocations import DataLocation
@@ -162,7 +162,9 @@ def _service_notes(old: View, successors: Successors) -> Iterator[str]:
             outcome = "failed" if contents.has_failed(old, service) else "finished"
             yield f"{name} had {outcome}, and is not restored. The next deployment runs it again"
             continue
-        if contents.has_finished(old, service):
+        if TaskState.FAILED in contents.outcomes(old, service):
+            yield f"{name} had failed, and runs again"
+        elif contents.has_finished(old, service):
             yield f"{name} runs again, because another service waits for it"
         left_out = service.slots.keys() - contents.kept_slots(service).keys()
         for number in sorted(number for number in left_out if service.slots[number].home):

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 from typing import Final
 
 from api.types.labels import BACKUP
@@ -37,14 +37,11 @@ def report(view: View) -> SiteReport:
         result.repository, result.snapshot = backup.settings.location, backup.snapshot
         result.time, result.checked = time_text(backup.taken_at), time_text(backup.checked_at)
         result.pending, result.waiting = backup.requested > backup.served, backup.waiting
-        result.unchecked = sorted(service.spec.name for service in services if _is_unchecked(service.spec.labels))
+        specs = [each.spec for each in services if BACKUP in each.spec.labels and CHECK not in each.spec.labels]
+        result.unchecked = sorted(spec.name for spec in specs if not inherits_repository(spec.labels))
         result.error, result.check_error = backup.error, backup.check_error
         result.missing_builds, result.replaced_by = backup.missing_builds, backup.replaced_by
     return result
-
-
-def _is_unchecked(labels: Mapping[str, str]) -> bool:
-    return BACKUP in labels and not inherits_repository(labels) and CHECK not in labels
 
 
 def time_text(time_ns: int) -> str:
@@ -53,8 +50,8 @@ def time_text(time_ns: int) -> str:
 
 def _missing_data(view: View) -> list[MissingData]:
     """The copies of one volume on several nodes share a row."""
-    rows, backup = {}, view.site_backup()
-    for piece in coverage.as_recorded(view, backup.earlier_volumes if backup is not None else {}):
+    rows = {}
+    for piece in coverage.as_recorded(view):
         if piece.source is None:
             paths = sorted({use.mount.target for use in piece.uses})
             row = MissingData(name=piece.name, services=piece.services, paths=paths, state=piece.state, hint=piece.hint)

@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
 from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
 from api.types.objects import Service
-from api.types.site import CHECK_SHARES, SiteBackup
+from api.types.site import CHECK_WEEKS, SiteBackup
 from api.types.stacks import StackLock
 from base.clock import NS
 from manager.spec import updatestatus
@@ -16,7 +15,11 @@ from manager.store.view import View
 
 DAY_NS: Final = 24 * 3600 * NS
 OVERDUE_NS: Final = DAY_NS + 3600 * NS
-CHECK_NS: Final = 7 * DAY_NS
+ALL_SHARES_NS: Final = CHECK_WEEKS * 7 * DAY_NS
+SHARE_PACKS: Final = 512
+"""About 8 GiB in restic's files of 16 MiB. All backups wait while a share is read."""
+SHARES_MAX: Final = 256
+"""restic's limit."""
 RETRY_NS: Final = 10 * 60 * NS
 CHECK_RETRY_NS: Final = 3600 * NS
 QUIET_NS: Final = 10 * NS
@@ -38,9 +41,10 @@ class RunResult(NamedTuple):
     taken_at: int = 0
     digest: str = ""
     missing_builds: tuple[str, ...] = ()
-    earlier_volumes: Mapping[str, list[str]] = {}
     error: str = ""
     checked: bool = False
+    shares: int = 0
+    """As in `SiteBackup`; 0 if the check has read none."""
     check_error: str = ""
     damaged: bool = False
     retention_error: str = ""
@@ -74,12 +78,23 @@ def is_due(view: View, backup: SiteBackup, changes: Changes, now: int) -> bool:
 def is_check_due(backup: SiteBackup, now: int) -> bool:
     if backup.damaged:  # it does not heal, and storage providers charge for each download
         return _has_passed(backup.checked_at, DAY_NS, now)
-    return _has_passed(backup.checked_at, CHECK_RETRY_NS if backup.check_error else CHECK_NS, now)
+    return _has_passed(backup.checked_at, CHECK_RETRY_NS if backup.check_error else ALL_SHARES_NS // backup.shares, now)
 
 
-def share_to_check(backup: SiteBackup) -> tuple[int, int]:
-    """Its number from 1, and the number of shares. After an error it is the same, so that no other share clears it."""
-    return (1, 1) if backup.check_all else (backup.checked_shares % CHECK_SHARES + 1, CHECK_SHARES)
+def reads_share(backup: SiteBackup) -> bool:
+    """The check after a take-over or new settings only tries the new snapshot: the volumes' first backups are due."""
+    return bool(backup.checked_at or backup.check_all or backup.check_error)
+
+
+def share_to_check(backup: SiteBackup, packs: int) -> tuple[int, int]:
+    """Its number from 1, and the number of shares. After damage it is the same, so that no other share clears it."""
+    if backup.check_all:
+        return 1, 1
+    shares = backup.shares
+    # Each change of the number assigns the files anew, so it changes rarely.
+    while packs > shares * SHARE_PACKS and shares < SHARES_MAX and not backup.damaged:
+        shares *= 2
+    return backup.checked_shares % shares + 1, shares
 
 
 def _has_passed(since: int, period_ns: int, now: int) -> bool:
@@ -99,7 +114,7 @@ def ended(stored: SiteBackup, began: SiteBackup, result: RunResult, now: int) ->
         return replace(stored, ready_at=0, waiting="")  # the change has requested a run with the new repository or key
     after = replace(stored, ready_at=0, waiting="", served=began.requested, error=result.error)
     if result.replaced_by:
-        return replace(after, replaced_by=result.replaced_by)
+        return replace(after, replaced_by=result.replaced_by, served=stored.requested)  # no further run follows
     if result.error:
         return replace(after, failed_at=now)
     after = replace(
@@ -107,21 +122,20 @@ def ended(stored: SiteBackup, began: SiteBackup, result: RunResult, now: int) ->
         snapshot=result.snapshot,
         taken_at=result.taken_at,
         digest=result.digest,
-        earlier_volumes=dict(result.earlier_volumes),
-        claims=stored.claims and not began.claims,
         missing_builds=list(result.missing_builds),
     )
     if not result.checked:
         return after
     # A check that was requested during this run is meant for the next snapshot.
     is_requested = stored.requested != began.requested and not stored.checked_at
-    after = replace(
+    is_damaged = result.damaged or (stored.damaged and bool(result.check_error))
+    return replace(
         after,
         checked_at=0 if is_requested else now,
         check_error=result.check_error,
-        damaged=result.damaged,
+        damaged=is_damaged,
         retention_error=result.retention_error,
+        shares=max(stored.shares, result.shares),
+        checked_shares=began.checked_shares + (1 if result.shares and not result.check_error else 0),
+        check_all=stored.check_all and (is_requested or is_damaged),
     )
-    if result.check_error:
-        return after
-    return replace(after, checked_shares=began.checked_shares + 1, check_all=stored.check_all and is_requested)

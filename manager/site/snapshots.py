@@ -41,32 +41,37 @@ def swarms_of_site(snapshots: Sequence[SiteSnapshot], known: Iterable[str]) -> s
     return found
 
 
-def term_of(snapshots: Sequence[SiteSnapshot], own: str, ancestors: Sequence[str], *, claims: bool) -> int:
-    """For a swarm's next snapshot. `claims`: a user has declared it to be the site since its last one."""
-    if claims:
-        site = swarms_of_site(snapshots, [own, *ancestors])
-        return 1 + max((snapshot.term for snapshot in snapshots if snapshot.owner in site), default=0)
-    return max((snapshot.term for snapshot in snapshots if snapshot.owner == own), default=len(ancestors))
+def next_term(snapshots: Sequence[SiteSnapshot], own: str, ancestors: Sequence[str]) -> int:
+    """For a take-over."""
+    return 1 + max((last.term for last in _last_of_each(snapshots, [own, *ancestors]).values()), default=0)
 
 
-def replacement(snapshots: Sequence[SiteSnapshot], own: str, ancestors: Sequence[str]) -> str:
-    """The swarm that has taken the site over from this one; empty if there is none. `snapshots`: the oldest first."""
-    site = swarms_of_site(snapshots, [own, *ancestors])
-    newest = {snapshot.owner: snapshot for snapshot in snapshots if snapshot.owner in site}
-    last = newest.pop(own, None)
-    # Release 0.4.0 let a swarm go on after a copy had taken over. A copy that was discarded then must not stop it now.
-    rivals = [
-        other
-        for other in newest.values()
-        if other.stated_term is not None or last is None or not _has_outlived(last, other)
-    ]
-    if last is None:
-        rivals = [other for other in rivals if other.term > len(ancestors)]
+def term_of(snapshots: Sequence[SiteSnapshot], own: str, ancestors: Sequence[str], claimed: int) -> int:
+    """For a swarm's next snapshot. `claimed`: `SiteBackup.term`, which a leader of release 0.4.0 does not keep."""
+    return max(claimed, len(ancestors), *(snapshot.term for snapshot in snapshots if snapshot.owner == own))
+
+
+def replacement(snapshots: Sequence[SiteSnapshot], own: str, ancestors: Sequence[str], claimed: int = 0) -> str:
+    """The swarm that has taken the site over from this one; empty if there is none."""
+    others = _last_of_each(snapshots, [own, *ancestors])
+    last = others.pop(own, None)
+    if last is None or last.term < claimed:
+        # The claim is above all terms that the repository had then, so a swarm with the same term took over later.
+        rivals = [other for other in others.values() if other.term >= (claimed or len(ancestors) + 1)]
     else:
+        # Release 0.4.0 let a swarm go on after a copy had taken over. A copy that was discarded must not stop it now.
+        rivals = [other for other in others.values() if other.stated_term is not None or not _has_outlived(last, other)]
         rivals.append(last)
     # Of two take-overs that did not see each other, the later one counts.
     winner = max(rivals, key=lambda other: (other.term, _start_of_term(snapshots, other)), default=None)
     return winner.owner if winner is not None and winner.owner != own else ""
+
+
+def _last_of_each(snapshots: Sequence[SiteSnapshot], known: Iterable[str]) -> dict[str, SiteSnapshot]:
+    """By swarm of the site, the newest of its highest term. A wrong clock or a 0.4.0 leader must not lower a term."""
+    site = swarms_of_site(snapshots, known)
+    ordered = sorted(snapshots, key=lambda snapshot: (snapshot.term, snapshot.time))
+    return {snapshot.owner: snapshot for snapshot in ordered if snapshot.owner in site}
 
 
 def _start_of_term(snapshots: Sequence[SiteSnapshot], last: SiteSnapshot) -> int:
@@ -92,11 +97,12 @@ def chosen(snapshots: Sequence[SiteSnapshot], key: str, wanted: str = "") -> Sit
     site = swarms_of_site(snapshots, [newest.owner])
     if any(snapshot.time > newest.time and snapshot.owner in site for snapshot in snapshots):
         raise InvalidArgument(f"this site has newer backups with another key. Use that key, or {CHOOSE}")
-    began = _start_of_term(snapshots, newest)
+    last = _last_of_each(snapshots, site)[newest.owner]
+    began = _start_of_term(snapshots, last)
     for other in own:
         # An old swarm that went on after its copy took over may be the real site.
         has_stopped = other.time < began or _has_outlived(newest, other)
-        was_replaced = other.owner in site and other.term < newest.term and has_stopped
+        was_replaced = other.owner in site and other.term < last.term and has_stopped
         if other.owner != newest.owner and not was_replaced:
             raise InvalidArgument(f"the key fits the backups of several swarms: {CHOOSE}")
     return newest

@@ -32,13 +32,17 @@ TASK_WAIT_NS: Final = 2 * 60 * NS
 """How long a backup with a command waits for a task that is restarting."""
 
 
-def require_site(view: View) -> None:
-    """Raises Conflict in a swarm that may not write to the site's repositories."""
+def refuse_rehearsal(view: View) -> None:
     if view.is_rehearsal:
         raise Conflict(
             "this swarm is a rehearsal, and writes to no repository. If it has replaced the old swarm, run shoal site "
             "take-over"
         )
+
+
+def require_site(view: View) -> None:
+    """Raises Conflict in a swarm that may not write to the site's repositories."""
+    refuse_rehearsal(view)
     if not view.is_site:
         raise Conflict(f"{REPLACED}, so this one writes to no repository. shoal site take-over claims the site back")
 

@@ -183,6 +183,9 @@ def _starting(task: Task, status: TaskStatus, seen: Observation, now_ns: int) ->
 
 def _running(task: Task, status: TaskStatus, seen: Observation, now_ns: int) -> Step:
     if seen.phase is Phase.RUNNING:
+        # A task that release 0.4.0 has started lacks its anonymous volumes, and may keep its state for months.
+        if list(seen.anonymous_volumes) != status.anonymous_volumes:
+            return Step(status=replace(status, anonymous_volumes=list(seen.anonymous_volumes)))
         return _unhealthy(status, seen, now_ns) or Step(action=Action.WAIT)
     return _over(status, seen, now_ns)
 

@@ -37,7 +37,12 @@ OPEN_S = 120.0
 """restic retries an unreachable repository for a long time."""
 _DIGEST = "sha256."
 _LOCKED = "repository is already locked"
-_DAMAGED = "repository contains errors"
+_DAMAGED = re.compile(
+    r"(?:pack|blob) ID does not match|unexpected (?:pack id|file size)|pack \w+: does not exist"
+    r"|ciphertext verification failed|invalid data returned|not found in (?:index|repository)",
+    re.IGNORECASE,
+)
+"""restic also says "repository contains errors" if it could not download a file. These reasons show damage."""
 _MISSING = "Is there a repository at the following location?"
 _ABSENT = re.compile(
     r"no such file or directory|(?:file|repository|specified key|specified bucket) does not exist"
@@ -203,7 +208,7 @@ class Restic:
             await self._attempt(["unlock"], None)  # removes only stale locks
             async with alongside(self._running_again(wait_s)):
                 code, data, errors = await self._attempt(words, directory)
-        if code and words[0] == "check" and _DAMAGED in errors:
+        if code and words[0] == "check" and _DAMAGED.search(errors):
             raise Damaged(f"the repository is damaged: {programs.first_lines(errors)}")
         if code:
             raise Upstream(f"restic {words[0]} failed: {programs.first_lines(errors) or f'exit code {code}'}")

@@ -11,7 +11,7 @@ from api.client.client import Client
 from api.errors import Cancelled, InvalidArgument, Unavailable, Upstream
 from api.types.site import (
     CHECK_HINT,
-    CHECK_SHARES,
+    CHECK_WEEKS,
     SiteForgetBody,
     SiteForgetView,
     SiteReport,
@@ -50,7 +50,7 @@ def status(client: Client, given: argparse.Namespace) -> str:
     rows = [
         ("Repository:", report.repository),
         ("Last backup:", f"{report.snapshot}, {age(report.time, now)} old" if report.time else "none"),
-        ("Last check:", f"{checked}; the checks read the whole repository in {CHECK_SHARES} weeks"),
+        ("Last check:", f"{checked}; the checks read the whole repository in {CHECK_WEEKS} weeks"),
     ]
     if report.unchecked:
         names = ", ".join(report.unchecked)

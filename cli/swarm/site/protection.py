@@ -15,16 +15,11 @@ def last_backup(report: SiteReport, now: int) -> str:
 
 
 def warnings(report: SiteReport) -> Iterator[tuple[str, str]]:
-    """Each with its hint. A failed or overdue backup is among the managers' problems instead."""
+    """Each with its hint. A failed or overdue backup, or a replacement, is among the managers' problems instead."""
     if report.rehearsal:
         yield (
             "this swarm is a rehearsal: backups, alerts, certificate orders and schedules are suspended",
             "if it has replaced the old swarm, run shoal site take-over",
-        )
-    if report.replaced_by:
-        yield (
-            f"swarm {report.replaced_by} has taken the site over: backups, schedules and the heartbeat are suspended",
-            "shut this swarm's hosts down. If it should be the site instead, run shoal site take-over",
         )
     if report.waiting:
         yield f"the backup of the site waits: {report.waiting}", "see restic list locks"
@@ -35,7 +30,7 @@ def warnings(report: SiteReport) -> Iterator[tuple[str, str]]:
     if report.services and not report.repository:
         yield "the site has no backup, so the loss of its hosts would be final", "set it up with shoal site set"
     groups: dict[tuple[str, str], list[MissingData]] = {}
-    for row in report.missing_data or _of_earlier_release(report):
+    for row in report.missing_data:
         if row.state in (NO_BACKUP, SCHEDULED):
             groups.setdefault((row.state, row.hint), []).append(row)
     for (state, hint), rows in sorted(groups.items()):
@@ -48,12 +43,3 @@ def warnings(report: SiteReport) -> Iterator[tuple[str, str]]:
             path = paths.pop() if len(paths) == 1 else "PATH"
             hint = f"{hint.replace('=PATH', f'={path}')}. If it may be lost, add the label {DISPOSABLE}={path}"
             yield f"the data of {services} has no backup ({names})", hint
-
-
-def _of_earlier_release(report: SiteReport) -> Iterator[MissingData]:
-    """A manager of 0.4.0 names only the services."""
-    for name in report.unprotected:
-        state, hint = NO_BACKUP, "add the label shoal.backup=@daily"
-        if name in report.scheduled:
-            state, hint = SCHEDULED, f"shoal volume backup {name} makes it now"
-        yield MissingData(name="volumes or directories", services=[name], paths=[], state=state, hint=hint)

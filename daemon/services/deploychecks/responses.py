@@ -41,8 +41,8 @@ async def of_service(swarm: Swarm, service: Service) -> list[UrlResponse]:
 
 
 async def closed_ports(swarm: Swarm, service: Service) -> list[int]:
-    """The published TCP ports of the mesh that accept no connection. Each is tried on this node, so those that open only
-    on some addresses or nodes are left out."""
+    """The published TCP ports of the mesh that accept no connection. Each is tried on this node, so those that open
+    only on some addresses or nodes are left out."""
     if service.endpoint is None or MESH in service.spec.labels:
         return []
     address, on_addresses = swarm.info().node_addr, publishing.wanted(service.spec.labels)

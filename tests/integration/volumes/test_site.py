@@ -16,6 +16,7 @@ from api.types.objects import BackupStatus, NodeState, Service, TaskState
 from api.types.secret import DependencySpec
 from api.types.site import SiteForgetBody, SiteRestoreBody, SiteSettingsBody, SiteSource
 from api.types.swarm import GlobalService, Mount, PinnedImage, RestartPolicy, ServiceMode
+from api.wire.volumenames import bind_name
 from base.supervise import alongside
 from daemon.services.volumes.api import VolumeApi
 from daemon.site import restore as restore_module
@@ -26,6 +27,7 @@ from daemon.site.repository import SiteRepository
 from daemon.site.volumes import SiteVolumes
 from manager import operations as ops
 from manager.site.report import site_problems
+from manager.store.transitions import Component
 from manager.volumes.backups import planned, repository_of
 from tests.integration.volumes.copies import node_in, volume
 from tests.integration.volumes.test_backups import damage, location, lock, order, plain_restic, template
@@ -420,8 +422,14 @@ async def test_a_damaged_volume_is_a_fault_and_the_hint_leads_to_a_good_backup(s
     await back_up_volume(site, location, content)
     damage(location)
     await back_up_volume(site, location, content)
-    for _ in range(4):  # new settings cause a check as the schedule does
-        if (report := await site.set(location)).check_error:
+    assert not (await site.set(location)).check_error, "new settings must not hold up backups with a share"
+
+    def make_check_due(batch):
+        batch.put(replace(batch.view.site_backup(), checked_at=1, requested=batch.view.site_backup().requested + 1))
+
+    for _ in range(4):
+        await site.store.update(Component.MANAGER, make_check_due)
+        if (report := await site.backed_up()).check_error:
             break
     assert "the repository is damaged" in report.check_error
     assert "the repository is damaged" in (await site.back_up(check=True)).check_error
@@ -495,6 +503,50 @@ async def test_an_old_swarm_is_forgotten_only_when_no_restore_needs_it(sites, lo
     source = SiteSource(repository=str(location), credentials=CREDENTIALS, key=KEY)
     rows = await (await sites("empty")).api().snapshots(source)
     assert {(row.swarm, row.restored_from, row.term, row.services) for row in rows} == {(new_id, old_id, 1, 1)}
+
+
+@pytest.mark.parametrize("leaves_by", ["off", "set"])
+async def test_a_replaced_swarm_may_leave_the_repository(sites, location, tmp_path, leaves_by):
+    old, new = await sites("old"), await sites("new")
+    await old.set(location)
+    await new.restore(location)
+    await new.api().take_over()
+    await new.backed_up()
+    assert (await old.back_up()).replaced_by
+    if leaves_by == "off":
+        await old.api().turn_off()
+    else:
+        assert (await old.set(location)).replaced_by, "new credentials do not claim the site back"
+        (other := tmp_path / "other").mkdir()
+        assert (await old.set(other)).snapshot
+    assert old.store.view().is_site
+
+
+async def test_the_only_backup_of_a_directory_is_neither_hidden_nor_forgotten(sites, location, tmp_path):
+    old, new, third = await sites("old"), await sites("new"), await sites("third")
+    old_id, name = old.store.view().cluster().id, bind_name("/uploads")
+    await old.set(location)
+    spec = service_spec("db", mounts=[Mount(type="bind", source=str(tmp_path / "uploads"), target="/uploads")])
+    await old.control.create_service(
+        replace(spec, labels={"shoal.backup": "@yearly", "shoal.backup.binds": "/uploads"})
+    )
+    await old.swarm.until_running("db", 1)
+    await old.swarm.until(lambda: any(slot.home for slot in old.slots("db")))
+    ((await volume(old.node, name)) / "file").write_text("the only copy")
+    await old.node.backups.run(order(location, volumes=[name], owner=old_id))
+    state = (await old.back_up()).snapshot
+    await new.restore(location)
+    await new.api().take_over(force=True)
+    await new.backed_up()
+    with pytest.raises(Conflict, match="the restore of db is not complete"):
+        await new.api().forget(SiteForgetBody(swarm=old_id))
+    await new.swarm.first.manager.execute(ops.ReleaseRestoredService(service_id=new.service("db").id, nodes={}))
+    with pytest.raises(Conflict, match="no snapshot of directory"):
+        await new.api().forget(SiteForgetBody(swarm=old_id))
+
+    assert not (await third.restore(location, dry_run=True, snapshot=state)).notes
+    await old.node.backups.run(order(location, volumes=[name], owner=new.store.view().cluster().id))
+    assert "newer data of directory" in (await third.restore(location, dry_run=True, snapshot=state)).notes[0]
 
 
 async def test_a_backup_that_waits_for_a_lock_says_so(sites, location, template):

@@ -191,21 +191,6 @@ async def _without_the_project(user):
     assert await back_up_site(user, random.Random(0))
 
 
-async def a_renamed_service_has_its_backup(user, rng):
-    world = user.world
-    await _without_the_project(user)
-    await _build_images(world)
-    mount = {"Type": "volume", "Source": "data"}
-    await _create(world, "before", MODES["one"], mount, BACKUP)
-    await world.sleep(20)
-    assert (await _report(world))["Scheduled"] == ["before"]
-    await world.shoal("volume", "backup", "before")
-    await world.docker("service", "rm", "before")
-    await _create(world, "after", MODES["one"], mount, BACKUP)
-    await world.sleep(40)
-    assert (await _report(world))["MissingData"] == []
-
-
 async def old_hosts_return(user, rng):
     world = user.world
     database = Service("db", "db", volume="data", dataset="rows", backed_up=True)

@@ -8,7 +8,7 @@ from tests.simulation.system import restores
 from tests.simulation.system.processes import play
 
 
-@pytest.mark.parametrize("case", ["1", "a_renamed_service_has_its_backup", "old_hosts_return"])
+@pytest.mark.parametrize("case", ["1", "old_hosts_return"])
 def test_a_restore(case):
     done = play(restores, case)
     assert done.returncode == 0, done.stdout + done.stderr

@@ -148,3 +148,10 @@ def test_the_end_of_a_run_tells_its_begin(exit_code: int) -> None:
     ended = step(task(S.RUNNING), running, seen(Phase.EXITED, exit_code), 70).status
     assert ended is not None
     assert (ended.ran_at, ended.timestamp) == (10, 70)
+
+
+def test_a_running_task_reports_its_anonymous_volumes_once_and_changes_nothing_else() -> None:
+    before, observed = status(S.RUNNING), replace(seen(R), anonymous_volumes=("/data",))
+    after = replace(before, anonymous_volumes=["/data"])
+    assert step(task(S.RUNNING), before, observed, NOW).status == after
+    assert step(task(S.RUNNING), after, observed, NOW).action is Action.WAIT

@@ -5,7 +5,7 @@ import argparse
 import pytest
 from msgspec.structs import replace
 
-from api.errors import Conflict, InvalidArgument, NotFound, NotSupported, Unavailable
+from api.errors import Conflict, InvalidArgument, NotFound, NotSupported, Unavailable, Upstream
 from api.server.access.fields import FIELDS
 from api.types.levels import LEVEL, OLDEST_LEVEL, Need
 from api.types.objects import (
@@ -17,10 +17,11 @@ from api.types.objects import (
     SwarmNetwork,
     TaskState,
 )
-from api.types.site import SiteBackup, SiteReport, SiteRestore, SiteSettings
+from api.types.site import SiteBackup, SiteRestore, SiteSettings
 from api.types.stacks import StackLock
-from api.types.swarm import Mount, NetworkSpec, RestartPolicy
+from api.types.swarm import GlobalService, Mount, NetworkSpec, RestartPolicy, ServiceMode
 from api.types.volumeidentity import Member, VolumeIdentity
+from api.types.volumeorders import Repository
 from api.types.volumepeers import Snapshot
 from api.types.volumesets import VolumeSet
 from base.clock import NS, SystemClock
@@ -40,6 +41,8 @@ from manager.store.tables import TABLE_OF
 from manager.store.view import View
 from manager.volumes import backups
 from tests.unit.manager import make
+from worker.volumes import programs
+from worker.volumes.restic import Damaged, Restic
 
 NOW = 100 * DAY_NS
 SETTINGS = SiteSettings(location="/backups", credentials=b"RESTIC_PASSWORD=hunter2", repository_id="r", key=b"k" * 32)
@@ -274,12 +277,15 @@ def test_a_restore_repeats_no_finished_job_and_promotes_no_canary():
 def test_a_failed_job_is_left_out_and_a_crashed_server_is_not():
     once, limited = RestartPolicy(condition="none"), RestartPolicy(condition="on-failure", max_attempts=3)
     failed = [named("migrate", restart=once), named("api", restart=limited), database(restart=once)]
+    failed.append(named("cache", mounts=[Mount(type="volume", source="cache", target="/data")], restart=once))
     retried, web = named("retried", restart=limited), named("web", {"shoal.after": "migrate:completed"})
     tasks = [make.task(service, state=TaskState.FAILED) for service in (*failed, retried)]
     services = *failed, retried, web
     old, new = view_of(*services, *tasks, make.task(retried, state=TaskState.COMPLETE)), view_of(make.node("x"))
-    assert {service.id for service in contents.restored_services(old)} == {"api", "db", "web"}
-    assert "migrate had failed, and is not restored" in " ".join(objects.notes(old, new, Successors(old, new, {})))
+    assert {service.id for service in contents.restored_services(old)} == {"api", "cache", "db", "web"}
+    notes = " ".join(objects.notes(old, new, Successors(old, new, {})))
+    assert "migrate had failed, and is not restored" in notes
+    assert "api had failed, and runs again" in notes
     assert "migrate, which had failed" in outlook.of_services(old, new, Successors(old, new, {}), {}).blocked["web"]
     assert contents.digest(old) != contents.digest(view_of(*services)), "the end of a job causes a backup"
 
@@ -304,8 +310,8 @@ def made(owner, time, term=None, *ancestors):
 def test_the_swarm_with_the_latest_term_is_the_site_whatever_the_clocks_say():
     listed = [made("b", 1, 1, "a"), made("a", 5, 0), made("stranger", 6, 9)]
     assert (snapshots.replacement(listed, "a", []), snapshots.replacement(listed, "b", ["a"])) == ("b", "")
-    assert snapshots.term_of(listed, "a", [], claims=False) == 0
-    listed.append(made("a", 7, snapshots.term_of(listed, "a", [], claims=True)))
+    assert snapshots.term_of(listed, "a", [], 0) == 0
+    listed.append(made("a", 7, snapshots.next_term(listed, "a", [])))
     assert (snapshots.replacement(listed, "a", []), snapshots.replacement(listed, "b", ["a"])) == ("", "a")
     assert snapshots.chosen([found for found in listed if found.owner != "stranger"], "key").id == "a7"
 
@@ -321,12 +327,73 @@ def test_a_copy_that_took_over_under_0_4_0_stops_the_site_only_if_it_still_makes
     assert snapshots.replacement([*listed, made("drill", 3 * DAY_NS + 1, None, "a")], "a", []) == "drill"
 
 
+@pytest.mark.parametrize("newest", [made("a", 4), made("a", 50 * DAY_NS, 0)], ids=["of 0.4.0", "in the future"])
+def test_a_newer_snapshot_with_a_lower_term_does_not_lose_the_site(newest):
+    listed = [made("a", 1, 0), made("b", 2, 1, "a"), made("a", 3, 2), newest]
+    assert (snapshots.replacement(listed, "a", []), snapshots.replacement(listed, "b", ["a"])) == ("", "a")
+    assert snapshots.chosen(listed, "key") == newest
+
+
+@pytest.mark.parametrize("own", [[], [made("b", 2, 1, "a")]], ids=["before its snapshot", "after it"])
+def test_a_swarm_that_lost_power_during_its_take_over_yields_to_a_later_one(own):
+    listed = [made("a", 1, 0), *own]
+    assert snapshots.replacement(listed, "b", ["a"], claimed=1) == ""
+    listed.append(made("c", 3, snapshots.next_term(listed, "c", ["a"]), "a"))
+    assert snapshots.replacement(listed, "b", ["a"], claimed=1) == "c"
+    assert snapshots.replacement(listed, "b", ["a"], claimed=snapshots.next_term(listed, "b", ["a"])) == ""
+
+
 def test_the_checks_read_each_share_in_turn_and_repeat_one_that_has_failed():
     backup, read = FRESH, []
     for error in ("", "damaged", "", "", "", ""):
-        read.append(schedule.share_to_check(backup)[0])
-        backup = schedule.ended(backup, backup, RunResult(checked=True, check_error=error), NOW)
+        number, shares = schedule.share_to_check(backup, packs=10)
+        read.append(number)
+        backup = schedule.ended(backup, backup, RunResult(checked=True, shares=shares, check_error=error), NOW)
     assert read == [1, 2, 2, 3, 4, 1]
+
+
+def test_a_large_repository_is_read_in_small_shares_within_the_same_four_weeks():
+    _, shares = schedule.share_to_check(FRESH, packs=65536)
+    assert shares == 65536 // schedule.SHARE_PACKS
+    after = schedule.ended(FRESH, FRESH, RunResult(checked=True, shares=shares), NOW)
+    assert [schedule.is_check_due(after, NOW + 28 * DAY_NS // shares + more) for more in (-1, 0)] == [False, True]
+    assert schedule.share_to_check(replace(FRESH, damaged=True), packs=65536) == (1, 4)
+
+
+def test_no_share_is_read_after_a_restore_and_an_outage_does_not_repeat_a_whole_check():
+    assert not schedule.reads_share(SiteBackup(settings=SETTINGS))
+    assert schedule.reads_share(FRESH)
+    asked, failed = replace(FRESH, check_all=True), RunResult(checked=True, shares=1, check_error="failed")
+    assert schedule.share_to_check(schedule.ended(asked, asked, failed, NOW), packs=10) == (1, 4)
+    assert schedule.share_to_check(schedule.ended(asked, asked, failed._replace(damaged=True), NOW), packs=10) == (1, 1)
+
+
+@pytest.mark.parametrize(
+    ("reason", "error"),
+    [
+        ("pack 2ecb45d5 failed to download: StreamPack: unexpected HTTP response (503)", Upstream),
+        ("Pack ID does not match, want 2ecb45d5, got 158f2393", Damaged),
+        ("pack 2ecb45d5: does not exist", Damaged),
+        ("pack 2ecb45d5: unexpected file size: got 1000, expected 300127", Damaged),
+        ("error: load <snapshot/eedb3bb211>: invalid data returned", Damaged),
+    ],
+)
+async def test_a_file_that_cannot_be_downloaded_is_no_damage(reason, error, tmp_path, monkeypatch):
+    async def output(*words, **options):
+        return 1, b"", f"{reason}\nFatal: repository contains errors"
+
+    monkeypatch.setattr(programs, "require", lambda name: None)
+    monkeypatch.setattr(programs, "output", output)
+    with pytest.raises(Upstream) as caught:
+        await Restic(Repository(location="/backups", credentials=SETTINGS.credentials), tmp_path).check((1, 4))
+    assert caught.type is error
+
+
+@pytest.mark.parametrize(("read_only", "unprotected"), [(True, []), (False, ["logs"])])
+def test_what_a_global_service_only_reads_needs_no_backup(read_only, unprotected):
+    service = named("logs", mounts=[Mount(type="bind", source="/var/log", target="/logs", read_only=read_only)])
+    service = replace(service, spec=replace(service.spec, mode=ServiceMode(global_=GlobalService())))
+    assert report(view_of(FRESH, service)).unprotected == unprotected
 
 
 def test_data_is_disposable_only_if_all_its_services_say_so():
@@ -340,8 +407,3 @@ def test_data_is_disposable_only_if_all_its_services_say_so():
     for value in ("yes", "", "data", "/data,"):
         with pytest.raises(InvalidArgument, match="paths in the container"):
             disposable.check({"shoal.disposable": value})
-
-
-def test_the_warnings_of_an_earlier_manager_are_shown():
-    ((what, _),) = protection.warnings(SiteReport(repository="/backups", unprotected=["cache"]))
-    assert what.startswith("the data of cache has no backup")

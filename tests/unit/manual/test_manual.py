@@ -98,7 +98,7 @@ def test_the_manual_names_only_commands_and_flags_that_exist() -> None:
             words = line.partition(" -- ")[0].split()
             command, subcommand = " ".join(words[:2]), " ".join(words[:3])
             assert command in flags, f"{page.name}: {line}"
-            used = {word for word in words if word.startswith("--")}
+            used = {word.partition("=")[0] for word in words if word.startswith("--")}
             assert used <= flags[command] | flags.get(subcommand, set()), f"{page.name}: {line}"
 
 
