@@ -19,6 +19,7 @@ import base
 from api.client import uiuser
 from api.errors import Cancelled, InvalidArgument, NotFound, Unavailable
 from api.types.audit import UI_USER_HEADER
+from api.wire import confirmedplan
 
 DEPLOY_S = 300.0
 WAIT_S = 140
@@ -70,13 +71,20 @@ def has_compose(socket: Path, user: int | None, cancelled: threading.Event | Non
 
 
 def shoal(
-    socket: Path, words: Sequence[str], text: str, author: str, user: int | None, cancelled: threading.Event
+    socket: Path,
+    words: Sequence[str],
+    text: str,
+    author: str,
+    plan: str | None,
+    user: int | None,
+    cancelled: threading.Event,
 ) -> list[str]:
     """Run `shoal deploy`, `rollback` or `rm` as `stack` runs `docker stack`. Returns its warnings and its output, as
-    lines. `text` is in `FILE`, and `author` goes into the history."""
+    lines. `text` is in `FILE`, and `author` goes into the history. `plan`: see `confirmedplan.VARIABLE`."""
     program = ["cli"] if user is None else ["cli.host.deployas", str(user)]
-    command = [sys.executable, "-I", "-m", *program, *words, f"--timeout={WAIT_S}"]
-    output, warnings = _run(f"shoal {words[0]}", command, socket, text, user, cancelled, {"LOGNAME": author})
+    command = [sys.executable, "-I", "-m", *program, words[0], f"--timeout={WAIT_S}", *words[1:]]
+    variables = {"LOGNAME": author} | ({} if plan is None else {confirmedplan.VARIABLE: plan})
+    output, warnings = _run(f"shoal {words[0]}", command, socket, text, user, cancelled, variables)
     return [*warnings.splitlines(), *output.splitlines()]
 
 

@@ -42,7 +42,7 @@ CONNECTIONS_MAX = 2000
 ASK_S = 30.0
 """Time for a request to arrive from the web UI's server, which has it whole."""
 REFUSAL_S = 0.5
-STACK = re.compile("[A-Za-z0-9][A-Za-z0-9_-]*")
+STACK = re.compile("[A-Za-z0-9][A-Za-z0-9_.-]*")
 """The name of a stack."""
 QUERY = re.compile("[!-~]*")
 
@@ -141,21 +141,25 @@ class UiBackend:
         elif isinstance(what, wire.ReadRevision):
             await _reply_with(line, partial(stacks.changes, name, what.number))
         elif isinstance(what, wire.RollBack):
-            if what.planned_at is None:
+            if what.confirmed is None:
                 await _while_wanted(line, _reply_with(line, partial(stacks.plan_rollback, name, what.revision)))
             else:
                 log.info("page stack %s rollback=%s", who, name)
-                await _reply_with(line, partial(stacks.roll_back, name, what.revision, what.planned_at, user))
+                await _reply_with(line, partial(stacks.roll_back, name, what.revision, what.confirmed, user))
         elif what.verb == "plan":
-            await _while_wanted(line, _reply_with(line, partial(stacks.plan, name, StackFile(file=what.file))))
+            await _while_wanted(line, _reply_with(line, partial(self._plan, what)))
         else:
             log.info("page stack %s %s=%s", who, what.verb, name)
             if what.verb == "remove":
                 await stacks.remove(name, user)
-            elif lines := await stacks.deploy(name, StackFile(file=what.file), user):
+            elif lines := await stacks.deploy(name, StackFile(file=what.file), user, what.confirmed):
                 await _reply(line, msgspec.json.encode(lines))
                 return
             await _reply(line, b"", status=204)
+
+    async def _plan(self, what: wire.ChangeStack) -> object:
+        plan = await self._stacks.plan(what.name, StackFile(file=what.file))
+        return plan if what.with_digest else plan.lines
 
     def _find(self, secret: str, host: str) -> Session:
         """Raises Unauthorized."""

@@ -50,16 +50,18 @@ class SessionRequest(Api):
 
 
 class StackBody(Api):
-    """`POST /stacks/{name}/{verb}`."""
+    """`POST /stacks/{name}/{verb}`: see `wire.ChangeStack`."""
 
     file: str = ""
+    with_digest: bool = False
+    confirmed: str | None = None
 
 
 class RollbackBody(Api):
     """`POST /stacks/{name}/rollback`: see `wire.RollBack`."""
 
     revision: int = 0
-    planned_at: int | None = None
+    confirmed: str | None = None
 
 
 def _policy(document: bytes) -> str:
@@ -160,7 +162,8 @@ class UiServer:
         """Plan, deploy or remove a stack."""
         _check_header(request)
         wanted = await read_json(request, StackBody)
-        what = wire.ChangeStack(request.match_info["name"], request.match_info["verb"], wanted.file)
+        name, verb = request.match_info["name"], request.match_info["verb"]
+        what = wire.ChangeStack(name, verb, wanted.file, wanted.with_digest, wanted.confirmed)
         return await self._response(request, what)
 
     async def _revision(self, request: web.Request) -> web.StreamResponse:
@@ -170,7 +173,7 @@ class UiServer:
     async def _roll_back(self, request: web.Request) -> web.StreamResponse:
         _check_header(request)
         wanted = await read_json(request, RollbackBody)
-        what = wire.RollBack(request.match_info["name"], wanted.revision, wanted.planned_at)
+        what = wire.RollBack(request.match_info["name"], wanted.revision, wanted.confirmed)
         return await self._response(request, what)
 
     async def _terminal(self, request: web.Request) -> web.StreamResponse:

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import asyncio
 import base64
+import contextlib
 import hashlib
 import re
 import threading
@@ -28,13 +29,13 @@ from api.client.client import Client
 from api.client.stackcli import FILE, has_compose, shoal, stack
 from api.client.stackplan import dry_run, evaluate, lines
 from api.client.target import Target
-from api.errors import Conflict, InvalidArgument, NotFound, ShoalError, Unavailable, Upstream
+from api.errors import Conflict, InvalidArgument, NotFound, NotSupported, ShoalError, Unavailable, Upstream
 from api.types.base import Api
 from api.types.labels import STACK_LABEL
 from api.types.stacks import StackHistory
 from api.types.swarm_views import SpecView
 from api.types.volumelocations import LOCATION_LABEL
-from api.wire import revisiondiff
+from api.wire import confirmedplan, revisiondiff
 from base.offload import Pool
 from manager.controlapi.secrets import DATA_BYTES, NAME_LENGTH_MAX
 
@@ -45,6 +46,7 @@ COMMANDS_MAX = 8
 DEPLOY = ("deploy", f"--file={FILE}", "--prune", "--no-build", "--no-project-mounts")
 """The web UI builds no images, and the project's directory is a temporary one."""
 WITHOUT_COMPOSE = "Docker Compose 2 is not installed for all users of this host"
+SERVICE_ROLLBACK = ". To undo the update of a service now, open that service and use its Roll back button"
 
 T = TypeVar("T")
 
@@ -59,12 +61,12 @@ class StackFile(Api):
     """In the response: why the web UI cannot deploy this stack."""
 
 
-class RollbackPlan(Api):
-    """The response to `POST /stacks/{name}/rollback` without `PlannedAt`."""
+class Plan(Api):
+    """What a deployment or a rollback would change."""
 
     lines: list[str]
-    newest: int
-    """The stack's last revision when the plan was made."""
+    digest: str
+    """For the request that carries it out."""
 
 
 class Stacks:
@@ -92,7 +94,7 @@ class Stacks:
     async def _fallback(self, name: str) -> str:
         """Why `shoal deploy` cannot run; empty if it can. Raises Conflict if no other command may take its place."""
         if not re.fullmatch("[a-z0-9][a-z0-9_-]*", name):
-            return "Compose allows no capital letters in a name"
+            return "Compose allows no capital letters or dots in a name"
         if await self._probes.run(has_compose, self._socket, self._user):
             return ""
         history = await self._history(name, specs=True)
@@ -116,21 +118,27 @@ class Stacks:
         earlier = revisiondiff.good_before(revisions, revision.number)
         return list(revisiondiff.changes(earlier[-1].services if earlier else [], revision.services, show_values=False))
 
-    async def plan(self, name: str, wanted: StackFile) -> list[str]:
-        """The changes of a deployment, a line each. Raises as `deploy`."""
+    async def plan(self, name: str, wanted: StackFile) -> Plan:
+        """Raises as `deploy`."""
         _check(name, wanted.file)
         if fallback := await self._fallback(name):
             changes = await self._run(partial(self._plan, name, wanted.file))
-            return [_warning(fallback), *(changes or ["nothing would change"])]
-        return await self._shoal([*DEPLOY, "--dry-run", name], wanted.file)
+            shown = [_warning(fallback), *(changes or ["nothing would change"])]
+            return Plan(lines=shown, digest=confirmedplan.digest(changes))
+        return await self._dry_run([*DEPLOY, name], wanted.file)
+
+    async def _dry_run(self, words: Sequence[str], text: str = "") -> Plan:
+        *shown, digest = await self._shoal([*words, "--dry-run"], text, plan="")
+        return Plan(lines=shown, digest=digest)
 
     def _plan(self, name: str, text: str, cancelled: threading.Event) -> list[str]:
         with Client(Target(f"unix://{self._socket}")) as client:
             changes = dry_run(client, ["--prune", "-c", "-", name], text, self._user, cancelled)
             return list(lines(changes, evaluate(client, changes)))
 
-    async def deploy(self, name: str, wanted: StackFile, author: str = "") -> list[str]:
+    async def deploy(self, name: str, wanted: StackFile, author: str = "", confirmed: str | None = None) -> list[str]:
         """Services that are no longer in the file are removed. Returns the output. `author` goes into the history.
+        `confirmed`: the digest of the only plan that may be carried out.
 
         Raises InvalidArgument for a file that cannot be stored, or with the CLI's error message; Unavailable if too
         many commands are running, or if this one does not finish; Conflict as `_fallback`.
@@ -138,11 +146,13 @@ class Stacks:
         _check(name, wanted.file)
         output = []
         if await self._fallback(name):
+            if confirmed is not None:  # docker stack deploy takes no lock, so this is the latest possible check
+                confirmedplan.require(confirmed, await self._run(partial(self._plan, name, wanted.file)), name)
             await self._run(
                 partial(stack, self._socket, ["deploy", "--prune", "-c", "-", name], wanted.file, self._user)
             )
         else:
-            output = await self._shoal([*DEPLOY, name], wanted.file, author)
+            output = await self._shoal([*DEPLOY, name], wanted.file, author, confirmed)
         try:
             await self._keep(name, wanted.file)
         except ShoalError as error:
@@ -151,32 +161,40 @@ class Stacks:
             ) from error
         return output
 
-    async def plan_rollback(self, name: str, revision: int) -> RollbackPlan:
+    async def plan_rollback(self, name: str, revision: int) -> Plan:
         """`revision`: 0 lets the command choose. Raises as `roll_back`."""
-        newest = await self._newest(name)
-        return RollbackPlan(lines=await self._shoal([*_rollback(name, revision), "--dry-run"]), newest=newest)
+        await self._refuse_during_deployment(name, "rolled back", SERVICE_ROLLBACK)
+        return await self._dry_run(_rollback(name, revision))
 
-    async def roll_back(self, name: str, revision: int, planned_at: int, author: str) -> list[str]:
-        """Returns the output. Raises InvalidArgument with the command's error message; Conflict if the stack has
-        another revision than in the plan, because a second user's rollback would then go one release further back."""
-        if await self._newest(name) != planned_at:
-            raise Conflict(f"nothing was rolled back: {name} was deployed after this plan was made. Try again")
-        return await self._shoal(_rollback(name, revision), author=author)
+    async def roll_back(self, name: str, revision: int, confirmed: str, author: str) -> list[str]:
+        """Returns the output. Raises InvalidArgument with the command's error message; Conflict during a deployment."""
+        await self._refuse_during_deployment(name, "rolled back", SERVICE_ROLLBACK)
+        return await self._shoal(_rollback(name, revision), author=author, plan=confirmed)
 
-    async def _newest(self, name: str) -> int:
-        """Raises Conflict during a deployment: the command would wait for it, and then follow another plan."""
-        history = await self._history(name)
-        if history.lock is not None:
-            raise Conflict(f"nothing was rolled back: {history.lock.holder} is deploying {name}. Try again afterwards")
-        return max((revision.number for revision in history.revisions), default=0)
+    async def _refuse_during_deployment(self, name: str, undone: str, advice: str = "") -> None:
+        """The command would wait for the lock, and its user would not see why."""
+        with contextlib.suppress(NotSupported):  # managers of 0.2.0 have no locks
+            if lock := (await self._history(name)).lock:
+                raise Conflict(f"nothing was {undone}: {lock.holder} is deploying {name}. Try again afterwards{advice}")
 
     async def remove(self, name: str, author: str) -> None:
-        """Its volumes stay."""
-        await self._shoal(["rm", name], author=author)
+        """Its volumes stay. An absent stack is no error. Raises as `roll_back`."""
+        await self._refuse_during_deployment(name, "removed")
+        query = "filters=" + quote(msgspec.json.encode({"label": [f"{STACK_LABEL}={name}"]}))
+        try:
+            await self._shoal(["rm", name, "--timeout=1"], author=author)  # a deployment may have begun just now
+        except InvalidArgument:
+            for kind in ("services", "secrets", "configs", "networks"):
+                if await self._api.call("GET", kind, list[object], query=query):
+                    raise
 
-    async def _shoal(self, words: Sequence[str], text: str = "", author: str = "") -> list[str]:
+    async def _shoal(
+        self, words: Sequence[str], text: str = "", author: str = "", plan: str | None = None
+    ) -> list[str]:
+        if plan is not None and not re.fullmatch("[0-9a-f]{0,64}", plan):  # it becomes a variable of the command
+            raise InvalidArgument("invalid Confirmed: it must be the Digest of a plan")
         author = "web UI: " + "".join(filter(str.isprintable, author[:64]))
-        return await self._run(partial(shoal, self._socket, words, text, author, self._user))
+        return await self._run(partial(shoal, self._socket, words, text, author, plan, self._user))
 
     async def close(self) -> None:
         """Wait until the commands of cancelled calls have exited."""

@@ -50,11 +50,14 @@ class ReadStack(msgspec.Struct, tag="ReadStack"):
 
 
 class ChangeStack(msgspec.Struct, tag="ChangeStack"):
-    """`verb`: plan, deploy or remove."""
+    """`verb`: plan, deploy or remove. `with_digest`: the response to plan is a `Plan`, not only its lines.
+    `confirmed`: for deploy, `Plan.digest`."""
 
     name: str
     verb: str
     file: str
+    with_digest: bool = False
+    confirmed: str | None = None
 
 
 class ReadRevision(msgspec.Struct, tag="ReadRevision"):
@@ -65,11 +68,11 @@ class ReadRevision(msgspec.Struct, tag="ReadRevision"):
 
 
 class RollBack(msgspec.Struct, tag="RollBack"):
-    """`revision`: 0 lets `shoal rollback` choose. `planned_at`: `RollbackPlan.newest`, or None to ask for that plan."""
+    """`revision`: 0 lets `shoal rollback` choose. `confirmed`: `Plan.digest`, or None to ask for that plan."""
 
     name: str
     revision: int
-    planned_at: int | None
+    confirmed: str | None
 
 
 class Terminal(msgspec.Struct, tag="Terminal"):

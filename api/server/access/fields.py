@@ -13,6 +13,7 @@ from api.server.access.masks import (
     error,
     hidden,
     labels,
+    no_entries,
     options,
     origin,
     own_text,
@@ -222,7 +223,7 @@ FIELDS: Final[dict[str, Fields]] = {
     "servicestatus.WaitReport": Fields("TaskID Slot Node Since Deadline", Reason=error, Hint=own_text, Cause=error),
     "stacks.LockView": Fields("Holder Since ExpiresAt"),
     "stacks.RevisionView": Fields("Number Time User Commit RollbackTo Result Changed Unpromoted Services"),
-    "stacks.StackHistory": Fields("Lock Revisions Present Promoted", Warnings=hidden),
+    "stacks.StackHistory": Fields("Lock Revisions Present Promoted", Warnings=no_entries),
     "swarm.AppArmorOptions": Fields("Mode"),
     "swarm.BindOptions": Fields(
         "Propagation NonRecursive CreateMountpoint ReadOnlyNonRecursive ReadOnlyForceRecursive"

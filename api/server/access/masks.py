@@ -23,6 +23,11 @@ def hidden(_value: Any) -> None:
     """Readers get null."""
 
 
+def no_entries(_value: list[Any]) -> list[Any]:
+    """For a list that clients cannot decode from null."""
+    return []
+
+
 def text(value: Any) -> Any:
     """Shows only whether there is a value."""
     return HIDDEN if value else value

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import argparse
 import contextlib
+import os
 import shlex
 import sys
 from collections.abc import Collection, Iterable, Mapping, Sequence
@@ -20,6 +21,7 @@ from api.types.swarm_views import TaskView
 from api.types.system import SystemInfo
 from api.types.volumelocations import Location, Locations
 from api.types.volumeviews import Images
+from api.wire import confirmedplan
 from cli import output
 from cli.parser import Parser
 from cli.progress import Progress
@@ -361,8 +363,14 @@ class Deployment:
 
     def carry_out(self, changes: Changes, revision: RevisionBody, *, atomic: bool = False) -> str:
         """Returns the last line for the user. Raises ShoalError if the deployment fails."""
+        confirmed = os.environ.get(confirmedplan.VARIABLE)
+        # With the specs, because the lines hide values, and have no settings of a new service.
+        plan = (self.rollback_to, changes.lines, changes.changed_specs())
         if self._given.dry_run:
-            return "dry run: nothing was deployed" if changes.lines else "nothing would change"
+            last_line = "dry run: nothing was deployed" if changes.lines else "nothing would change"
+            return last_line if confirmed is None else f"{last_line}\n{confirmedplan.digest(plan)}"
+        if confirmed is not None:
+            confirmedplan.require(confirmed, plan, self._name)
         before = history_of(self._client, self._name) if atomic else None
         before_handover = None
         if self._successions and not atomic:

@@ -1,6 +1,10 @@
 // The daemon's API, through the page's server.
 
 const HEADERS = { "X-Shoal-Page": "1" };
+const OVERDUE_MS = 10000;
+
+/** The reads that have waited long for their response, and what to call when their number changes. A change may take minutes. */
+export const overdue = { requests: new Set(), changed() {} };
 
 export class Refused extends Error {
   constructor(status, message) {
@@ -11,11 +15,18 @@ export class Refused extends Error {
 
 async function answered(path, options = {}) {
   let answer;
+  const timer = options.method ? 0 : setTimeout(() => {
+    overdue.requests.add(timer);
+    overdue.changed();
+  }, OVERDUE_MS);
   try {
     answer = await fetch(path, { ...options, headers: { ...HEADERS, ...options.headers } });
   } catch (error) {
     if (error.name === "AbortError") throw error;
     throw new Refused(0, "The web UI server does not respond. Is it still running?");
+  } finally {
+    clearTimeout(timer);
+    if (overdue.requests.delete(timer)) overdue.changed();
   }
   if (answer.ok) return answer;
   let message = answer.statusText;

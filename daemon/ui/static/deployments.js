@@ -4,7 +4,7 @@ import { revisionChanges, stack as ask } from "./api.js";
 import { el, fill, section } from "./dom.js";
 import { doing, spot } from "./forms.js";
 import { planned } from "./operations.js";
-import { shortName } from "./stackstate.js";
+import { servicesOf, shortName } from "./stackstate.js";
 import { timeOf, timeline } from "./timeline.js";
 import { volumeList } from "./volumes.js";
 
@@ -14,25 +14,22 @@ const NAMES_MAX = 6;
 
 /** `revision`: 0 for the one that `shoal rollback` chooses. */
 export function rollBack(stack, revision = 0) {
-  let newest = null;
   return planned(stack, {
-    title: `Roll back ${stack}`, verb: "Roll back", note: "No job runs, and no data changes.",
+    title: `Roll back ${stack}`, verb: "Roll back", note: "No job runs, and no data changes.", needsChanges: true,
     words: ["Rolling back…", "Rolled back.", "The rollback did not succeed."],
-    async plan() {
-      const { Lines, Newest } = await ask(stack, "rollback", { Revision: revision });
-      newest = Newest;
-      return Lines;
-    },
-    run: () => ask(stack, "rollback", { Revision: revision, PlannedAt: newest }),
+    plan: () => ask(stack, "rollback", { Revision: revision }),
+    run: (digest) => ask(stack, "rollback", { Revision: revision, Confirmed: digest }),
   });
 }
 
 export function deployments(context, stack) {
-  const { readOnly, reader } = context;
+  const { model, readOnly, reader } = context;
   const [list, none] = [el("ol.revisions"), el("p.quiet", { hidden: true }, "No deployments are recorded. shoal deploy records them, and docker stack deploy does not.")];
   const back = el("button", { type: "button", hidden: true, click: () => doing(back, () => rollBack(stack)) }, "Roll back…");
   const [data, past] = [volumeList(context, { stack }), timeline({ stack })];
   const entries = new Map(); // by number and time: the numbers begin again when the history is cleared
+
+  const isRemoved = () => !servicesOf(model, stack).length; // with the networks and secrets that a rollback needs
 
   async function showChanges(place, number) {
     const found = await revisionChanges(stack, number);
@@ -59,7 +56,7 @@ export function deployments(context, stack) {
       el("span", null, result === "found" ? "changed by other commands" : revision.User), revision.Commit && el("code", null, revision.Commit));
     const names = changed.slice(0, NAMES_MAX).map((name) => shortName(stack, name)).join(", ");
     fill(summary, `Changes: ${names || "none"}${changed.length > NAMES_MAX ? ` and ${changed.length - NAMES_MAX} more` : ""}`);
-    button.hidden = isNewest;
+    button.hidden = isNewest || isRemoved();
     return element;
   }
 
@@ -70,7 +67,7 @@ export function deployments(context, stack) {
       const wanted = Revisions.toReversed().map((revision, at) => draw(revision, at === 0));
       if (wanted.length !== list.children.length || wanted.some((row, at) => list.children[at] !== row)) list.replaceChildren(...wanted);
       none.hidden = wanted.length > 0;
-      back.hidden = wanted.length < 2;
+      back.hidden = wanted.length < 2 || isRemoved();
     },
     close: () => [data, past].forEach((part) => part.close()),
   };

@@ -12,14 +12,14 @@ export function tell(text, tone = "bad") {
   document.body.append(told);
 }
 
-/** Run `work` for a button, which can't be pressed meanwhile. */
+/** Run `work` for a button, which can't be pressed meanwhile. It returns false if it has not succeeded, and shows that itself. */
 export async function doing(button, work) {
   const focused = document.activeElement === button;
   button.disabled = true;
   try {
-    await work();
+    const result = await work();
     told?.remove();
-    say("Done.");
+    if (result !== false) say("Done.");
   } catch (error) {
     tell(error.message);
   } finally {

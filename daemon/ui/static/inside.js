@@ -3,6 +3,7 @@
 import { get, objects } from "./api.js";
 import { POINTS, chart } from "./chart.js";
 import { bytes, el, facts, fill, section, table } from "./dom.js";
+import { whileVisible } from "./streams.js";
 import { terminal } from "./terminal.js";
 
 const LOOK_MS = 5000;
@@ -33,9 +34,11 @@ export function inside(place, shell, { readOnly, reader }) {
   async function measure() {
     const [cpu, memory] = [[], []];
     try {
-      for await (const readings of objects(`/api/${place}/stats`, { stream: 1 }, stop.signal)) {
-        for (const now of readings) draw(now, cpu, memory);
-      }
+      await whileVisible(async (signal) => {
+        for await (const readings of objects(`/api/${place}/stats`, { stream: 1 }, signal)) {
+          for (const now of readings) draw(now, cpu, memory);
+        }
+      }, stop.signal);
     } catch (error) {
       if (error.name !== "AbortError") use.replaceChildren(el("p.quiet", null, error.message));
     }

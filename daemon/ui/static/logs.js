@@ -2,6 +2,7 @@
 
 import { objects, pieces } from "./api.js";
 import { dateTime, el, seconds } from "./dom.js";
+import { whileVisible } from "./streams.js";
 
 const LINES_MAX = 2000;
 const ESCAPES = /\x1b(?:\[[0-?]*[ -/]*[@-~]|\][^\x07\x1b]*(?:\x07|\x1b\\)|[@-Z\\-_])/g;
@@ -78,11 +79,14 @@ export function logPane(name, controls = {}) {
     element: el("div", null, el("div.row", null, controls.before, search, controls.after, save), pane) };
 }
 
-async function follow(pane, path, { framed = true, whose = null } = {}) {
+const follow = (pane, path, options) => whileVisible((signal) => read(pane, path, signal, options), pane.signal);
+
+async function read(pane, path, signal, { framed = true, whose = null } = {}) {
+  pane.clear();
   const [frames, decoder] = [new Frames(), new TextDecoder()];
   const add = (text, stream) => pane.add(text.replace(/\r?\n$/, "").split("\n").map((line) => ({ ...parts(line, whose), stderr: stream === 2 })));
   const query = { follow: 1, stdout: 1, stderr: 1, tail: 200, timestamps: 1, ...(whose ? { details: 1 } : {}) };
-  for await (const piece of pieces(`/api/${path}`, query, pane.signal)) {
+  for await (const piece of pieces(`/api/${path}`, query, signal)) {
     if (framed) for (const [stream, data] of frames.take(piece)) add(decoder.decode(data), stream);
     else add(decoder.decode(piece, { stream: true }), 1);
   }

@@ -1,7 +1,7 @@
 // From the link to the page: a session, the feed, and the view that the address names.
 
 import { alerts } from "./alerts.js";
-import { Refused, get, objects, openSession, session } from "./api.js";
+import { Refused, get, objects, openSession, overdue, session } from "./api.js";
 import { container } from "./container.js";
 import { create } from "./create.js";
 import { dateTime, el, seconds } from "./dom.js";
@@ -13,6 +13,7 @@ import { overview } from "./overview.js";
 import { payloads } from "./secrets.js";
 import { service } from "./service.js";
 import { stack } from "./stack.js";
+import { watchVisibility, whileVisible } from "./streams.js";
 import { task } from "./task.js";
 import { folded, linkOf, textOf, toneOf } from "./timeline.js";
 import { volumes } from "./volumes.js";
@@ -24,6 +25,7 @@ const model = new Model();
 const context = { model, readOnly: false, reader: false };
 const [content, nav, link, version, old] = ["content", "nav", "link", "version", "old"].map((id) => document.getElementById(id));
 let [view, due, versionLoaded, pastLoaded] = [null, false, false, false];
+let knownUntil = 0; // the time of the last event before the tab was hidden
 
 function show() {
   const [name, ...rest] = location.hash.replace(/^#\/?/, "").split("/");
@@ -43,12 +45,15 @@ function draw() {
   const touched = model.taken();
   view?.update(touched);
   const leaderless = model.leaderless();
-  link.className = model.lost || leaderless ? "lost" : "live";
-  link.textContent = model.lost ? "The engine does not respond" : leaderless ? "No leader" : context.reader ? "Live, as a reader" : context.readOnly ? "Live, read-only" : "Live";
-  old.hidden = !model.lost && !leaderless;
+  const isSlow = overdue.requests.size > 0;
+  link.className = model.lost || leaderless || isSlow ? "lost" : "live";
+  link.textContent = model.lost ? "The engine does not respond" : leaderless ? "No leader" : isSlow ? "Waiting for a response"
+    : context.reader ? "Live, as a reader" : context.readOnly ? "Live, read-only" : "Live";
+  old.hidden = !model.lost && !leaderless && !isSlow;
   old.textContent = model.lost ? "This page gets no news, so the state below is old."
-    : leaderless ? `This manager has had no leader since ${dateTime(seconds(leaderless.Since))}. The state of nodes, services and tasks is from then.` : "";
-  content.classList.toggle("old", !old.hidden);
+    : leaderless ? `This manager has had no leader since ${dateTime(seconds(leaderless.Since))}. The state of nodes, services and tasks is from then.`
+      : isSlow ? "A request has waited long. If this UI is open in other windows, close some: a browser has only six connections to a server." : "";
+  content.classList.toggle("old", Boolean(model.lost || leaderless));
   if (model.lost) versionLoaded = false; // the daemon may come back as another release
   else if (!versionLoaded) loadVersion();
 }
@@ -63,11 +68,11 @@ async function loadVersion() {
   }
 }
 
-/** The swarm's events from before the page was opened. */
+/** The swarm's events from before the page was opened, or from while it was hidden. */
 async function loadPast() {
   pastLoaded = true;
   const { Entries = [] } = await get("swarm/timeline", { limit: 200 }).catch(() => ({})); // the page History shows the error
-  model.addPast(folded(Entries).filter((each) => each.Kind).map((each) => ({ tone: toneOf(each), text: [textOf(each), each.Reason].filter(Boolean).join(": "),
+  model.addPast(folded(Entries).filter((each) => each.Kind && seconds(each.Time) > knownUntil).map((each) => ({ tone: toneOf(each), text: [textOf(each), each.Reason].filter(Boolean).join(": "),
     href: linkOf(each), time: seconds(each.Time) })));
   later();
 }
@@ -77,17 +82,26 @@ function later() {
   due = true;
 }
 
+async function readFeed(signal) {
+  try {
+    for await (const messages of objects("/feed", {}, signal)) {
+      const alone = model.alone;
+      for (const message of messages) model.take(message);
+      const ready = model.whole || model.alone !== null;
+      if (ready && (!view || (alone === null) !== (model.alone === null))) show();
+      if (ready) later();
+      if (model.whole && !pastLoaded) loadPast();
+    }
+  } finally {
+    // A hidden tab misses changes and events.
+    if (signal.aborted) [model.whole, pastLoaded, knownUntil] = [false, false, pastLoaded ? model.events[0]?.time ?? 0 : knownUntil];
+  }
+}
+
 async function follow() {
   while (true) {
     try {
-      for await (const messages of objects("/feed")) {
-        const alone = model.alone;
-        for (const message of messages) model.take(message);
-        const ready = model.whole || model.alone !== null;
-        if (ready && (!view || (alone === null) !== (model.alone === null))) show();
-        if (ready) later();
-        if (model.whole && !pastLoaded) loadPast();
-      }
+      await whileVisible(readFeed);
     } catch (error) {
       if (error instanceof Refused && error.status === 401) return stranger(error.message);
     }
@@ -130,6 +144,8 @@ async function begin() {
       scrollTo(0, 0);
     }
   });
+  overdue.changed = () => view && later();
+  watchVisibility();
   follow();
 }
 

@@ -14,17 +14,25 @@ function report(stack, state) {
 
 const printed = (lines) => el("pre.plan", { tabindex: 0 }, lines.map((line) => el(line.startsWith("warning:") ? "div.warning" : "div", null, line)));
 
-/** Show the lines of `plan()`, and after the user's consent call `run()`. Returns whether that has succeeded. */
-export async function planned(stack, { title, verb, note, plan, run, words: [running, done, failed] }) {
+/** Show the lines of `plan()`, and after the user's consent call `run()` with their digest. Returns whether that has succeeded.
+ * `needsChanges`: there is nothing to confirm if the plan is empty. */
+export async function planned(stack, { title, verb, note, plan, run, needsChanges = false, words: [running, done, failed] }) {
+  const page = location.hash;
   let hasBegun = false;
   try {
     report(stack, { tone: "busy", text: "Making the plan…" });
-    const lines = (await plan()).filter((line) => !line.startsWith("dry run:"));
+    const { Lines, Digest } = await plan();
+    const lines = Lines.filter((line) => !line.startsWith("dry run:"));
+    if (needsChanges && lines.at(-1) === "nothing would change") {
+      report(stack, { tone: "good", text: "Nothing would change.", lines: lines.slice(0, -1) });
+      return false;
+    }
     report(stack, null);
+    if (location.hash !== page) return false;
     if (!await sure(title, [printed(lines), note && el("p", null, note)].filter(Boolean), verb)) return false;
     report(stack, { tone: "busy", text: running });
     hasBegun = true;
-    report(stack, { tone: "good", text: done, lines: await run() });
+    report(stack, { tone: "good", text: done, lines: await run(Digest) });
     return true;
   } catch (error) {
     const isLost = hasBegun && !error.status; // the server carries a change to its end without the browser

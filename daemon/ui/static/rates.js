@@ -81,13 +81,32 @@ export function rates(query, { capacity = () => null, loaded = () => {} } = {}) 
   const isStack = typeof query === "function";
   const poll = polled(charts, isStack ? STACK_REFRESH_MS : REFRESH_MS, async (signal) => {
     const hour = range === RANGES["1 hour"];
-    const span = hour ? {} : { since: Math.floor(Date.now() / 1000) - range + 120 };
+    await load(hour ? {} : { since: Math.floor(Date.now() / 1000) - range + 120 }, signal, (...result) => {
+      draw(result[0]);
+      if (hour) loaded(...result);
+    });
+    if (isStack && !hour) await load({}, signal, loaded); // the table of services always has the last hour
+  });
+  let isDrawn = false;
+
+  /** The first time, `show` also gets the result so far after each batch. Later, a partial sum would make the charts jump. */
+  async function load(span, signal, show) {
     const parts = new Map();
     const waiting = isStack ? query().map((service) => ({ service })) : [query];
-    while (waiting.length) {
-      await Promise.all(waiting.splice(0, REQUESTS_AT_ONCE).map(async (each) => parts.set(each.service, await get("swarm/rates", { ...each, ...span }, signal))));
-    }
-    const found = parts.size ? summed([...parts.values()]) : { CPUs: [], Missing: [] };
+    do {
+      await Promise.all(waiting.splice(0, REQUESTS_AT_ONCE).map(async (each) => {
+        try {
+          parts.set(each.service, await get("swarm/rates", { ...each, ...span }, signal));
+        } catch (error) {
+          if (!isStack || error.status !== 404) throw error; // a service may have been removed meanwhile
+        }
+      }));
+      if (!waiting.length || !isDrawn) show(parts.size ? summed([...parts.values()]) : { CPUs: [], Missing: [] }, parts);
+    } while (waiting.length);
+    isDrawn = true;
+  }
+
+  function draw(found) {
     const host = capacity();
     const cpu = host?.cpus ? (value) => `${Math.round((100 * value) / host.cpus)} %` : cpus;
     fill(charts, found.CPUs.some((value) => value !== null) ? el("div.charts", null,
@@ -96,8 +115,8 @@ export function rates(query, { capacity = () => null, loaded = () => {} } = {}) 
       found.RequestsPerSecond.some(Boolean) && [chart("Requests", found.RequestsPerSecond, perSecond, 0.01, found),
         chart("Errors (5xx)", found.ErrorsPerSecond, perSecond, Math.max(...found.RequestsPerSecond), found, "bad")])
       : el("p.quiet", null, "Nothing was measured in this time."), missingLines("The figures", found.Missing));
-    if (hour) loaded(found, parts);
-  });
+  }
+
   return { close: poll.close,
     element: el("section", { "aria-label": "Usage" }, el("div.row", null, el("h2", null, "Usage"), buttons), charts) };
 }

@@ -41,12 +41,12 @@ function existing(context, name, tab, detail) {
   const view = TABS[tab][1](context, name, detail);
 
   function draw() {
-    const { tone, words, size } = stackState(model, name, history.Revisions.at(-1));
+    const { services, tone, words, size } = stackState(model, name, history.Revisions.at(-1));
     fill(verdict, el(`p.verdict.${tone}`, null, el("b", null, words), " ", el("span", null, size)));
     fill(notes, history.Lock && el("p.note.busy", null, `${history.Lock.Holder} is deploying this stack.`));
     const last = history.Revisions.at(-1);
     failed.hidden = Boolean(history.Lock) || !UNFINISHED[last?.Result];
-    back.hidden = last?.Result === "reverted" || !history.Revisions.some((each) => !UNFINISHED[each.Result]);
+    back.hidden = !services.length || last?.Result === "reverted" || !history.Revisions.some((each) => !UNFINISHED[each.Result]);
     if (!failed.hidden) failure.textContent = `Revision ${last.Number} by ${last.User}, ${before(seconds(last.Time))}, ${UNFINISHED[last.Result]}.`;
   }
 

@@ -4,8 +4,10 @@ import { objects } from "./api.js";
 import { el, fill } from "./dom.js";
 import { logPane, searchKept, sortable } from "./logs.js";
 import { servicesOf, shortName, stackLink } from "./stackstate.js";
+import { whileVisible } from "./streams.js";
 
 const AGAIN_MS = 3000;
+const FEED_WAIT_MS = 100;
 const [TAIL_OF_STACK, TAIL_MIN, TAIL_MAX] = [1000, 20, 200];
 
 /** The nodes' regular expression for these words, in any case. */
@@ -26,6 +28,7 @@ export function stackLogs({ model }, stack, chosen) {
   } });
   const earlier = el("button", { type: "button", disabled: true, click: search }, "Search earlier lines");
   const pane = logPane(stack, { before: choice, after: earlier });
+  const missing = el("div", { role: "status" });
   let [stop, timer, known, searched] = [null, 0, null, ""];
 
   function search() {
@@ -66,15 +69,24 @@ export function stackLogs({ model }, stack, chosen) {
     notes.forEach((text) => pane.note(text));
   }
 
-  function start() {
-    close();
-    const { signal } = stop = new AbortController();
+  async function read(signal) {
+    while (!model.whole) { // the lines get their names from the feed, which a tab also has to open again
+      await new Promise((go) => setTimeout(go, FEED_WAIT_MS));
+      signal.throwIfAborted();
+    }
     const ids = servicesOf(model, stack).map((service) => service.ID).filter((id) => !chosen || id === chosen);
     const first = new Map();
     pane.clear();
     if (searched || !ids.length) pane.run(searchEarlier(signal, first));
     if (!ids.length) return;
-    follow(ids, signal, first).then(() => pane.note("The log has ended."), (error) => {
+    await follow(ids, signal, first);
+    pane.note("The log has ended.");
+  }
+
+  function start() {
+    close();
+    const { signal } = stop = new AbortController();
+    whileVisible(read, signal).catch((error) => {
       if (signal.aborted) return;
       pane.note(`Connecting again: ${error.message}`, "err");
       timer = setTimeout(start, AGAIN_MS);
@@ -86,7 +98,9 @@ export function stackLogs({ model }, stack, chosen) {
     clearTimeout(timer);
   }
 
-  return { element: el("section.stacklog", { "aria-label": "Logs" }, pane.element), close, update() {
+  return { element: el("section.stacklog", { "aria-label": "Logs" }, missing, pane.element), close, update() {
+    const down = [...model.nodes.values()].filter((node) => node.State !== "ready").map((node) => node.Name);
+    fill(missing, down.length > 0 && el("p.note", null, `This log has no lines from nodes that are down: ${down.join(", ")}.`));
     const services = servicesOf(model, stack);
     const ids = services.map((service) => service.ID);
     if (!model.whole || ids.join() === known) return;

@@ -35,18 +35,20 @@ export function stackStatus(context, stack) {
   const [addresses, services, jobs, errors] = Array.from({ length: 4 }, () => el("div"));
   const problems = troubleList(TROUBLES_MAX);
   const trouble = section("Problems", problems.element);
-  let [reports, runs, records, usages] = [new Map(), new Map(), new Map(), new Map()]; // each by service
+  let [reports, runs, records] = [new Map(), new Map(), new Map()]; // each by service
+  const usages = new Map();
   const link = (service) => el("a", { href: `#/service/${service.ID}`, title: service.Name }, shortName(stack, service.Name));
   const logLink = (service) => el("a.more", { href: stackLink(stack, "logs", service.ID), "aria-label": `Logs of ${service.Name}` }, "Logs");
 
-  /** One request after the other: a browser has only six connections to a server. */
   const poll = polled(errors, REFRESH_MS, async (signal) => {
     const all = servicesOf(model, stack);
-    const found = new Map();
-    for (const { ID } of all.filter((service) => service.Urls.length || service.Scheduled)) found.set(ID, (await get("swarm/status", { service: ID }, signal))[0]);
+    if (all.some((service) => service.Urls.length || service.Scheduled)) {
+      reports = new Map((await get("swarm/status", {}, signal)).map((report) => [report.ID, report]));
+      draw();
+    }
     const ids = all.filter(isJob).map((service) => service.ID);
     const tasks = ids.length ? await get("tasks", { filters: JSON.stringify({ service: ids }) }, signal) : [];
-    [reports, runs] = [found, new Map(ids.map((id) => [id, runsOf(tasks.filter((task) => task.ServiceID === id))[0]]))];
+    runs = new Map(ids.map((id) => [id, runsOf(tasks.filter((task) => task.ServiceID === id))[0]]));
     fill(errors);
     draw();
     records = new Map((await get("swarm/timeline", { limit: 0 }, signal)).Services.map((each) => [each.ID, each]));
@@ -54,7 +56,7 @@ export function stackStatus(context, stack) {
   });
   const data = volumeList(context, { stack });
   const usage = rates(() => servicesOf(model, stack).map((service) => service.ID), { loaded(_, byService) {
-    usages = byService;
+    for (const [id, used] of byService) usages.set(id, used);
     draw();
   } });
 

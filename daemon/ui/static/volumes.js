@@ -35,7 +35,11 @@ export function isOfStack(model, volume, stack) {
 /** Of a `service`, by its ID, of a `stack`, or else all volumes. */
 export function volumeList({ model, readOnly }, { service = "", stack = "" } = {}) {
   const [list, snapshots, sizes] = [el("div"), el("div"), new Map()];
-  let round = 0;
+  let [round, isAsked] = [0, false];
+  const measure = el("button", { type: "button", hidden: true, title: "Reads the volumes of all stacks", click() {
+    [isAsked, measure.disabled] = [true, true];
+    poll.now();
+  } }, "Measure sizes");
 
   function user(slot) {
     const found = [...model.services.values()].find((each) => each.Name === slotOf(slot).name);
@@ -78,11 +82,14 @@ export function volumeList({ model, readOnly }, { service = "", stack = "" } = {
   }
 
   const poll = polled(list, REFRESH_MS, async (signal) => {
-    // A stack's page stays open for long, and its request measures the volumes of all stacks: once, after the list is shown.
-    const size = stack ? round === 1 : round % SIZES_EVERY === 0;
-    round += 1;
-    const { Volumes: all, Warnings } = await get("swarm/volumes", { service, size: String(size) }, signal);
+    // The request of a stack's page measures the volumes of all stacks, so the user has to ask for it.
+    const size = stack ? isAsked : round % SIZES_EVERY === 0;
+    [round, isAsked] = [round + 1, false];
+    const { Volumes: all, Warnings } = await get("swarm/volumes", { service, size: String(size) }, signal).finally(() => {
+      if (size) measure.disabled = false;
+    });
     const Volumes = stack ? all.filter((each) => isOfStack(model, each, stack)) : all;
+    measure.hidden = !stack || !Volumes.length;
     const key = (each) => `${each.NodeID}/${each.Name}`;
     for (const each of Volumes) if (each.Size >= 0) sizes.set(key(each), each.Size);
     fill(list, table("Volumes", ["Volume", "Node", "Size", "Service", "Last backup", "Standby", "Status", ""], Volumes.map((each) => [
@@ -94,7 +101,7 @@ export function volumeList({ model, readOnly }, { service = "", stack = "" } = {
       !readOnly && buttons(each),
     ]), { empty: "No volumes." }), ...Warnings.map((text) => el("p.quiet", null, text)));
   });
-  return { element: el("div", null, list, snapshots), close: poll.close };
+  return { element: el("div", null, list, measure, snapshots), close: poll.close };
 }
 
 export function volumes(context) {

@@ -2,14 +2,20 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
-from collections.abc import Iterator
+import os
+from collections.abc import AsyncIterator, Iterator
 
 import pytest
 
+from api.client.aio import AsyncClient
+from api.errors import InvalidArgument, ShoalError
+from api.types.labels import STACK_LABEL
+from daemon.ui.stacks import StackFile, Stacks
 from tests.browser import Browser, Tab, shown
 from tests.integration.shoald import Api, running
-from tests.support.deploy import Project
+from tests.support.deploy import Project, docker_with_compose
 from tests.support.waiting import DEADLINE_S
 
 pytestmark = pytest.mark.root
@@ -38,6 +44,27 @@ services:
       labels: {{shoal.schedule: "0 3 29 2 *"}}
 volumes:
   data:
+"""
+VISIBILITY = """Object.defineProperty(document, "hidden", { value: %s, configurable: true });
+performance.clearResourceTimings();
+document.dispatchEvent(new Event("visibilitychange"))"""
+FEED_ENDED = "performance.getEntriesByType('resource').some((each) => each.name.endsWith('/feed'))"
+BLOG = """
+services:
+  web:
+    image: busybox
+    init: true
+    restart: always
+    command: [sleep, 1d]
+    environment: {RELEASE: "%d"}
+    volumes: ["data:/data"]
+    configs: [settings]
+    deploy:
+      update_config: {monitor: 1s}
+volumes:
+  data:
+configs:
+  settings: {content: text}
 """
 
 
@@ -91,6 +118,11 @@ async def test_a_broken_deployment_is_found_read_and_rolled_back(api: Api, tmp_p
             await shows(tab, ".log", "ready for queries")
             project.command("exec", "shop_db", "--", "sh", "-c", "echo a new line >>/data/live")
             await shows(tab, ".log", "a new line")
+            await tab.run(VISIBILITY % "true")
+            await tab.until(FEED_ENDED)
+            project.command("exec", "shop_db", "--", "sh", "-c", "echo while hidden >>/data/live")
+            await tab.run(VISIBILITY % "false")
+            await shows(tab, ".log", "while hidden", without="removed")
             await tab.fill("input[type=search]", "QUERIES (3+")
             await tab.press("Enter")  # empties the pane, so the line has to come from the node's search
             await shows(tab, ".log", "ready for queries", without="panic")
@@ -117,3 +149,45 @@ async def test_a_broken_deployment_is_found_read_and_rolled_back(api: Api, tmp_p
 
             await tab.click("button", "Roll back")  # the command's own refusal
             await shows(tab, ".outcome", "shop has no earlier revision that succeeded")
+
+
+@pytest.fixture
+async def stacks(api: Api, monkeypatch) -> AsyncIterator[Stacks]:
+    with docker_with_compose() as directory:
+        monkeypatch.setenv("PATH", f"{directory}:{os.environ['PATH']}")
+        client = AsyncClient(str(api.path))
+        made = Stacks(str(api.path), client)
+        yield made
+        await made.close()
+        await client.close()
+
+
+async def test_only_the_confirmed_plan_is_carried_out(api: Api, stacks: Stacks) -> None:
+    def variables() -> list[str]:
+        return list(api.ok("GET", "/services/blog_web")["Spec"]["TaskTemplate"]["ContainerSpec"]["Env"])
+
+    first, second, third = (StackFile(file=BLOG % release) for release in (1, 2, 3))
+    await stacks.deploy("blog", first, "ann", (await stacks.plan("blog", first)).digest)
+    await stacks.deploy("blog", second, "ann")  # a program need not ask for a plan
+    deployment, rollback = await stacks.plan("blog", third), await stacks.plan_rollback("blog", 0)
+
+    task = {"ContainerSpec": {"Image": "busybox"}}
+    added = {"Name": "blog_added", "Labels": {STACK_LABEL: "blog"}, "Mode": {"Replicated": {"Replicas": 0}}}
+    api.ok("POST", "/services/create", added | {"TaskTemplate": task})
+    with pytest.raises(InvalidArgument, match="no longer the one that you confirmed"):
+        await stacks.deploy("blog", third, "ann", deployment.digest)
+    with pytest.raises(InvalidArgument, match="no longer the one that you confirmed"):
+        await stacks.roll_back("blog", 0, rollback.digest, "ann")
+    assert variables() == ["RELEASE=2"]
+    api.ok("DELETE", "/services/blog_added")  # it still exists, and without it the plan is valid again
+    await stacks.deploy("blog", third, "ann", deployment.digest)
+
+    rollback = await stacks.plan_rollback("blog", 0)
+    both = (stacks.roll_back("blog", 0, rollback.digest, user) for user in ("ann", "bob"))
+    results = await asyncio.gather(*both, return_exceptions=True)
+    assert sum(isinstance(result, ShoalError) for result in results) == 1, results
+    assert variables() == ["RELEASE=2"]
+
+    await stacks.remove("blog", "ann")
+    assert "blog_web" not in [service["Spec"]["Name"] for service in api.ok("GET", "/services")]
+    await stacks.remove("blog", "ann")  # an absent stack is no error

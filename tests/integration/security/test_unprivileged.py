@@ -124,7 +124,10 @@ def ask(path, value):
     except urllib.error.HTTPError as error:
         return error.read().decode()
 ask("session", {"Key": key})
-print(ask(f"stacks/shop/{sys.argv[2]}", {"File": sys.argv[3], "PlannedAt": 2}))
+body = {"File": sys.argv[3]}
+if sys.argv[2] == "rollback":
+    body = {"Confirmed": json.loads(ask("stacks/shop/rollback", {}))["Digest"]}
+print(ask(f"stacks/shop/{sys.argv[2]}", body))
 """
 
 

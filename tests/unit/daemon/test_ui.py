@@ -256,7 +256,7 @@ async def test_read_only_changes_nothing(world: World) -> None:
     assert (await world.ask("GET", "/api/info"))[0] == 200
     assert (await world.ask("POST", "/api/services/web/update", json={}))[0] == 403
     assert (await world.ask("POST", "/api/swarm/alerts/silences", json={}))[0] == 403
-    assert (await world.ask("POST", "/stacks/shop/rollback", json={"PlannedAt": 1}))[0] == 403
+    assert (await world.ask("POST", "/stacks/shop/rollback", json={"Confirmed": "1"}))[0] == 403
     assert (await world.ask("GET", "/api/audit"))[0] == 403
     assert (await world.ask("GET", "/terminal/containers/x", headers={"Origin": world.url}))[0] == 403
     assert not world.daemon.changes
@@ -268,7 +268,7 @@ async def test_read_only_shows_no_comments_of_silences(world: World, comment: st
     assert await world.ask("GET", "/api/swarm/alerts") == (200, {"Silences": [{"Target": "all", "Comment": comment}]})
 
 
-@pytest.mark.parametrize("body", [{"Revision": "last"}, {"Revision": 2**70}, {"PlannedAt": 2**70}])
+@pytest.mark.parametrize("body", [{"Revision": "last"}, {"Revision": 2**70}, {"Confirmed": 1}, {"Confirmed": "\0"}])
 async def test_a_rollback_needs_numbers(world: World, body: dict[str, object]) -> None:
     await world.enter()
     assert (await world.ask("POST", "/stacks/shop/rollback", json=body))[0] == 400

@@ -152,7 +152,7 @@ async def test_commands_beyond_the_limit_are_refused(stacks, pipe, monkeypatch):
         async with pipe.blocking():
             with pytest.raises(Unavailable, match="try again later"):
                 await stacks.plan("other", StackFile(file=FILE))
-    assert "service other_web would be made" in await stacks.plan("other", StackFile(file=FILE))
+    assert "service other_web would be made" in (await stacks.plan("other", StackFile(file=FILE))).lines
 
 
 async def test_a_command_ends_at_its_deadline(stacks, pipe, monkeypatch):
@@ -193,18 +193,22 @@ async def test_docker_stack_deploy_never_replaces_a_stack_of_shoal_deploy(stacks
     assert "cannot run here" in (await stacks.file("shop")).refusal
 
 
-@pytest.mark.parametrize(
-    ("since_the_plan", "message"),
-    [
-        ({"Revisions": [REVISION, REVISION | {"Number": 5}]}, "shop was deployed after this plan was made"),
-        ({"Lock": {"Holder": "bob@ci", "Since": "", "ExpiresAt": ""}}, "bob@ci is deploying shop"),
-    ],
-)
-async def test_a_rollback_is_refused_if_its_plan_is_outdated(stacks, writes, history, since_the_plan, message):
-    history.update({"Revisions": [REVISION]} | since_the_plan)
-    with pytest.raises(Conflict, match=message):
-        await stacks.roll_back("shop", 0, 4, "ann")
+async def test_a_rollback_and_a_removal_are_refused_during_a_deployment(stacks, writes, history):
+    history["Lock"] = {"Holder": "bob@ci", "Since": "", "ExpiresAt": ""}
+    with pytest.raises(Conflict, match=r"nothing was rolled back: bob@ci is deploying shop.*open that service"):
+        await stacks.roll_back("shop", 0, "0" * 64, "ann")
+    with pytest.raises(Conflict, match="nothing was removed: bob@ci is deploying shop"):
+        await stacks.remove("shop", "ann")
     assert writes == []
+
+
+async def test_docker_stack_deploy_follows_only_the_confirmed_plan(stacks, writes):
+    plan = await stacks.plan("shop", StackFile(file=FILE))
+    with pytest.raises(Conflict, match="no longer the one that you confirmed"):
+        await stacks.deploy("shop", StackFile(file=FILE.replace("web", "other")), "ann", plan.digest)
+    assert writes == []
+    with pytest.raises(Upstream, match="the stack is deployed"):
+        await stacks.deploy("shop", StackFile(file=FILE), "ann", plan.digest)
 
 
 async def test_a_revision_is_compared_with_the_last_good_one_without_values(stacks, history):

@@ -1,0 +1,23 @@
+"""Ties a deployment or rollback to the plan that a user of the web UI has confirmed. Pure."""
+
+from __future__ import annotations
+
+import hashlib
+from typing import Final
+
+import msgspec
+
+from api.errors import Conflict
+
+VARIABLE: Final = "SHOAL_CONFIRMED_PLAN"
+"""If it is set, a dry run ends with the digest of its plan, and a real run requires the plan with this digest."""
+
+
+def digest(plan: object) -> str:
+    return hashlib.sha256(msgspec.json.encode(plan, order="deterministic")).hexdigest()
+
+
+def require(confirmed: str, plan: object, stack: str) -> None:
+    """Raises Conflict."""
+    if confirmed != digest(plan):
+        raise Conflict(f"nothing was changed: the plan for {stack} is no longer the one that you confirmed. Try again")
