@@ -26,7 +26,7 @@ from manager.controlapi.featurelevel import check_joiner
 from manager.controlapi.lookup import find_node, find_service
 from manager.controlapi.names import random_name
 from manager.controlapi.rootca import check_external, rotated
-from manager.data import records
+from manager.data import hostnames, records
 from manager.httpproxy.checks import check_service as check_routes
 from manager.labels import volumelabels
 from manager.store.store import SPEC_BYTES_MAX, Batch, Store
@@ -89,7 +89,8 @@ class Mutations:
             volumelabels.check_repository(batch.view, found.labels)
             service = Service(id=swarm_id(), spec=found, registry_auth=operation.auth)
             service = revisions.created(batch.view, service, batch.now)
-            batch.put(records.admitted(batch.view, None, service, operation.command))
+            service = records.admitted(batch.view, None, service, operation.command)
+            batch.put(hostnames.made_distinct(batch.view, service))
             return service.id
 
         return await self._update(change)

@@ -18,6 +18,7 @@ from manager.data.places import replicas_of
 from manager.data.records import mounts_of
 from manager.labels.definitions import volume_policy
 from manager.labels.volumelabels import moves, volume_names
+from manager.store.view import View
 
 LENGTH_MAX: Final = 50
 """Leaves room for the slot's number."""
@@ -64,3 +65,16 @@ def _of_last_run(tasks: Sequence[Task]) -> str:
 
 def _valid(name: str, number: int) -> str:
     return re.sub(r"[^a-z0-9]+", "-", name.lower())[:LENGTH_MAX].strip("-") + f"-{number}"
+
+
+def made_distinct(view: View, service: Service) -> Service:
+    """For a new service. A renamed one keeps its host name, so the next one with its former name needs another."""
+    record = service.data
+    if record is None or not _is_single_with_data(service):
+        return service
+    name, places = of_next_task(service, 1, ()), {mount.place for mount in record.mounts}
+    for other in view.all(Service):
+        has_other_data = other.data is not None and places.isdisjoint(mount.place for mount in other.data.mounts)
+        if has_other_data and of_next_task(other, 1, ()) == name:
+            return replace(service, data=replace(record, hostname=f"{name}-{service.id[:4]}"))
+    return service

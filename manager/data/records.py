@@ -213,7 +213,9 @@ def settled(view: View, service: Service, *, has_run: bool) -> Service:
     accepted = {mount.place for mount in record.accepted}
     have_them = [{mount.place for mount in mounts_of(spec)} == accepted for spec in specs]
     if not any(have_them):
-        tried = mounts_of(service.previous_spec) if service.previous_spec is not None else []
+        # An automatic rollback keeps no previous spec, so only the tasks show what was tried.
+        earlier = [replace(service.spec, task_template=task.spec) for task in view.tasks_of_service(service.id)]
+        tried = [mount for spec in (*earlier, service.previous_spec or service.spec) for mount in mounts_of(spec)]
         return replace(service, data=_without_consent(record, tried))
     if not has_run or not all(have_them):
         return service

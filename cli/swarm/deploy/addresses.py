@@ -53,7 +53,9 @@ def report(client: Client, stack: Stack, changed: Collection[str]) -> list[str]:
                 responses, route = _responses(client, spec.name, poll)
                 urls += [(response.url, state(response, route)) for response in responses if route is not None]
                 route = route if any(response.status in _FAILED for response in responses) else None
-        if route is not None and route.refuses and spec.name in changed and spec.labels.get(PORT_CHECK) != "false":
+        # One broken site must not fail, and so undo, the changes of other services.
+        is_concerned = spec.name in changed or not changed
+        if route is not None and route.refuses and is_concerned and spec.labels.get(PORT_CHECK) != "false":
             raise InvalidArgument(f"the deployment of {stack.name} failed\n{spec.name}: {route.unavailable}")
     width = max((len(subject) for subject, _ in (*urls, *ports)), default=0)
     return [f"{subject:<{width}}  {text}" for subject, text in (*urls, *ports)]

@@ -88,7 +88,8 @@ def _is_given_up(plan: Plan, mount: RecordedMount, replicas: int, in_use: Collec
 def _earlier(plan: Plan, service: Planned, mount: RecordedMount, in_use: Collection[str]) -> _Earlier | None:
     """Stored facts decide first: the same data, data that was left, or the service's own at that path."""
     own_identities = plan.identities(mount.place, service.replicas)
-    kept = plan.written_by(service.spec, service.replicas)
+    # The data of a removed service with this name may have gone on under another one.
+    kept = plan.written_by(service.spec, service.replicas) if service.before is not None else in_use
     names = list(plan.records)
     if service.before is not None and service.name in plan.records:
         names.insert(0, service.name)

@@ -65,6 +65,7 @@ class Container:
     """Of the image and of the container."""
     mounts: list
     has_health_check: bool
+    hostname: str = ""
     status: str = "created"
     health: str = ""
     exit_code: int = 0
@@ -167,7 +168,9 @@ class Containers:
         env = dict(line.split("=", 1) for line in [*image.config["Env"], *(body.env or ())])
         env["IMAGE"] = image.id
         checked = body.healthcheck is not None
-        self.all[container_id] = Container(container_id, name, self._host, body.labels, env, mounts, checked)
+        self.all[container_id] = Container(
+            container_id, name, self._host, body.labels, env, mounts, checked, body.hostname
+        )
         return CreateResponse(id=container_id)
 
     async def connect_network(self, ref, network, settings):

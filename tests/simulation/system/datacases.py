@@ -103,6 +103,7 @@ async def a_failed_change_of_volume_returns_without_a_fault(user):
         await _deploy(user, *services, options=["--allow-empty-volumes", *options], status=1)
         await user.world.sleep(30)
         assert (_volumes(user.world), await problems_about_data(user.world)) == (["shop_data"], {})
+        assert "lacks what was written since" in await _deploy(user, UPGRADED, status=1)
     await _deploy(user, DB)
 
 
@@ -117,6 +118,17 @@ async def a_failed_rename_to_a_new_volume_leaves_the_data_with_the_old_service(u
         assert not await problems_about_data(user.world)
     await _deploy(user, DB, options=["--prune"])
     assert _volumes(user.world) == ["shop_data"]
+
+
+@case
+async def a_new_service_may_take_the_former_name_of_a_renamed_one(user):
+    database = replace(DB, moves=False)
+    renamed = replace(database, name="pg")
+    await _deploy(user, database)
+    await _deploy(user, renamed, options=["--prune"])
+    await _deploy(user, renamed, replace(database, volume="other", dataset="other"))
+    names = {container.service: container.hostname for container in user.world.containers() if container.role == "db"}
+    assert names["shop_pg"] == "shop-db-1" != names["shop_db"]
 
 
 @case
