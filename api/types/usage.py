@@ -12,7 +12,7 @@ TIGHT_SHARE: Final = 0.1
 TIGHT_BYTES: Final = 5 * 2**30
 """A disk with less free space than both is nearly full."""
 WAITS_S: Final = (2, 4, 8, 15, 30, 45, 70, 100, 150, 200, 300, 450, 600)
-"""The waits of requests are rounded down to these. Shorter ones are not reported."""
+"""The waits of requests are rounded down to these."""
 
 
 def is_tight(used_bytes: int, size: int) -> bool:
@@ -46,7 +46,7 @@ class RouteTraffic(Record, frozen=True, kw_only=True):
     slow: dict[int, int] = {}
     """By wait (`WAITS_S`), as are the next two: those that got a response after it."""
     abandoned: dict[int, int] = {}
-    """Those whose clients gave up."""
+    """Those whose clients gave up. 0 has the shorter waits, but only of times without any response."""
     waiting: dict[int, int] = {}
     """Those that wait now."""
 

@@ -53,6 +53,9 @@ def unsilenced(view: View, silences: Iterable[Silence], problems: Sequence[Probl
         service = view.get(Service, problem.id) if problem.kind == "service" else None
         stack = service.spec.labels.get(STACK_LABEL) if service is not None else None
         names = (ALL, problem.key, check_of(problem), key(check_of(problem), problem.name), problem.name, stack)
+        # The key of a service's main route also stands for its named routes.
+        if check_of(problem) in ("http-errors", "site-down") and key(check_of(problem), problem.id) in targets:
+            return False
         return problem.severity == FAULT and targets.isdisjoint(names)
 
     return [replace(root, consequences=list(filter(is_sent, root.consequences))) for root in problems if is_sent(root)]

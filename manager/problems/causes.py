@@ -45,6 +45,7 @@ _OF_SAME_OBJECT: Final = {
 def grouped(view: View, problems: Sequence[Problem], now: int = 0) -> list[Problem]:
     """The problems without a known cause, faults first, each with all its consequences."""
     by_key = _by_key(problems)
+    by_key = {name: as_down(each) if _has_become_outage(each, by_key) else each for name, each in by_key.items()}
     causes = {name: _cause(view, problem, by_key) for name, problem in by_key.items()}
     chains = {name: list(_chain(causes, name)) for name in by_key}
     groups: dict[str, list[Problem]] = {name: [] for name in by_key if not causes[name]}
@@ -53,6 +54,12 @@ def grouped(view: View, problems: Sequence[Problem], now: int = 0) -> list[Probl
             groups[chain[-1]].append(by_key[name])
     found = [_with_levels(_group(view, by_key[name], members, now), chains) for name, members in groups.items()]
     return sorted(found, key=lambda problem: (problem.severity != FAULT, problem.level != DOWN))
+
+
+def _has_become_outage(problem: Problem, by_key: Mapping[str, Problem]) -> bool:
+    """Failing requests rise with their site, so that a receiver that knows of them is told at once."""
+    outage = by_key.get(key("site-down", problem.key.partition("/")[2]))
+    return check_of(problem) == "http-errors" and outage is not None and outage.severity == FAULT
 
 
 def _chain(causes: Mapping[str, str], name: str) -> Iterator[str]:
@@ -113,8 +120,8 @@ def _causes(view: View, problem: Problem) -> Iterator[str]:
     if service is not None:
         yield from (key("node-down", node_id) for node_id in _needed_nodes(view, service, problem))
         yield from _of_hosts(view, service, check)
-    if check == "site-down":
-        yield key("http-errors", problem.key.partition("/")[2])
+    if check == "http-errors":
+        yield key("site-down", problem.key.partition("/")[2])
     if check == "no-backup":
         yield key("backup", problem.key.partition("/")[2])
     yield from (key(other, problem.id) for other in _OF_SAME_OBJECT.get(check, ()))

@@ -1,13 +1,16 @@
 """Which routes fail their requests, from successive reports of the proxies. Pure.
 
-A request fails if it gets a 5xx, or if it waits much longer than is usual for its route. Its client may have given up,
-or may still wait. A request waits until its response begins, so WebSockets and downloads have long been answered.
+A request fails if it gets a 5xx or no response. Its client may have given up, or may still wait. A request waits until
+its response begins, so WebSockets and downloads have long been answered.
+
+Slow requests differ from a hang in that they get responses. So each slow response excuses a few requests that wait no
+longer than it did, and never the whole route.
 """
 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from itertools import takewhile
 from typing import Final, NamedTuple
@@ -32,16 +35,27 @@ FAILURES_IN_A_ROW_MIN: Final = 3
 LASTING_NS: Final = 15 * NS
 """Failures count after this time, and end after as long with good requests. So the restart of a task is no fault."""
 
+PERSISTENT_MINUTES: Final = 5
+"""Errors below the share of a fault are a warning if each of so many minutes has some. Pings may outnumber them."""
+SILENT_NS: Final = 45 * NS
+"""Visitors click away all the time. They count only if a route has had no response at all for this long."""
+
 OVERDUE_S, OVERDUE_FACTOR = 30, 1.5
-"""A request that still waits has failed after this time, or after so many times the usual wait."""
+"""A request that still waits has failed after this time. A slow response excuses so many times its own wait."""
+WAITING_FACTOR: Final = 2
+"""A slow response excuses this many requests that still wait, because the number of visitors varies."""
+POLL_S: Final = 15
+"""A response that takes this long may be a long poll."""
 FIRST_SLOW_S: Final = 70
 """The first slow requests of a route may be long polls, so they get this long. With the alerts' delay, a route that
 hangs is still sent within two minutes."""
 QUICK_RESPONSES: Final = 30
-"""A route with this many responses, and never a slow one, has no long polls."""
-USUAL_KEPT_NS: Final = 15 * 60 * NS
-LEAVING_SHARE: Final = 0.75
-"""Visitors leave slow pages and long polls all the time. They count only from this share of the requests on."""
+"""After this many responses, a route's long polls would be known."""
+PILE_STEPS, LONGEST_POLL_S = 3, 450
+"""In a hang, further requests arrive, so their waits differ. Those that began together get as long as any long poll."""
+HOUR_NS, USUAL_KEPT_HOURS = 3600 * NS, 25
+LEAVING_SHARE: Final = 0.25
+"""Each visitor leaves a long poll in the end. On such a route, they count only from this share of the requests on."""
 
 RouteKey = tuple[str, str]
 """The service's id and the route's name."""
@@ -54,9 +68,20 @@ class _Reading(NamedTuple):
     answered: int
     errors: int
     abandoned: int
-    """Their clients gave up after a longer wait than usual."""
-    left: int
-    """Their clients gave up sooner."""
+    """Their clients gave up, and no slow response excuses that."""
+    gave_up: Counter[int]
+    """By wait, also the excused ones."""
+
+
+class _Slow(NamedTuple):
+    """Responses that took equally long."""
+
+    until: int
+    """By then, their clients' next requests have had a response too."""
+    wait_s: int
+    responses: int
+    is_usual: bool
+    """The responses at the end of a hang are not."""
 
 
 class _Tally(NamedTuple):
@@ -75,10 +100,21 @@ class _Tally(NamedTuple):
 
 def _tally(readings: Sequence[_Reading], overdue: int = 0) -> _Tally:
     answered, errors = sum(each.answered for each in readings), sum(each.errors for each in readings)
-    unanswered, left = overdue + sum(each.abandoned for each in readings), sum(each.left for each in readings)
-    if left >= LEAVING_SHARE * (answered + left):
-        unanswered += left
+    unanswered = overdue + sum(each.abandoned for each in readings)
     return _Tally(answered + errors + unanswered, errors, unanswered)
+
+
+def _sum(counts: Iterable[Mapping[int, int]]) -> Counter[int]:
+    return sum(map(Counter, counts), Counter())
+
+
+def _from(wait_s: int, counts: Mapping[int, int]) -> int:
+    """How many have waited at least this long."""
+    return sum(count for step, count in counts.items() if step >= wait_s)
+
+
+def _next_step(wait_s: int) -> int:
+    return next((step for step in WAITS_S if step > wait_s), wait_s)
 
 
 @dataclass
@@ -88,48 +124,94 @@ class _Route:
     """The open requests without a response, by their wait."""
     waited_at: int = 0
     """When it last had any."""
-    slow_at: dict[int, int] = field(default_factory=dict)
-    """By wait: when a request last got its response after it."""
+    slow: list[_Slow] = field(default_factory=list)
+    usual: dict[int, Counter[int]] = field(default_factory=dict)
+    """By hour, the most slow responses that it had at a time while it did not fail."""
     answered: int = 0
-    has_been_slow: bool = False
-
-    @property
-    def usual_s(self) -> int:
-        """No recent response took longer. 0 if all were quick."""
-        longest_s = max(self.slow_at, default=0)
-        return next((step for step in WAITS_S if step > longest_s), longest_s) if longest_s else 0
+    is_failing: bool = False
+    overdue: int = 0
+    """The requests that still wait, and have failed."""
+    lost: int = 0
+    """Overdue requests whose end nobody has seen, because their proxy was replaced."""
+    lost_at: int = 0
 
     def add(self, increases: Sequence[RouteTraffic], now: int) -> None:
         """`increases`: one for each node."""
-        self.waiting = sum((Counter(each.waiting) for each in increases), Counter())
-        self.slow_at |= {wait_s: now for each in increases for wait_s in each.slow}
-        if self.waiting or any(each.slow for each in increases):
-            self.waited_at = now
-        # The responses at the end of a hang are slow too. Unlike long polls, no further waits follow them.
-        is_quick = now - self.waited_at > WINDOW_NS
-        self.slow_at = {wait_s: at for wait_s, at in self.slow_at.items() if now - at < USUAL_KEPT_NS and not is_quick}
-        self.has_been_slow |= self.usual_s > OVERDUE_S
-        gave_up = sum((Counter(each.abandoned) for each in increases), Counter())
-        left = sum(count for wait_s, count in gave_up.items() if wait_s < self.usual_s)
+        slow, gave_up = _sum(each.slow for each in increases), _sum(each.abandoned for each in increases)
         answered, errors = sum(each.answered for each in increases), sum(each.errors for each in increases)
+        waited, self.waiting = self.waiting, _sum(each.waiting for each in increases)
         self.answered += answered
+        self._learn(slow, now)
         self.readings = [each for each in self.readings if now - each.at < QUIET_WINDOW_NS]
         if answered or errors or gave_up:
-            self.readings.append(_Reading(now, answered, errors, gave_up.total() - left, left))
+            self.readings.append(_Reading(now, answered, errors, 0, gave_up))
+            self._count_abandoned(now)
 
-    def overdue(self) -> int:
-        may_be_polls = self.has_been_slow or self.answered < QUICK_RESPONSES
-        if may_be_polls and max(self.waiting, default=0) < FIRST_SLOW_S:
+        # A hang lasts until there are responses, at a time when the new proxy's requests would be overdue too.
+        vanished = _from(OVERDUE_S, waited) - _from(OVERDUE_S, self.waiting + slow + gave_up)
+        if self.is_failing and vanished > 0:
+            self.lost, self.lost_at = min(self.lost + vanished, self.overdue), now
+        elif now - self.lost_at > (WINDOW_NS if answered else QUIET_WINDOW_NS):
+            self.lost = 0
+        self.overdue = max(self._overdue(), self.lost)
+
+    def _learn(self, slow: Mapping[int, int], now: int) -> None:
+        for wait_s, count in slow.items():
+            until = now + max(WINDOW_NS, _next_step(wait_s) * NS + LASTING_NS)
+            self.slow.append(_Slow(until, wait_s, count, is_usual=not self.is_failing))
+        if self.waiting or slow:
+            self.waited_at = now
+        # The responses at the end of a hang are slow too. Unlike long polls, no further waits follow them.
+        self.slow = [each for each in self.slow if now < each.until and now - self.waited_at <= WINDOW_NS]
+        hour = now // HOUR_NS
+        self.usual = {at: counts for at, counts in self.usual.items() if hour - at < USUAL_KEPT_HOURS}
+        if usual := _sum({each.wait_s: each.responses} for each in self.slow if each.is_usual):
+            self.usual[hour] = self.usual.get(hour, Counter()) | usual
+
+    def _recent(self) -> Counter[int]:
+        return _sum({each.wait_s: each.responses} for each in self.slow)
+
+    def _polls(self) -> dict[int, int]:
+        """By wait, how many long polls the route may have."""
+        most = self._recent()
+        for counts in self.usual.values():
+            most |= counts
+        return {wait_s: count for wait_s, count in most.items() if wait_s >= POLL_S}
+
+    def _count_abandoned(self, now: int) -> None:
+        """The last minute's clients that gave up count if they outnumber the responses that took as long."""
+        minute = [each for each in self.readings if now - each.at < WINDOW_NS]
+        gave_up, slow = _sum(each.gave_up for each in minute), self._recent()
+        left, responses = _from(1, gave_up), sum(each.answered + each.errors for each in minute)
+        excused_s = max(self._polls(), default=0) if left < LEAVING_SHARE * (left + responses) else 0
+        if steps := [step for step in gave_up if step > excused_s and _from(step, gave_up) > _from(step, slow)]:
+            self.readings[-len(minute) :] = [
+                each._replace(abandoned=max(each.abandoned, _from(min(steps), each.gave_up))) for each in minute
+            ]
+
+    def _overdue(self) -> int:
+        longest_s, polls = max(self.waiting, default=0), self._polls()
+        may_be_first_polls = self.answered < QUICK_RESPONSES and longest_s < FIRST_SLOW_S
+        began_together = len(self.waiting) < PILE_STEPS and longest_s < LONGEST_POLL_S
+        if (may_be_first_polls or began_together) and not self.overdue:
             return 0
-        limit_s = max(OVERDUE_S, OVERDUE_FACTOR * self.usual_s)
-        return sum(count for wait_s, count in self.waiting.items() if wait_s >= limit_s)
+        if self.waiting.total() > WAITING_FACTOR * sum(polls.values()):
+            return _from(OVERDUE_S, self.waiting)
+
+        def excess(step: int) -> int:
+            as_slow = sum(count for wait_s, count in polls.items() if OVERDUE_FACTOR * _next_step(wait_s) > step)
+            return max(_from(step, self.waiting) - WAITING_FACTOR * as_slow, 0)
+
+        return max(excess(step) for step in WAITS_S if step >= OVERDUE_S)
 
     def window(self, now: int) -> Sequence[_Reading]:
         """The readings of the last minute, and on a quiet route as many more as it takes."""
-        if self.overdue():
+        if self.overdue:
             return [each for each in self.readings if now - each.at < WINDOW_NS]
         # The good requests before an outage would make it look mild at first, so they are left out.
         in_a_row = list(takewhile(lambda each: not each.answered, reversed(self.readings)))[::-1]
+        if in_a_row and now - in_a_row[0].at >= SILENT_NS:
+            in_a_row = [each._replace(abandoned=each.gave_up.total()) for each in in_a_row]
         if _tally(in_a_row).failures >= FAILURES_IN_A_ROW_MIN and now - in_a_row[0].at >= LASTING_NS:
             return in_a_row
         start, failures = len(self.readings), 0
@@ -142,9 +224,9 @@ class _Route:
     def latest(self, window: Sequence[_Reading], now: int) -> _Tally:
         """The end of the window, with enough requests that one ping of a monitor does not decide."""
         start = sum(now - each.at >= LASTING_NS for each in window)
-        while start and _tally(window[start:], self.overdue()).requests < FAILURES_IN_A_ROW_MIN:
+        while start and _tally(window[start:], self.overdue).requests < FAILURES_IN_A_ROW_MIN:
             start -= 1
-        return _tally(window[start:], self.overdue())
+        return _tally(window[start:], self.overdue)
 
 
 def _is_bad(reading: _Reading) -> bool:
@@ -179,8 +261,10 @@ class FailingRequests:
             if not any(
                 task.wanted and task.status.state is TaskState.RUNNING for task in view.tasks_of_service(key[0])
             ):
-                route.readings, route.waiting = [], Counter()
-            self.problems += _judge(service, key[1], route, now)
+                route.readings, route.overdue, route.lost = [], 0, 0
+            found = list(_judge(service, key[1], route, now))
+            route.is_failing = bool(found)
+            self.problems += found or _persistent_errors(service, key[1], route, now)
 
 
 def _sites(service: Service) -> dict[str, str]:
@@ -189,12 +273,20 @@ def _sites(service: Service) -> dict[str, str]:
 
 def _traffic(view: View, proxy: ProxyUsage) -> dict[RouteKey, RouteTraffic]:
     found = {(each.service_id, each.route): each for each in proxy.routes or ()}
-    if proxy.routes is None:  # release 0.4.0 sums up a service's routes, with the 503 of those in maintenance
+    if proxy.routes is None:  # release 0.4.0 sums up a service's routes
         for service_id, counts in proxy.services.items():
             service = view.get(Service, service_id)
-            if service is not None and len(_sites(service)) == len(httplabels.routes(service.spec.labels)):
-                answered = proxy.forwarded.get(service_id, ForwardedCounts(0, 0)).responses - counts.errors
-                found[service_id, ""] = RouteTraffic(service_id=service_id, answered=answered, errors=counts.errors)
+            if service is not None and (sites := _sites(service)):
+                # Its errors include the 503 of routes in maintenance.
+                errors = counts.errors if len(sites) == len(httplabels.routes(service.spec.labels)) else 0
+                requests, responses = proxy.forwarded.get(service_id, ForwardedCounts(0, 0))
+                # It tells no waits, so its requests fail only while there is no response at all.
+                found[service_id, min(sites)] = RouteTraffic(
+                    service_id=service_id,
+                    answered=responses - errors,
+                    errors=errors,
+                    abandoned={0: requests - responses},
+                )
     return found
 
 
@@ -212,8 +304,8 @@ def _increase(old: RouteTraffic | None, new: RouteTraffic) -> RouteTraffic:
 
 
 def _judge(service: Service, route_name: str, route: _Route, now: int) -> Iterator[Problem]:
-    overdue = route.overdue()
-    if not overdue and not any(each.errors or each.abandoned or each.left for each in route.readings):
+    overdue = route.overdue
+    if not overdue and not any(each.errors or each.gave_up for each in route.readings):
         return
     window = route.window(now)
     tally, lasted_ns = _tally(window, overdue), WINDOW_NS if overdue else now - window[0].at if window else 0
@@ -224,11 +316,30 @@ def _judge(service: Service, route_name: str, route: _Route, now: int) -> Iterat
     name, site = service.spec.name, _sites(service)[route_name]
     counts = {"got status 5xx": tally.errors, "got no response": tally.unanswered}
     how = ", and ".join(f"{count} {outcome}" for outcome, count in counts.items() if count)
-    hint = f"see the requests with shoal logs --access {name}, and its output with shoal logs {name}"
+    hint = _errors_hint(name)
     if tally.unanswered > tally.errors:
-        hint += ". It may wait for another service, such as a database with a lock"
+        hint = (
+            f"open a page of {site} to see it hang; the access log lacks requests that still wait. See shoal logs "
+            f"{name}: it may wait for another service, such as a database with a lock"
+        )
     what = f"{name} fails {tally.share:.0%} of its requests" + (f" for {site}" if route_name else "")
     why = f"of {tally.requests} requests in {span(lasted_ns)}, {how}"
     yield service_problem("http-errors", service, what, why, hint, part=route_name)
     if share > DOWN_SHARE:
-        yield service_problem("site-down", service, f"The site {site} is down", "most requests fail", part=route_name)
+        yield service_problem(
+            "site-down", service, f"The site {site} is down", "most requests fail", hint, part=route_name
+        )
+
+
+def _errors_hint(name: str) -> str:
+    return f"see the requests with shoal logs --access {name}, and its output with shoal logs {name}"
+
+
+def _persistent_errors(service: Service, route_name: str, route: _Route, now: int) -> Iterator[Problem]:
+    readings = [each for each in route.readings if now - each.at < PERSISTENT_MINUTES * WINDOW_NS]
+    if len({(now - each.at) // WINDOW_NS for each in readings if each.errors}) == PERSISTENT_MINUTES:
+        name, tally = service.spec.name, _tally(readings)
+        what = f"{name} keeps failing some requests" + (f" for {_sites(service)[route_name]}" if route_name else "")
+        why = f"of {tally.requests} requests in {PERSISTENT_MINUTES} min, {tally.errors} got status 5xx"
+        # Under the key of `http-errors`, it would keep that fault from being resolved and sent again.
+        yield service_problem("rare-errors", service, what, why, _errors_hint(name), part=route_name)

@@ -64,6 +64,7 @@ CHECKS: Final = HOST_CHECKS | {
     "site-down": Check("http", FAULT, 15, DOWN),
     "service-down": Check("tasks", FAULT, 15, DOWN),
     "http-errors": Check("http", FAULT),
+    "rare-errors": Check("http", WARNING),
     "certificate": Check("http", FAULT),
     "unprocessable": Check("tasks", FAULT),
     "deployment": Check("updates", FAULT, level=DOWN),

@@ -501,6 +501,24 @@ def test_the_requests_of_each_route_are_counted_by_what_becomes_of_them(run: Run
     run(test)
 
 
+def test_a_list_of_open_requests_that_times_out_ends_no_request(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def time_out(api):
+        api.close()
+        raise TimeoutError
+
+    async def test(node: Node) -> None:
+        await node.apply(service("shop", "shop.test", 2))
+        pid = node.pid
+        monkeypatch.setattr(runtimeapi.RuntimeApi, "streams", time_out)
+        async with node.request("http://shop.test/stream"):
+            await eventually(lambda: [each.answered for each in node.proxy.usage().routes] == [1])
+            await node.apply(service("shop", "shop.test", 3))
+            assert node.pid == pid
+            node.release.set()
+
+    run(test)
+
+
 def test_tasks_that_refuse_connections_are_reported(run: Run) -> None:
     async def test(node: Node) -> None:
         await node.apply(service("shop", "shop.test", 5), service("other", "other.test", 2))

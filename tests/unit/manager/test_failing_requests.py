@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 import pytest
 
-from api.types.alerts import FIRING, Mailbox
+from api.types.alerts import FIRING, Mailbox, Silence
 from api.types.overview import flattened
 from api.types.usage import ForwardedCounts, NodeUsage, ProxyUsage, RequestCounts
 from base.clock import NS
@@ -48,7 +48,7 @@ class Site:
         self.second, self.ids, self.rng, self.open = 0, itertools.count(), random.Random(1), {}
         self.pools = {route: f"{self.service.id}.{route}" for route in ("", "api")}
         self.responses, self.slowest = dict.fromkeys(self.pools, Responses(0, 0)), dict.fromkeys(self.pools, 0)
-        self.usage = ProxyUsage(routes=[])
+        self.usage, self.forwarded, self.silences = ProxyUsage(routes=[]), dict.fromkeys(self.pools, 0), []
         self.run(6)
 
     def run(self, seconds, *clients):
@@ -59,6 +59,7 @@ class Site:
             for client in clients:
                 for _ in range(int(second // client.every_s - (second - 1) // client.every_s)):
                     self.open[str(next(self.ids))] = client, self.second
+                    self.forwarded[client.route] += 1
             self._serve()
             for message in self._look():
                 sent |= {each.what: second for each in flattened(message.problems) if each.what not in sent}
@@ -67,6 +68,12 @@ class Site:
     def release(self):
         """All open requests get their responses."""
         self.open = {key: (client._replace(takes_s=0), began) for key, (client, began) in self.open.items()}
+
+    def reload(self):
+        """The open requests stay with the old process."""
+        self.open, self.forwarded = {}, dict.fromkeys(self.pools, 0)
+        self.responses = dict.fromkeys(self.pools, Responses(0, 0))
+        self.traffic.start_process()
 
     def _serve(self):
         for key, (client, began) in list(self.open.items()):
@@ -79,11 +86,13 @@ class Site:
                 del self.open[key]
         if self.second % 2 == 0:
             outcomes = {
-                self.pools[route]: Outcomes({"task": responses}, responses.errors, 0, self.slowest[route])
+                self.pools[route]: Outcomes(
+                    {"task": responses}, responses.errors, 0, self.slowest[route], self.forwarded[route]
+                )
                 for route, responses in self.responses.items()
             }
             requests = [OpenRequest(key, self.pools[client.route], False) for key, (client, _) in self.open.items()]
-            self.traffic.read(outcomes, requests, self.second)
+            self.traffic.read(outcomes, requests, (), self.second)
             self.slowest = dict.fromkeys(self.pools, 0)
         if self.second % 5 == 0:
             self.usage = ProxyUsage(routes=self.traffic.report(self.pools.values()))
@@ -94,7 +103,7 @@ class Site:
             self.rule.read(self.view, {"n1": NodeUsage(http_proxy=self.usage)}, now)
         problems = grouped(self.view, self.times.stamped(self.rule.problems, now), now)
         self.times.count(problems, now)
-        faults, before = decide.unsilenced(self.view, [], problems, now), len(self.mailbox.queue)
+        faults, before = decide.unsilenced(self.view, self.silences, problems, now), len(self.mailbox.queue)
         origin = decide.Origin("prod", "m1")
         self.mailbox = decide.planned(self.view, self.mailbox, faults, self.times, origin, 30 * NS, now, {})
         return [message for message in self.mailbox.queue[before:] if message.status == FIRING]
@@ -106,6 +115,7 @@ OUTAGES = {
     "a hang behind a ping": [PING, Client(5, NEVER, gives_up_s=5)],
     "a hang with patient clients": [PING, Client(5, NEVER)],
     "a hang on a quiet site": [Client(20, NEVER, gives_up_s=15)],
+    "a hang with impatient clients": [Client(1, NEVER, gives_up_s=1)],
 }
 
 
@@ -122,6 +132,9 @@ def test_an_outage_is_sent_within_two_minutes_and_resolved(before, clients):
 
 ORDINARY = {
     "long polls": [Client(90, 90)] * 4,
+    "polls of two minutes": [Client(120, 120)] * 4,
+    "polls of five minutes": [Client(300, 300)] * 4,
+    "long polls that most visitors leave": [PAGES, Client(50, 50), Client(5, 50, gives_up_s=6)],
     "staggered long polls with a ping": [PING, Client(20, 90)],
     "long polls that visitors leave": [Client(4, 50), Client(10, 50, gives_up_s=20)],
     "visitors who click away": [PAGES, Client(1, 3, gives_up_s=1)],
@@ -174,3 +187,122 @@ def test_the_errors_that_a_node_of_the_last_release_reports_count():
         rule.read(site.view, {"n1": NodeUsage(http_proxy=proxy)}, NOW + 5 * number * NS)
     (problem,) = rule.problems
     assert (problem.what, problem.why) == ("web fails 30% of its requests", "of 50 requests in 20 s, 15 got status 5xx")
+
+
+@pytest.mark.parametrize(("responses", "expected"), [(0, ["web fails 100% of its requests", DOWN]), (1, [])])
+def test_a_hang_behind_a_node_of_the_last_release_counts(responses, expected):
+    site, rule = Site(), FailingRequests()
+    for number in range(12):
+        counts, forwarded = RequestCounts(10 * number, 0), ForwardedCounts(10 * number, responses * number)
+        proxy = ProxyUsage(services={site.service.id: counts}, forwarded={site.service.id: forwarded})
+        rule.read(site.view, {"n1": NodeUsage(http_proxy=proxy)}, NOW + 5 * number * NS)
+    assert [problem.what for problem in rule.problems] == expected
+
+
+def test_one_slow_response_does_not_resolve_a_hang():
+    site, hang = Site(), (Client(5), Client(2, NEVER, gives_up_s=10))
+    site.run(100, PAGES)
+    assert DOWN in site.run(150, *hang)
+    site.run(300, *hang, Client(1000, 12))
+    assert [message.status for message in site.mailbox.queue] == [FIRING]
+
+
+HANGS_AFTER_SLOW_REQUESTS = {
+    "reports": ([Client(20, 20)], [Client(10), Client(5, NEVER, gives_up_s=10)]),
+    "an export": ([Client(20, 5), Client(1000, 210)], [PING, Client(5, NEVER)]),
+    "polls that go on": ([Client(5, 25)], [Client(5, 25), Client(10), Client(2, NEVER, gives_up_s=15)]),
+} | {f"polls of {wait_s} s": ([Client(20, wait_s)], [PING, Client(5, NEVER)]) for wait_s in (35, 50, 90)}
+
+
+@pytest.mark.parametrize(("slow", "hang"), HANGS_AFTER_SLOW_REQUESTS.values(), ids=HANGS_AFTER_SLOW_REQUESTS)
+def test_slow_requests_do_not_hide_a_hang(slow, hang):
+    site = Site()
+    assert site.run(300, PAGES, *slow) == {}
+    assert DOWN in site.run(120, *hang)
+    site.run(300, *hang)
+    assert {message.status for message in site.mailbox.queue} == {FIRING}
+
+
+def test_long_polls_are_remembered_while_the_route_is_idle():
+    site, polls = Site(), Client(10, 120)
+    site.run(500, polls)
+    site.run(400)
+    assert site.mailbox.open == []
+    assert site.run(500, polls) == {}
+
+
+@pytest.mark.parametrize("clients", [[PING, Client(5, NEVER)], []], ids=["busy", "idle"])
+def test_a_hang_outlasts_a_new_proxy_process_until_requests_succeed(clients):
+    site = Site()
+    site.run(200, PAGES, Client(20, 35))
+    assert DOWN in site.run(200, PING, Client(5, NEVER))
+    site.reload()
+    for _ in range(10):
+        assert site.run(15, *(each for each in clients if each != PING)) == {}
+        assert DOWN in [problem.what for problem in site.rule.problems]
+    site.release()
+    site.run(150, PAGES)
+    assert site.mailbox.open == []
+
+
+def test_a_silence_of_errors_does_not_hide_an_outage():
+    site = Site()
+    site.silences = [Silence(target="http-errors/web", until=NOW + 3600 * NS)]
+    assert site.run(100, Client(0.25), Client(1, fails=1)) == {}
+    assert DOWN in site.run(120, Client(1, fails=1))
+    assert [problem.key for problem in site.mailbox.queue[0].problems] == [f"site-down/{site.service.id}"]
+
+
+def test_a_silence_of_a_service_s_key_covers_its_named_routes():
+    site = Site()
+    site.silences = [Silence(target=f"http-errors/{site.service.id}", until=NOW + 3600 * NS)]
+    assert site.run(100, Client(0.25, route="api"), Client(1, fails=1, route="api")) == {}
+    assert site.rule.problems
+
+
+@pytest.mark.parametrize(("begun", "slow", "abandoned"), [({"a"}, {4: 1}, {}), (set(), {}, {4: 1})])
+def test_a_response_that_is_still_being_sent_is_one(begun, slow, abandoned):
+    traffic, pools = Traffic(), {"web.": Outcomes({}, 0, 0, 0)}
+    for second in (0, 2, 4):
+        traffic.read(pools, [OpenRequest("a", "web.", False)], (), second)
+    traffic.read(pools, [], begun, 6)
+    (report,) = traffic.report(pools)
+    assert (report.slow, report.abandoned) == (slow, abandoned)
+
+
+def test_an_upload_neither_waits_nor_fails():
+    traffic, pools = Traffic(), {"web.": Outcomes({}, 0, 0, 0, forwarded=1)}
+    traffic.start_process()
+    for second in (0, 2, 4):
+        traffic.read(pools, [OpenRequest("a", "web.", False, is_arriving=True)], (), second)
+    (report,) = traffic.report(pools)
+    assert (report.waiting, report.abandoned) == ({}, {})
+
+
+def test_the_hint_for_a_hang_does_not_lead_to_the_access_log():
+    site = Site()
+    site.run(120, Client(1, NEVER, gives_up_s=10))
+    (outage,) = site.mailbox.queue[0].problems
+    assert outage.hint.startswith("open a page of shop.test")
+    assert "--access" not in outage.hint
+
+
+def test_errors_that_pings_outnumber_are_a_warning_while_they_last():
+    site, pings = Site(), Client(0.4)
+    site.run(30, pings)
+    assert site.run(400, Client(0.25), Client(1, fails=1))
+    assert site.run(330, pings, Client(6, fails=1)) == {}
+    assert [(each.what, each.severity) for each in site.rule.problems] == [
+        ("web keeps failing some requests", "warning")
+    ]
+    assert site.mailbox.open == []
+    site.run(70, pings)
+    assert site.rule.problems == []
+
+
+def test_a_broken_connection_counts_once():
+    traffic, pools = Traffic(), {"web.": Outcomes({}, errors=1, broken=1, slowest_s=0, forwarded=1)}
+    traffic.start_process()
+    traffic.read(pools, [], (), 0)
+    (report,) = traffic.report(pools)
+    assert (report.errors, report.abandoned) == (1, {})

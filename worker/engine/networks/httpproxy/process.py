@@ -221,14 +221,21 @@ class HaproxyProcess:
         counts = await self.api.counters()
         return {pool: counts[name] for pool, name in config.backends_in(self._routes).items() if counts[name].requests}
 
-    async def open_requests(self) -> list[OpenRequest]:
+    async def open_requests(self) -> tuple[list[OpenRequest], set[str]]:
+        """Those whose response has not begun, and the ids of the others."""
         pools = {backend: pool for pool, backend in config.backends_in(self._routes).items()}
-        streams = [stream for stream in await self.api.waiting_streams() if stream.backend in pools]
+        # A timeout closes a connection, and the loss of the main one would count as the end of the process.
+        with contextlib.closing(await RuntimeApi.connect(self._directory, self.pid)) as api:
+            waiting, begun = await api.streams()
+        streams = [stream for stream in waiting if stream.backend in pools]
         # HAProxy does not read from a client of HTTP/1 while it waits, so only the kernel knows that one has left.
         left = {each.client for each in streams if not each.is_new and not each.client.startswith("unix:")}
         if left:
             left -= await asyncio.to_thread(_connected_clients)
-        return [OpenRequest(each.id, pools[each.backend], each.is_closed or each.client in left) for each in streams]
+        return [
+            OpenRequest(each.id, pools[each.backend], each.is_closed or each.client in left, each.is_arriving)
+            for each in streams
+        ], begun
 
     def has_rules(self, desired: Desired) -> bool:
         return all(config.backend_with_rules(pool) in self._backends for pool in desired.rules)

@@ -63,6 +63,7 @@ class Stream(NamedTuple):
     is_new: bool
     is_closed: bool
     """By a client of HTTP/2."""
+    is_arriving: bool
 
 
 class HealthChecks(NamedTuple):
@@ -178,16 +179,27 @@ class RuntimeApi:
         """Totals stay."""
         await self.change("clear counters")
 
-    async def waiting_streams(self) -> list[Stream]:
-        """Those whose request has arrived in full, and whose response has not begun."""
-        found = []
-        for stream in _STREAM.finditer(await self.request("show sess")):
-            request, response, front = (int(flags, 16) for flags in stream.group("request", "response", "front"))
-            if response & _AWAITS_RESPONSE and (request & _REQUEST_ENDED or front & _FRONT_INPUT_ENDED):
-                # An address is used again at once, but the epoch grows with each listing.
-                identity, is_new = stream["address"] + stream["epoch"], stream["age"] in ("0s", "1s")
-                found.append(Stream(identity, stream["backend"], stream["client"], is_new, bool(request & _CLOSED)))
-        return found
+    async def streams(self) -> tuple[list[Stream], set[str]]:
+        """Those whose response has not begun, and the ids of the others."""
+        return await asyncio.to_thread(_streams, await self.request("show sess"))
+
+
+def _streams(listing: str) -> tuple[list[Stream], set[str]]:
+    """Slow with tens of thousands of WebSockets."""
+    waiting, begun = [], set()
+    for stream in _STREAM.finditer(listing):
+        request, response, front = (int(flags, 16) for flags in stream.group("request", "response", "front"))
+        # An address is used again at once, but the epoch grows with each listing.
+        identity, is_new = stream["address"] + stream["epoch"], stream["age"] in ("0s", "1s")
+        if response & _AWAITS_RESPONSE:
+            is_closed, is_arriving = (
+                bool(request & _CLOSED),
+                not (request & _REQUEST_ENDED or front & _FRONT_INPUT_ENDED),
+            )
+            waiting.append(Stream(identity, stream["backend"], stream["client"], is_new, is_closed, is_arriving))
+        else:
+            begun.add(identity)
+    return waiting, begun
 
 
 def _counters(rows: list[dict[str, str]]) -> Counters:
@@ -212,5 +224,7 @@ def _counters(rows: list[dict[str, str]]) -> Counters:
             errors=total(backend, "hrsp_5xx"),
             broken=total(backend, "econ", "eresp"),
             slowest_s=total(backend, "rtime_max") / 1000,
+            forwarded=total(servers, "stot"),
+            open=total(backend, "scur"),
         ),
     )

@@ -372,9 +372,17 @@ class HttpProxy:
     async def _read_traffic(self, process: HaproxyProcess, counters: Mapping[str, Counters]) -> None:
         if (began_s := time.monotonic()) < self._traffic_due_s:
             return
-        requests = await process.open_requests() if any(each.open for each in counters.values()) else []
         await process.api.forget_maximums()
-        self._traffic.read({pool: each.outcomes for pool, each in counters.items()}, requests, began_s)
+        pools = {pool: each.outcomes for pool, each in counters.items()}
+        try:
+            requests, begun = (
+                await process.open_requests() if any(each.open for each in counters.values()) else ([], ())
+            )
+        except (OSError, asyncio.LimitOverrunError) as error:  # a long list is no reason to end its connections
+            log.warning("cannot list the open requests of the HTTP proxy error=%r", error)
+            self._traffic.read_counters(pools)
+        else:
+            self._traffic.read(pools, requests, begun, began_s)
         self._traffic_due_s = began_s + min(TRAFFIC_PAUSE_FACTOR * (time.monotonic() - began_s), TRAFFIC_PAUSE_MAX_S)
 
     async def _kill_current(self, error: OSError) -> None:

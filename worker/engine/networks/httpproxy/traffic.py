@@ -30,15 +30,19 @@ class Outcomes(NamedTuple):
     broken: int
     """Connections to tasks that have failed, before or during a response."""
     slowest_s: float
-    """The longest wait for a response, since the last reading."""
+    """The longest wait for a response, since the last reading. HAProxy notes it when the response has ended."""
+    forwarded: int = 0
+    open: int = 0
 
 
 class OpenRequest(NamedTuple):
-    """One that the proxy has passed on in full, and whose response has not begun."""
+    """One whose response has not begun."""
 
     id: str
     pool: str
     client_left: bool
+    is_arriving: bool = False
+    """It does not wait yet, because the client still sends its body."""
 
 
 class _Wait(NamedTuple):
@@ -81,37 +85,69 @@ class Traffic:
         """It counts from zero."""
         self._outcomes, self._waits = {}, {}
 
-    def read(self, pools: Mapping[str, Outcomes], requests: Iterable[OpenRequest], now_s: float) -> None:
+    def read(
+        self, pools: Mapping[str, Outcomes], requests: Iterable[OpenRequest], begun: Collection[str], now_s: float
+    ) -> None:
+        """`begun`: the ids of the other open requests, whose responses are being sent."""
         before, self._outcomes = pools if self._outcomes is None else self._outcomes, pools
         ended, self._waits = self._waits, {}
+        arrived = Counter[str]()
         for request in requests:
-            wait = ended.pop(request.id, _Wait(request, now_s, now_s, is_abandoned=False))._replace(last_s=now_s)
+            arrived[request.pool] += request.id not in ended
+            wait = ended.pop(request.id, None)
+            if wait is None or request.is_arriving:
+                wait = _Wait(request, now_s, now_s, is_abandoned=False)
+            wait = wait._replace(request=request, last_s=now_s)
             # Mostly, a request stays open after its client has left.
             if request.client_left and wait.step_s and not wait.is_abandoned:
                 self._of(request.pool).abandoned[wait.step_s] += 1
                 wait = wait._replace(is_abandoned=True)
             self._waits[request.id] = wait
         for pool, outcomes in pools.items():
-            own = [wait for wait in ended.values() if wait.request.pool == pool and wait.step_s]
-            self._count(self._of(pool), before.get(pool, Outcomes({}, 0, 0, 0)), outcomes, own)
+            own = [wait for wait in ended.values() if wait.request.pool == pool and not wait.request.is_arriving]
+            self._count(self._of(pool), before.get(pool, Outcomes({}, 0, 0, 0)), outcomes, own, begun, arrived[pool])
+
+    def read_counters(self, pools: Mapping[str, Outcomes]) -> None:
+        """Without the list of open requests, nothing is known of those that have no response."""
+        self._waits = {}
+        before, self._outcomes = pools if self._outcomes is None else self._outcomes, pools
+        for pool, outcomes in pools.items():
+            self._count(self._of(pool), before.get(pool, Outcomes({}, 0, 0, 0)), outcomes, (), (), outcomes.forwarded)
 
     def _of(self, pool: str) -> _Counts:
         return self._counts.setdefault(_route_of(pool), _Counts())
 
-    def _count(self, counts: _Counts, old: Outcomes, new: Outcomes, ended: Collection[_Wait]) -> None:
+    def _count(
+        self, counts: _Counts, old: Outcomes, new: Outcomes, ended: Collection[_Wait], begun: Collection[str], kept: int
+    ) -> None:
+        """`kept`: how many of the newly forwarded requests are still open."""
         answered = errors = 0
         for server, responses in new.by_server.items():
             earlier = old.by_server.get(server, Responses(0, 0))
             answered += max(responses.answered - earlier.answered, 0)
             errors += max(responses.errors - earlier.errors, 0)
         # The proxy's own 5xx counts if it stands for a task's response, and not if it is a refusal.
-        counts.errors += errors + max(min(new.errors - old.errors - errors, new.broken - old.broken), 0)
+        own_errors = max(min(new.errors - old.errors - errors, new.broken - old.broken), 0)
+        counts.errors += errors + own_errors
         # A response that nobody has waited for is no success.
         counts.answered += max(answered - sum(wait.is_abandoned for wait in ended), 0)
-        for wait in ended:
-            if not wait.is_abandoned:
-                got_response = wait.last_s - wait.first_s <= new.slowest_s + 1
-                (counts.slow if got_response else counts.abandoned)[wait.step_s] += 1
+        # Of the requests that have vanished, no more can have had a response than there were responses.
+        responses_left = answered + errors - sum(wait.request.id in begun for wait in ended)
+        for wait in sorted(ended, key=lambda wait: wait.first_s):
+            if not wait.step_s or wait.is_abandoned:
+                continue
+            if wait.request.id in begun:
+                counts.slow[wait.step_s] += 1
+            elif responses_left > 0 and wait.last_s - wait.first_s <= new.slowest_s + 1:
+                counts.slow[wait.step_s] += 1
+                responses_left -= 1
+            else:
+                counts.abandoned[wait.step_s] += 1
+        # Short requests are not followed one by one. But if there was no response at all, none of them had one.
+        kept = max(kept, new.open - old.open)  # the list leaves out those that still connect
+        short = max(new.forwarded - old.forwarded - kept, 0) + sum(not wait.step_s for wait in ended)
+        if short and not (answered or errors or own_errors):
+            counts.abandoned[0] += short
 
     def report(self, pools: Iterable[str]) -> list[RouteTraffic]:
         """Forgets the routes that have none of these pools."""
