@@ -364,8 +364,9 @@ class Deployment:
     def carry_out(self, changes: Changes, revision: RevisionBody, *, atomic: bool = False) -> str:
         """Returns the last line for the user. Raises ShoalError if the deployment fails."""
         confirmed = os.environ.get(confirmedplan.VARIABLE)
-        # With the specs, because the lines hide values, and have no settings of a new service.
-        plan = (self.rollback_to, changes.lines, changes.changed_specs())
+        # With the specs before and after, because the lines hide values, and have no settings of a new service.
+        replaced = [changes.current[name].spec for name in sorted(changes.changed & changes.current.keys())]
+        plan = (self.rollback_to, changes.lines, replaced, changes.changed_specs())
         if self._given.dry_run:
             last_line = "dry run: nothing was deployed" if changes.lines else "nothing would change"
             return last_line if confirmed is None else f"{last_line}\n{confirmedplan.digest(plan)}"

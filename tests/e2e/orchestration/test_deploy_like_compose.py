@@ -208,7 +208,7 @@ def test_loopback_ports_and_the_network_of_the_host(lab: Lab, tmp_path: Path) ->
     project = project_on(shoald.Api(lab.socket("m2")), tmp_path)
     project.write({"compose.yaml": NETWORKS})
     output = project.deploy("net")
-    assert "net_host: runs only on this manager" in output
+    assert "run net_host on this manager" in output
     assert "net_db: a port on a loopback address opens on every node" in output
     assert fetch("m1", f"{lab.host('m2').address}:18082")
     assert len({fetch(host, "127.0.0.1:15432") for host in HOSTS}) == 1

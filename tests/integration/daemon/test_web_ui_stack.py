@@ -188,6 +188,12 @@ async def test_only_the_confirmed_plan_is_carried_out(api: Api, stacks: Stacks) 
     assert sum(isinstance(result, ShoalError) for result in results) == 1, results
     assert variables() == ["RELEASE=2"]
 
+    deployment, service = await stacks.plan("blog", third), api.ok("GET", "/services/blog_web")
+    service["Spec"]["TaskTemplate"]["ContainerSpec"]["Env"] = ["RELEASE=fixed"]  # the plan's lines stay the same
+    api.ok("POST", "/services/blog_web/update", service["Spec"], version=service["Version"]["Index"])
+    with pytest.raises(InvalidArgument, match="no longer the one that you confirmed"):
+        await stacks.deploy("blog", third, "ann", deployment.digest)
+
     await stacks.remove("blog", "ann")
     assert "blog_web" not in [service["Spec"]["Name"] for service in api.ok("GET", "/services")]
     await stacks.remove("blog", "ann")  # an absent stack is no error
