@@ -274,6 +274,8 @@ class ReleaseRestoredService(Operation, frozen=True, kw_only=True):
     service_id: str
     nodes: dict[str, str] = {}
     """By the ID of a lost node, the node that has the service's data from there, if that is not its successor."""
+    restored: dict[str, list[str]] = {}
+    """As `SiteRestore.restored`, for this service."""
 
 
 class TakeOverSite(Operation, frozen=True, kw_only=True):

@@ -88,6 +88,8 @@ class SiteBackup(Record, frozen=True, kw_only=True):
     """The ID of the swarm that has taken the site over, as the repository showed. Only a take-over clears it."""
     term: int = 0
     """The one that this swarm has claimed at its last take-over (`manager.site.snapshots`)."""
+    taken_over_at: int = 0
+    """The scheduled runs before this time were another swarm's."""
 
 
 class SiteRestore(Record, frozen=True, kw_only=True):
@@ -104,6 +106,8 @@ class SiteRestore(Record, frozen=True, kw_only=True):
     """All objects of the snapshot are in the store."""
     held: list[str] = []
     """The IDs of the services whose tasks get no node, because their data has not been restored."""
+    restored: dict[str, list[str]] = {}
+    """By the ID of a snapshot, the volumes that were restored from it for the released services."""
     rehearsal: bool = True
     """The old swarm may still run. Every restore begins as a rehearsal, and only a user ends that."""
 
@@ -188,6 +192,8 @@ class SiteForgetView(Api, kw_only=True):
 
     states: int
     volumes: int
+    kept: dict[str, list[str]] = {}
+    """By the ID of each snapshot that stays, the volumes and directories of which it may be the only backup."""
 
 
 class SiteRestoreBody(SiteSource, kw_only=True):

@@ -7,7 +7,6 @@ import asyncio
 from msgspec.structs import replace
 
 from api.errors import Conflict, InvalidArgument, NotFound, ShoalError
-from api.types.objects import Service
 from api.types.site import (
     DEFAULT_KEEP,
     KEEP_ALL,
@@ -32,7 +31,7 @@ from daemon.site.repository import SiteRepository
 from daemon.site.restore import Restore, snapshot_view
 from manager import operations as ops
 from manager.manager import Manager
-from manager.site import coverage, snapshots
+from manager.site import snapshots
 from manager.site.mutations import NOT_SET_UP
 from manager.site.report import report, time_text
 from manager.volumes.backups import refuse_rehearsal, require_site, stored_repository
@@ -124,7 +123,7 @@ class SiteApi:
         return [snapshot_view(snapshot) for snapshot in listed]
 
     async def forget(self, body: SiteForgetBody) -> SiteForgetView:
-        """Remove the snapshots of another of the site's swarms, unless a restore still needs one."""
+        """Remove the snapshots of another of the site's swarms, except the last of data that this one lacks."""
         view = await self._manager.current_view()
         require_site(view)
         backup, cluster = view.site_backup(), view.cluster()
@@ -142,18 +141,13 @@ class SiteApi:
             raise Conflict("the site needs a good backup by this swarm first: run shoal site backup --check")
         if held := report(view).held:
             raise Conflict(f"the restore of {', '.join(held)} is not complete: run shoal site restore again")
-        found = {service.spec.name: of_volumes for service in view.all(Service)}
-        for piece in coverage.of_data(view, found, [cluster.id, body.swarm]):
-            if piece.source is not None and piece.source.snapshot.owner == body.swarm:
-                raise Conflict(
-                    f"this swarm has no snapshot of {piece.name} yet. "
-                    f"Run shoal volume backup {piece.source.member.service} first"
-                )
+        restore = view.site_restore()
+        kept = snapshots.irreplaceable(of_volumes, body.swarm, cluster.id, restore.restored if restore else {})
         states = [snapshot.id for snapshot in listed if snapshot.owner == body.swarm]
-        volumes = [snapshot.id for snapshot in of_volumes if snapshot.owner == body.swarm]
+        volumes = [snapshot.id for snapshot in of_volumes if snapshot.owner == body.swarm and snapshot.id not in kept]
         if not body.dry_run:
             await repository.remove([*volumes, *states])
-        return SiteForgetView(states=len(states), volumes=len(volumes))
+        return SiteForgetView(states=len(states), volumes=len(volumes), kept=kept)
 
     async def restore(self, body: SiteRestoreBody) -> SiteRestoreView:
         source = _read_only(body)

@@ -10,11 +10,13 @@ import asyncio
 import logging
 from collections.abc import Callable
 from contextlib import suppress
+from functools import partial
 from typing import Final
 
 from msgspec.structs import replace
 
 from api.errors import Conflict, OutOfSequence, ShoalError, Unavailable
+from api.types.objects import Service
 from api.types.site import SiteBackup
 from api.wire.logins import without_logins
 from base.supervise import alongside
@@ -27,7 +29,7 @@ from manager.site.schedule import Changes, RunResult
 from manager.site.snapshots import SiteSnapshot
 from manager.store.store import Batch, Store
 from manager.store.transitions import Component
-from manager.volumes.backups import is_turn_of_site, stored_repository
+from manager.volumes.backups import is_turn_of_site, snapshots_in_site, stored_repository, without_snapshots
 from worker.volumes.filesystems import require_space
 from worker.volumes.jobs import message_of
 from worker.volumes.restic import Damaged
@@ -143,6 +145,7 @@ class SiteBackups:
         listed = await repository.site_snapshots()
         if other := snapshots.replacement(listed, cluster.id, backup.ancestors, backup.term):
             return RunResult(replaced_by=other)
+        await self._drop_lost_snapshots(repository, backup)
         services = contents.restored_services(view)
         async with self._host.directory("backup") as directory:
             (directory / BLOBS).mkdir()
@@ -187,6 +190,24 @@ class SiteBackups:
         except ShoalError as error:
             return result._replace(checked=True, retention_error=_text(error))
         return result._replace(checked=True)
+
+    async def _drop_lost_snapshots(self, repository: SiteRepository, backup: SiteBackup) -> None:
+        """A snapshot that was removed, or is in the site's last repository, must not count as a volume's backup."""
+        # Before the listing, which may lack a snapshot that is recorded later.
+        recorded = {service.id: snapshots_in_site(service) for service in self._store.view().all(Service)}
+        if not any(recorded.values()):
+            return
+        present = {snapshot.id[:8] for snapshot in await repository.snapshots()}
+
+        def drop(service_id: str, lost: set[str], batch: Batch) -> None:
+            service, stored = batch.view.get(Service, service_id), batch.view.site_backup()
+            if service is not None and stored is not None and stored.settings == backup.settings:
+                batch.put_state(without_snapshots(service, lost))
+
+        for service_id, ids in recorded.items():
+            if lost := {snapshot for snapshot in ids if snapshot[:8] not in present}:
+                log.warning("the site's repository lacks snapshots service=%s snapshots=%s", service_id, sorted(lost))
+                await self._store.update(Component.MANAGER, partial(drop, service_id, lost))
 
     async def _check(self, repository: SiteRepository, snapshot: str, key: bytes, size: int) -> None:
         """Read the snapshot as a restore does."""

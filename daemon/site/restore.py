@@ -149,8 +149,9 @@ class Restore:
             group.create_task(self._volumes.restore(), name="site/volumes")
         for service in self._waiting():
             if not self._volumes.obstacle(service, allow_empty=self._body.allow_empty_volumes):
-                nodes = self._volumes.nodes_of(service)
-                await self._manager.execute(ops.ReleaseRestoredService(service_id=service.id, nodes=nodes))
+                nodes, restored = self._volumes.nodes_of(service), self._volumes.restored_for(service)
+                release = ops.ReleaseRestoredService(service_id=service.id, nodes=nodes, restored=restored)
+                await self._manager.execute(release)
         await self._manager.current_view()
         log.info("site restored snapshot=%s", self._snapshot.id)
         return self._view(builds.result())

@@ -286,6 +286,14 @@ class SiteVolumes:
     def _items_of(self, service: Service) -> list[Item]:
         return [item for item in self._items if any(member.service == service.spec.name for member in item.members)]
 
+    def restored_for(self, service: Service) -> dict[str, list[str]]:
+        """As `SiteRestore.restored`. It lacks what an earlier attempt has restored, whose snapshot is unknown."""
+        found: dict[str, list[str]] = {}
+        for item in self._items_of(service):
+            if item.state == PRESENT and item.source is not None:
+                found.setdefault(item.source.snapshot.id, []).append(item.place.name)
+        return found
+
     def obstacle(self, service: Service, *, allow_empty: bool) -> str:
         """Why the service must not start. Nothing lets it start empty while its data may be in a repository."""
         items = self._items_of(service)

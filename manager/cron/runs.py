@@ -157,6 +157,8 @@ def advanced(view: View, service: Service, table: cron.CronSchedule, now: int, *
     due = table.latest(now - table.delay)
     if due > status.handled_until:
         missed = table.missed == "skip" and now - due > LATE_NS
+        site = view.site_backup()
+        missed = missed or (site is not None and due < site.taken_over_at <= now)  # another swarm may have run it
         overlapped = table.overlap == "skip" and run is not None and due < run.finished_at <= now
         before = status.handled_until
         if delegated:

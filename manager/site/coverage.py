@@ -31,7 +31,6 @@ Snapshots = Mapping[str, Sequence[Snapshot]]
 """By service name, those in the service's repository."""
 
 ADD_LABEL: Final = f"add the label {BACKUP}=@daily"
-_ADD_BINDS: Final = f"add the labels {BACKUP}=@daily and {volumelabels.BINDS}=PATH (a single file belongs in a config)"
 _NAME_IT: Final = f"mount a named volume there, and {ADD_LABEL}"
 _UNSUPPORTED: Final = "keep it in a plain named volume of a replicated service, which can have backups"
 _HAS_ENDED: Final = "a restore leaves out a service that has ended, so mount the data in one that has backups"
@@ -137,10 +136,21 @@ def name_in_snapshots(use: Use) -> str:
 
 def _without_snapshot(name: str, uses: list[Use]) -> Piece:
     for use in filter(_is_scheduled, uses):
+        slot = use.service.slots.get(use.slot)
+        if slot is not None and slot.backup is not None and slot.backup.error:
+            return _lacking(name, uses, SCHEDULED, "the last attempt has failed; shoal status shows why")
         return _lacking(name, uses, SCHEDULED, f"shoal volume backup {use.service.spec.name} makes it now")
     if not any(map(_can_have_backups, uses)):
         return _lacking(name, uses, NO_BACKUP, _UNSUPPORTED)
-    return _lacking(name, uses, NO_BACKUP, _ADD_BINDS if uses[0].mount.type == "bind" else ADD_LABEL)
+    return _lacking(name, uses, NO_BACKUP, _add_bind(uses[0]) if uses[0].mount.type == "bind" else ADD_LABEL)
+
+
+def _add_bind(use: Use) -> str:
+    """The hint keeps the directories and the schedule that the service has. The client fills in PATH."""
+    labels = use.service.spec.labels
+    paths = ",".join([*volumelabels.included_binds(labels), "PATH"])
+    action = "set the label" if BACKUP in labels else f"add the labels {BACKUP}=@daily and"
+    return f"{action} {volumelabels.BINDS}={paths} (a single file belongs in a config)"
 
 
 def _lacking(name: str, uses: list[Use], state: str, hint: str) -> Piece:

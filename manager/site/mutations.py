@@ -57,7 +57,8 @@ def _set(operation: ops.SetSiteBackup, batch: Batch) -> None:
         batch.put(replace(stored, settings=settings, requested=requested, checked_at=0))
     else:  # nothing that is known about the last repository applies to this one
         fresh = SiteBackup(meta=stored.meta, settings=settings, ancestors=stored.ancestors, since=batch.now)
-        batch.put(replace(fresh, requested=stored.requested + 1, term=stored.term))
+        taken_over_at = batch.now if stored.replaced_by else stored.taken_over_at
+        batch.put(replace(fresh, requested=stored.requested + 1, term=stored.term, taken_over_at=taken_over_at))
 
 
 def _turn_off(batch: Batch, stored: SiteBackup | None) -> None:
@@ -125,7 +126,10 @@ def _release(operation: ops.ReleaseRestoredService, batch: Batch) -> None:
     held = [service_id for service_id in restore.held if service_id != operation.service_id]
     if held == restore.held:
         return
-    batch.put(replace(restore, held=held))
+    restored = dict(restore.restored)
+    for snapshot, volumes in operation.restored.items():
+        restored[snapshot] = sorted({*restored.get(snapshot, ()), *volumes})
+    batch.put(replace(restore, held=held, restored=restored))
     service = view.get(Service, operation.service_id)
     if service is None:
         return
@@ -153,7 +157,8 @@ def _take_over(operation: ops.TakeOverSite, batch: Batch) -> None:
         batch.put(replace(restore, rehearsal=False))
     if backup is not None:
         term = max(backup.term, operation.term)
-        batch.put(replace(backup, since=batch.now, requested=backup.requested + 1, replaced_by="", term=term))
+        backup = replace(backup, since=batch.now, taken_over_at=batch.now, replaced_by="", term=term)
+        batch.put(replace(backup, requested=backup.requested + 1))
 
 
 def _restore_of(view: View) -> SiteRestore:

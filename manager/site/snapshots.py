@@ -5,10 +5,11 @@ Each take-over begins a term with a higher number, so the order of a site's swar
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Final, NamedTuple
 
 from api.errors import InvalidArgument, NotFound
+from api.types.volumepeers import Snapshot
 from manager.site.schedule import OVERDUE_NS
 
 LISTS: Final = "shoal site snapshots, with the same --repository, --credentials and --key-file, lists them"
@@ -106,6 +107,33 @@ def chosen(snapshots: Sequence[SiteSnapshot], key: str, wanted: str = "") -> Sit
         if other.owner != newest.owner and not was_replaced:
             raise InvalidArgument(f"the key fits the backups of several swarms: {CHOOSE}")
     return newest
+
+
+def irreplaceable(
+    of_volumes: Sequence[Snapshot], swarm: str, own: str, restored: Mapping[str, Sequence[str]]
+) -> dict[str, list[str]]:
+    """The snapshots that stay when `swarm` is forgotten: by ID, the volumes and directories for which they stay.
+
+    Its newest snapshot of each stays, unless this swarm has restored that and has backed it up since. An own snapshot
+    of the same name proves nothing by itself: the volume may have started empty.
+
+    Args:
+        of_volumes: all in the repository, the oldest first.
+        restored: as in `SiteRestore`.
+    """
+    backed_up = {(found.name, volume) for found in of_volumes if found.owner == own for volume in found.volumes}
+    # As in the retention, a volume that has taken the name of another does not displace that one's snapshots.
+    newest = {
+        (found.name, volume, found.data): found.id
+        for found in of_volumes
+        if found.owner == swarm
+        for volume in found.volumes
+    }
+    kept: dict[str, list[str]] = {}
+    for (name, volume, _), snapshot in newest.items():
+        if volume not in restored.get(snapshot, ()) or (name, volume) not in backed_up:
+            kept.setdefault(snapshot, []).append(f"{volume} of {name}")
+    return kept
 
 
 def with_key(snapshots: Sequence[SiteSnapshot], key: str) -> list[SiteSnapshot]:

@@ -5,7 +5,7 @@ The state is in `SlotStatus.backup`, so it follows a slot to another node.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator
 from typing import Final
 
 from msgspec.structs import replace
@@ -96,7 +96,7 @@ def planned(view: View, service: Service, now: int, new_id: Callable[[], str]) -
         elif not slot.home and slot.backup is not None and slot.backup.run_id:
             # No node would ever end this run, and the site's backup waits for its turn at the repository.
             slots[number] = replace(slot, backup=_ended(slot.backup, "no node has the volumes any more", now))
-        elif slot.home and (not slot.removed_at or (slot.backup is not None and slot.backup.run_id)):
+        elif slot.home and _takes_part(service, slot):
             status = slot.backup or BackupStatus(since=now, started_at=now)
             if not policy.repository and (site := view.site_backup()) is not None:
                 status = _following_site(status, site)
@@ -114,6 +114,33 @@ def planned(view: View, service: Service, now: int, new_id: Callable[[], str]) -
             slots[number] = replace(slot, backup=status if policy.check else replace(status, check_error=""))
             wakes.append(now + TASK_WAIT_NS if status.run_id else min(due, check_due or due))
     return (service if slots == service.slots else replace(service, slots=slots)), min(wakes, default=None)
+
+
+def _takes_part(service: Service, slot: SlotStatus) -> bool:
+    """A removed slot's data does not change. At scale 0 a restore needs it, so it gets one snapshot."""
+    status = slot.backup
+    if not slot.removed_at or (status is not None and status.run_id):
+        return True
+    is_owed = status is not None and not status.snapshot and (not status.started_at or bool(status.error))
+    return is_owed and all(other.removed_at for other in service.slots.values())
+
+
+def snapshots_in_site(service: Service) -> set[str]:
+    """The recorded snapshots that the site's repository should have."""
+    if not labels.inherits_repository(service.spec.labels):
+        return set()
+    return {slot.backup.snapshot for slot in service.slots.values() if slot.backup is not None} - {""}
+
+
+def without_snapshots(service: Service, lost: Collection[str]) -> Service:
+    """Forgets snapshots that the repository does not have, which makes a backup due at once."""
+    slots = dict(service.slots)
+    for number, slot in service.slots.items():
+        status = slot.backup
+        if status is not None and status.snapshot in lost and not status.checking:  # a check's order names the snapshot
+            started_at = status.started_at if status.run_id else 0
+            slots[number] = replace(slot, backup=replace(status, snapshot="", taken_at=0, started_at=started_at))
+    return replace(service, slots=slots)
 
 
 def _without_runs(service: Service, now: int) -> Service:

@@ -166,8 +166,14 @@ def forget(client: Client, given: argparse.Namespace) -> str:
     step = (
         f"remove for good the snapshots of swarm {given.swarm}: {plan.states} of the state, {plan.volumes} of volumes"
     )
-    if not confirm([step], given):
+    kept = [f"keep snapshot {snapshot}, which has {', '.join(names)}" for snapshot, names in plan.kept.items()]
+    if not confirm(map(output.printable, [step, *kept]), given):
         return "dry run: nothing was changed"
     with waiting("removing the snapshots"), client.timeout(None):
         removed = client.post("/swarm/site/forget", SiteForgetView, SiteForgetBody(swarm=given.swarm))
+    if removed.kept:
+        output.note(
+            "the kept snapshots may be the only backups of their data. If you do not need it, run with the site's "
+            f"repository and credentials: restic forget --prune {output.printable(' '.join(removed.kept))}"
+        )
     return f"removed {removed.states + removed.volumes} snapshots"

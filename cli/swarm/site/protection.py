@@ -41,5 +41,5 @@ def warnings(report: SiteReport) -> Iterator[tuple[str, str]]:
         else:
             paths = {path for row in rows for path in row.paths}
             path = paths.pop() if len(paths) == 1 else "PATH"
-            hint = f"{hint.replace('=PATH', f'={path}')}. If it may be lost, add the label {DISPOSABLE}={path}"
+            hint = f"{path.join(hint.rsplit('PATH', 1))}. If it may be lost, add the label {DISPOSABLE}={path}"
             yield f"the data of {services} has no backup ({names})", hint

@@ -485,7 +485,8 @@ async def test_an_old_swarm_is_forgotten_only_when_no_restore_needs_it(sites, lo
     await old.add_database(labels={"shoal.backup": "@yearly"})
     await old.back_up()
     await new.restore(location, allow_empty_volumes=True)
-    await back_up_volume(old, location, b"rows")
+    await back_up_volume(old, location, b"row")
+    only = await back_up_volume(old, location, b"rows")
     await new.api().take_over(force=True)
     await new.backed_up()
     await new.swarm.until_running("db", 1)
@@ -494,10 +495,21 @@ async def test_an_old_swarm_is_forgotten_only_when_no_restore_needs_it(sites, lo
             await new.api().forget(SiteForgetBody(swarm=swarm))
     with pytest.raises(Conflict, match=r"needs a good backup|taken the site over"):
         await old.api().forget(SiteForgetBody(swarm=new_id))
-    with pytest.raises(Conflict, match="shoal volume backup db"):
-        await new.api().forget(SiteForgetBody(swarm=old_id))
-    await back_up_volume(new, location, b"rows")
+    empty = await back_up_volume(new, location, b"")
+    forgotten = await new.api().forget(SiteForgetBody(swarm=old_id))
+    assert (forgotten.volumes, forgotten.kept) == (1, {only: ["db_data of db.1"]}), "db has started empty"
+
+    def record(batch):
+        service = batch.view.service_named("db")
+        status = BackupStatus(started_at=batch.now, snapshot=empty, volumes=["db_data"])
+        batch.put_state(replace(service, slots={1: replace(service.slots[1], backup=status)}))
+        batch.put(replace(batch.view.site_restore(), restored={only: ["db_data"]}))
+
+    await new.store.update(Component.MANAGER, record)
     assert (await new.api().forget(SiteForgetBody(swarm=old_id))).volumes == 1
+    assert (await new.back_up()).unprotected == []
+    plain_restic(location, "forget", empty)
+    assert (await new.back_up()).unprotected == ["db"]
     owners = {tag for snapshot in listed(location) for tag in snapshot["tags"] if tag.startswith("owner=")}
     assert owners == {f"owner={new_id}", f"owner={other_id}"}
     source = SiteSource(repository=str(location), credentials=CREDENTIALS, key=KEY)
@@ -541,8 +553,8 @@ async def test_the_only_backup_of_a_directory_is_neither_hidden_nor_forgotten(si
     with pytest.raises(Conflict, match="the restore of db is not complete"):
         await new.api().forget(SiteForgetBody(swarm=old_id))
     await new.swarm.first.manager.execute(ops.ReleaseRestoredService(service_id=new.service("db").id, nodes={}))
-    with pytest.raises(Conflict, match="no snapshot of directory"):
-        await new.api().forget(SiteForgetBody(swarm=old_id))
+    plan = await new.api().forget(SiteForgetBody(swarm=old_id, dry_run=True))
+    assert (plan.volumes, list(plan.kept.values())) == (0, [[f"{name} of db.1"]])
 
     assert not (await third.restore(location, dry_run=True, snapshot=state)).notes
     await old.node.backups.run(order(location, volumes=[name], owner=new.store.view().cluster().id))

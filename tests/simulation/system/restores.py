@@ -213,6 +213,11 @@ async def old_hosts_return(user, rng):
         made = [found for found in world.repository.snapshots[count:] if f"owner={swarm}" in found.tags]
         return bool(_runs(hosts) - before), bool(made)
 
+    (ancestor,) = new["m1"].swarm.manager().store.view().site_backup().ancestors
+    plan = (await world.shoal("site", "forget", ancestor, "--dry-run")).output
+    assert "remove for good" in plan, plan
+    assert "keep snapshot" not in plan, "the volume was restored, and has been backed up since"
+
     runs, world.hosts = _runs(old), old
     world.receivers.hook.messages.clear()
     for host in old.values():

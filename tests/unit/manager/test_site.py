@@ -13,6 +13,7 @@ from api.types.objects import (
     CanaryStatus,
     Cluster,
     NodeStatus,
+    ScheduleStatus,
     SlotStatus,
     SwarmNetwork,
     TaskState,
@@ -28,6 +29,8 @@ from base.clock import NS, SystemClock
 from cli.swarm.site import protection
 from cli.swarm.site.backup import back_up
 from daemon.site import state
+from manager.cron import runs
+from manager.cron import schedule as cron
 from manager.labels import disposable
 from manager.scheduler import restoring
 from manager.site import contents, data, objects, outlook, schedule, snapshots, successors
@@ -407,3 +410,55 @@ def test_data_is_disposable_only_if_all_its_services_say_so():
     for value in ("yes", "", "data", "/data,"):
         with pytest.raises(InvalidArgument, match="paths in the container"):
             disposable.check({"shoal.disposable": value})
+
+
+def test_a_hint_for_a_second_directory_keeps_the_first():
+    mounts = [Mount(type="bind", source=f"/srv{path}", target=path) for path in ("/d", "/e")]
+    service = named("files", {"shoal.backup": "@hourly", "shoal.backup.binds": "/d"}, mounts, "a")
+    (_, hint), _ = protection.warnings(report(view_of(FRESH, service)))
+    assert hint.startswith("set the label shoal.backup.binds=/d,/e ")
+
+
+def test_a_forgotten_swarm_keeps_its_last_snapshot_of_all_that_was_not_restored_and_backed_up():
+    def snapshot(id, name, volume, data=""):
+        return Snapshot(id=id, name=name, time=0, volumes=[volume], owner=id[:3], data=data)
+
+    listed = [
+        snapshot("old-replaced", "db.1", "data", "earlier"),
+        snapshot("old-older", "db.1", "data"),
+        snapshot("old-restored", "db.1", "data"),
+        snapshot("old-scaled-away", "db.2", "data"),
+        snapshot("old-started-empty", "files.1", "files"),
+        snapshot("old-not-backed-up", "mail.1", "mail"),
+        snapshot("new-1", "db.1", "data"),
+        snapshot("new-2", "files.1", "files"),
+    ]
+    assert snapshots.irreplaceable(listed, "old", "new", {"old-restored": ["data"], "old-not-backed-up": ["mail"]}) == {
+        "old-replaced": ["data of db.1"],
+        "old-scaled-away": ["data of db.2"],
+        "old-started-empty": ["files of files.1"],
+        "old-not-backed-up": ["mail of mail.1"],
+    }
+
+
+@pytest.mark.parametrize("removed_at", [0, 1], ids=["running", "at scale 0"])
+def test_a_volume_whose_snapshot_is_lost_is_listed_and_backed_up_at_once(removed_at):
+    status = BackupStatus(started_at=NOW, snapshot="s", volumes=["data"], repository="/backups", repository_id="r")
+    service = replace(database(), slots={1: SlotStatus(home="a", removed_at=removed_at, backup=status)})
+
+    def after_losing(snapshot):
+        after = backups.without_snapshots(service, {snapshot})
+        view = view_of(FRESH, make.node("a"), after)
+        return report(view).unprotected, backups.planned(view, after, NOW, lambda: "run")[0].slots[1].backup.run_id
+
+    assert after_losing("earlier") == ([], "")
+    assert after_losing("s") == (["db"], "run")
+
+
+@pytest.mark.parametrize(("taken_over_s", "runs_now"), [(-10, True), (50, False)])
+def test_a_take_over_makes_up_no_run_of_the_other_swarm(taken_over_s, runs_now):
+    service = named("report", {"shoal.schedule": "* * * * *"}, restart=RestartPolicy(condition="none"))
+    service = replace(service, schedule=ScheduleStatus(handled_until=NOW - 600 * NS))
+    view = view_of(replace(FRESH, taken_over_at=NOW + taken_over_s * NS), service)
+    after = runs.advanced(view, service, cron.of_labels(service.spec.labels), NOW + 52 * NS)
+    assert (after.schedule.run is not None) is runs_now
