@@ -121,7 +121,8 @@ def irreplaceable(
         of_volumes: all in the repository, the oldest first.
         restored: as in `SiteRestore`.
     """
-    backed_up = {(found.name, volume) for found in of_volumes if found.owner == own for volume in found.volumes}
+    present = {(found.name, volume): found for found in of_volumes if found.owner == own for volume in found.volumes}
+    backed_up = {key for key, found in present.items() if found.files}  # as in the retention, an empty one is no backup
     # As in the retention, a volume that has taken the name of another does not displace that one's snapshots.
     newest = {
         (found.name, volume, found.data): found.id

@@ -439,6 +439,8 @@ def test_a_forgotten_swarm_keeps_its_last_snapshot_of_all_that_was_not_restored_
         "old-started-empty": ["files of files.1"],
         "old-not-backed-up": ["mail of mail.1"],
     }
+    emptied = replace(snapshot("new-3", "db.1", "data"), files=0)
+    assert "old-restored" in snapshots.irreplaceable([*listed, emptied], "old", "new", {"old-restored": ["data"]})
 
 
 @pytest.mark.parametrize("removed_at", [0, 1], ids=["running", "at scale 0"])
