@@ -43,7 +43,8 @@ def lab() -> Iterator[Lab]:
         swarm.create(spec("shop_worker", "sh", "-c", CRASH, container=container, task=task))
         swarm.create(spec("stuck", task={"Placement": {"Constraints": ["node.hostname==none"]}}))
         route = {"shoal.http.host": "web.test", "shoal.http.port": "80", "shoal.http.tls": "off"}
-        swarm.create(spec("web", "sh", "-c", "httpd; echo serving; sleep 1d", Mode={"Global": {}}, Labels=route))
+        route["shoal.port-check"] = "false"  # nothing listens, so that its requests count as errors
+        swarm.create(spec("web", "sh", "-c", "echo serving; sleep 1d", Mode={"Global": {}}, Labels=route))
 
         def runs() -> int:
             return int(found.run("w1", "cat", "/var/lib/shoal/volumes/runs/_data/n").stdout or 0)

@@ -414,13 +414,13 @@ def test_a_task_keeps_its_host_name_through_a_rename_and_a_move(swarm):
     assert hostnames(swarm) == ["data-1"]
 
 
-def test_a_service_that_has_run_keeps_the_host_names_of_its_containers(swarm):
+def test_a_service_keeps_its_host_name_when_its_volume_begins_to_move(swarm):
     swarm.create(spec_of(STAY, mount=LOCAL))
     before = swarm.ids()
     swarm.deploy(spec_of(MOVE, mount=LOCAL))
     assert swarm.ids() == before
     swarm.drain(*swarm.nodes(), wait_s=30)
-    assert hostnames(swarm) == [""]
+    assert hostnames(swarm) == ["web-1"]
 
 
 class Nodes(VolumeApi):
