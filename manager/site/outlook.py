@@ -43,7 +43,9 @@ def of_services(old: View, new: View, successors: Successors, known: Mapping[str
             blocked.setdefault(spec.name, f"no node meets its constraints {', '.join(wanted)}")
     services = [service for service in old.all(Service) if service.id in specs]
     for service in services:
-        for job in contents.dependencies_of(old, service) if AFTER in specs[service.id].labels else ():
+        if AFTER not in specs[service.id].labels:
+            continue
+        for job in contents.dependencies_of(old, service):
             if contents.has_failed(old, job) and new.service_named(job.spec.name) is None:
                 blocked.setdefault(service.spec.name, f"it waits for {job.spec.name}, which had failed. Deploy again")
     blocked = _with_dependents(old, services, blocked)

@@ -91,7 +91,7 @@ def share_to_check(backup: SiteBackup, packs: int) -> tuple[int, int]:
     if backup.check_all:
         return 1, 1
     shares = backup.shares
-    # Each change of the number assigns the files anew, so it changes rarely.
+    # Each change of the number assigns the files again, so it changes rarely.
     while packs > shares * SHARE_PACKS and shares < SHARES_MAX and not backup.damaged:
         shares *= 2
     return backup.checked_shares % shares + 1, shares

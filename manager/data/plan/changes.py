@@ -246,9 +246,10 @@ def _check_new_volumes(plan: Plan, service: Planned) -> None:
                 texts.append(f"no node has the external volume {name}. Create it with docker volume create")
             elif not rows and returns and not place.mount.read_only:
                 texts.append(f"no node has its volume {name} any more. Restore it with shoal volume restore")
-            for row in rows if not place.mount.read_only else ():
+            if not place.mount.read_only:
                 texts += [
                     f"container {container} on {row.node} still writes to volume {name}. Stop it first"
+                    for row in rows
                     for container in row.writers
                 ]
             for text in texts:

@@ -169,7 +169,9 @@ class Placer:
         if has_project:
             needs["the project's directory"] = self._project_nodes(group)
         node = self._choose(group, needs) if needs else self._first_node(group, together=together)
-        for service in group if node else ():
+        if not node:
+            return
+        for service in group:
             if self._eligible([service]) != {node} or (together and not constraints_of(service.spec)):
                 if self._present_location(service) is None:
                     reason = next(iter(needs), "the data that it shares" if together else "its directory")
@@ -185,7 +187,9 @@ class Placer:
         needs = {name: copies.nodes_with_volume(plan, name, group) for name in names}
         for service in group:
             # With `prefer`, the user says that its directories are shared storage.
-            for path in directories(service) if is_pinned(service.spec.labels) else ():
+            if not is_pinned(service.spec.labels):
+                continue
+            for path in directories(service):
                 if not copies.has_run_with(service, path):
                     nodes = copies.nodes_with_files(plan, path)
                     needs[path] = nodes & self._homes(service) or nodes

@@ -59,7 +59,9 @@ def check(plan: Plan, declared: Mapping[str, ServiceSpec] | None, nodes: Mapping
             # Only a new directory can lie inside another one, or around it.
             ids = present if is_new and is_path(plan.identity(place.name)) else _users_of(own, users)
             for other, used in (present[identifier] for identifier in ids):
-                for theirs, names in used if other is not service.before else ():
+                if other is service.before:
+                    continue
+                for theirs, names in used:
                     if not own.isdisjoint(names):
                         meeting = _Meeting(plan, service, place, other, theirs, nodes[service.name])
                         grants += meeting.judge(own & names, declared, is_new=is_new)

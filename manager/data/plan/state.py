@@ -73,7 +73,9 @@ class Plan:
         found |= {name: row.removed for name, row in self.removed.items() if row.removed is not None}
         # Only the history knows a service that an earlier release has removed.
         last = records.last_deployment(self.view, self.stack)
-        for spec in last.services if last is not None else ():
+        if last is None:
+            return found
+        for spec in last.services:
             if self.view.service_named(spec.name) is None:
                 found.setdefault(spec.name, records.record_of_spec(spec))
         return found
