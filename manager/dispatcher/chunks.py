@@ -16,8 +16,8 @@ from api.types.objects import Task
 from api.types.secret import Dependency
 
 PART_BYTES = 1_000_000
-"""A part grows until it passes this size. The largest single item is below the store's transaction limit of 1.5 MB, and
-a message may have 4 MiB."""
+"""A part grows until it passes this size. A message may have 4 MiB. The store's transaction limit of 1.5 MB bounds a
+single item, and `networks.ROUTES_BYTES_MAX` what is derived for a service."""
 
 T = TypeVar("T", Task, OverlayService, Dependency)
 

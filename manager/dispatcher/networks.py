@@ -49,6 +49,8 @@ IPV6_BYTES = 20
 """By so much the headers between nodes are longer with IPv6."""
 
 DNS_NAME_MAX = 253
+ROUTES_BYTES_MAX = 2_500_000
+"""Of one service, with its certificates. The rest of a message is for its tasks and for `chunks.PART_BYTES`."""
 
 
 class NodeNetworks(msgspec.Struct):
@@ -150,7 +152,7 @@ class NetworkState:
         return before != after and any(self._by_network.get(attachment.network_id) for _, attachment in before + after)
 
     def derive(self, view: View, service_id: str) -> None:
-        """Raises only unexpected errors. The service is withdrawn then: its old addresses may be another's soon."""
+        """After an error, which it raises, the service is withdrawn: its old addresses may be another's soon."""
         attachment = view.get(Attachment, service_id)
         try:
             self._put(service_id, entries_of(view, service_id) if attachment is None else entry_of(view, attachment))
@@ -301,6 +303,9 @@ def entries_of(view: View, service_id: str) -> dict[str, OverlayService]:
         *aliases,
         *(network_attachment.network_id for task in tasks for network_attachment in task.networks),
     }
+    # A service without a virtual IP keeps its route, and its maintenance page, while it has no tasks.
+    if service is not None and httplabels.of(service.spec.labels) and (ingress := view.ingress()) is not None:
+        network_ids.add(ingress.id)
     mesh = service.spec.labels.get(MESH) if service is not None else None
     entries: dict[str, OverlayService] = {}
     for network_id in sorted(network_ids):
@@ -341,6 +346,9 @@ def entries_of(view: View, service_id: str) -> dict[str, OverlayService]:
             isolated=isolated,
             resolves_self=service is not None and service.spec.labels.get(DNS) == SELF,
         )
+        # Such a message would end the sessions of all nodes.
+        if (route or placed) and len(msgspec.msgpack.encode((route, placed))) > ROUTES_BYTES_MAX:
+            raise InvalidArgument(f"the routes and published addresses of service {entry.name} are too large")
         entries[entry.key] = entry
     return entries
 

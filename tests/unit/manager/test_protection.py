@@ -306,3 +306,17 @@ async def test_a_stored_misspelling_does_not_block_updates() -> None:
     await nets.fill(site.store, replace(site.service, spec=release("1", {}, **labels)))
     await site.update(release("2", {}, **labels))
     assert site.service.spec.task_template.container_spec.args == ["2"]
+
+
+async def test_a_service_without_a_virtual_ip_keeps_its_route_without_tasks() -> None:
+    store, _ = await nets.told(net=nets.network(ingress=True))
+    await nets.fill(store, Service(id="site", spec=replace(routed({}), name="site"), endpoint=Endpoint()))
+    assert [entry.http is not None for entry in entries_of(store.view(), "site").values()] == [True]
+
+
+async def test_routes_that_fit_into_no_message_are_not_sent(monkeypatch) -> None:
+    store, _ = await nets.told(net=nets.network(ingress=True))
+    await nets.fill(store, Service(id="site", spec=replace(routed({}), name="site"), endpoint=Endpoint()))
+    monkeypatch.setattr("manager.dispatcher.networks.ROUTES_BYTES_MAX", 10)
+    with pytest.raises(InvalidArgument, match="too large"):
+        entries_of(store.view(), "site")
