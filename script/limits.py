@@ -66,7 +66,9 @@ SECTIONS: dict[str, list[Limit]] = {
         Limit("the stack's lock after its client was killed", "api.types.stacks.LOCK_S", seconds),
         Limit("revisions that a stack keeps", "manager.stacks.history.KEPT", count),
         Limit("the specs of one revision", "manager.stacks.history.REVISION_BYTES_MAX", size),
-        Limit("the revisions of all stacks", "manager.stacks.history.TOTAL_BYTES_MAX", size),
+        Limit(
+            "the revisions of a certificate's stacks, and of all others", "manager.stacks.history.TOTAL_BYTES_MAX", size
+        ),
         Limit("the history of a removed stack", "manager.stacks.history.REMOVED_STACK_NS", nanoseconds),
         Limit(
             "a project file or compressed directory that is copied to the nodes",

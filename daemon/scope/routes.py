@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Mapping
+from contextlib import suppress
 from typing import Any, Final, NamedTuple
 
 import msgspec
 from aiohttp import web
 
-from api.errors import Internal
+from api.errors import Internal, NotFound
 from api.server.access.readers import Work
 from api.server.access.redact import redacted
 from api.server.access.routes import READERS, Json
@@ -19,6 +20,7 @@ from api.types.container import ContainerBrief
 from api.types.dataplan import DataRequest
 from api.types.network import NetworkCreate
 from api.types.objects import Service
+from api.types.servicestatus import PlanRequest
 from api.types.swarm import BUILD_REPOSITORY
 from api.types.volumeviews import RemovalBody, SwarmVolume
 from api.wire.grants import Need, registry_needs
@@ -163,6 +165,15 @@ async def _remove_network(call: Call) -> web.StreamResponse:
     return await call.work()
 
 
+async def _plan(call: Call) -> web.StreamResponse:
+    """As for an update, the handler uses a service's login before the leader's rules apply."""
+    for change in (await read_json(call.request, PlanRequest)).changes:
+        if change.kind == "services" and change.verb == "update":
+            with suppress(NotFound):  # the plan may create it
+                _own_service_id(call, change.ref)
+    return await call.work()
+
+
 async def _data_plan(call: Call) -> web.StreamResponse:
     specs.check_data_request(call.owner, call.request.match_info["name"], await read_json(call.request, DataRequest))
     return await call.work()
@@ -276,7 +287,7 @@ RULES: Final[dict[str, Rule]] = {
     "POST /secrets/{id}/update": by_leader,
     "POST /services/create": by_leader,
     "POST /services/{id}/promote": by_leader,
-    "POST /swarm/plan": by_leader,
+    "POST /swarm/plan": _plan,
     "POST /swarm/stacks/{name}/lock": by_leader,
     "POST /swarm/stacks/{name}/result": by_leader,
     "POST /swarm/stacks/{name}/revisions": by_leader,

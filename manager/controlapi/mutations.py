@@ -23,6 +23,7 @@ from manager.autoscaler.decide import counted
 from manager.controlapi import networks, ports, secrets, validate
 from manager.controlapi.defaults import filled
 from manager.controlapi.featurelevel import check_joiner
+from manager.controlapi.hostclaims import check_hosts
 from manager.controlapi.lookup import find_node, find_service
 from manager.controlapi.names import random_name
 from manager.controlapi.rootca import check_external, rotated
@@ -87,6 +88,7 @@ class Mutations:
             ports.check_free(batch.view.all(Service), found, "")
             ports.check_not_reserved(batch.view, found, None)
             check_routes(batch.view, found, "", batch.now)
+            check_hosts(batch.view, found, None)
             volumelabels.check_repository(batch.view, found.labels)
             service = Service(id=swarm_id(), spec=found, registry_auth=operation.auth)
             service = revisions.created(batch.view, service, batch.now)
@@ -105,6 +107,7 @@ class Mutations:
                 networks.check_ingress(batch.view, before.spec)
                 secrets.check_references(batch.view, before.spec)
                 check_routes(batch.view, before.spec, service.id, batch.now)
+                check_hosts(batch.view, before.spec, service)
                 batch.put(records.admitted(batch.view, service, before, operation.command))
                 return
             name = operation.spec.name or service.spec.name
@@ -120,6 +123,7 @@ class Mutations:
             ports.check_free(batch.view.all(Service), spec, service.id)
             ports.check_not_reserved(batch.view, spec, service.spec)
             check_routes(batch.view, spec, service.id, batch.now)
+            check_hosts(batch.view, spec, service)
             volumelabels.check_repository(batch.view, spec.labels)
             updated = revisions.updated(batch.view, service, spec, batch.now)
             updated = records.admitted(batch.view, service, updated, operation.command)

@@ -19,7 +19,7 @@ from api.wire.grants import GRANT_MAX, Need, host_path, never, registry_needs
 from manager.controlapi.ports import check_free
 from manager.controlapi.validate import attachments
 from manager.cron.schedule import is_cronjob_image
-from manager.scope import labels, references
+from manager.scope import labels, references, sizes
 from manager.scope.ownership import Ownership, may_coincide, mounts_of
 from manager.scope.tasks import added_capabilities
 from manager.scope.volumes import for_mount
@@ -173,6 +173,7 @@ def _template(owner: Ownership, spec: swarm.ServiceSpec) -> Iterator[Need]:
     """A container's host name is an alias on each of its networks."""
     container = msgspec.structs.replace(spec.task_template.container_spec, mounts=mounts_of(spec))
     yield from needs_of(owner, msgspec.structs.replace(spec.task_template, container_spec=container))
+    yield from sizes.of_templates(spec.task_template.container_spec)
     if hostname := spec.task_template.container_spec.hostname:
         for attachment in attachments(spec):
             yield from references.aliases(owner, msgspec.structs.replace(attachment, aliases=[hostname]))

@@ -13,7 +13,7 @@ from api.wire.grants import Need, never
 from api.wire.references import VERSION_OF, Reference, in_labels
 from manager.labels import dependson
 from manager.labels.names import NAMESPACE, is_service_label
-from manager.scope import references
+from manager.scope import references, sizes
 from manager.scope.ownership import Ownership, stack_of
 
 FREE: Final = frozenset(
@@ -46,6 +46,7 @@ def of_service(owner: Ownership, spec: ServiceSpec) -> Iterator[Need]:
     labels, stack = spec.labels, stack_of(spec.labels)
     yield from of_object(owner, {name: value for name, value in labels.items() if key_of(name) not in FREE | NAMING})
     yield from _hosts(owner, labels)
+    yield from sizes.of_routes([labels, labels])  # as during an update
     for named in in_labels(labels):
         if named.kind == "service":
             yield from references.service(owner, named.name)
@@ -73,8 +74,7 @@ def _secret(owner: Ownership, stack: str, named: Reference) -> Iterator[Need]:
 
 def _hosts(owner: Ownership, labels: Mapping[str, str]) -> Iterator[Need]:
     """A longer path would take requests from another stack's site, so a pattern does not cover its host name."""
-    routes = [route for other in owner.other_services for route in httplabels.routes(other.spec.labels)]
-    taken = {host for route in routes for host in route.hosts}
+    taken = owner.other_hosts
     for name, value in labels.items():
         if name.startswith(NAMESPACE) and key_of(name) == "http.host":
             for host in map(str.strip, value.lower().split(",")):

@@ -21,6 +21,7 @@ from api.types.stacks import StackRevision
 from api.types.swarm import IMAGE_ID_LABEL, Mount, ServiceSpec
 from api.types.volumelocations import DataLocation
 from api.wire.grants import FIXED_PLACEHOLDER, Scope
+from manager.controlapi.hostclaims import claimed_hosts
 from manager.store.view import View
 
 
@@ -104,6 +105,10 @@ class Ownership:
     @cached_property
     def other_services(self) -> list[Service]:
         return [service for service in self.view.all(Service) if not self.owns(service.spec.labels)]
+
+    @cached_property
+    def other_hosts(self) -> set[str]:
+        return {host for service in self.other_services for host in claimed_hosts(self.view, service)}
 
     @cached_property
     def images(self) -> set[ImageUse]:

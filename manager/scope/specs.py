@@ -6,7 +6,6 @@ from collections.abc import Collection, Iterable
 from contextlib import suppress
 from typing import Final
 
-import msgspec
 from msgspec.structs import replace
 
 from api.errors import ShoalError
@@ -18,22 +17,21 @@ from api.wire.grants import Need, never
 from api.wire.references import in_labels
 from manager.controlapi import networks, secrets, validate
 from manager.revisions import needed_specs
-from manager.scope import references
+from manager.scope import references, sizes
 from manager.scope.fields import needs_of
 from manager.scope.ownership import ImageUse, Ownership, image_of, stack_of
 from manager.spec.specequal import specs_equal
 
-NETWORK_BYTES_MAX: Final = 4000
-"""A node gets the networks of all stacks in one message, whose size is limited."""
 _ADDRESSES: Final = ("port:", "host:", "shared-host:", "alias:", "registry:")
 """They give a task nothing but traffic and its image."""
 
 
 def check_object(owner: Ownership, kind: str, spec: NetworkSpec | DependencySpec) -> None:
     owner.require_stack(stack_of(spec.labels))
-    if isinstance(spec, NetworkSpec) and len(msgspec.msgpack.encode(spec)) > NETWORK_BYTES_MAX:
-        raise owner.scope.refusal(f"a network whose spec has over {NETWORK_BYTES_MAX} bytes")
-    owner.scope.require(f"{kind} {spec.name}", [*references.new_name(owner, spec.name), *needs_of(owner, spec)])
+    needs = [*references.new_name(owner, spec.name), *needs_of(owner, spec)]
+    if isinstance(spec, NetworkSpec):
+        needs += sizes.of_new_network(owner, spec)
+    owner.scope.require(f"{kind} {spec.name}", needs)
 
 
 def check_new_dependency(owner: Ownership, kind: Kind, spec: DependencySpec) -> None:

@@ -4,11 +4,9 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from api.types.access import ApiClient
+from api.types.labels import STACK_LABEL
 from api.types.objects import Task
 from api.types.swarm import ContainerSpec
-from api.wire.grants import Scope
-from manager.scope.ownership import stack_of
 from manager.store.view import View
 
 
@@ -21,8 +19,8 @@ def confined(view: View, task: Task) -> Task:
 
     The service's spec stays as it is, so that an administrator and the client do not replace each other's tasks.
     """
-    container, stack = task.spec.container_spec, stack_of(task.labels)
-    if not any(Scope(client.id, client.stack).covers(stack) for client in view.all(ApiClient)):
+    container, stack = task.spec.container_spec, task.labels.get(STACK_LABEL, "")
+    if not view.scopes_of(stack):
         return task
     if added_capabilities(container) & {"ALL", "NET_ADMIN", "NET_RAW"}:  # each needs a grant
         return task

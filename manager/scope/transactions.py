@@ -15,9 +15,10 @@ from manager import canary
 from manager import operations as ops
 from manager.controlapi import networks, secrets, validate
 from manager.controlapi.lookup import find_service
-from manager.scope import specs
+from manager.scope import sizes, specs
 from manager.scope.fields import needs_of
 from manager.scope.ownership import ImageUse, Ownership, stack_of
+from manager.spec import protection
 from manager.store.store import Batch, Store, checking
 from manager.store.tables import TABLES
 
@@ -111,6 +112,9 @@ def _check_writes(owner: Ownership, batch: Batch, images: Collection[ImageUse]) 
                 owner.scope.require(
                     f"the earlier version of service {after.spec.name}", _needs_of_previous(owner, before, after)
                 )
+            if before is not None and after.spec.labels != before.spec.labels:
+                earlier = protection.earlier_labels(after, batch.view.tasks_of_service(after.id))
+                owner.scope.require(f"service {after.spec.name}", sizes.of_routes([after.spec.labels, *earlier]))
         elif isinstance(after, SwarmNetwork | Secret | Config):
             specs.check_object(owner, action.table.removesuffix("s"), after.spec)
 
@@ -120,7 +124,9 @@ def _needs_of_previous(owner: Ownership, before: Service, after: Service) -> lis
     previous = after.previous_spec
     if previous is None:
         return []
-    enables_rollback = _rolls_back(after) and not _rolls_back(before) and previous != before.spec
+    # Without its status, a paused update or rollback begins again as an update.
+    is_resumed = before.update_status is not None and after.update_status is None
+    enables_rollback = _rolls_back(after) and (is_resumed or not _rolls_back(before)) and previous != before.spec
     if specs.is_unchanged(owner, before.spec, after.spec) and not enables_rollback:
         return []
     # During a rollback, the client's tasks get the earlier host names and ports too.

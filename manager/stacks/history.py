@@ -22,7 +22,8 @@ KEPT: Final = 10
 REVISION_BYTES_MAX: Final = 600_000
 """One transaction may write two revisions."""
 TOTAL_BYTES_MAX: Final = 16_000_000
-"""Of all stacks. Only the newest and the last good revision of each existing stack may exceed it."""
+"""Of the stacks of each certificate, and of all others. Only the newest and the last good revision of each existing
+stack may exceed it."""
 REMOVED_STACK_NS: Final = 7 * 24 * 3600 * NS
 
 
@@ -171,7 +172,7 @@ def kept_specs(view: View) -> Iterator[ServiceSpec]:
 
 
 def expired(revisions: Sequence[StackRevision], existing: set[str], now: int) -> list[StackRevision]:
-    """Of the revisions of all stacks, those to remove. `existing`: the stacks that have services or a deployment."""
+    """Those to remove. `existing`: the stacks that have services or a deployment."""
     stacks: dict[str, list[StackRevision]] = {}
     for revision in sorted(revisions, key=lambda revision: -revision.number):
         stacks.setdefault(revision.stack, []).append(revision)

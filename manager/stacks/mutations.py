@@ -159,7 +159,13 @@ def _store(batch: Batch, revisions: list[StackRevision]) -> None:
     after = {**stored, **{revision.id: revision for revision in revisions}}
     existing = history.existing_stacks(batch.view) | {lock.id for lock in batch.view.all(StackLock)}
     written = {revision.id for revision in revisions}
-    for revision in history.expired(list(after.values()), existing, batch.now)[:REMOVALS_MAX]:
+    # A certificate for previews can create any number of stacks, which must not displace the history of others.
+    groups: dict[frozenset[str], list[StackRevision]] = {}
+    for revision in after.values():
+        patterns = frozenset(scope.stacks for scope in batch.view.scopes_of(revision.stack))
+        groups.setdefault(patterns, []).append(revision)
+    expired = [revision for group in groups.values() for revision in history.expired(group, existing, batch.now)]
+    for revision in expired[:REMOVALS_MAX]:
         if revision.id not in written:
             batch.delete(revision)
     for revision in revisions:

@@ -15,6 +15,7 @@ from api.types.site import SITE_ID, SiteBackup, SiteRestore
 from api.types.stacks import StackLock, StackRevision
 from api.types.volumelocations import DataLocation
 from api.types.volumesets import VolumeSet
+from api.wire.grants import Scope
 from api.wire.httplabels import HOST
 from manager.store.addresses import AddressUse
 from manager.store.memory import Tables
@@ -117,6 +118,11 @@ class View:
         """Whether this swarm runs the schedules and the backups: it is no rehearsal, and no other has replaced it."""
         backup = self.site_backup()
         return not self.is_rehearsal and (backup is None or not backup.replaced_by)
+
+    def scopes_of(self, stack: str) -> list[Scope]:
+        """Of the certificates that may deploy the stack, apart from administrators'."""
+        scopes = (Scope(client.id, client.stack, tuple(client.grants)) for client in self.all(ApiClient))
+        return [scope for scope in scopes if scope.covers(stack)]
 
     def service_named(self, name: str) -> Service | None:
         return next(self._tables.rows["services"].find("name", name.lower()), None)

@@ -11,6 +11,7 @@ from api.client.client import Client, segment
 from api.errors import Conflict, Forbidden, InvalidArgument, NotFound
 from api.types.labels import STACK_LABEL
 from api.types.network import Network
+from api.types.servicestatus import PlannedChange, PlannedResult, PlanRequest
 from api.types.swarm_views import SpecView
 from api.types.volumeviews import RemovalBody, SwarmVolume, SwarmVolumes
 from base.text import human_size
@@ -62,6 +63,7 @@ def _remove_stack(client: Client, lock: Lock, given: argparse.Namespace) -> str:
     if not objects and not volumes:
         hint = "--volumes removes the volumes that it has left" if own else f"{output.program} ls lists the names"
         raise NotFound(f"stack {name} not found: {hint}")
+    _check_removable(client, services)
     plan = [f"remove {found.kind} {found.name}" for found in objects] + [_deletion(row) for row in volumes]
     if given.volumes:
         plan += [f"keep volume {row.name} on {row.node}: {reason}" for row, reason in kept]
@@ -85,6 +87,14 @@ def _remove_stack(client: Client, lock: Lock, given: argparse.Namespace) -> str:
     elif own:
         return f"removed {name}. Its volumes stay: {output.program} rm {name} --volumes removes them"
     return f"removed {name}"
+
+
+def _check_removable(client: Client, services: set[str]) -> None:
+    """A stack's certificate may not remove a service beyond its grants, and must not leave half of the stack."""
+    changes = [PlannedChange(kind="services", verb="remove", ref=name) for name in sorted(services)]
+    results = retried(lambda: client.post("/swarm/plan", list[PlannedResult], PlanRequest(changes=changes)))
+    if errors := [result.error for result in results if result.error]:
+        raise Conflict("\n  ".join(["nothing was removed:", *errors]))
 
 
 def _external_volumes(client: Client, name: str) -> set[str]:

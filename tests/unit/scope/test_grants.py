@@ -11,7 +11,7 @@ from api.types.access import ApiClient, ClientBody
 from api.types.auth import AuthConfig
 from api.types.labels import ANONYMOUS_LABEL, BUILD_KEY
 from api.types.levels import OLDEST_LEVEL
-from api.types.objects import Task, TaskState
+from api.types.objects import Task, TaskState, UpdateStatus
 from api.types.secret import DependencySpec
 from api.types.swarm import IMAGE_ID_LABEL, PinnedImage
 from api.wire.grants import Scope, equals_root
@@ -24,6 +24,8 @@ from manager.images.pins import with_pin
 from manager.scope.ownership import ImageUse, Ownership
 from manager.scope.specs import check_new_dependency
 from manager.scope.tasks import confined
+from manager.stacks import history
+from manager.store.transitions import Component
 from tests.support.waiting import eventually
 from tests.unit.scope.test_classes import mount
 from tests.unit.scope.world import BLOG_IMAGE, PUBLIC, container, merged, named, spec, world_in
@@ -368,6 +370,7 @@ async def test_raw_sockets_need_a_grant(tmp_path):
 
 async def test_the_templates_of_a_spec_share_their_limits(tmp_path):
     async with world_in(tmp_path) as world:
+        await world.allow("resource:templates")
         for count, status in ((1, 200), (2, 400)):
             slow = container(Env=["A={{range 200000}}{{end}}"] * count)
             assert (await world.ci("POST", world.update(), spec(change=slow)))[0] == status
@@ -401,5 +404,81 @@ async def test_a_revision_is_valid_and_has_no_name_that_a_later_secret_could_tak
 
 async def test_a_network_cannot_fill_the_messages_to_nodes(tmp_path):
     async with world_in(tmp_path) as world:
-        large = merged(named("shop_large"), {"Driver": "overlay", "Labels": {"a": "b" * 5000}})
-        await world.refuses("POST", "/networks/create", large, saying="bytes")
+        large = {"Driver": "overlay", "Labels": {"a": "x" * 300_000}}
+        await world.ok(world.ci, "POST", "/networks/create", merged(named("shop_a"), large))
+        await world.refuses("POST", "/networks/create", merged(named("shop_b"), large), saying="resource:networks")
+
+
+async def test_a_host_name_that_a_pattern_has_taken_is_not_shared_unnoticed(tmp_path):
+    async with world_in(tmp_path) as world:
+
+        async def deploy(name, *route):
+            return await world.admin("POST", world.update(name), spec(name, site(*route)))
+
+        await world.allow("host:*.example.com", "host:shop.example.com")
+        await world.ok(world.ci, "POST", world.update(), spec(change=site("a.example.com,shop.example.com", "/login")))
+        status, _, response = await deploy("blog_web", "a.example.com")
+        assert (status, response["message"].split()[-1]) == (409, "shared-host:a.example.com")
+        assert (await deploy("blog_web", "shop.example.com", "/blog"))[0] == 200
+
+        await world.ok(world.ci, "POST", world.update(), spec())
+        assert (await deploy("blog_web", "a.example.com"))[0] == 200
+        assert (await world.admin("POST", f"{world.update()}&rollback=previous", spec()))[0] == 409
+        await world.allow("shared-host:a.example.com")
+        await world.ok(world.admin, "POST", f"{world.update()}&rollback=previous", spec())
+
+
+async def test_a_paused_update_is_not_resumed_into_a_rollback_beyond_the_grants(tmp_path):
+    async with world_in(tmp_path) as world:
+        await world.ok(world.admin, "POST", world.update(), spec(change=container(CapabilityAdd=["ALL"])))
+        wanted = spec(change={"Labels": {"shoal.stop-delay": "1s"}, "UpdateConfig": {"FailureAction": "rollback"}})
+        await world.ok(world.admin, "POST", world.update(), wanted)
+        await world.ok(world.ci, "POST", world.update(), wanted)
+
+        def pause(batch):
+            status = UpdateStatus(state="rollback_paused", started_at=1)
+            batch.put(msgspec.structs.replace(batch.view.service_named("shop_web"), update_status=status))
+
+        await world.manager.store.update(Component.CONTROL_API, pause)
+        await world.refuses("POST", world.update(), wanted, saying="capability:ALL")
+
+
+async def test_a_plan_does_not_touch_another_stacks_service(tmp_path):
+    async with world_in(tmp_path) as world:
+        change = {"Kind": "services", "Verb": "update", "Ref": "blog_web", "Body": spec("blog_web")}
+        await world.refuses("POST", "/swarm/plan", {"Changes": [change]})
+
+
+async def test_what_would_stall_the_leader_needs_a_grant(tmp_path):
+    def routes(hosts, paths):
+        return site(",".join(f"h{n}.example.com" for n in range(hosts)), ",".join(f"/p{n}" for n in range(paths)))
+
+    async with world_in(tmp_path) as world:
+        await world.allow("host:*.example.com")
+        for harmless, expensive, grant in (
+            (
+                container(Hostname="a-{{.Task.Slot}}"),
+                container(Hostname="{{range .Service.Labels}}a{{end}}"),
+                "templates",
+            ),
+            (mount(Source="shop_a{{.Task.Slot}}"), mount(Source="shop_a" + "{{.Task.Slot}}" * 99), "templates"),
+            (routes(20, 20), routes(50, 20), "routes"),
+        ):
+            await world.ok(world.ci, "POST", world.update(), spec(change=harmless))
+            await world.refuses("POST", world.update(), spec(change=expensive), saying=f"resource:{grant}")
+
+
+async def test_a_stacks_history_does_not_displace_that_of_others(tmp_path, monkeypatch):
+    async def deploy(client, stack, size):
+        path, token = f"/swarm/stacks/{stack}", {"Token": "t"}
+        await world.ok(client, "POST", f"{path}/lock", token | {"Holder": "ci"})
+        wanted = spec(f"{stack}_web", container(Args=["x" * size]))
+        await world.ok(client, "POST", f"{path}/revisions", token | {"Services": [wanted]})
+        await world.ok(client, "POST", f"{path}/result", token | {"Result": "failed"})
+        await world.manager.execute(ops.UnlockStack(stack=stack, token="t"))
+
+    monkeypatch.setattr(history, "TOTAL_BYTES_MAX", 20_000)
+    async with world_in(tmp_path) as world:
+        for client, stack, size in [(world.admin, "blog", 1)] * 3 + [(world.ci, "shop", 30_000)] * 3:
+            await deploy(client, stack, size)
+        assert [len(history.of_stack(world.manager.store.view(), stack)) for stack in ("blog", "shop")] == [4, 2]
