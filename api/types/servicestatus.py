@@ -140,6 +140,8 @@ class PlannedResult(Api, kw_only=True):
     after: ServiceSpec | None = None
     effect: str = ""
     """What an update of a service would do to its tasks; empty: nothing."""
+    is_canary: bool = False
+    """After that update, a canary would wait for its promotion."""
     labels_change: bool = False
     """For an update of a secret or config."""
     no_node: str = ""

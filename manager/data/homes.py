@@ -18,7 +18,7 @@ from api.types.objects import Node, Service, SlotStatus, Task, TaskState
 from api.types.swarm import Placement, TaskSpec
 from api.types.volumelocations import LOCATION_LABEL, DataLocation
 from api.wire import constraints
-from api.wire.taskerrors import NON_ZERO_EXIT, UNHEALTHY_CONTAINER
+from api.wire.taskerrors import has_started
 from manager.data.places import SLOTS_MAX
 from manager.data.unprotected import with_left_volumes
 from manager.data.writers import allows_sharing, slots_that_share_a_node
@@ -59,7 +59,7 @@ def may_have_written(task: Task) -> bool:
         return True
     if status.state is TaskState.STARTING:  # once its node is lost, the outcome of the start may never be known
         return task.desired_state > TaskState.RUNNING
-    return status.state is TaskState.FAILED and status.err.startswith((NON_ZERO_EXIT, UNHEALTHY_CONTAINER))
+    return status.state is TaskState.FAILED and has_started(status.err)
 
 
 def predates_data(service: Service, task: Task, nodes: Iterable[Node]) -> bool:
@@ -131,9 +131,9 @@ def _nodes_of_dropped(service: Service, number: int, dropped: Sequence[str], las
     found = {name: node_id for name, node_id in slot.dropped_volumes.items() if name not in present}
     in_use = volume_names(service, number, last.spec) if last is not None else []
     # Once a task without the volume has started, the home is that task's node.
-    has_started = last is not None and last.meta.created_at >= slot.home_since
+    has_run = last is not None and last.meta.created_at >= slot.home_since
     for name in dropped:
-        if slot.home and name not in found and (name in in_use or not has_started):
+        if slot.home and name not in found and (name in in_use or not has_run):
             found[name] = slot.home
     return dict(list(found.items())[-max(DROPPED_VOLUMES_MAX, len(dropped)) :])
 

@@ -13,8 +13,8 @@ from api.types.lease import is_exclusive
 from api.types.mountsharing import is_local_volume, shared_mount
 from api.types.objects import Node, NodeState, Task, TaskState
 from api.types.swarm import RESTART_DELAY_NS, RestartPolicy
+from api.wire.taskerrors import Failure, failure_of
 from base.clock import NS
-from base.diskerrors import NO_SPACE
 from manager.cron.schedule import is_labelled
 from manager.fencing import fenced_at
 from manager.labels.stopdelay import stop_delay_ns
@@ -26,8 +26,6 @@ STOP_WAIT_NS: Final = 60 * NS
 SELF_ENDED: Final = frozenset({TaskState.COMPLETE, TaskState.FAILED, TaskState.REJECTED})
 """Ended without a request to stop."""
 FAILURES: Final = frozenset({TaskState.FAILED, TaskState.REJECTED})
-LOST: Final = "the container ended while the daemon was away"
-"""The end of a task's error if its node lost power (worker/engine/containers/lifecycle/restore.py)."""
 REPORT_NS: Final = 10 * NS
 """A node that returns reports within this time what ended while it was down."""
 
@@ -48,7 +46,7 @@ def lost_with_node(task: Task) -> bool:
     if task.status.state not in SELF_ENDED:
         return False
     just_back = task.reconnected_at > 0 and task.status.timestamp <= task.reconnected_at + REPORT_NS
-    return task.status.err.endswith(LOST) or task.unreachable or just_back
+    return failure_of(task.status.err) is Failure.LOST or task.unreachable or just_back
 
 
 def should_restart(task: Task, history: Sequence[Task]) -> bool:
@@ -84,7 +82,7 @@ def should_restart(task: Task, history: Sequence[Task]) -> bool:
 
 def _found_no_space(task: Task) -> bool:
     """Its program never started, because another task may have filled the disk. That is no attempt of its own."""
-    return task.status.state is TaskState.REJECTED and NO_SPACE in task.status.err
+    return task.status.state is TaskState.REJECTED and failure_of(task.status.err) is Failure.NO_SPACE
 
 
 def attempts_to_remember(task: Task) -> int:

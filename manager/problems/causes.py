@@ -9,8 +9,8 @@ from msgspec.structs import replace
 
 from api.types.objects import Node, NodeState, Service, Task, TaskState
 from api.types.overview import DOWN, FAULT, WARNING, Problem
-from api.types.victims import HOST_OUT_OF_MEMORY
 from api.types.volumesets import VolumeSet
+from api.wire.taskerrors import Failure, failure_of
 from base.clock import NS, parse_time
 from manager.orchestrator.slots import meets
 from manager.problems.planned import ends_by_itself
@@ -130,9 +130,9 @@ def _causes(view: View, problem: Problem) -> Iterator[str]:
 def _of_hosts(view: View, service: Service, check: str) -> Iterator[str]:
     """The problems of the service's nodes that explain one of its own."""
     for task in view.tasks_of_service(service.id):
-        if check in ("crash-loop", "run-failed") and "no space left" in task.status.err:
+        if check in ("crash-loop", "run-failed") and failure_of(task.status.err) is Failure.NO_SPACE:
             yield from (key("disk", task.node_id), key("inodes", task.node_id))
-        elif check in ("crash-loop", "run-failed") and HOST_OUT_OF_MEMORY in task.status.err:
+        elif check in ("crash-loop", "run-failed") and failure_of(task.status.err) is Failure.HOST_OUT_OF_MEMORY:
             yield key("memory", task.node_id)
         elif check in ("route", "http-errors") and task.wanted:
             yield key("overlay", task.node_id)

@@ -9,8 +9,8 @@ from api.types.objects import Service, Task, TaskState
 from api.types.overview import Problem
 from api.types.stacks import ONE_OFF_LABEL
 from api.types.swarm import RESTART_DELAY_NS
-from api.types.victims import HOST_OUT_OF_MEMORY
 from api.wire.hints import hint
+from api.wire.taskerrors import Failure, failure_of, has_started
 from base.clock import NS
 from manager.controlapi.pendingreasons import span
 from manager.cron import runs
@@ -82,7 +82,7 @@ def crash_loop(view: View, service: Service, tasks: Sequence[Task], now: int) ->
     if loops and now - min(series_of(task)[1] for task in loops) > TOLERANCE_NS:
         worst = max(loops, key=lambda task: series_of(task)[0])
         last, what = predecessor(view, worst), f"{service.spec.name} {loop_text(view, worst, now)}"
-        why = last.status.err if last is not None and "non-zero exit" not in last.status.err else ""
+        why = last.status.err if last is not None and not last.status.exit_code else ""
         yield service_problem("crash-loop", service, what, why, hint(worst) or _hint(service, last))
 
 
@@ -94,19 +94,19 @@ def _end(last: Task | None) -> str:
     """How a task ended, after the name of its service."""
     if last is None:
         return "ended"
-    status = last.status
-    if "No such image" in status.err:
+    status, failure = last.status, failure_of(last.status.err)
+    if failure is Failure.NO_IMAGE:
         return f"cannot pull its image {last.spec.container_spec.image}"
     # What ends at once may never have been seen to run.
     lived_ns = status.timestamp - status.ran_at if status.ran_at else 0
     lived = f"after {span(lived_ns)}" if lived_ns >= NS else "immediately"
-    if "unhealthy" in status.err:
+    if failure is Failure.UNHEALTHY:
         return f"becomes unhealthy {lived}" if status.ran_at else "never passes its health check"
-    if not status.ran_at and status.err and "non-zero exit" not in status.err:
+    if not status.ran_at and status.err and not has_started(status.err):
         return "fails to start"
-    if HOST_OUT_OF_MEMORY in status.err:
+    if failure is Failure.HOST_OUT_OF_MEMORY:
         return f"is killed {lived} because its node is out of memory"
-    if "out of memory" in status.err:
+    if failure is Failure.OUT_OF_MEMORY:
         return f"runs out of memory {lived}"
     return f"exits with code {status.exit_code} {lived}"
 

@@ -20,9 +20,8 @@ from api.types.labels import BACKUP, VOLUMES
 from api.types.mountsharing import is_local_volume, writable_local_volumes
 from api.types.objects import Hold, Node, Task, TaskState
 from api.wire import constraints
-from api.wire.taskerrors import NO_SUITABLE_NODE
+from api.wire.taskerrors import NO_SUITABLE_NODE, Failure, failure_of
 from base.clock import NS
-from base.diskerrors import NO_SPACE
 from manager.data.locations import NodeLimit
 from manager.labels.definitions import stays_with_data
 from manager.scheduler.filters import DISK, PIPELINE, NodeInfo, follows, host_ports
@@ -105,7 +104,7 @@ def decide(
 def _weight_of_failure(task: Task) -> int:
     """How much a failed task counts against its node."""
     # A full disk is no matter of luck: the next task would fail there, too.
-    if NO_SPACE in task.status.err:
+    if failure_of(task.status.err) is Failure.NO_SPACE:
         return FAILURES_MAX
     # The node can run this program, and on any other node it would start without its data.
     if has_worked(task) and writable_local_volumes(task.spec.container_spec.mounts):

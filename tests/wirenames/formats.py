@@ -14,6 +14,7 @@ from api.rpc.methods import Method
 from api.types import accesslog, audit, history, imagetransfer, logsearch, peers, remotecontainers, volumepeers
 from api.types.dataplane import Overlay, OverlayService
 from api.types.objects import TaskState
+from api.wire import taskerrors
 from base.diskerrors import NO_SPACE
 from ca import autolock, certificates, tls
 from cli.commands import COMMANDS
@@ -136,6 +137,10 @@ CONSTANTS = {
     "recovery reasons": (recovery.DAMAGED, recovery.MISSING, recovery.EMPTY, recovery.OLDER),
     "volume copy files": (copies.DIRECTORY, copies.COMPLETE, copies.STANDBY),
     "volume peer services": (volumepeers.READ, volumepeers.QUERY),
+    "task errors": (
+        *(taskerrors.NON_ZERO_EXIT, taskerrors.UNHEALTHY_CONTAINER, taskerrors.NO_SUCH_IMAGE),
+        *(taskerrors.LOST, taskerrors.OUT_OF_MEMORY, taskerrors.HOST_OUT_OF_MEMORY),
+    ),
     "vault magic": (autolock.MARK, autolock.PREFIX),
 }
 FRAMES = {

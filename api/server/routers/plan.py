@@ -89,6 +89,7 @@ class _Planner:
             await sandbox.update_service(change.ref, spec, before.meta.version)
             after = await sandbox.get_service(change.ref)
             result.before, result.after, result.effect = before.spec, after.spec, sandbox.effect(before, after)
+            result.is_canary = after.canary is not None and after.canary.promoted_spec is not None
         result.no_node = sandbox.why_no_node(spec)
         result.warnings = await warnings_of(sandbox, spec, warnings) or []
 

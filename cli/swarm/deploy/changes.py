@@ -163,7 +163,7 @@ class Changes:
                 refusals += self._without_node(result)
             lines.append(
                 f"{change.verb} {what}"
-                + (f": {_effect(result.effect, is_rollback=self.stack.is_rollback)}" if change.verb == "update" else "")
+                + (f": {_effect(result, is_rollback=self.stack.is_rollback)}" if change.verb == "update" else "")
             )
             lines += changed
         if not self.stack.is_rollback:
@@ -314,7 +314,7 @@ def _differs(wanted: NetworkCreate, found: Network) -> bool:
     )
 
 
-def _effect(effect: str, *, is_rollback: bool) -> str:
-    if is_rollback and effect.endswith("as a canary"):  # the rollout promotes it at once
+def _effect(result: PlannedResult, *, is_rollback: bool) -> str:
+    if is_rollback and result.effect and result.is_canary:  # the rollout promotes it at once
         return "its tasks will be replaced"
-    return effect.replace("would", "will") or "its tasks stay"
+    return result.effect.replace("would", "will") or "its tasks stay"

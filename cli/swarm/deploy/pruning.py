@@ -13,7 +13,7 @@ from api.types.labels import CANARY
 from api.types.swarm import ServiceSpec
 from api.wire import httplabels
 from cli.swarm.deploy.model import Stack
-from cli.swarm.deploy.replacement import may_replace, shares_data, shares_entrance
+from cli.swarm.deploy.replacement import are_indistinct, shares_data, shares_entrance
 from cli.swarm.deploy.swarm import Deployed
 
 
@@ -47,7 +47,7 @@ def order(stack: Stack, current: Mapping[str, Deployed], pruned: Sequence[str], 
             )
         elif successor := _unselected_successor(current[name].spec, stack, current):
             removals.notes.append(
-                f"{name}: is not removed yet, because {successor} replaces it, and is not selected. Select it too"
+                f"{name}: is not removed yet, because {successor} may replace it, and is not selected. Select it too"
             )
         elif name.lower() in during_rollout:
             removals.last.append(name)
@@ -64,7 +64,7 @@ def _unselected_successor(old: ServiceSpec, stack: Stack, current: Mapping[str, 
         return matches(spec, old) and not (before is not None and matches(before.spec, old))
 
     # The strongest evidence decides: a worker may have the volume of a web service, and does not serve its route.
-    for matches in (shares_entrance, shares_data, may_replace):
+    for matches in (shares_entrance, shares_data, are_indistinct):
         if any(takes_its_place(service.spec, matches) for service in stack.services):
             return ""
         for spec in stack.unselected:

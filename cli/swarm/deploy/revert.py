@@ -15,7 +15,7 @@ from msgspec.structs import replace
 
 from api.errors import InvalidArgument, NotFound
 from api.types.labels import AFTER, BACKUP, SCALE, SCHEDULE, VOLUMES
-from api.types.mountsharing import is_anonymous, is_persistent, is_same_program
+from api.types.mountsharing import is_anonymous, is_persistent
 from api.types.secret import DependencySpec
 from api.types.stacks import Result, RevisionView, StackHistory
 from api.types.swarm import NODE_NETWORKS, PinnedImage, ServiceSpec
@@ -143,12 +143,12 @@ def stopped_by_hand(history: StackHistory, target: RevisionView) -> set[str]:
 
 def _is_second_writer(spec: ServiceSpec, wanted: Sequence[ServiceSpec], present: Present) -> bool:
     """Whether it would begin to write beside another service. Some may share their data, as a web service and its
-    worker do: they do so now, if under another name, or a deployment has run them together."""
+    worker do: they do so now, if under another name on its route, or a deployment has run them together."""
     wanted_names = {other.name for other in wanted}
     for data in written(spec).values():
         writers = _writers_of(data, present.specs.values())
         added = (present.specs[name] for name in writers - wanted_names)
-        has_successor = spec.name not in present.specs and any(_does_same_work(spec, other) for other in added)
+        has_successor = spec.name not in present.specs and any(shares_route(spec, other) for other in added)
         partners = writers if spec.name in writers or has_successor else set()
         for specs in present.deployed:
             if spec.name in (earlier_writers := _writers_of(data, specs)):
@@ -156,11 +156,6 @@ def _is_second_writer(spec: ServiceSpec, wanted: Sequence[ServiceSpec], present:
         if _writers_of(data, wanted) - partners - {spec.name}:
             return True
     return False
-
-
-def _does_same_work(spec: ServiceSpec, other: ServiceSpec) -> bool:
-    """A mount of the same data does not show that: a service that dumps a database has one too."""
-    return shares_route(spec, other) or is_same_program(spec.task_template, other.task_template)
 
 
 def _writers_of(data: str, specs: Iterable[ServiceSpec]) -> set[str]:

@@ -24,8 +24,8 @@ from api.types.container import (
     Health,
     MountPoint,
 )
+from api.wire.taskerrors import LOST
 from base.ids import hex_id
-from manager.orchestrator.restart import LOST
 from worker.engine.runtime.fence import REASON as FENCED
 
 SERVICE_LABEL = "com.docker.swarm.service.name"

@@ -66,7 +66,7 @@ def after_crashes(service: Service, count: int, lived_s: int, err: str = EXIT, n
         (2, 600, EXIT, ""),
         (3, 600, EXIT, "web exits with code 3 after 10 min, 3 times in 20 min"),
         (5, 3600, EXIT, ""),
-        (3, 60, "the container ended while the daemon was away", ""),
+        (3, 60, "task: non-zero exit (255): the container ended while the daemon was away", ""),
     ],
 )
 def test_slow_crash_loops(count: int, lived_s: int, err: str, said: str) -> None:
@@ -104,7 +104,7 @@ def test_the_hint_of_a_loop_fits_its_cause(err: str, advice: str) -> None:
 def test_a_site_without_a_task_is_down_after_a_failure_but_not_during_its_first_start() -> None:
     web = with_labels(make.service(), ROUTE)
     assert listed(web, make.task(web, state=TaskState.STARTING, created=NOW_S - 70)) == []
-    last, task = after_crashes(web, 1, 90, "task: unhealthy container")
+    last, task = after_crashes(web, 1, 90, "task: dockerexec: unhealthy container")
     assert faults(web, last, changed(task, state=TaskState.STARTING)) == ["The site shop.test is down"]
     last, task = after_crashes(web, 2, 90)
     (found,) = listed(web, last, changed(task, state=TaskState.STARTING))

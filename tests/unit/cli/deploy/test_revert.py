@@ -233,8 +233,10 @@ def test_a_service_that_was_stopped_for_another_one_on_its_data_stays_stopped() 
     def on_data(name: str, count: int) -> ServiceSpec:
         return spec(name, "1", {}, [DATA], Mode={"Replicated": {"Replicas": count}})
 
-    def counts_after_rollback(earlier, now):
-        present = Present(specs={f"s_{name}": on_data(name, count) for name, count in now.items()}, scaled={"s_a"})
+    def counts_after_rollback(earlier, now, deployed=()):
+        present = Present(
+            specs={f"s_{name}": on_data(name, count) for name, count in now.items()}, scaled={"s_a"}, deployed=deployed
+        )
         revert = Revert("s", [on_data(name, count) for name, count in earlier.items()], present)
         return {service.spec.name: service.spec.mode.replicated.replicas for service in revert.stack.services}
 
@@ -242,7 +244,10 @@ def test_a_service_that_was_stopped_for_another_one_on_its_data_stays_stopped() 
     assert counts_after_rollback({"a": 0, "b": 1}, {"b": 1}) == {"s_a": 0}
     # They run side by side now, so the count stays.
     assert counts_after_rollback({"a": 0, "b": 1}, {"a": 1, "b": 1}) == {}
-    assert counts_after_rollback({"a": 0, "b": 1}, {"renamed": 2, "b": 1}) == {"s_a": 2}
+    # Another service on the data may only dump it. A deployment that has run both shows that they may share it.
+    together = [[on_data("a", 1), on_data("b", 1)]]
+    assert counts_after_rollback({"a": 0, "b": 1}, {"renamed": 2, "b": 1}) == {"s_a": 0}
+    assert counts_after_rollback({"a": 0, "b": 1}, {"renamed": 2, "b": 1}, together) == {"s_a": 2}
 
 
 def test_a_rollback_past_a_manual_update_says_so() -> None:
