@@ -580,6 +580,8 @@ class Cluster(Record, frozen=True, kw_only=True):
     version_key: bytes = b""
     """For the versions in the names of secrets and configs (`manager/spec/versionkey.py`). Empty before its first
     use in a swarm that an earlier release has created."""
+    confined_stacks: list[str] = []
+    """The stacks and patterns that have had a certificate. What a client has deployed outlasts its revocation."""
 
 
 class SwarmNetwork(Record, frozen=True, kw_only=True):

@@ -99,6 +99,9 @@ def _add(operation: ops.AddClient, batch: Batch) -> IssuedCertificate:
     certificate = issue_for_client(authority.root, body.request.encode(), name, unit, batch.now, life_ns)
     if stored is None:
         batch.put(authority)
+    cluster = batch.view.cluster()
+    if body.stack and cluster is not None and body.stack not in cluster.confined_stacks:
+        batch.put(replace(cluster, confined_stacks=[*cluster.confined_stacks, body.stack]))
     batch.put(
         ApiClient(
             id=name,

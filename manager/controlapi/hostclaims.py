@@ -17,23 +17,29 @@ from manager.store.view import View
 
 def claimed_hosts(view: View, service: Service) -> set[str]:
     """Those that it has, or can get back without a command."""
-    return {host for spec in needed_specs(view, service) for host in _hosts(spec)}
+    specs, config = needed_specs(view, service), service.spec.update_config
+    rolls_back = config is not None and config.failure_action == "rollback"
+    # A client's program can fail on purpose at a scheduled restart or a move, long after its update.
+    if rolls_back and service.previous_spec is not None and _scopes(view, service.spec):
+        specs.append(service.previous_spec)
+    return {host for spec in specs for host in hosts_of(spec)}
 
 
 def check_hosts(view: View, spec: ServiceSpec, before: Service | None) -> None:
     """Raises Conflict. Also for an administrator, whose rollback can apply a spec that such a client has stored."""
-    added = _hosts(spec) - (claimed_hosts(view, before) if before is not None else set())
+    added = hosts_of(spec) - (hosts_of(before.spec) if before is not None else set())
     if not added:
         return
-    own = set(view.scopes_of(spec.labels.get(STACK_LABEL, "")))
+    own = _scopes(view, spec)
     for other in view.all(Service):
         # A certificate that has both stacks gains nothing.
-        for scope in sorted(own ^ set(view.scopes_of(other.spec.labels.get(STACK_LABEL, "")))):
+        for scope in sorted(own ^ _scopes(view, other.spec)):
             for host in sorted(added & claimed_hosts(view, other)):
                 if _has_only_pattern(scope, host):
                     raise Conflict(
-                        f"host name {host} is already in use by service '{other.spec.name}', and the certificate "
-                        f"{scope.client} could take all its requests. {scope.remedy([f'shared-host:{host}'])}"
+                        f"host name {host} is already in use by service '{other.spec.name}' or its previous spec. "
+                        f"Remove that service, or choose another name. To let the certificate {scope.client} take any "
+                        f"request for it, run: shoal access allow {scope.client} shared-host:{host}"
                     )
 
 
@@ -41,5 +47,9 @@ def _has_only_pattern(scope: Scope, host: str) -> bool:
     return scope.has(f"host:{host}") and {f"host:{host}", f"shared-host:{host}"}.isdisjoint(scope.grants)
 
 
-def _hosts(spec: ServiceSpec) -> set[str]:
+def _scopes(view: View, spec: ServiceSpec) -> set[Scope]:
+    return set(view.scopes_of(spec.labels.get(STACK_LABEL, "")))
+
+
+def hosts_of(spec: ServiceSpec) -> set[str]:
     return {host for route in httplabels.routes(spec.labels) for host in route.hosts}

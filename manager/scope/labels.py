@@ -79,9 +79,10 @@ def _hosts(owner: Ownership, labels: Mapping[str, str]) -> Iterator[Need]:
         if name.startswith(NAMESPACE) and key_of(name) == "http.host":
             for host in map(str.strip, value.lower().split(",")):
                 # The proxy prefers an exact name to another stack's wildcard.
-                is_covered = f"*.{host.partition('.')[2]}" in taken and f"host:{host}" not in owner.scope.grants
+                is_covered = f"*.{host.partition('.')[2]}" in taken or host in owner.earlier_hosts
+                is_named = f"host:{host}" in owner.scope.grants
                 # A wildcard gets whatever has no other route at the moment, also on other stacks' host names.
-                is_shared = host in taken or is_covered or "*" in host
+                is_shared = host in taken or (is_covered and not is_named) or "*" in host
                 yield Need(f"shared-host:{host}" if is_shared else f"host:{host}")
 
 

@@ -21,7 +21,7 @@ from api.types.stacks import StackRevision
 from api.types.swarm import IMAGE_ID_LABEL, Mount, ServiceSpec
 from api.types.volumelocations import DataLocation
 from api.wire.grants import FIXED_PLACEHOLDER, Scope
-from manager.controlapi.hostclaims import claimed_hosts
+from manager.controlapi.hostclaims import claimed_hosts, hosts_of
 from manager.store.view import View
 
 
@@ -109,6 +109,12 @@ class Ownership:
     @cached_property
     def other_hosts(self) -> set[str]:
         return {host for service in self.other_services for host in claimed_hosts(self.view, service)}
+
+    @cached_property
+    def earlier_hosts(self) -> set[str]:
+        """Those that a rollback of another stack may need, and that the scope's stacks have not been given since."""
+        own = [service.spec for service in self.view.all(Service) if self.owns(service.spec.labels)]
+        return {host for spec in self.other_specs for host in hosts_of(spec)}.difference(*map(hosts_of, own))
 
     @cached_property
     def images(self) -> set[ImageUse]:

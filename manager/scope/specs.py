@@ -22,7 +22,15 @@ from manager.scope.fields import needs_of
 from manager.scope.ownership import ImageUse, Ownership, image_of, stack_of
 from manager.spec.specequal import specs_equal
 
-_ADDRESSES: Final = ("port:", "host:", "shared-host:", "alias:", "registry:")
+_NO_PRIVILEGES: Final = (
+    "port:",
+    "host:",
+    "shared-host:",
+    "alias:",
+    "registry:",
+    "resource:routes",
+    "resource:templates",
+)
 """They give a task nothing but traffic and its image."""
 
 
@@ -95,7 +103,7 @@ def needs_of_tasks(owner: Ownership, earlier: Iterable[ServiceSpec]) -> list[Nee
 
 def needs_of_image(owner: Ownership, users: Iterable[ServiceSpec]) -> list[Need]:
     """What an image gets if these specs run it."""
-    return [need for spec in users for need in needs_of(owner, spec) if not need.text.startswith(_ADDRESSES)]
+    return [need for spec in users for need in needs_of(owner, spec) if not need.text.startswith(_NO_PRIVILEGES)]
 
 
 def is_unchanged(owner: Ownership, stored: ServiceSpec, spec: ServiceSpec) -> bool:

@@ -1,4 +1,4 @@
-"""How nodes run the tasks of a stack that has a certificate. Pure."""
+"""How nodes run the tasks of a stack that has had a certificate. Pure."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ def confined(view: View, task: Task) -> Task:
     The service's spec stays as it is, so that an administrator and the client do not replace each other's tasks.
     """
     container, stack = task.spec.container_spec, task.labels.get(STACK_LABEL, "")
-    if not view.scopes_of(stack):
+    if not view.confinement(stack):
         return task
     if added_capabilities(container) & {"ALL", "NET_ADMIN", "NET_RAW"}:  # each needs a grant
         return task

@@ -162,8 +162,7 @@ def _store(batch: Batch, revisions: list[StackRevision]) -> None:
     # A certificate for previews can create any number of stacks, which must not displace the history of others.
     groups: dict[frozenset[str], list[StackRevision]] = {}
     for revision in after.values():
-        patterns = frozenset(scope.stacks for scope in batch.view.scopes_of(revision.stack))
-        groups.setdefault(patterns, []).append(revision)
+        groups.setdefault(batch.view.confinement(revision.stack), []).append(revision)
     expired = [revision for group in groups.values() for revision in history.expired(group, existing, batch.now)]
     for revision in expired[:REMOVALS_MAX]:
         if revision.id not in written:

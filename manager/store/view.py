@@ -124,6 +124,12 @@ class View:
         scopes = (Scope(client.id, client.stack, tuple(client.grants)) for client in self.all(ApiClient))
         return [scope for scope in scopes if scope.covers(stack)]
 
+    def confinement(self, stack: str) -> frozenset[str]:
+        """Those of `Cluster.confined_stacks` that cover the stack."""
+        cluster = self.cluster()
+        patterns = cluster.confined_stacks if cluster is not None else []
+        return frozenset(pattern for pattern in patterns if Scope("", pattern).covers(stack))
+
     def service_named(self, name: str) -> Service | None:
         return next(self._tables.rows["services"].find("name", name.lower()), None)
 

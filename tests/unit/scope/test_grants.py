@@ -361,6 +361,7 @@ async def test_raw_sockets_need_a_grant(tmp_path):
         raw = container(CapabilityAdd=["cap_net_raw"])
         await world.refuses("POST", world.update(), spec(change=raw), saying="capability:NET_RAW")
         await world.ok(world.admin, "POST", "/services/create", spec("shop_raw", raw))
+        await world.manager.execute(ops.RevokeClient(name="ci"))
         view = world.manager.store.view()
         for name, dropped in (("shop_web", ["NET_RAW"]), ("shop_raw", []), ("blog_web", [])):
             stored = view.service_named(name).spec
@@ -481,4 +482,19 @@ async def test_a_stacks_history_does_not_displace_that_of_others(tmp_path, monke
     async with world_in(tmp_path) as world:
         for client, stack, size in [(world.admin, "blog", 1)] * 3 + [(world.ci, "shop", 30_000)] * 3:
             await deploy(client, stack, size)
-        assert [len(history.of_stack(world.manager.store.view(), stack)) for stack in ("blog", "shop")] == [4, 2]
+        await world.manager.execute(ops.RevokeClient(name="ci"))
+        await deploy(world.admin, "blog", 1)
+        assert [len(history.of_stack(world.manager.store.view(), stack)) for stack in ("blog", "shop")] == [5, 2]
+
+
+async def test_a_host_name_stays_claimed_for_a_rollback(tmp_path):
+    async with world_in(tmp_path) as world:
+        await world.allow("host:*.example.com")
+        await world.ok(world.ci, "POST", world.update(), spec(change=site("a.example.com", "/login")))
+        await world.ok(world.ci, "POST", world.update(), spec(change={"UpdateConfig": {"FailureAction": "rollback"}}))
+        for host, status in (("a", 409), ("b", 200), ("c", 200)):
+            wanted = spec("blog_web", site(f"{host}.example.com"))
+            assert (await world.admin("POST", world.update("blog_web"), wanted))[0] == status
+        await world.refuses("POST", world.update(), spec(change=site("b.example.com")))
+        await world.allow("host:b.example.com")
+        await world.ok(world.ci, "POST", world.update(), spec(change=site("b.example.com")))
