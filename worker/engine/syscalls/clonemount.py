@@ -8,10 +8,10 @@ path can mean an entry of the host.
 from __future__ import annotations
 
 import os
-import threading
 
 from base.libc import check, libc, syscall
 from worker.engine.syscalls.mounts import MNT_DETACH, make_readonly
+from worker.engine.syscalls.threads import in_new_thread
 
 CLONE_FS, CLONE_NEWNS = 0x00000200, 0x00020000
 _OPEN_TREE, _MOVE_MOUNT = 428, 429  # the same on every architecture
@@ -28,20 +28,8 @@ def share_mount(owner: int, other: int, path: str, at: str = "", *, readonly: bo
 
     Raises: OSError; nothing has changed then.
     """
-    failure: list[OSError] = []
-
-    def body() -> None:
-        try:
-            _share(owner, other, path, at, readonly=readonly)
-        except OSError as error:
-            failure.append(error)
-
     # A thread of its own: the thread never returns from the new namespaces.
-    thread = threading.Thread(target=body, name="sharing")
-    thread.start()
-    thread.join()
-    if failure:
-        raise failure[0]
+    in_new_thread("sharing", lambda: _share(owner, other, path, at, readonly=readonly))
 
 
 def _share(owner: int, other: int, path: str, at: str, *, readonly: bool) -> None:

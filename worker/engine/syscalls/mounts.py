@@ -9,13 +9,13 @@ import ctypes
 import errno
 import os
 import re
-import threading
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from pathlib import Path
 from typing import NamedTuple
 
 from base.libc import last_error, libc, syscall
 from worker.engine.files.overlayxattrs import USERXATTR
+from worker.engine.syscalls.threads import in_new_thread
 
 MS_RDONLY, MS_NOSUID, MS_NODEV, MS_NOEXEC = 1, 2, 4, 8
 MS_REMOUNT, MS_BIND, MS_REC, MS_PRIVATE = 0x20, 0x1000, 0x4000, 0x40000
@@ -65,7 +65,7 @@ def overlay(lower: Sequence[Path], upper: Path | None, work: Path | None, target
                 raise
         else:
             return
-    _in_thread_of_its_own(lambda: _overlay_by_mount(top_first, upper, work, target))
+    in_new_thread("old-mount", lambda: _overlay_by_mount(top_first, upper, work, target))
 
 
 def _overlay_by_fsconfig(top_first: Sequence[str], upper: Path | None, work: Path | None, target: Path) -> None:
@@ -122,23 +122,6 @@ def _overlay_by_mount(top_first: Sequence[str], upper: Path | None, work: Path |
     finally:
         for fd in opened:
             os.close(fd)
-
-
-def _in_thread_of_its_own(work: Callable[[], None]) -> None:
-    """Run `work` in a new thread, which ends with `work`; errors are raised here."""
-    failed: list[OSError] = []
-
-    def run() -> None:
-        try:
-            work()
-        except OSError as error:
-            failed.append(error)
-
-    thread = threading.Thread(target=run, name="old-mount")
-    thread.start()
-    thread.join()
-    if failed:
-        raise failed[0]
 
 
 def mount(source: str | Path, target: Path, kind: str | None, flags: int = 0, options: str = "") -> None:

@@ -8,7 +8,6 @@ by processes of the container are not seen, and no path leads out, because there
 from __future__ import annotations
 
 import os
-import threading
 from collections.abc import Sequence
 from pathlib import Path
 
@@ -17,6 +16,7 @@ import msgspec
 from base.libc import check, last_error, libc, syscall
 from worker.engine.files.openat2 import open_in_root
 from worker.engine.syscalls import mounts
+from worker.engine.syscalls.threads import in_new_thread
 
 CLONE_NEWNS = 0x00020000
 _OPEN_TREE, _MOVE_MOUNT = 428, 429  # the same on every architecture
@@ -55,22 +55,9 @@ def open_view(root: Path, grafts: Sequence[Graft], *, readonly: bool = False) ->
 
     Raises: OSError; nothing is left.
     """
-    made: list[View] = []
-    failure: list[BaseException] = []
-
-    def body() -> None:
-        try:
-            made.append(_make(root, sorted(grafts, key=lambda graft: graft.target.count("/")), readonly))
-        except BaseException as error:  # noqa: BLE001 - handed to the caller, whatever the error is
-            failure.append(error)
-
+    outer_first = sorted(grafts, key=lambda graft: graft.target.count("/"))
     # A thread of its own: the thread never returns from the new namespace.
-    thread = threading.Thread(target=body, name="mountview")
-    thread.start()
-    thread.join()
-    if failure:
-        raise failure[0]
-    return made[0]
+    return in_new_thread("mountview", lambda: _make(root, outer_first, readonly))
 
 
 def _make(root: Path, grafts: Sequence[Graft], readonly: bool) -> View:

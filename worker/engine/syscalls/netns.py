@@ -8,13 +8,13 @@ from __future__ import annotations
 
 import ctypes
 import os
-import threading
 from collections.abc import Callable, Iterable
 from pathlib import Path
 from typing import BinaryIO, TypeVar
 
 from base.libc import libc
 from worker.engine.syscalls import userns
+from worker.engine.syscalls.threads import in_new_thread
 
 T = TypeVar("T")
 
@@ -28,25 +28,6 @@ def _check(result: int, what: str) -> None:
     if result != 0:
         errno = ctypes.get_errno()
         raise OSError(errno, os.strerror(errno), what)
-
-
-def _in_thread(work: Callable[[], T]) -> T:
-    """Run `work` in a thread of its own and hand on its result or error."""
-    result: list[T] = []
-    failure: list[BaseException] = []
-
-    def body() -> None:
-        try:
-            result.append(work())
-        except BaseException as error:  # noqa: BLE001 - handed to the caller, whatever the error is
-            failure.append(error)
-
-    thread = threading.Thread(target=body, name="netns")
-    thread.start()
-    thread.join()
-    if failure:
-        raise failure[0]
-    return result[0]
 
 
 def create(path: Path, owner: Path | None = None) -> None:
@@ -63,7 +44,7 @@ def create(path: Path, owner: Path | None = None) -> None:
 
     try:
         if owner is None:
-            _in_thread(make)
+            in_new_thread("netns", make)
         else:
             with userns.network(owner) as pid:
                 _bind(f"/proc/{pid}/ns/net".encode(), path)
@@ -135,7 +116,7 @@ def call(path: Path, work: Callable[[], T]) -> T:
         _enter(path)
         return work()
 
-    return _in_thread(body)
+    return in_new_thread("netns", body)
 
 
 def visit(visits: Iterable[tuple[Path, Callable[[], None]]]) -> None:
@@ -149,7 +130,7 @@ def visit(visits: Iterable[tuple[Path, Callable[[], None]]]) -> None:
                 continue
             work()
 
-    _in_thread(body)
+    in_new_thread("netns", body)
 
 
 def _enter(path: Path) -> None:
@@ -167,4 +148,4 @@ def in_new(work: Callable[[], T]) -> T:
         _check(libc.unshare(CLONE_NEWNET), "unshare(CLONE_NEWNET)")
         return work()
 
-    return _in_thread(body)
+    return in_new_thread("netns", body)
