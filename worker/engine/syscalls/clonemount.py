@@ -10,6 +10,7 @@ from __future__ import annotations
 import os
 
 from base.libc import check, libc, syscall
+from worker.engine.syscalls.descriptors import closing_fd, opened
 from worker.engine.syscalls.mounts import MNT_DETACH, make_readonly
 from worker.engine.syscalls.threads import in_new_thread
 
@@ -33,27 +34,17 @@ def share_mount(owner: int, other: int, path: str, at: str = "", *, readonly: bo
 
 
 def _share(owner: int, other: int, path: str, at: str, *, readonly: bool) -> None:
-    source = os.open(f"/proc/{owner}/ns/mnt", os.O_RDONLY | os.O_CLOEXEC)
-    try:
-        target = os.open(f"/proc/{other}/ns/mnt", os.O_RDONLY | os.O_CLOEXEC)
-        try:
-            check(libc.unshare(CLONE_FS), "unshare(CLONE_FS)")
-            check(libc.setns(source, CLONE_NEWNS), "setns")
-            name = os.fsencode(path)
-            flags = _OPEN_TREE_CLONE | os.O_CLOEXEC
-            tree = syscall(f"open_tree {path}", _OPEN_TREE, _AT_FDCWD, name, flags)
-            try:
-                if readonly:
-                    make_readonly(tree)
-                check(libc.setns(target, CLONE_NEWNS), "setns")
-                location = os.fsencode(at or path)
-                if at:
-                    libc.umount2(location, MNT_DETACH)
-                arguments = (tree, b"", _AT_FDCWD, location, _MOVE_MOUNT_F_EMPTY_PATH)
-                syscall(f"move_mount {at or path}", _MOVE_MOUNT, *arguments)
-            finally:
-                os.close(tree)
-        finally:
-            os.close(target)
-    finally:
-        os.close(source)
+    with opened(f"/proc/{owner}/ns/mnt") as source, opened(f"/proc/{other}/ns/mnt") as target:
+        check(libc.unshare(CLONE_FS), "unshare(CLONE_FS)")
+        check(libc.setns(source, CLONE_NEWNS), "setns")
+        name = os.fsencode(path)
+        flags = _OPEN_TREE_CLONE | os.O_CLOEXEC
+        with closing_fd(syscall(f"open_tree {path}", _OPEN_TREE, _AT_FDCWD, name, flags)) as tree:
+            if readonly:
+                make_readonly(tree)
+            check(libc.setns(target, CLONE_NEWNS), "setns")
+            location = os.fsencode(at or path)
+            if at:
+                libc.umount2(location, MNT_DETACH)
+            arguments = (tree, b"", _AT_FDCWD, location, _MOVE_MOUNT_F_EMPTY_PATH)
+            syscall(f"move_mount {at or path}", _MOVE_MOUNT, *arguments)

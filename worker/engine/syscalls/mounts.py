@@ -10,11 +10,13 @@ import errno
 import os
 import re
 from collections.abc import Sequence
+from contextlib import ExitStack
 from pathlib import Path
 from typing import NamedTuple
 
 from base.libc import last_error, libc, syscall
 from worker.engine.files.overlayxattrs import USERXATTR
+from worker.engine.syscalls.descriptors import closing_fd, opened
 from worker.engine.syscalls.threads import in_new_thread
 
 MS_RDONLY, MS_NOSUID, MS_NODEV, MS_NOEXEC = 1, 2, 4, 8
@@ -69,8 +71,7 @@ def overlay(lower: Sequence[Path], upper: Path | None, work: Path | None, target
 
 
 def _overlay_by_fsconfig(top_first: Sequence[str], upper: Path | None, work: Path | None, target: Path) -> None:
-    context = syscall(f"fsopen(overlay) for {target}", _FSOPEN, b"overlay", _FSOPEN_CLOEXEC)
-    try:
+    with closing_fd(syscall(f"fsopen(overlay) for {target}", _FSOPEN, b"overlay", _FSOPEN_CLOEXEC)) as context:
         for path in top_first:
             _set(context, "lowerdir+", path)
         # the kernel takes backslashes out of these options
@@ -81,15 +82,11 @@ def _overlay_by_fsconfig(top_first: Sequence[str], upper: Path | None, work: Pat
             _set(context, *option.split("="))
         syscall(f"overlay at {target}", _FSCONFIG, context, _FSCONFIG_CMD_CREATE, None, None, 0)
         mount = syscall(f"fsmount for {target}", _FSMOUNT, context, _FSMOUNT_CLOEXEC, 0)
-    finally:
-        os.close(context)
-    try:
+    with closing_fd(mount):
         syscall(
             f"move_mount to {target}",
             *(_MOVE_MOUNT, mount, b"", _AT_FDCWD, os.fsencode(target), _MOVE_MOUNT_F_EMPTY_PATH),
         )
-    finally:
-        os.close(mount)
 
 
 def _set(context: int, key: str, value: str | None = None) -> None:
@@ -107,21 +104,16 @@ def _overlay_by_mount(top_first: Sequence[str], upper: Path | None, work: Path |
     """
     if libc.unshare(_CLONE_FS) != 0:
         raise last_error("unshare(CLONE_FS)")
-    opened: list[int] = []
-    try:
+    with ExitStack() as stack:
         changes = [os.fspath(path) for path in (upper, work) if path is not None]
-        for path in (*top_first, *changes):
-            opened.append(os.open(path, os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC))
+        directories = [stack.enter_context(opened(path, os.O_PATH | os.O_DIRECTORY)) for path in (*top_first, *changes)]
         location = os.path.abspath(target)
         os.chdir("/proc/self/fd")
-        names = list(map(str, opened))
+        names = list(map(str, directories))
         layers, kept = names[: len(top_first)], zip(("upperdir", "workdir"), names[len(top_first) :], strict=False)
         whole = "".join(f",{option}" for option in _OPTIONS)
         options = f"lowerdir={':'.join(layers)}{''.join(f',{option}={name}' for option, name in kept)}{whole}"
         mount("overlay", Path(location), "overlay", 0, options)
-    finally:
-        for fd in opened:
-            os.close(fd)
 
 
 def mount(source: str | Path, target: Path, kind: str | None, flags: int = 0, options: str = "") -> None:
@@ -229,14 +221,11 @@ def mount_table(process: str) -> list[MountEntry]:
 
 def content_of(path: Path) -> tuple[str, str]:
     """`MountEntry.content` of a bind of this path; empty for a path in another mount namespace."""
-    fd = os.open(path, os.O_PATH | os.O_CLOEXEC)
-    try:
+    with opened(path, os.O_PATH) as fd:
         real = os.readlink(f"/proc/self/fd/{fd}")
         mount_id = Path(f"/proc/self/fdinfo/{fd}").read_bytes().partition(b"mnt_id:")[2].split()[0]
         with open("/proc/thread-self/mountinfo", "rb") as table:
             line = next((line for line in table if line.startswith(mount_id + b" ")), None)
-    finally:
-        os.close(fd)
     if line is None:
         return "", ""
     entry = _entry(line)

@@ -16,6 +16,7 @@ import msgspec
 from base.libc import check, last_error, libc, syscall
 from worker.engine.files.openat2 import open_in_root
 from worker.engine.syscalls import mounts
+from worker.engine.syscalls.descriptors import closing_fd, opened
 from worker.engine.syscalls.threads import in_new_thread
 
 CLONE_NEWNS = 0x00020000
@@ -67,14 +68,11 @@ def _make(root: Path, grafts: Sequence[Graft], readonly: bool) -> View:
     try:
         mounts.make_private(Path("/"), recursive=True)
         mounts.bind(root, root, recursive=False)
-        top = os.open(root, os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)
-        try:
+        with opened(root, os.O_PATH | os.O_DIRECTORY) as top:
             mounted = frozenset(filter(None, [_attach(top, graft) for graft in grafts]))
             if readonly:
                 mounts.make_readonly(top)
             _leave_the_rest(top)
-        finally:
-            os.close(top)
         return View(os.open("/", os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC), namespace, mounted)
     except BaseException:
         os.close(namespace)
@@ -87,7 +85,7 @@ def _attach(top: int, graft: Graft) -> tuple[int, int] | None:
         target = open_in_root(top, graft.target, os.O_PATH)
     except (FileNotFoundError, NotADirectoryError):
         return None
-    try:
+    with closing_fd(target):
         flags = _OPEN_TREE_CLONE | _OPEN_TREE_CLOEXEC | _AT_RECURSIVE
         tree = syscall(f"open_tree {graft.source}", _OPEN_TREE, _AT_FDCWD, os.fsencode(graft.source), flags)
         try:
@@ -101,8 +99,6 @@ def _attach(top: int, graft: Graft) -> tuple[int, int] | None:
             return None  # a file in place of a directory, or the other way round: the container could not start, either
         finally:
             os.close(tree)
-    finally:
-        os.close(target)
 
 
 def _leave_the_rest(top: int) -> None:

@@ -14,6 +14,7 @@ from typing import BinaryIO, TypeVar
 
 from base.libc import libc
 from worker.engine.syscalls import userns
+from worker.engine.syscalls.descriptors import opened
 from worker.engine.syscalls.threads import in_new_thread
 
 T = TypeVar("T")
@@ -134,11 +135,8 @@ def visit(visits: Iterable[tuple[Path, Callable[[], None]]]) -> None:
 
 
 def _enter(path: Path) -> None:
-    descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
-    try:
+    with opened(path) as descriptor:
         _check(libc.setns(descriptor, CLONE_NEWNET), f"setns({path})")
-    finally:
-        os.close(descriptor)
 
 
 def in_new(work: Callable[[], T]) -> T:

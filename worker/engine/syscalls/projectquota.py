@@ -5,16 +5,15 @@ A directory has a project ID, and passes it on to new files. The file system cou
 
 from __future__ import annotations
 
-import contextlib
 import ctypes
 import errno
 import fcntl
 import os
 import struct
-from collections.abc import Iterator
 from pathlib import Path
 
 from base.libc import syscall
+from worker.engine.syscalls.descriptors import opened
 
 _QUOTACTL_FD = 443  # the same on every architecture; Linux 5.14
 _PRJQUOTA = 2
@@ -75,27 +74,18 @@ def get_limit(directory: Path, project: int) -> int:
 
 def project_of(directory: Path) -> int:
     """Raises OSError, also on a file system without projects."""
-    with _opened(directory) as fd:
+    with opened(directory, os.O_DIRECTORY) as fd:
         return int(_FSXATTR.unpack(fcntl.ioctl(fd, _FS_IOC_FSGETXATTR, bytes(_FSXATTR.size)))[3])
 
 
 def assign(directory: Path, project: int) -> None:
     """Put an empty directory, and all that is created in it later, into a project. Raises OSError."""
-    with _opened(directory) as fd:
+    with opened(directory, os.O_DIRECTORY) as fd:
         flags, extent, extents, _, cow = _FSXATTR.unpack(fcntl.ioctl(fd, _FS_IOC_FSGETXATTR, bytes(_FSXATTR.size)))
         fcntl.ioctl(fd, _FS_IOC_FSSETXATTR, _FSXATTR.pack(flags | _FS_XFLAG_PROJINHERIT, extent, extents, project, cow))
 
 
 def _quotactl(directory: Path, command: int, project: int, data: object) -> None:
-    with _opened(directory) as fd:
+    with opened(directory, os.O_DIRECTORY) as fd:
         arguments = (fd, ctypes.c_uint(command << 8 | _PRJQUOTA), ctypes.c_uint(project), data)
         syscall(f"project quota at {directory}", _QUOTACTL_FD, *arguments)
-
-
-@contextlib.contextmanager
-def _opened(directory: Path) -> Iterator[int]:
-    fd = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
-    try:
-        yield fd
-    finally:
-        os.close(fd)

@@ -16,6 +16,7 @@ from pathlib import Path
 from base.libc import last_error, libc, syscall
 from worker.engine.idmap import IdMap, Range
 from worker.engine.syscalls import mounts
+from worker.engine.syscalls.descriptors import closing_fd, opened
 
 _OPEN_TREE, _MOVE_MOUNT, _MOUNT_SETATTR = 428, 429, 442  # the same on every architecture
 _OPEN_TREE_CLONE, _AT_FDCWD, _AT_EMPTY_PATH, _MOVE_MOUNT_F_EMPTY_PATH = 1, -100, 0x1000, 0x04
@@ -72,11 +73,9 @@ def _inside(command: Sequence[str]) -> Iterator[int]:
 def show_mapped(source: Path, target: Path, namespace: Path) -> None:
     """Mount the directory `source`, without mounts inside, at `target`, with mapped owners: the disk's root user
     appears as the namespace's root user, and so on. Raises OSError, EINVAL for an unsuitable file system."""
-    descriptor = os.open(namespace, os.O_RDONLY | os.O_CLOEXEC)
-    try:
+    with opened(namespace) as descriptor:
         flags = _OPEN_TREE_CLONE | os.O_CLOEXEC
-        tree = syscall(f"open_tree {source}", _OPEN_TREE, _AT_FDCWD, os.fsencode(source), flags)
-        try:
+        with closing_fd(syscall(f"open_tree {source}", _OPEN_TREE, _AT_FDCWD, os.fsencode(source), flags)) as tree:
             attributes = mounts.MountAttr(attr_set=_MOUNT_ATTR_IDMAP, userns_fd=descriptor)
             size = ctypes.c_size_t(ctypes.sizeof(attributes))
             syscall(
@@ -84,10 +83,6 @@ def show_mapped(source: Path, target: Path, namespace: Path) -> None:
             )
             path = os.fsencode(target)
             syscall(f"move_mount {target}", _MOVE_MOUNT, tree, b"", _AT_FDCWD, path, _MOVE_MOUNT_F_EMPTY_PATH)
-        finally:
-            os.close(tree)
-    finally:
-        os.close(descriptor)
 
 
 @contextlib.contextmanager

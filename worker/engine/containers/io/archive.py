@@ -40,6 +40,7 @@ from worker.engine.files.extract import ExtractOptions, extract
 from worker.engine.files.openat2 import open_directory, open_in_root
 from worker.engine.files.tarwriter import Tree
 from worker.engine.runtime import users
+from worker.engine.syscalls.descriptors import closing_fd
 from worker.engine.syscalls.mountview import Graft, View, open_view
 
 THREADS = 16
@@ -138,15 +139,12 @@ class Archiver:
         as_user: bool,
     ) -> None:
         root = view.root
-        directory = _open_target(root, archive_path, called)
-        try:
+        with closing_fd(_open_target(root, archive_path, called)) as directory:
             mount = _mount_of(archive_path, record)
             closed_tmpfs = mount is not None and mount.type == "tmpfs" and not mount.rw  # the view has no tmpfs
             if closed_tmpfs or os.fstatvfs(directory).f_flag & os.ST_RDONLY:
                 what = "container rootfs" if mount is None else "mounted volume"
                 raise Forbidden(f"{what} is marked read-only")
-        finally:
-            os.close(directory)
         owner = None
         if as_user and record.config.user:
             here = Path(f"/proc/self/fd/{root}")
@@ -255,15 +253,13 @@ class ArchivePath(msgspec.Struct, frozen=True):
 def _look(root: int, archive_path: ArchivePath, called: str) -> PathStat:
     with _translated(archive_path, called):
         fd = open_in_root(root, archive_path.path or ".", os.O_PATH | (0 if archive_path.directory else os.O_NOFOLLOW))
-    try:
+    with closing_fd(fd):
         info = os.fstat(fd)
         if archive_path.directory and not stat.S_ISDIR(info.st_mode):
             raise InvalidArgument(f"not a directory: {archive_path.path}")
         target = ""
         if stat.S_ISLNK(info.st_mode):
             target = _target(root, archive_path.path, os.readlink("", dir_fd=fd))
-    finally:
-        os.close(fd)
     return PathStat(
         name=archive_path.name,
         size=info.st_size,
@@ -277,11 +273,8 @@ def _real(root: int, archive_path: ArchivePath) -> str:
     """The place, with a link at its end resolved if the path asserts a directory."""
     if not archive_path.directory:
         return archive_path.path
-    fd = open_directory(root, archive_path.path or ".")
-    try:
+    with closing_fd(open_directory(root, archive_path.path or ".")) as fd:
         return os.readlink(f"/proc/self/fd/{fd}").lstrip("/")
-    finally:
-        os.close(fd)
 
 
 def _target(root: int, path: str, link: str) -> str:
@@ -290,10 +283,8 @@ def _target(root: int, path: str, link: str) -> str:
         fd = open_in_root(root, path, os.O_PATH)
     except OSError:
         return posixpath.normpath(posixpath.join("/", posixpath.dirname(path), link))
-    try:
+    with closing_fd(fd):
         return os.readlink(f"/proc/self/fd/{fd}")
-    finally:
-        os.close(fd)
 
 
 def _open_target(root: int, archive_path: ArchivePath, called: str) -> int:

@@ -12,6 +12,7 @@ from worker.engine.containers.rootfs.rootfs import Rootfs
 from worker.engine.containers.store import Container
 from worker.engine.files.tarwriter import Tree
 from worker.engine.idmap import SAME, IdMap
+from worker.engine.syscalls.descriptors import opened
 
 
 class Exporter:
@@ -37,8 +38,5 @@ class Exporter:
 
 def tar_tree(root: Path, ids: IdMap = SAME) -> Iterator[bytes]:
     """A tar of everything in `root` on its own file system, in pieces; blocking."""
-    top = os.open(root, os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)
-    try:
+    with opened(root, os.O_PATH | os.O_DIRECTORY) as top:
         yield from Tree(top, one_device=True, ids=ids).pieces()
-    finally:
-        os.close(top)

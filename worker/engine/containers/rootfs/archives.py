@@ -11,6 +11,7 @@ from api.errors import InvalidArgument
 from api.types.swarm import DIRECTORY_BYTES_MAX, DIRECTORY_TOP
 from worker.engine.files.extract import ExtractOptions, extract
 from worker.engine.idmap import IdMap
+from worker.engine.syscalls.descriptors import opened
 
 
 def unpack(data: bytes, location: Path, ids: IdMap) -> Path:
@@ -23,11 +24,8 @@ def unpack(data: bytes, location: Path, ids: IdMap) -> Path:
     if len(archive) > DIRECTORY_BYTES_MAX or not inflater.eof:
         raise InvalidArgument(f"it is truncated, or unpacks to more than {DIRECTORY_BYTES_MAX} bytes")
     location.mkdir()
-    root = os.open(location, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
-    try:
+    with opened(location, os.O_RDONLY | os.O_DIRECTORY) as root:
         written = extract(io.BytesIO(archive), root, ExtractOptions(ids=ids, may_fill=True)).bytes
-    finally:
-        os.close(root)
     if written > DIRECTORY_BYTES_MAX:
         raise InvalidArgument(f"its sparse files have more than {DIRECTORY_BYTES_MAX} bytes")
     top = location / DIRECTORY_TOP

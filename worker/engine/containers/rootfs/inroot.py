@@ -15,6 +15,7 @@ from worker.engine.files import directories
 from worker.engine.files.openat2 import open_file, open_in_root
 from worker.engine.files.tree import copy_tree
 from worker.engine.remap import NOT_REMAPPED, Remap
+from worker.engine.syscalls.descriptors import closing_fd, opened
 
 TEXT_BYTES_MAX = 4 * 1024 * 1024
 _DIRECTORY = os.O_RDONLY | os.O_DIRECTORY
@@ -23,30 +24,21 @@ _DIRECTORY = os.O_RDONLY | os.O_DIRECTORY
 def read_text(root: Path, path: str) -> str:
     """The content of a small file; empty for a missing file, another kind of entry, or a root that has just gone."""
     try:
-        top = os.open(root, os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)
-    except OSError:
-        return ""
-    try:
-        with open_file(top, path) as file:
+        with opened(root, os.O_PATH | os.O_DIRECTORY) as top, open_file(top, path) as file:
             # Pipes and the files of /proc have no size. The daemon must not read those for a container.
             size = os.fstat(file.fileno()).st_size
             return file.read(min(size, TEXT_BYTES_MAX)).decode("utf-8", "replace")
     except OSError:
         return ""
-    finally:
-        os.close(top)
 
 
 def is_missing(root: Path, path: str) -> bool:
     """False if that cannot be determined."""
-    with contextlib.suppress(OSError):
-        top = os.open(root, os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)
+    with contextlib.suppress(OSError), opened(root, os.O_PATH | os.O_DIRECTORY) as top:
         try:
             os.close(open_in_root(top, path, os.O_PATH))
         except FileNotFoundError:
             return True
-        finally:
-            os.close(top)
     return False
 
 
@@ -69,8 +61,7 @@ def make_directories(root: Path, path: str, remap: Remap = NOT_REMAPPED) -> None
 
 def resolved(root: Path, path: str) -> str:
     """The target of a path in the container, with all existing links followed. Never outside the root."""
-    top = os.open(root, os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)
-    try:
+    with opened(root, os.O_PATH | os.O_DIRECTORY) as top:
         there, rest = path, ""
         while True:
             try:
@@ -79,12 +70,8 @@ def resolved(root: Path, path: str) -> str:
             except OSError:
                 there, _, name = there.rstrip("/").rpartition("/")
                 rest = f"/{name}{rest}"
-        try:
+        with closing_fd(fd):
             base, found = os.readlink(f"/proc/self/fd/{top}"), os.readlink(f"/proc/self/fd/{fd}")
-        finally:
-            os.close(fd)
-    finally:
-        os.close(top)
     return posixpath.normpath("/" + found.removeprefix(base).strip("/") + rest).replace("//", "/")
 
 
@@ -110,14 +97,8 @@ def copy_up(root: Path, path: str, volume: Path) -> None:
         return
     finally:
         os.close(top)
-    try:
-        target = os.open(volume, _DIRECTORY | os.O_CLOEXEC)
-        try:
-            copy_tree(source, target)
-            found = os.fstat(source)
-            os.fchown(target, found.st_uid, found.st_gid)
-            os.fchmod(target, stat.S_IMODE(found.st_mode))
-        finally:
-            os.close(target)
-    finally:
-        os.close(source)
+    with closing_fd(source), opened(volume, _DIRECTORY) as target:
+        copy_tree(source, target)
+        found = os.fstat(source)
+        os.fchown(target, found.st_uid, found.st_gid)
+        os.fchmod(target, stat.S_IMODE(found.st_mode))

@@ -13,6 +13,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from worker.engine.networks.dns import protocol
+from worker.engine.syscalls.descriptors import opened
 
 log = logging.getLogger(__name__)
 
@@ -79,11 +80,8 @@ class Handover:
 
 def _connect(connection: socket.socket, path: Path) -> None:
     """Through a descriptor, because the path may be too long for a socket address."""
-    descriptor = os.open(path, os.O_PATH | os.O_CLOEXEC)
-    try:
+    with opened(path, os.O_PATH) as descriptor:
         connection.connect(f"/proc/self/fd/{descriptor}")
-    finally:
-        os.close(descriptor)
 
 
 def _kill(connection: socket.socket) -> None:

@@ -22,6 +22,7 @@ from worker.engine.networks.kernel.linkplans import BridgePlan, EndpointPlan
 from worker.engine.networks.kernel.rtnl import RouteSocket
 from worker.engine.networks.kernel.sysctls import sysctl
 from worker.engine.syscalls import netns
+from worker.engine.syscalls.descriptors import opened
 from worker.engine.syscalls.modules import need_bridge_filter
 
 LINK_LOCAL_PREFIX, LINK_LOCAL_PREFIX6 = 16, 64
@@ -122,8 +123,7 @@ class Links:
             raise
 
     def _add_macvlan(self, plan: EndpointPlan, namespace: Path) -> None:
-        descriptor = os.open(namespace, os.O_RDONLY | os.O_CLOEXEC)
-        try:
+        with opened(namespace) as descriptor:
             self._route.add_macvlan(
                 plan.interface,
                 parent=self._index(plan.parent),
@@ -132,8 +132,6 @@ class Links:
                 namespace=descriptor,
                 mtu=plan.mtu,
             )
-        finally:
-            os.close(descriptor)
         try:
             netns.call(namespace, lambda: _configure(plan))
         except BaseException:

@@ -11,7 +11,6 @@ Source: `ip-link(8)` type vxlan; the kernel's Documentation/networking/vxlan.rst
 from __future__ import annotations
 
 import contextlib
-import os
 import socket
 from collections.abc import Callable, Mapping
 from functools import partial
@@ -28,6 +27,7 @@ from worker.engine.networks.kernel.rtnl import LinkSeen, RouteSocket
 from worker.engine.networks.kernel.sysctls import sysctl
 from worker.engine.networks.kernel.xfrm import PORT as ENCRYPTED_PORT
 from worker.engine.syscalls import netns
+from worker.engine.syscalls.descriptors import opened
 
 BRIDGE, VXLAN = "br0", "vxlan0"
 PORT = 4789
@@ -104,16 +104,13 @@ def udp_port(overlay: Overlay) -> int:
 
 
 def _add_vxlan(path: Path, overlay: Overlay) -> None:
-    descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
-    try:
+    with opened(path) as descriptor:
         with RouteSocket() as route:
             # Earlier releases created the link in the host's namespace, where a crash could leave it.
             if (stale := index_of(f"shvx{overlay.vni}")) is not None:
                 route.remove_link(stale)
             port, ipv6 = udp_port(overlay), ":" in overlay.local
             route.add_vxlan(VXLAN, vni=overlay.vni, port=port, ipv6=ipv6, namespace=descriptor)
-    finally:
-        os.close(descriptor)
 
 
 def _arrange(overlay: Overlay) -> None:

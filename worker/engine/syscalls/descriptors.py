@@ -1,0 +1,21 @@
+"""File descriptors that are closed at the end of a block."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterator
+from contextlib import AbstractContextManager, contextmanager
+from pathlib import Path
+
+
+@contextmanager
+def closing_fd(descriptor: int) -> Iterator[int]:
+    try:
+        yield descriptor
+    finally:
+        os.close(descriptor)
+
+
+def opened(path: str | Path, flags: int = os.O_RDONLY) -> AbstractContextManager[int]:
+    """Raises OSError."""
+    return closing_fd(os.open(path, flags | os.O_CLOEXEC))
