@@ -15,11 +15,11 @@ import asyncio
 import contextlib
 import logging
 import os
-import socket
 from collections.abc import AsyncIterator, Collection
 
 from api.errors import Internal
 from base import dbus
+from worker.engine.networks.kernel.links import index_of
 
 log = logging.getLogger(__name__)
 
@@ -62,7 +62,7 @@ class Firewalld:
             (present,) = await bus.call(_ZONES, "getInterfaces", "s", ZONE)
             self._bridges.update(bridges)
             for name in set(present).difference(bridges):
-                if name in self._bridges or not _exists(name):
+                if name in self._bridges or index_of(name) is None:
                     await bus.call(_ZONES, "removeInterface", "ss", ZONE, name)
             for name in sorted(set(bridges).difference(present)):
                 (chosen,) = await bus.call(_ZONES, "getZoneOfInterface", "s", name)
@@ -117,11 +117,3 @@ async def _connect() -> AsyncIterator[dbus.Connection | None]:
         raise Internal(f"firewalld did not respond within {TIMEOUT_S:.0f} s") from None
     except (OSError, dbus.CallError) as error:
         raise Internal(f"cannot update the firewalld zone {ZONE}: {error}") from error
-
-
-def _exists(link: str) -> bool:
-    try:
-        socket.if_nametoindex(link)
-    except OSError:
-        return False
-    return True

@@ -11,8 +11,8 @@ from base.offload import Pool
 from worker.engine.networks.firewall import foreignrules, legacy
 from worker.engine.networks.firewall.firewalld import Firewalld
 from worker.engine.networks.firewall.foreignrules import Chain, ForeignChain, Step
+from worker.engine.networks.kernel.links import all_links
 from worker.engine.networks.kernel.nft import Nft
-from worker.engine.networks.kernel.rtnl import LinkSeen, RouteSocket
 from worker.engine.networks.kernel.sysctls import differing
 from worker.engine.networks.model import NetworkRecord
 
@@ -135,12 +135,12 @@ def _states() -> dict[ForeignChain, bytes]:
 
 
 def _bridges_apart(ours: set[str]) -> list[str]:
-    return foreignrules.apart(_links(), ours, _ways_out())
+    return foreignrules.apart(all_links(), ours, _ways_out())
 
 
 def outward_bridges() -> list[str]:
     """See `foreignrules.outward`. Blocking."""
-    return foreignrules.outward(_links(), _ways_out())
+    return foreignrules.outward(all_links(), _ways_out())
 
 
 def uplinks_without_forwarding() -> list[str]:
@@ -149,11 +149,6 @@ def uplinks_without_forwarding() -> list[str]:
         return []
     uplinks = foreignrules.ways_out(_ROUTES.read_text(), "")
     return sorted(link for link in uplinks if differing({f"ipv4/conf/{link}/forwarding": "1"}))
-
-
-def _links() -> list[LinkSeen]:
-    with RouteSocket() as route:
-        return route.all_links()
 
 
 def _ways_out() -> set[str]:

@@ -8,12 +8,11 @@ from __future__ import annotations
 
 import asyncio
 import socket
-import struct
 from collections.abc import Callable, Iterator
 
 import msgspec
 
-from worker.engine.networks.kernel.netlink import attributes
+from worker.engine.networks.kernel.netlink import attributes, messages
 from worker.engine.networks.kernel.nfthelper import THREAD_NAME
 
 _NETLINK_NETFILTER, _SOL_NETLINK, _ADD_MEMBERSHIP, _GROUP_NFTABLES = 12, 270, 1, 7
@@ -27,7 +26,6 @@ _TABLE = 1
 _END, _AUTHOR = 15, 3
 """NFT_MSG_NEWGEN, and its attribute with the thread's name."""
 _FAMILY_HEADER_BYTES = 4
-_HEADER = struct.Struct("=IHHII")
 _RECEIVE_BYTES = 1 << 16
 
 
@@ -47,18 +45,13 @@ class Commit(msgspec.Struct, frozen=True):
 
 def changes(data: bytes) -> Iterator[Change | Commit]:
     """The changes in a datagram of netlink messages; other messages are skipped. Pure."""
-    at = 0
-    while at + _HEADER.size <= len(data):
-        length, kind, _, _, _ = _HEADER.unpack_from(data, at)
-        if length < _HEADER.size:
-            return
+    for kind, body in messages(data):
         if kind >> 8 == _SUBSYSTEM_NFTABLES and kind & 0xFF in {*_DELETIONS, *_ADDITIONS, _END}:
-            about = attributes(data[at + _HEADER.size + _FAMILY_HEADER_BYTES : at + length])
+            about = attributes(body[_FAMILY_HEADER_BYTES:])
             if kind & 0xFF == _END:
                 yield Commit(about.get(_AUTHOR, b"").rstrip(b"\0") == THREAD_NAME)
             else:
                 yield Change(about.get(_TABLE, b"").rstrip(b"\0").decode(errors="replace"), kind & 0xFF in _DELETIONS)
-        at += (length + 3) & ~3
 
 
 class RuleWatcher:

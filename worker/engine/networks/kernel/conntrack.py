@@ -33,7 +33,7 @@ from functools import partial
 from ipaddress import IPv4Network, IPv6Network, ip_address, ip_network
 
 from worker.engine.networks.kernel import tcpsockets
-from worker.engine.networks.kernel.netlink import NESTED, attribute, attributes
+from worker.engine.networks.kernel.netlink import NESTED, attribute, attributes, messages
 from worker.engine.networks.kernel.sysctls import NET
 
 _NETLINK_NETFILTER = 12
@@ -223,7 +223,7 @@ def _forget(chosen: Callable[[bytes], bytes], family: int = socket.AF_INET, whic
         for original in gone:
             nested = attribute(_ORIGINAL | NESTED, original)
             link.send(_message(_DELETE, _REQUEST | _ACK, nested, family))
-            _acknowledged(link.recv(_RECEIVE_BYTES))
+            _acknowledged(link.recv(_RECEIVE_BYTES)[_HEADER.size :])
         return len(gone)
 
 
@@ -234,19 +234,16 @@ def _message(kind: int, flags: int, body: bytes, family: int) -> bytes:
 
 def _dump(link: socket.socket) -> Iterator[bytes]:
     while True:
-        data, at = link.recv(_RECEIVE_BYTES), 0
-        while at + _HEADER.size <= len(data):
-            length, kind, _, _, _ = _HEADER.unpack_from(data, at)
-            if kind == _DONE or length < _HEADER.size:
+        for kind, body in messages(link.recv(_RECEIVE_BYTES)):
+            if kind == _DONE:
                 return
             if kind == _ERROR:
-                _acknowledged(data[at:])
+                _acknowledged(body)
                 return
-            yield data[at + _HEADER.size + 4 : at + length]
-            at += (length + 3) & ~3
+            yield body[4:]
 
 
-def _acknowledged(data: bytes) -> None:
-    (code,) = struct.unpack_from("=i", data, _HEADER.size)
+def _acknowledged(body: bytes) -> None:
+    (code,) = struct.unpack_from("=i", body)
     if code and -code != errno.ENOENT:  # the flow may have ended by itself
         raise OSError(-code, os.strerror(-code))

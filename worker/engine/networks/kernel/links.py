@@ -19,7 +19,7 @@ from typing import BinaryIO
 from api.errors import Conflict, Internal
 from worker.engine.networks.kernel import links6
 from worker.engine.networks.kernel.linkplans import BridgePlan, EndpointPlan
-from worker.engine.networks.kernel.rtnl import RouteSocket
+from worker.engine.networks.kernel.rtnl import LinkSeen, RouteSocket
 from worker.engine.networks.kernel.sysctls import sysctl
 from worker.engine.syscalls import netns
 from worker.engine.syscalls.descriptors import opened
@@ -37,6 +37,19 @@ def index_of(name: str) -> int | None:
         return None
 
 
+def _existing_index(name: str) -> int:
+    index = index_of(name)
+    if index is None:
+        raise Internal(f"link {name} is gone")
+    return index
+
+
+def all_links() -> list[LinkSeen]:
+    """Those of the calling thread's namespace."""
+    with RouteSocket() as route:
+        return route.all_links()
+
+
 class Links:
     """The host's links. Make, use and close it in the same thread."""
 
@@ -52,7 +65,7 @@ class Links:
         index = index_of(plan.name)
         if index is None:
             self._route.add_link(plan.name, "bridge", mtu=plan.mtu)
-            index = self._index(plan.name)
+            index = _existing_index(plan.name)
             self._route.name_owner(index, plan.owner)
         elif not Path(f"/proc/sys/net/ipv4/conf/{plan.name}").exists() or self._route.kind(index) != "bridge":
             raise Conflict(f"link {plan.name} exists and is not a bridge")
@@ -87,12 +100,6 @@ class Links:
         index = index_of(name)
         return self._route.owner(index) if index is not None else ""
 
-    def _index(self, name: str) -> int:
-        index = index_of(name)
-        if index is None:
-            raise Internal(f"link {name} is gone")
-        return index
-
     def remove(self, name: str) -> None:
         """Remove a link (and the peer of a veth); idempotent."""
         index = index_of(name)
@@ -115,7 +122,7 @@ class Links:
             return
         _add_pair(self._route, plan, namespace)
         try:
-            self._route.hairpin(self._index(plan.link))
+            self._route.hairpin(_existing_index(plan.link))
             netns.call(namespace, lambda: _configure(plan))
             _settle(self._route, plan)
         except BaseException:
@@ -126,7 +133,7 @@ class Links:
         with opened(namespace) as descriptor:
             self._route.add_macvlan(
                 plan.interface,
-                parent=self._index(plan.parent),
+                parent=_existing_index(plan.parent),
                 mode=plan.mode,
                 mac=plan.mac,
                 namespace=descriptor,
@@ -142,10 +149,10 @@ class Links:
         """Make a parent for macvlan links: a VLAN of another link, or a link without a connection. Idempotent."""
         if index_of(name) is None:
             if vlan is not None:
-                self._route.add_vlan(name, parent=self._index(vlan[0]), number=vlan[1])
+                self._route.add_vlan(name, parent=_existing_index(vlan[0]), number=vlan[1])
             else:
                 self._add_lone(name)
-        self._route.up(self._index(name))
+        self._route.up(_existing_index(name))
 
     def _add_lone(self, name: str) -> None:
         try:
@@ -171,9 +178,7 @@ def remove_inside(namespace: Path, interface: str) -> None:
 
 def _add_pair(route: RouteSocket, plan: EndpointPlan, namespace: Path) -> None:
     """In the calling thread's namespace, where the bridge is."""
-    bridge = index_of(plan.bridge)
-    if bridge is None:
-        raise Internal(f"link {plan.bridge} is gone")
+    bridge = _existing_index(plan.bridge)
     descriptor = os.open(namespace, os.O_RDONLY | os.O_CLOEXEC)
     try:
         route.add_veth(

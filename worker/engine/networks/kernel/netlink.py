@@ -1,11 +1,24 @@
-"""Writes and reads netlink attributes. Pure. Wire format: netlink(7), in the host's byte order."""
+"""Netlink messages and their attributes. Pure. Wire format: netlink(7), in the host's byte order."""
 
 from __future__ import annotations
 
 import struct
+from collections.abc import Iterator
 
 NESTED = 0x8000
 _TYPE_MASK = 0x3FFF
+_HEADER = struct.Struct("=IHHII")
+
+
+def messages(data: bytes) -> Iterator[tuple[int, bytes]]:
+    """(type, body) of each message in a datagram."""
+    at = 0
+    while at + _HEADER.size <= len(data):
+        length, kind, _, _, _ = _HEADER.unpack_from(data, at)
+        if length < _HEADER.size:
+            return
+        yield kind, data[at + _HEADER.size : at + length]
+        at += (length + 3) & ~3
 
 
 def attribute(kind: int, data: bytes) -> bytes:

@@ -64,6 +64,10 @@ def _link_header(family: int = 0, index: int = 0, flags: int = 0, change: int = 
     return struct.pack("=BxHiII", family, 0, index, flags, change)
 
 
+def _route_header(family: int, prefix_len: int = 0) -> bytes:
+    return struct.pack("=BBBBBBBBI", family, prefix_len, 0, 0, _TABLE_MAIN, _PROTO_STATIC, _SCOPE_UNIVERSE, _UNICAST, 0)
+
+
 def _link_info(kind: str, data: bytes) -> bytes:
     return attribute(_IFLA_LINKINFO | NESTED, _text(_INFO_KIND, kind) + attribute(_INFO_DATA, data))
 
@@ -142,9 +146,9 @@ class RouteSocket:
     def close(self) -> None:
         self._socket.close()
 
-    def _request(self, kind: int, flags: int, body: bytes, what: str) -> bytes:
+    def _request(self, kind: int, flags: int, body: bytes, what: str, *, gone: int = 0) -> bytes:
         """Send one request and wait for its acknowledgement; returns the responses before that. Raises OSError with the
-        kernel's errno."""
+        kernel's errno, unless that is `gone`: the errno for an object that no longer exists."""
         self._sequence += 1
         header = struct.pack("=IHHII", 16 + len(body), kind, _REQUEST | _ACK | flags, self._sequence, 0)
         self._socket.send(header + body)
@@ -158,7 +162,7 @@ class RouteSocket:
                 reply = response[16:]
                 continue
             (code,) = struct.unpack_from("=i", response, 16)
-            if code:
+            if code and -code != gone:
                 raise OSError(-code, f"{what}: {os.strerror(-code)}")
             return reply
 
@@ -203,11 +207,7 @@ class RouteSocket:
 
     def remove_link(self, index: int) -> None:
         """With the other end of a pair. Idempotent."""
-        try:
-            self._request(_DELLINK, 0, _link_header(0, index), f"remove link {index}")
-        except OSError as error:
-            if error.errno != errno.ENODEV:
-                raise
+        self._request(_DELLINK, 0, _link_header(0, index), f"remove link {index}", gone=errno.ENODEV)
 
     def remove_links(self, indexes: Collection[int]) -> None:
         """Remove links that belong to no hardware. For each removal the kernel waits until nobody uses the links any
@@ -218,16 +218,10 @@ class RouteSocket:
             return
         group = _number(_IFLA_GROUP, _GROUP_MIN | secrets.randbits(30))
         for index in indexes:
-            try:
-                self._request(_SETLINK, 0, _link_header(0, index) + group, f"choose link {index} for removal")
-            except OSError as error:
-                if error.errno != errno.ENODEV:
-                    raise
-        try:
-            self._request(_DELLINK, 0, _link_header() + group, f"remove {len(indexes)} links")
-        except OSError as error:
-            if error.errno != errno.ENODEV:
-                raise
+            self._request(
+                _SETLINK, 0, _link_header(0, index) + group, f"choose link {index} for removal", gone=errno.ENODEV
+            )
+        self._request(_DELLINK, 0, _link_header() + group, f"remove {len(indexes)} links", gone=errno.ENODEV)
 
     def kind(self, index: int) -> str:
         """The kind of a link; empty for a hardware device."""
@@ -408,7 +402,7 @@ class RouteSocket:
         """Idempotent."""
         found = ipaddress.ip_address(address)
         body = _neighbour(_family(found), index, 0, found, "")
-        self._forget(body, f"remove neighbour {address}")
+        self._request(_DELNEIGH, 0, body, f"remove neighbour {address}", gone=errno.ENOENT)
 
     def forwarding(self, index: int, mac: str, node: str, *, permanent: bool = True) -> None:
         """Let a VXLAN link send frames for `mac` to `node`; replaces an earlier entry of `mac`. A link that learns
@@ -419,50 +413,33 @@ class RouteSocket:
 
     def no_forwarding(self, index: int, mac: str) -> None:
         """Idempotent."""
-        self._forget(_neighbour(socket.AF_BRIDGE, index, _SELF, None, mac), f"remove forwarding of {mac}")
-
-    def _forget(self, body: bytes, what: str) -> None:
-        try:
-            self._request(_DELNEIGH, 0, body, what)
-        except OSError as error:
-            if error.errno != errno.ENOENT:
-                raise
+        body = _neighbour(socket.AF_BRIDGE, index, _SELF, None, mac)
+        self._request(_DELNEIGH, 0, body, f"remove forwarding of {mac}", gone=errno.ENOENT)
 
     def route(self, subnet: str, gateway: str) -> None:
         """Add or replace an IPv4 route."""
         network = ipaddress.IPv4Network(subnet)
         body = (
-            struct.pack(
-                "=BBBBBBBBI",
-                socket.AF_INET, network.prefixlen, 0, 0, _TABLE_MAIN, _PROTO_STATIC, _SCOPE_UNIVERSE, _UNICAST, 0,
-            )
+            _route_header(socket.AF_INET, network.prefixlen)
             + attribute(_RTA_DST, network.network_address.packed)
             + attribute(_RTA_GATEWAY, ipaddress.IPv4Address(gateway).packed)
-        )  # fmt: skip
+        )
         self._request(_NEWROUTE, _CREATE | _REPLACE, body, f"route to {subnet} by {gateway}")
 
     def default_route(self, gateway: str) -> None:
         """Add or replace the IPv4 default route."""
-        body = struct.pack(
-            "=BBBBBBBBI", socket.AF_INET, 0, 0, 0, _TABLE_MAIN, _PROTO_STATIC, _SCOPE_UNIVERSE, _UNICAST, 0
-        ) + attribute(_RTA_GATEWAY, ipaddress.IPv4Address(gateway).packed)
+        body = _route_header(socket.AF_INET) + attribute(_RTA_GATEWAY, ipaddress.IPv4Address(gateway).packed)
         self._request(_NEWROUTE, _CREATE | _REPLACE, body, f"default route by {gateway}")
 
     def no_default_route(self) -> None:
         """Of IPv4. Idempotent."""
         body = struct.pack("=BBBBBBBBI", socket.AF_INET, 0, 0, 0, _TABLE_MAIN, 0, _SCOPE_NOWHERE, 0, 0)
-        try:
-            self._request(_DELROUTE, 0, body, "remove the default route")
-        except OSError as error:
-            if error.errno != errno.ESRCH:
-                raise
+        self._request(_DELROUTE, 0, body, "remove the default route", gone=errno.ESRCH)
 
     def default_route6(self, index: int, gateway: str) -> None:
         """Add or replace the IPv6 default route: by `gateway` on the link."""
         body = (
-            struct.pack(
-                "=BBBBBBBBI", socket.AF_INET6, 0, 0, 0, _TABLE_MAIN, _PROTO_STATIC, _SCOPE_UNIVERSE, _UNICAST, 0
-            )
+            _route_header(socket.AF_INET6)
             + attribute(_RTA_GATEWAY, ipaddress.IPv6Address(gateway).packed)
             + _number(_RTA_OUT, index)
         )

@@ -9,12 +9,13 @@ come by ESP. Source: include/uapi/linux/xfrm.h; ip-xfrm(8). Little- and big-endi
 from __future__ import annotations
 
 import struct
-from collections.abc import Iterator
 from dataclasses import dataclass, field
 from ipaddress import IPv4Address
 
 import msgspec
 from msgspec.structs import replace
+
+from worker.engine.networks.kernel.netlink import attribute, attributes
 
 PORT = 4799
 """UDP port for encrypted VXLAN packets; other overlays use 4789."""
@@ -43,7 +44,6 @@ _STATE_ID = struct.Struct("@16s4sHBx")
 _POLICY = struct.Struct("@56s64s32sIIBBBB4x")
 _POLICY_ID = struct.Struct("@56sIB3x")
 _TEMPLATE_OF = struct.Struct("@16s4sB3xH2x16sIBBBxIII")
-_HEADER = struct.Struct("=IHHII")
 
 
 @dataclass(frozen=True)
@@ -79,10 +79,6 @@ def _address(address: str) -> bytes:
     return IPv4Address(address).packed + bytes(12)
 
 
-def _attribute(kind: int, data: bytes) -> bytes:
-    return struct.pack("=HH", 4 + len(data), kind) + data + bytes(-len(data) % 4)
-
-
 def _selector(receiver: str) -> bytes:
     """UDP packets to a host (or all) on the port."""
     port = struct.pack("!HH", PORT, 0xFFFF)
@@ -99,7 +95,7 @@ def new_state(state: State) -> bytes:
     )  # fmt: skip
     algorithm = struct.pack("=64sII", ALGORITHM, 8 * len(state.key), CHECK_BITS) + state.key
     window = struct.pack("=6I", WINDOW_PACKETS // 32, 0, 0, 0, 0, WINDOW_PACKETS)
-    return body + _attribute(_AEAD, algorithm) + _attribute(_REPLAY, window)
+    return body + attribute(_AEAD, algorithm) + attribute(_REPLAY, window)
 
 
 def delete_state(state: State) -> bytes:
@@ -119,22 +115,11 @@ def put_policy(policy: Policy) -> bytes:
         _address(policy.receiver), policy.spi.to_bytes(4, "big"), _ESP, _FAMILY, _address(ANY), REQUEST_ID,
         _TRANSPORT, 0, 0, every, every, every,
     )  # fmt: skip
-    return body + _attribute(_TEMPLATE, template)
+    return body + attribute(_TEMPLATE, template)
 
 
 def delete_policy(policy: Policy) -> bytes:
     return _POLICY_ID.pack(_selector(policy.receiver), 0, _IN if policy.inward else _OUT)
-
-
-def messages(data: bytes) -> Iterator[tuple[int, bytes]]:
-    """(type, body) of each netlink message in a datagram."""
-    at = 0
-    while at + _HEADER.size <= len(data):
-        length, kind, _, _, _ = _HEADER.unpack_from(data, at)
-        if length < _HEADER.size:
-            return
-        yield kind, data[at + _HEADER.size : at + length]
-        at += (length + 3) & ~3
 
 
 def read_state(body: bytes) -> State | None:
@@ -159,21 +144,8 @@ def read_policy(body: bytes) -> Policy | None:
 def _essence(policy: bytes) -> tuple[int, int, bytes]:
     """(priority, action, template)."""
     _, _, _, priority, _, _, action, _, _ = _POLICY.unpack_from(policy)
-    return priority, action, _find(policy[_POLICY.size :], _TEMPLATE)
+    return priority, action, attributes(policy[_POLICY.size :]).get(_TEMPLATE, b"")
 
 
 def _text(address: bytes) -> str:
     return str(IPv4Address(address[:4]))
-
-
-def _find(attributes: bytes, wanted: int) -> bytes:
-    """An attribute's content; empty for a missing attribute."""
-    at = 0
-    while at + 4 <= len(attributes):
-        length, kind = struct.unpack_from("=HH", attributes, at)
-        if length < 4:
-            break
-        if kind == wanted:
-            return attributes[at + 4 : at + length]
-        at += (length + 3) & ~3
-    return b""

@@ -29,6 +29,7 @@ from api.wire.esp import KEY_BYTES, SECRET_BYTES
 from base.clock import Clock
 from base.offload import Pool
 from worker.engine.networks.kernel import xfrm
+from worker.engine.networks.kernel.netlink import messages
 from worker.engine.networks.kernel.nft import Context, apply_here
 from worker.engine.networks.overlay import sendingkeys
 from worker.engine.networks.overlay.sendingkeys import DesiredKeys, Kernel, OwnKey, OwnKeys, Steps
@@ -65,7 +66,7 @@ class XfrmSocket:
     def request(self, kind: int, body: bytes, what: str, *, gone: bool = False) -> None:
         """Send a request. Raises OSError with the kernel's errno. `gone`: a missing object is no error."""
         self._send(kind, _ACK, body)
-        for answered, response in xfrm.messages(self._socket.recv(_RECEIVE_BYTES)):
+        for answered, response in messages(self._socket.recv(_RECEIVE_BYTES)):
             code = -struct.unpack_from("=i", response)[0] if answered == _ERROR else 0
             if code and not (gone and code in (errno.ENOENT, errno.ESRCH)):
                 raise OSError(code, f"{what}: {os.strerror(code)}")
@@ -74,7 +75,7 @@ class XfrmSocket:
         self._send(kind, _DUMP, bytes(body_bytes))
         found: list[bytes] = []
         while True:
-            for answered, body in xfrm.messages(self._socket.recv(_RECEIVE_BYTES)):
+            for answered, body in messages(self._socket.recv(_RECEIVE_BYTES)):
                 if answered == _DONE:
                     return found
                 if answered == _ERROR:

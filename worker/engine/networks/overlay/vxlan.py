@@ -22,8 +22,8 @@ import msgspec
 from api.types.dataplane import Overlay
 from api.wire.ipam import mac_of
 from worker.engine.networks.kernel import links6
-from worker.engine.networks.kernel.links import index_of, make_sandbox
-from worker.engine.networks.kernel.rtnl import LinkSeen, RouteSocket
+from worker.engine.networks.kernel.links import all_links, index_of, make_sandbox, remove_inside
+from worker.engine.networks.kernel.rtnl import RouteSocket
 from worker.engine.networks.kernel.sysctls import sysctl
 from worker.engine.networks.kernel.xfrm import PORT as ENCRYPTED_PORT
 from worker.engine.syscalls import netns
@@ -53,7 +53,7 @@ def ensure(path: Path, overlay: Overlay) -> bool:
     """Make the network's namespace unless it exists; returns whether it was made. A failure leaves nothing behind."""
     if netns.is_namespace(path) and netns.call(path, lambda: index_of(VXLAN) is not None):
         return False
-    if netns.is_namespace(path) and any(link.kind == "veth" and link.master for link in netns.call(path, _links)):
+    if netns.is_namespace(path) and any(link.kind == "veth" and link.master for link in netns.call(path, all_links)):
         return repair_link(path, overlay)  # a new namespace would cut these containers off
     remove(path)
     make_sandbox(path)
@@ -68,7 +68,7 @@ def ensure(path: Path, overlay: Overlay) -> bool:
 
 def repair_link(path: Path, overlay: Overlay) -> bool:
     """Put the VXLAN link back if it was removed, set down or taken off the bridge. Returns whether it was."""
-    link = next((each for each in netns.call(path, _links) if each.name == VXLAN), None)
+    link = next((each for each in netns.call(path, all_links) if each.name == VXLAN), None)
     if link is not None and link.up and link.master:
         return False
     if link is None:
@@ -82,11 +82,6 @@ def repair_link(path: Path, overlay: Overlay) -> bool:
 
     netns.call(path, work)
     return True
-
-
-def _links() -> list[LinkSeen]:
-    with RouteSocket() as route:
-        return route.all_links()
 
 
 def _connect(route: RouteSocket, overlay: Overlay) -> None:
@@ -142,15 +137,8 @@ def remove(path: Path) -> None:
     """
     if netns.is_namespace(path):
         with contextlib.suppress(OSError):
-            netns.call(path, _unlink)
+            remove_inside(path, VXLAN)
     netns.remove(path)
-
-
-def _unlink() -> None:
-    index = index_of(VXLAN)
-    if index is not None:
-        with RouteSocket() as route:
-            route.remove_link(index)
 
 
 def remove_ports(path: Path, chosen: Callable[[str], bool]) -> None:
