@@ -6,21 +6,18 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 
 from api.errors import Conflict, Forbidden, NotFound, Unavailable
 from api.types.dataplane import OverlayChange
 from api.types.endpoint import EndpointSettings
-from api.types.network import Network, NetworkCreate, NetworkCreated
-from api.types.objects import Encryption
 from api.types.readiness import ClosedPort, Listener
 from api.types.swarm import NetworkSpec
 from api.types.usage import NetworkUsage
 from api.types.wireguard import WireGuardPlan
 from api.wire import nodenetworks
 from base.clock import Clock, SystemClock
-from base.histogram import DurationHistogram
 from base.locks import KeyedLocks
 from base.supervise import TaskOwner
 from worker.engine.database.records import Records
@@ -41,7 +38,7 @@ from worker.engine.networks.overlay.dataplane import DataPlane
 from worker.engine.networks.overlay.esp import Esp
 from worker.engine.networks.overlay.ingress import Ingress
 from worker.engine.networks.overlay.learning import Standby
-from worker.engine.networks.overlay.overlays import Overlays, Report
+from worker.engine.networks.overlay.overlays import Overlays
 from worker.engine.networks.predefined import Predefined
 from worker.engine.networks.probes.prober import Prober
 from worker.engine.networks.sandbox import httpport, views
@@ -105,9 +102,11 @@ class NetworkController:
         namespaces = exec_root / "netns"
         joiner = Joiner(deps, self._overlays, self._resolver, self._leaving)
         self._restoring = SandboxRestorer(deps, namespaces, self._resolver, joiner)
-        self._attaching = Attacher(
+        attacher = Attacher(
             deps, namespaces, self._administration, self._attachments, self._leaving, joiner, self._mesh_follows
         )
+        self.attach, self.detach = attacher.attach, attacher.detach
+        self.attached, self.detached = attacher.attached, attacher.detached
         self._live = LiveEndpoints(deps, joiner, self._mesh_follows)
         self.access_log = logfiles.LogFiles(data_root / logfiles.DIRECTORY)
         http_proxy = HttpProxy(exec_root / "http", self.access_log)
@@ -133,6 +132,19 @@ class NetworkController:
         self.leave_load_balancers = self._data_plane.leave_load_balancers
         self.prober = Prober(self._overlays, self._data_plane.set_reachability, exec_root)
         self.unreachable_nodes = self.prober.unreachable
+        self.check_data_plane = self._data_plane.check
+
+        self.encryption = self._esp.description
+        self.check_encryption = self._esp.require
+        self.replace_encryption_key = self._esp.replace_key
+        self.require_encryption = self._overlays.require_encryption
+
+        self.precheck = self._catalog.precheck
+        self.create = self._administration.create_requested
+        self.remove = self._administration.remove
+        self.prune = self._administration.prune
+        self.inspect = self._administration.inspect
+        self.list = self._administration.list
 
     # --- life -------------------------------------------------------------------------------------------------
 
@@ -226,10 +238,6 @@ class NetworkController:
         with contextlib.suppress(Conflict, Forbidden, NotFound):
             await self._administration.remove(network_id, by_swarm=True)
 
-    async def require_encryption(self, network_ids: Iterable[str]) -> None:
-        """See `Overlays.require_encryption`."""
-        await self._overlays.require_encryption(network_ids)
-
     async def interfaces(self) -> Mapping[str, Sequence[str]]:
         """The addresses of the host's interfaces."""
         return by_interface(await asyncio.to_thread(host_addresses, self._kernel.table))
@@ -248,18 +256,6 @@ class NetworkController:
         """Those of other programs on the host."""
         return await asyncio.to_thread(listeners.of_other_programs)
 
-    async def check_encryption(self) -> None:
-        """Raises NotSupported if this host can't encrypt."""
-        await self._esp.require()
-
-    def encryption(self) -> Encryption:
-        """The keys with which other nodes encrypt packets to this node."""
-        return self._esp.description()
-
-    def replace_encryption_key(self) -> None:
-        """See `Esp.replace_key`."""
-        self._esp.replace_key()
-
     @property
     def lag(self) -> int:
         """See `Overlays.lag`."""
@@ -270,21 +266,7 @@ class NetworkController:
         """See `HostRules.restored_s`."""
         return self._kernel.rules.restored_s
 
-    async def check_data_plane(self) -> Report:
-        """Compare the kernel with the managers' state, and repair the kernel."""
-        return await self._data_plane.check()
-
     # --- parts.Networks ---------------------------------------------------------------------------------------
-
-    @property
-    def attached(self) -> DurationHistogram:
-        """How long it took to attach containers."""
-        return self._attaching.attached
-
-    @property
-    def detached(self) -> DurationHistogram:
-        """Durations of `detach`."""
-        return self._attaching.detached
 
     async def check(self, request: NetworkRequest) -> None:
         """See `interfaces.Networks.check`."""
@@ -297,14 +279,6 @@ class NetworkController:
             self._kernel.spares.expect()
         if request.mode not in ("", "default", model.BRIDGE, model.HOST, model.NONE) and ":" not in request.mode:
             self._resolver.expect()
-
-    async def attach(self, request: NetworkRequest, placed: Callable[[Sandbox], None] = lambda _: None) -> Sandbox:
-        """See `interfaces.Networks.attach`."""
-        return await self._attaching.attach(request, placed)
-
-    async def detach(self, container_id: str) -> None:
-        """See `interfaces.Networks.detach`."""
-        await self._attaching.detach(container_id)
 
     async def sandbox(self, container_id: str) -> Sandbox | None:
         """See `interfaces.Networks.sandbox`."""
@@ -379,36 +353,10 @@ class NetworkController:
         await self._live.disconnect(container_id, network, force=force)
         self._attachments.tidy()
 
-    # --- the API ----------------------------------------------------------------------------------------------
-
-    def precheck(self, body: NetworkCreate) -> None:
-        """Raises the errors that dockerd reports before those of a swarm."""
-        self._catalog.precheck(body)
-
-    async def create(self, body: NetworkCreate) -> NetworkCreated:
-        """`POST /networks/create`."""
-        return await self._administration.create_requested(body)
-
-    async def remove(self, ref: str) -> None:
-        """`DELETE /networks/{id}`."""
-        await self._administration.remove(ref)
-
-    async def prune(self, networks: Sequence[str]) -> list[str]:
-        """See `NetworkService.prune`."""
-        return await self._administration.prune(networks)
-
     def is_local(self, network: str) -> bool:
         """See `Networks.is_local`."""
         found = self._catalog.named(network)
         return found is not None and not found.is_overlay
-
-    def inspect(self, ref: str) -> Network:
-        """`GET /networks/{id}`."""
-        return self._administration.inspect(ref)
-
-    def list(self, filters: Mapping[str, Sequence[str]]) -> list[Network]:
-        """`GET /networks`."""
-        return self._administration.list(filters)
 
     def _emit(self, action: str, network: NetworkRecord, container_id: str) -> None:
         attributes = {"name": network.name, "type": network.driver}

@@ -32,6 +32,7 @@ class EmbeddedResolver:
         sandboxes.on_change = lambda container_id: self._servers.update((container_id,), self._container)
         self.begin_handover = self._servers.begin_handover
         self.finish_handover = self._servers.finish_handover
+        self.close = self._servers.close
 
     def expect(self) -> None:
         """A container will need the DNS process soon."""
@@ -57,9 +58,6 @@ class EmbeddedResolver:
         if (now := host_servers(self._config)) != self._host_servers:
             self._host_servers = now
             self._servers.update(self._sandbox_store.by_container(), self._container)
-
-    async def close(self) -> None:
-        await self._servers.close()
 
     def _update_all(self) -> None:
         self._servers.update(self._overlays.state.services, self._service)

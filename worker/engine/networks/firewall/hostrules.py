@@ -138,8 +138,11 @@ class HostRules:
             before = self._written[family].members if self._written else frozenset()
             commands.append(rules.delete(self.table, family, before - written.members))
             commands.append(rules.add(self.table, family, written.members - before))
+        return await self._try_to_run("\n".join(filter(None, commands)))
+
+    async def _try_to_run(self, commands: str) -> bool:
         try:
-            await self._nft.run("\n".join(filter(None, commands)))
+            await self._nft.run(commands)
         except Internal as error:
             log.warning(
                 "the firewall rules have changed unexpectedly; rewriting them table=%s error=%s", self.table, error
@@ -187,12 +190,7 @@ class HostRules:
     async def _change(self, commands: str, *, without: Sequence[PublishedPort] = ()) -> None:
         """Add or delete elements. If another program has flushed the table (restart of a firewall service), write the
         whole table."""
-        try:
-            await self._nft.run(commands)
-        except Internal as error:
-            log.warning(
-                "the firewall rules have changed unexpectedly; rewriting them table=%s error=%s", self.table, error
-            )
+        if not await self._try_to_run(commands):
             await self._rewrite(without=without)
 
     def concerns(self, change: Change) -> bool:
@@ -295,11 +293,8 @@ def _as_listed(text: str, family: Family, table: str) -> str:
 
     def work() -> str:
         apply_here(text)
-        context = Context()
-        try:
+        with Context() as context:
             return context.run(f"list table {family.word} {table}")
-        finally:
-            context.free()
 
     return netns.in_new(work)
 

@@ -94,6 +94,12 @@ class Context:
         except OSError as error:
             raise Internal(f"nftables: failed to start the helper process: {error}") from None
 
+    def __enter__(self) -> Context:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.free()
+
     def _open(self) -> None:
         self._connection, theirs = socket.socketpair()
         try:
@@ -185,30 +191,22 @@ class Nft:
 
 def remove_here(name: str) -> None:
     """Delete the tables with this name in all families, in the calling thread's namespace. Blocking. Idempotent."""
-    context = Context()
-    try:
+    with Context() as context:
         tables = [line for line in context.run("list tables").splitlines() if line.split()[-1:] == [name]]
         if tables:
             context.run("\n".join(f"delete {table}" for table in tables))
-    finally:
-        context.free()
 
 
 def apply_here(commands: str) -> None:
     """Run commands in the calling thread's namespace, in a new context. Blocking."""
-    context = Context()
-    try:
+    with Context() as context:
         context.run(commands)
-    finally:
-        context.free()
 
 
 def list_here(*tables: str) -> str:
     """The listing of tables (`ip NAME`) in the calling thread's namespace; empty if one is missing. Blocking."""
-    context = Context()
-    try:
-        return "".join(context.run(f"list table {table}") for table in tables)
-    except Internal:
-        return ""
-    finally:
-        context.free()
+    with Context() as context:
+        try:
+            return "".join(context.run(f"list table {table}") for table in tables)
+        except Internal:
+            return ""

@@ -139,8 +139,7 @@ def _raise_fence() -> None:
 
     Raises Internal.
     """
-    rules = Context()
-    try:
+    with Context() as rules:
         with contextlib.suppress(Internal):
             if rules.run(f"list table inet {FENCE}").count("ipsec missing drop") == 2:
                 return
@@ -150,8 +149,6 @@ def _raise_fence() -> None:
             f"chain out {{ type filter hook output priority 0; {packets} rt ipsec missing drop; }}\n"
             f"chain in {{ type filter hook input priority 0; {packets} meta ipsec missing drop; }}\n}}"
         )
-    finally:
-        rules.free()
 
 
 def draw() -> OwnKey:

@@ -22,7 +22,7 @@ from collections.abc import Callable, Collection, Coroutine, Iterable, Mapping
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
-from typing import Any, ParamSpec, TypeVar
+from typing import Any
 
 import msgspec
 from msgspec.structs import replace
@@ -49,8 +49,6 @@ from worker.engine.networks.store import NetworkStore
 from worker.engine.syscalls import netns
 
 log = logging.getLogger(__name__)
-P = ParamSpec("P")
-R = TypeVar("R")
 
 LINGER_S = 1.0
 """Time for an ended container's last packets."""
@@ -203,7 +201,7 @@ class Overlays:
             for sandbox in list(self._sandboxes()):
                 if any(made.network_id == network_id for made in sandbox.endpoints):
                     with suppress(OSError):  # the container has just ended
-                        await self._run(netns.call, Path(sandbox.netns), partial(abort_connections, addresses))
+                        await self._pool.run(netns.call, Path(sandbox.netns), partial(abort_connections, addresses))
 
     async def set_learning(self, *, on: bool) -> None:
         """Call regularly: `on` while this node has no managers. See `learning.py`."""
@@ -212,26 +210,32 @@ class Overlays:
                 await self._stop_learning(network_id)
                 if on and network_id in self.generations:
                     with suppress(OSError):  # the check repairs the namespace
-                        self._learning[network_id] = await self._run(netns.call, self.path(network_id), learning.begin)
+                        self._learning[network_id] = await self._pool.run(
+                            netns.call, self.path(network_id), learning.begin
+                        )
         for network_id, events in list(self._learning.items()):
             if learning.has_news(events):
-                await self._tried(self._run(netns.call, self.path(network_id), learning.add_neighbours), "learning")
+                await self._tried(
+                    self._pool.run(netns.call, self.path(network_id), learning.add_neighbours), "learning"
+                )
 
     async def _stop_learning(self, network_id: str) -> None:
         if (events := self._learning.pop(network_id, None)) is not None:
             events.close()
             with suppress(OSError):  # the namespace is gone
-                await self._run(netns.call, self.path(network_id), vxlan.stop_learning)
+                await self._pool.run(netns.call, self.path(network_id), vxlan.stop_learning)
                 async with self._lock:
                     wanted = self.state.peers(network_id)
-                    found = await self._run(vxlan.differences, self.path(network_id), wanted)
-                    await self._run(vxlan.change, self.path(network_id), found.missing, found.surplus)
+                    found = await self._pool.run(vxlan.differences, self.path(network_id), wanted)
+                    await self._pool.run(vxlan.change, self.path(network_id), found.missing, found.surplus)
                     self._peers[network_id] = wanted
 
     async def ignore_probes(self) -> None:
         """Make the other nodes take this host for dead, until the next daemon starts."""
         for network_id in list(self.generations):
-            await self._tried(self._run(vxlan.answer_probes, self.path(network_id), on=False), "responses to probes")
+            await self._tried(
+                self._pool.run(vxlan.answer_probes, self.path(network_id), on=False), "responses to probes"
+            )
 
     def _announce(self, effect: Effect) -> None:
         self.on_services({service.key for pair in effect.services for service in pair if service is not None})
@@ -246,7 +250,7 @@ class Overlays:
             for made in sandbox.endpoints
             if made.network_id == network.id
         }
-        return await self._run(vxlan.set_mtu, self.path(network.id), network.mtu, containers)
+        return await self._pool.run(vxlan.set_mtu, self.path(network.id), network.mtu, containers)
 
     def acknowledge(self) -> None:
         """All of the state is in the kernel."""
@@ -290,7 +294,7 @@ class Overlays:
             surplus = frozenset(known.keys() - wanted.keys())
         missing = {address: node for address, node in wanted.items() if known.get(address) != node}
         if missing or surplus:
-            await self._run(vxlan.change, self.path(network_id), missing, surplus)
+            await self._pool.run(vxlan.change, self.path(network_id), missing, surplus)
             known.update(missing)
             for address in surplus:
                 del known[address]
@@ -347,10 +351,10 @@ class Overlays:
         if network.encrypted:
             async with self._lock:
                 await self.esp.guard()
-        made = await self._run(vxlan.ensure, self.path(network_id), network)
+        made = await self._pool.run(vxlan.ensure, self.path(network_id), network)
         if made or network_id not in self.generations:
             if not made:
-                await self._run(vxlan.take_over, self.path(network_id))
+                await self._pool.run(vxlan.take_over, self.path(network_id))
             self.generations[network_id] = next(self._generation)
             self.changed.set()
             self._standby.start()
@@ -359,9 +363,9 @@ class Overlays:
                 wanted = self.state.peers(network_id)
                 found = vxlan.Difference(wanted, frozenset())  # a new namespace has no entries yet
                 if not made:
-                    found = await self._run(vxlan.differences, self.path(network_id), wanted)
+                    found = await self._pool.run(vxlan.differences, self.path(network_id), wanted)
                 if found.missing:
-                    await self._run(vxlan.change, self.path(network_id), found.missing, frozenset())
+                    await self._pool.run(vxlan.change, self.path(network_id), found.missing, frozenset())
                 # Entries that were learnt while no daemon ran are newer than the stored state. They stay until the
                 # managers' next change.
                 self._peers[network_id] = dict.fromkeys(found.surplus, "") | wanted
@@ -397,7 +401,7 @@ class Overlays:
             while links := set(self._lingering[network_id]):
                 await asyncio.sleep(LINGER_S)
                 with suppress(OSError):  # the network's namespace is gone
-                    await self._run(vxlan.remove_ports, self.path(network_id), links.__contains__)
+                    await self._pool.run(vxlan.remove_ports, self.path(network_id), links.__contains__)
                 self._lingering[network_id] -= links
         finally:
             del self._lingering[network_id]
@@ -419,7 +423,7 @@ class Overlays:
             self.changed.set()
             if not self.generations:
                 await self._standby.stop()
-            await self._run(vxlan.remove, self.path(network_id))
+            await self._pool.run(vxlan.remove, self.path(network_id))
             return True
 
     # --- the reconciler ---------------------------------------------------------------------------------------
@@ -476,18 +480,18 @@ class Overlays:
         async with self._standing.of(network.id):
             if network.id not in self.state.networks or not self._stands(network.id):
                 return ""
-            if not await self._run(netns.is_namespace, path):
+            if not await self._pool.run(netns.is_namespace, path):
                 stood = self._peers.pop(network.id, None) is not None
                 await self._set_up(network.id)
                 return "namespace was missing" if stood else ""  # a container is about to join
-            relinked = await self._run(vxlan.repair_link, path, network)
+            relinked = await self._pool.run(vxlan.repair_link, path, network)
             await self._filters.write_sources(network)
             links = {made.link for sandbox in self._sandboxes() for made in sandbox.endpoints}
             links |= self._lingering.get(network.id, set())
-            await self._run(vxlan.remove_ports, path, lambda name: name not in links)  # left by the last daemon
+            await self._pool.run(vxlan.remove_ports, path, lambda name: name not in links)  # left by the last daemon
             async with self._lock:
                 wanted = self.state.peers(network.id)
-                found = await self._run(vxlan.differences, path, wanted)
+                found = await self._pool.run(vxlan.differences, path, wanted)
                 self._peers[network.id] = wanted
                 await self._filters.write(network.id, force=True)
                 wrong_mtu = await self._write_mtu(self.state.networks.get(network.id, network))
@@ -495,7 +499,7 @@ class Overlays:
                     found = vxlan.Difference({}, frozenset())
                 if not found and not relinked:
                     return "wrong MTU" if wrong_mtu else ""
-                await self._run(vxlan.change, path, found.missing, found.surplus)
+                await self._pool.run(vxlan.change, path, found.missing, found.surplus)
         if relinked:
             return "the VXLAN link was down or missing"
         return f"{len(found.missing)} entries missing or wrong, {len(found.surplus)} too many"
@@ -524,9 +528,6 @@ class Overlays:
 
     def path(self, network_id: str) -> Path:
         return self.directory / network_id
-
-    async def _run(self, function: Callable[P, R], *args: P.args, **kwargs: P.kwargs) -> R:
-        return await self._pool.run(function, *args, **kwargs)
 
 
 def record_of(overlay: Overlay) -> NetworkRecord:

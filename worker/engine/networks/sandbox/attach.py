@@ -50,7 +50,7 @@ class Attacher:
         self._joiner = joiner
         self._moved = moved
 
-    async def attach(self, request: NetworkRequest, placed: Callable[[Sandbox], None]) -> Sandbox:
+    async def attach(self, request: NetworkRequest, placed: Callable[[Sandbox], None] = lambda _: None) -> Sandbox:
         """See `interfaces.Networks.attach`."""
         async with self._deps.turns.of(request.container_id):
             await self._detach(request.container_id)
