@@ -24,7 +24,9 @@ from daemon.config.settings import Config, network_config
 from daemon.enginedb import engine_records
 from daemon.newdefaults import RESERVE_HOST, ROTATE_LOGS, new_defaults
 from worker.engine.builder.builder import Builder
+from worker.engine.containers.deps import Deps, Layout
 from worker.engine.containers.engine import Containers
+from worker.engine.containers.store import ContainerStore
 from worker.engine.events.bus import EventBus
 from worker.engine.gc.pressure import DiskPressure
 from worker.engine.images.builtin import ensure_busybox
@@ -38,6 +40,7 @@ from worker.engine.registry.registries import Registries
 from worker.engine.remap import NOT_REMAPPED, Remap
 from worker.engine.reserve.reserve import HostReserve
 from worker.engine.runtime import scopes
+from worker.engine.runtime.host import read_host
 from worker.engine.runtime.runtimes import Runtimes
 from worker.engine.runtime.spec import DEFAULT_CGROUP_PARENT
 from worker.engine.usage import Usage
@@ -93,15 +96,15 @@ class Engine:
             always_scope=config.cgroup_driver == "systemd",
         )
         self.task_logs = LogArchive(data, config.task_logs, clock)
-        self.containers = Containers(
-            records=self.records,
+        deps = Deps(
+            store=ContainerStore(self.records),
             runtime=self.runtime,
             images=self.store,
             networks=self.networks,
             volumes=self.volumes,
             events=self.events,
-            data_root=data,
-            exec_root=run,
+            layout=Layout(data, run),
+            host=read_host(),
             clock=clock,
             log_default=LogConfig(type=config.log_driver, config=config.log_opts),
             cgroup_parent=config.cgroup_parent,
@@ -112,6 +115,7 @@ class Engine:
             plugins=self.finder,
             keep_log=self.task_logs.keep,
         )
+        self.containers = Containers(deps)
         self.plugins.volumes_of, self.plugins.logged_by = self.volumes.of_driver, self.containers.logged_by
         self.client_files = ClientFiles(data / "buildkit", self.store.disk, clock)
         kept = [self.client_files.trees]

@@ -13,7 +13,9 @@ import pytest_asyncio
 from api.types.container import CreateBody, HostConfig
 from daemon.enginedb import engine_records
 from tests.unit.containers.fakes import FakeClock, FakeImages, FakeNetworks, FakeRuntime, FakeVolumes
+from worker.engine.containers.deps import Deps, Layout
 from worker.engine.containers.engine import Containers
+from worker.engine.containers.store import ContainerStore
 from worker.engine.database.records import Records
 from worker.engine.events.bus import EventBus
 from worker.engine.runtime.host import Host
@@ -50,18 +52,18 @@ class Bench:
         return self.containers
 
     async def make(self) -> Containers:
-        made = Containers(
-            records=self.records,
+        deps = Deps(
+            store=ContainerStore(self.records),
             runtime=self.runtime,
             images=self.images,
             networks=self.networks,
             volumes=self.volumes,
             events=self.events,
-            data_root=self.directory / "data",
-            exec_root=self.directory / "run",
+            layout=Layout(self.directory / "data", self.directory / "run"),
             clock=self.clock,
             host=Host(),
         )
+        made = Containers(deps)
         await made.start_up()
         return made
 

@@ -106,7 +106,7 @@ class Layout(msgspec.Struct, frozen=True):
 
 
 class Deps(msgspec.Struct):
-    """Joined once, by `engine.Containers`."""
+    """Joined once, for `engine.Containers`."""
 
     runtime: Runtime
     images: Images

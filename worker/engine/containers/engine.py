@@ -11,14 +11,9 @@ from collections import Counter
 from pathlib import Path
 
 from api.errors import Internal
-from api.types.container import (
-    LogConfig,
-)
-from base.clock import Clock
-from worker.engine.containers.config.defaults import Defaults
 from worker.engine.containers.config.hostconfig import check_cgroup_parent
 from worker.engine.containers.config.signals import parse_signal
-from worker.engine.containers.deps import Deps, KeepLog, Layout
+from worker.engine.containers.deps import Deps
 from worker.engine.containers.inspect.changes import Changes
 from worker.engine.containers.inspect.details import Inspector
 from worker.engine.containers.inspect.listing import Lister
@@ -45,15 +40,10 @@ from worker.engine.containers.lifecycle.update import Updater
 from worker.engine.containers.model import ContainerRecord
 from worker.engine.containers.rootfs.rootfs import Rootfs
 from worker.engine.containers.rootfs.sizes import Sizes
-from worker.engine.containers.store import Container, ContainerStore
-from worker.engine.database.records import Records
-from worker.engine.events.bus import EventBus
-from worker.engine.interfaces import Fence, Images, Networks, Runtime, Volumes
+from worker.engine.containers.store import Container
+from worker.engine.interfaces import Fence
 from worker.engine.logs.drivers.options import check_files, log_config
-from worker.engine.pluginclient.finder import Finder
-from worker.engine.remap import NOT_REMAPPED, Remap
 from worker.engine.runtime import apparmor
-from worker.engine.runtime.host import Host, read_host
 
 log = logging.getLogger(__name__)
 
@@ -62,50 +52,12 @@ class Containers:
     """One per engine. `ref` is an id, a name (with or without slash) or a unique id prefix; an unknown `ref` raises
     NotFound."""
 
-    def __init__(
-        self,
-        *,
-        records: Records,
-        runtime: Runtime,
-        images: Images,
-        networks: Networks,
-        volumes: Volumes,
-        events: EventBus,
-        data_root: Path,
-        exec_root: Path,
-        clock: Clock,
-        host: Host | None = None,
-        log_default: LogConfig | None = None,
-        cgroup_parent: str = "",
-        defaults: Defaults | None = None,
-        remap: Remap = NOT_REMAPPED,
-        api_socket: Path | None = None,
-        own_sockets: tuple[Path, ...] = (),
-        plugins: Finder | None = None,
-        keep_log: KeepLog | None = None,
-    ) -> None:
+    def __init__(self, deps: Deps) -> None:
         # `start_up` looks whether a plugin of that name is there.
-        log_default = log_config(log_default or LogConfig(), find_plugin=lambda name: None)
-        check_files(log_default)
-        self._deps = deps = Deps(
-            runtime=runtime,
-            images=images,
-            networks=networks,
-            volumes=volumes,
-            events=events,
-            store=ContainerStore(records),
-            layout=Layout(data_root, exec_root),
-            clock=clock,
-            host=host or read_host(),
-            log_default=log_default,
-            cgroup_parent=check_cgroup_parent(cgroup_parent),
-            defaults=defaults or Defaults(),
-            remap=remap,
-            api_socket=api_socket,
-            own_sockets=own_sockets,
-            plugins=plugins or Finder(),
-            keep_log=keep_log,
-        )
+        deps.log_default = log_config(deps.log_default, find_plugin=lambda name: None)
+        check_files(deps.log_default)
+        check_cgroup_parent(deps.cgroup_parent)
+        self._deps = deps
         self._rootfs = rootfs = Rootfs(deps.layout, deps.disk, docker_layout=deps.defaults.replace_docker)
         self._log_shipper = log_shipper = LogShipper(deps)
         sizes, logs = Sizes(deps), Logs(deps)
