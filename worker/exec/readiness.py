@@ -6,7 +6,6 @@ than its route names. Only a connection from the proxy's side shows that the tas
 
 from __future__ import annotations
 
-from ipaddress import ip_address
 from typing import Final
 
 from msgspec.structs import replace
@@ -15,6 +14,7 @@ from api.types.labels import PORT_CHECK
 from api.types.objects import Task, TaskStatus
 from api.types.readiness import ClosedPort, Listener, PortCheck
 from api.wire import httplabels
+from base import hostport
 from base.clock import NS
 
 QUIET_NS: Final = 2 * NS
@@ -71,8 +71,4 @@ def _text(closed: ClosedPort) -> str:
 
 
 def _listed(listeners: list[Listener]) -> str:
-    texts = []
-    for listener in listeners[:LISTENERS_MAX]:
-        is_ipv6 = ip_address(listener.address).version == 6
-        texts.append(f"[{listener.address}]:{listener.port}" if is_ipv6 else f"{listener.address}:{listener.port}")
-    return ", ".join(texts)
+    return ", ".join(hostport.joined(listener.address, listener.port) for listener in listeners[:LISTENERS_MAX])

@@ -46,10 +46,10 @@ class Subpaths:
             return
         path = self._directory / hex_id()
         try:
-            await pathcalls.run(whole, partial(_mount, whole, subpath, path), undo=lambda _: _take_away(path))
+            await pathcalls.run(whole, partial(_mount, whole, subpath, path), undo=lambda _: take_away(path))
             yield path
         finally:
-            await to_its_end(self._disk.run(_take_away, path))
+            await to_its_end(self._disk.run(take_away, path))
 
     @contextlib.asynccontextmanager
     async def image(self, layers: Sequence[Path], remap: Remap) -> AsyncIterator[Path]:
@@ -59,11 +59,11 @@ class Subpaths:
             await to_its_end(self._disk.run(_mount_image, layers, self._empty, path, remap))
             yield path
         finally:
-            await to_its_end(self._disk.run(_take_away, path))
+            await to_its_end(self._disk.run(take_away, path))
 
     async def sweep(self) -> None:
         """Take away the leftovers of a crash."""
-        await self._disk.run(_sweep, self._directory)
+        await self._disk.run(take_away_all, self._directory)
 
 
 def _mount(whole: Path, subpath: str, location: Path) -> None:
@@ -96,8 +96,8 @@ def _mount_image(layers: Sequence[Path], empty: Path, path: Path, remap: Remap) 
     remap.readonly_overlay([empty, *layers], path)  # the kernel wants two layers or more
 
 
-def _take_away(path: Path) -> None:
-    """Idempotent."""
+def take_away(path: Path) -> None:
+    """Unmount and remove a mount point. Idempotent. Containers keep their bound files."""
     while mounts.umount(path):
         pass
     with contextlib.suppress(FileNotFoundError):
@@ -107,7 +107,7 @@ def _take_away(path: Path) -> None:
             path.unlink()
 
 
-def _sweep(directory: Path) -> None:
+def take_away_all(directory: Path) -> None:
     with contextlib.suppress(FileNotFoundError):
         for name in os.listdir(directory):
-            _take_away(directory / name)
+            take_away(directory / name)

@@ -16,6 +16,7 @@ from api.types.usage import CounterSample
 from base.clock import rfc3339nano
 from worker.engine.containers.deps import Deps
 from worker.engine.containers.store import Container
+from worker.engine.reserve import usage
 from worker.engine.runtime.cgroups import Groups, find_groups
 
 PERIOD_S = 1.0
@@ -123,11 +124,14 @@ def read_counters(groups: Groups) -> CounterSample | None:
     memory = groups.directory("memory")
     details = _pairs(memory / "memory.stat")
     if groups.version == 1:
-        cpu_ns, held = _number(groups.directory("cpuacct") / "cpuacct.usage"), _number(memory / "memory.usage_in_bytes")
+        cpu_ns, held = (
+            usage.number(groups.directory("cpuacct") / "cpuacct.usage"),
+            usage.number(memory / "memory.usage_in_bytes"),
+        )
         unneeded = details.get("total_inactive_file", 0)
     else:
         cpu_ns = _pairs(groups.directory("cpu") / "cpu.stat").get("usage_usec", 0) * 1000
-        held, unneeded = _number(memory / "memory.current"), details.get("inactive_file", 0)
+        held, unneeded = usage.number(memory / "memory.current"), details.get("inactive_file", 0)
     ended = not (memory.is_dir() or groups.directory("cpuacct").is_dir())
     return None if ended else CounterSample(cpu_ns, max(0, held - unneeded))
 
@@ -147,11 +151,11 @@ def parse_net_dev(text: str) -> dict[str, dict[str, int]]:
 def _cpu(groups: Groups) -> dict[str, Any]:
     if groups.version == 1:
         directory = groups.directory("cpuacct")
-        total = _number(directory / "cpuacct.usage")
+        total = usage.number(directory / "cpuacct.usage")
         ticks = 1_000_000_000 // os.sysconf("SC_CLK_TCK")
         split = _pairs(directory / "cpuacct.stat")
         user, kernel = split.get("user", 0) * ticks, split.get("system", 0) * ticks
-        percpu = [int(word) for word in _text(directory / "cpuacct.usage_percpu").split()]
+        percpu = [int(word) for word in usage.text(directory / "cpuacct.usage_percpu").split()]
         throttling = _pairs(groups.directory("cpu") / "cpu.stat")
         throttled_ns = throttling.get("throttled_time", 0)
     else:
@@ -167,7 +171,7 @@ def _cpu(groups: Groups) -> dict[str, Any]:
             "usage_in_usermode": user,
             **({"percpu_usage": percpu} if percpu else {}),
         },
-        "system_cpu_usage": system_cpu_ns(_text(Path("/proc/stat"))),
+        "system_cpu_usage": system_cpu_ns(usage.text(Path("/proc/stat"))),
         "online_cpus": os.cpu_count() or 1,
         "throttling_data": {
             "periods": throttling.get("nr_periods", 0),
@@ -187,16 +191,19 @@ def _memory(groups: Groups) -> dict[str, Any]:
     directory = groups.directory("memory")
     details = _pairs(directory / "memory.stat")
     if groups.version == 1:
-        usage, largest = _number(directory / "memory.usage_in_bytes"), _number(directory / "memory.max_usage_in_bytes")
-        failures = _number(directory / "memory.failcnt")
-        limit = _number(directory / "memory.limit_in_bytes")
+        used, largest = (
+            usage.number(directory / "memory.usage_in_bytes"),
+            usage.number(directory / "memory.max_usage_in_bytes"),
+        )
+        failures = usage.number(directory / "memory.failcnt")
+        limit = usage.number(directory / "memory.limit_in_bytes")
     else:
-        usage, largest = _number(directory / "memory.current"), _number(directory / "memory.peak")
+        used, largest = usage.number(directory / "memory.current"), usage.number(directory / "memory.peak")
         failures = _pairs(directory / "memory.events").get("max", 0)
-        limit = _number(directory / "memory.max") or _UNLIMITED
+        limit = usage.number(directory / "memory.max") or _UNLIMITED
     if limit >= _UNLIMITED:
         limit = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")
-    found = {"usage": usage, "max_usage": largest, "limit": limit, "stats": details}
+    found = {"usage": used, "max_usage": largest, "limit": limit, "stats": details}
     return found | ({"failcnt": failures} if failures else {})
 
 
@@ -204,11 +211,11 @@ def _blkio(groups: Groups) -> dict[str, Any]:
     if groups.version == 1:
         directory = groups.directory("blkio")
         bytes_, count = (
-            parse_blkio(_text(directory / f"blkio.throttle.{name}_recursive"))
+            parse_blkio(usage.text(directory / f"blkio.throttle.{name}_recursive"))
             for name in ("io_service_bytes", "io_serviced")
         )
     else:
-        bytes_, count = parse_io_stat(_text(groups.directory("") / "io.stat"))
+        bytes_, count = parse_io_stat(usage.text(groups.directory("") / "io.stat"))
     # The other lists belong to schedulers of older kernels.
     return dict.fromkeys(_BLKIO, ()) | {"io_service_bytes_recursive": bytes_, "io_serviced_recursive": count}
 
@@ -238,25 +245,12 @@ def parse_io_stat(text: str) -> tuple[list[dict[str, Any]], list[dict[str, Any]]
 
 def _pids(groups: Groups) -> dict[str, int]:
     directory = groups.directory("pids")
-    found = {"current": _number(directory / "pids.current")}
-    limit = _number(directory / "pids.max")
+    found = {"current": usage.number(directory / "pids.current")}
+    limit = usage.number(directory / "pids.max")
     return found | ({"limit": limit} if limit else {})
-
-
-def _text(path: Path) -> str:
-    try:
-        return path.read_text()
-    except OSError:
-        return ""
-
-
-def _number(path: Path) -> int:
-    """The number in a file; 0 for a missing file or `max`."""
-    text = _text(path).strip()
-    return int(text) if text.isdecimal() else 0
 
 
 def _pairs(path: Path) -> dict[str, int]:
     """A file of `name number` lines."""
-    rows = (line.split() for line in _text(path).splitlines())
+    rows = (line.split() for line in usage.text(path).splitlines())
     return {row[0]: int(row[1]) for row in rows if len(row) == 2 and row[1].isdecimal()}

@@ -22,6 +22,7 @@ from base.supervise import to_its_end
 from worker.engine.containers.deps import Layout
 from worker.engine.containers.model import ContainerRecord
 from worker.engine.containers.rootfs import archives
+from worker.engine.containers.subpaths import take_away, take_away_all
 from worker.engine.idmap import IdMap
 from worker.engine.remap import Remap
 from worker.engine.runtime.spec import Mount
@@ -85,7 +86,7 @@ class SecretMounts:
 
     async def sweep(self) -> None:
         """Take away the leftovers of a crash."""
-        await self._disk.run(_sweep, self._layout.secrets)
+        await self._disk.run(take_away_all, self._layout.secrets)
 
 
 def _lay_out(location: Path, files: Sequence[SecretFile], ids: IdMap) -> list[Mount]:
@@ -131,17 +132,3 @@ def _unpack(path: Path, file: SecretFile, ids: IdMap) -> Path:
         raise InvalidArgument(
             f"cannot mount a secret or config as the directory {file.target}: {error.message}"
         ) from None
-
-
-def take_away(path: Path) -> None:
-    """Idempotent. Containers keep their bound files."""
-    while mounts.umount(path):
-        pass
-    with contextlib.suppress(FileNotFoundError):
-        path.rmdir()
-
-
-def _sweep(directory: Path) -> None:
-    with contextlib.suppress(FileNotFoundError):
-        for name in os.listdir(directory):
-            take_away(directory / name)

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-import contextlib
 import socket
 import struct
 from collections.abc import Container, Sequence
-from pathlib import Path
 from typing import NamedTuple
+
+from worker.engine.networks.kernel.listeners import sockets
 
 ESTABLISHED = 1
 _NETLINK_SOCK_DIAG, _SOCK_DESTROY, _REQUEST_AND_ACK = 4, 21, 5
@@ -44,12 +44,9 @@ def abort(connections: Sequence[Connection]) -> None:
 def listed(states: Container[int]) -> list[Connection]:
     """Those in one of the kernel's states, in the calling thread's namespace. Blocking."""
     found = []
-    for name in ("tcp", "tcp6"):
-        with contextlib.suppress(FileNotFoundError):  # a kernel without IPv6
-            for line in Path("/proc/thread-self/net", name).read_text().splitlines()[1:]:
-                _, local, remote, state, _ = line.split(maxsplit=4)
-                if int(state, 16) in states:
-                    found.append(Connection(*_endpoint(local), *_endpoint(remote)))
+    for _, local, remote, state, *_ in (*sockets("tcp"), *sockets("tcp6")):
+        if int(state, 16) in states:
+            found.append(Connection(*_endpoint(local), *_endpoint(remote)))
     return found
 
 

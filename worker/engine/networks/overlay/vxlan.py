@@ -99,13 +99,12 @@ def udp_port(overlay: Overlay) -> int:
 
 
 def _add_vxlan(path: Path, overlay: Overlay) -> None:
-    with opened(path) as descriptor:
-        with RouteSocket() as route:
-            # Earlier releases created the link in the host's namespace, where a crash could leave it.
-            if (stale := index_of(f"shvx{overlay.vni}")) is not None:
-                route.remove_link(stale)
-            port, ipv6 = udp_port(overlay), ":" in overlay.local
-            route.add_vxlan(VXLAN, vni=overlay.vni, port=port, ipv6=ipv6, namespace=descriptor)
+    with opened(path) as descriptor, RouteSocket() as route:
+        # Earlier releases created the link in the host's namespace, where a crash could leave it.
+        if (stale := index_of(f"shvx{overlay.vni}")) is not None:
+            route.remove_link(stale)
+        port, ipv6 = udp_port(overlay), ":" in overlay.local
+        route.add_vxlan(VXLAN, vni=overlay.vni, port=port, ipv6=ipv6, namespace=descriptor)
 
 
 def _arrange(overlay: Overlay) -> None:
