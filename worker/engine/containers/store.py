@@ -83,10 +83,6 @@ class Container:
         """A process exists, maybe paused."""
         return self.record.status in WITH_PROCESS
 
-    def replace(self, record: ContainerRecord) -> None:
-        """Show a record already on disk."""
-        self.record = record
-
     def begin_run(self) -> None:
         """A process is about to run, so clients can wait for its end."""
         self.run_ended = asyncio.Event()
@@ -264,7 +260,7 @@ class ContainerStore:
             assert may_follow(before.status, after.status), f"{before.id}: from {before.status} to {after.status}"
             await self._write(after, Put(TABLE, after.id, after), happened=True, fleeting=fleeting)
             container.damaged = False
-            container.replace(after)
+            container.record = after
             if after.name != before.name:
                 self._names.pop(before.name, None)
                 self._names[after.name] = after.id

@@ -279,7 +279,6 @@ class MonitorStream(asyncio.Protocol):
         self._writable = asyncio.Event()
         self._writable.set()
         self._lost = False
-        self._gave_stdin = False
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast(asyncio.Transport, transport)
@@ -346,7 +345,6 @@ class MonitorStream(asyncio.Protocol):
             await self._arrived.wait()
 
     async def write(self, data: bytes) -> None:
-        self._gave_stdin = True
         for start in range(0, len(data), frames.MAX_PAYLOAD):
             await self._writable.wait()
             if self._lost or self._transport is None:
@@ -355,7 +353,6 @@ class MonitorStream(asyncio.Protocol):
         await self._writable.wait()
 
     async def close_stdin(self) -> None:
-        self._gave_stdin = True
         if self._transport is not None and not self._lost:
             self._transport.write(frames.frame(frames.CLOSE_STDIN))
 

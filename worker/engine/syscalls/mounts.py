@@ -129,15 +129,9 @@ def mount(source: str | Path, target: Path, kind: str | None, flags: int = 0, op
         raise last_error(f"mount {source} on", target)
 
 
-def bind(source: Path, target: Path, *, readonly: bool = False, recursive: bool = True) -> None:
+def bind(source: Path, target: Path, *, recursive: bool = True) -> None:
     """Bind `source` at `target`, an existing entry of the same kind (file or directory)."""
     mount(source, target, None, MS_BIND | (MS_REC if recursive else 0))
-    if readonly:
-        try:
-            mount(source, target, None, MS_BIND | MS_REMOUNT | MS_RDONLY)
-        except OSError:
-            umount(target)
-            raise
 
 
 def tmpfs(target: Path, options: str = "mode=1777", flags: int = MS_NOSUID | MS_NODEV | MS_NOEXEC) -> None:

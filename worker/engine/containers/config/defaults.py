@@ -71,14 +71,10 @@ class Defaults(msgspec.Struct, frozen=True):
         added = []
         if self.no_new_privileges and not _names(requested, "no-new-privileges"):
             added.append("no-new-privileges")
-        if not host.privileged and not _names(requested, "seccomp"):
-            added += _seccomp(self.seccomp)
+        if self.seccomp and not host.privileged and not _names(requested, "seccomp"):
+            added.append(f"seccomp={self.seccomp}")
         return [*requested, *added]
 
 
 def _names(options: Sequence[str], name: str) -> bool:
     return any(option.replace(":", "=", 1).partition("=")[0] == name for option in options)
-
-
-def _seccomp(profile: str) -> list[str]:
-    return [f"seccomp={profile}"] if profile else []

@@ -23,7 +23,6 @@ class Linked(msgspec.Struct, frozen=True):
     """The target of a link, while the target runs."""
 
     alias: str
-    id: str
     name: str
     hostname: str
     address: str

@@ -143,7 +143,7 @@ def network_settings(
     record: ContainerRecord, sandbox: Sandbox | None, networks: dict[str, EndpointSettings]
 ) -> NetworkSettings:
     """The default bridge's endpoint is repeated at the top."""
-    settings = NetworkSettings(ports=port_map(record, sandbox), networks=networks)
+    settings = NetworkSettings(ports=port_map(sandbox), networks=networks)
     if sandbox is not None and not record.host_config.network_mode.startswith("container:"):
         settings.sandbox_id = sandbox.sandbox_id
         settings.sandbox_key = str(sandbox.netns) if sandbox.netns is not None else f"/proc/{record.pid}/ns/net"

@@ -62,7 +62,7 @@ class Lister:
                 container.record,
                 self._network_names(container.record, sandbox) if "network" in filters else set(),
                 health_of(container) or "none",
-                ports_of(container.record, sandbox) if {"publish", "expose"} & filters.keys() else (),
+                ports_of(sandbox) if {"publish", "expose"} & filters.keys() else (),
             )
             if not rules.matches(candidate, filters, ancestors=ancestors, newer_than=newer_than, older_than=older_than):
                 continue

@@ -65,7 +65,7 @@ class Summaries:
             image_id=record.image_id,
             command=_quoted(command_line(record.config)),
             created=record.created_ns // NS,
-            ports=ports_of(record, sandbox),
+            ports=ports_of(sandbox),
             labels=record.config.labels or {},
             state=record.status.value,
             status=shown.status,
@@ -106,7 +106,7 @@ def mount_point(mount: MountRecord) -> MountPoint:
     )
 
 
-def port_map(record: ContainerRecord, sandbox: Sandbox | None) -> dict[str, list[PortBinding] | None]:
+def port_map(sandbox: Sandbox | None) -> dict[str, list[PortBinding] | None]:
     """`NetworkSettings.Ports`: empty for a stopped container."""
     if sandbox is None:
         return {}
@@ -117,10 +117,10 @@ def _number(port: str) -> int:
     return int(port.partition("/")[0])
 
 
-def ports_of(record: ContainerRecord, sandbox: Sandbox | None) -> list[Port]:
+def ports_of(sandbox: Sandbox | None) -> list[Port]:
     """The list's `Ports`: exposed ports without a host side, published ports once for each binding."""
     found: list[Port] = []
-    for key, bindings in sorted(port_map(record, sandbox).items(), key=lambda each: (_number(each[0]), each[0])):
+    for key, bindings in sorted(port_map(sandbox).items(), key=lambda each: (_number(each[0]), each[0])):
         number, _, protocol = key.partition("/")
         if not bindings:
             found.append(Port(private_port=int(number), type=protocol))

@@ -6,7 +6,7 @@ from __future__ import annotations
 import contextlib
 import logging
 import socket
-from collections.abc import Collection, Sequence
+from collections.abc import Collection
 
 import msgspec
 from msgspec.structs import replace
@@ -167,7 +167,8 @@ class Creator:
         if config.working_dir not in ("", "/"):
             await deps.disk.run(check_working_directory, layers, config.working_dir)
         async with contextlib.AsyncExitStack() as undo:
-            record = msgspec.structs.replace(record, mounts=await self._mounts(mount_requests, record.id, undo))
+            ensured = [await self._ensure(mount, record.id, undo) for mount in mount_requests]
+            record = msgspec.structs.replace(record, mounts=ensured)
             if volumes := mounts.filled_from_image(record.mounts, host):
                 await deps.disk.run(check_volume_targets, layers, volumes)
             undo.push_async_callback(self._rootfs.remove, record.id)
@@ -219,11 +220,6 @@ class Creator:
             data_root=self._deps.layout.data_root,
             readonly_recursive=options.readonly_recursive,
         )
-
-    async def _mounts(
-        self, mounts: Sequence[MountRecord], container_id: str, undo: contextlib.AsyncExitStack
-    ) -> list[MountRecord]:
-        return [await self._ensure(mount, container_id, undo) for mount in mounts]
 
     async def _ensure(self, mount: MountRecord, container_id: str, undo: contextlib.AsyncExitStack) -> MountRecord:
         if mount.type == "image":

@@ -109,7 +109,6 @@ async def _target(deps: Deps, record: ContainerRecord, name: str, alias: str) ->
     ports = [*(config.exposed_ports or {}), *(other.record.host_config.port_bindings or {})]
     return links.Linked(
         alias=alias,
-        id=other.id,
         name=other.record.name,
         hostname=config.hostname,
         address=endpoint.ip_address if endpoint is not None else "",

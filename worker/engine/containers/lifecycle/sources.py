@@ -9,7 +9,7 @@ from pathlib import Path
 
 import msgspec
 
-from api.errors import Internal, InvalidArgument
+from api.errors import InvalidArgument
 from worker.engine.containers.config.mounts import near
 from worker.engine.containers.model import MountRecord
 from worker.engine.files import pathcalls
@@ -27,6 +27,7 @@ class Source(msgspec.Struct, frozen=True):
     flat: bool = False
     """crun cannot make this bind mount read-only recursively: it is a file, or closed to the container's root."""
     propagation_error: str = ""
+    """Set if the mount asks for mounts of the host that can never reach it."""
 
 
 async def check_exists(mount: MountRecord) -> None:
@@ -43,12 +44,6 @@ async def prepare_bind(mount: MountRecord, remap: Remap, data_root: Path) -> Sou
     """Create the missing host directory of a bind (v1.24 Binds), but not of a typed mount. Raises InvalidArgument,
     Unavailable."""
     return await pathcalls.run(mount.source, partial(_prepare_bind, mount, remap, data_root))
-
-
-def check_propagation(source: Source) -> None:
-    """Raises Internal if the mount asks for mounts of the host that can never reach it."""
-    if source.propagation_error:
-        raise Internal(source.propagation_error)
 
 
 def _is_directory(path: Path) -> bool:

@@ -31,7 +31,7 @@ from worker.engine.containers.lifecycle.logshipper import LogShipper
 from worker.engine.containers.lifecycle.oci import StartInputs, host_programs, process_io, settings
 from worker.engine.containers.lifecycle.populate import VolumePopulator
 from worker.engine.containers.lifecycle.secretenv import SecretEnv
-from worker.engine.containers.lifecycle.sources import Source, check_propagation, examine, prepare_bind
+from worker.engine.containers.lifecycle.sources import Source, examine, prepare_bind
 from worker.engine.containers.model import ContainerRecord
 from worker.engine.containers.newdata import NewData
 from worker.engine.containers.rootfs import layered
@@ -312,7 +312,8 @@ def _prepare(
     identity = users.resolve(config.user, passwd, group, host_config.group_add or [])
     make_working_directory(record, root, remap)
     for source in sources.values():
-        check_propagation(source)
+        if source.propagation_error:
+            raise Internal(source.propagation_error)
     # After all that can refuse the start: `docker diff` shows mount points.
     _mount_points(record, root, remap, sources)
     layout.exit_file(record.id).unlink(missing_ok=True)
