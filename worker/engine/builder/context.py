@@ -7,9 +7,7 @@ from __future__ import annotations
 
 import contextlib
 import os
-import threading
 from collections.abc import AsyncIterator
-from io import BufferedReader
 from pathlib import Path
 from typing import Protocol
 
@@ -21,10 +19,8 @@ from base.text import decoded
 from worker.engine.builder import git
 from worker.engine.builder.dockerfile.globs import Ignored
 from worker.engine.builder.downloads import download, is_web_address
-from worker.engine.files.compression import LayerReader
-from worker.engine.files.extract import extract
-from worker.engine.files.openat2 import open_directory, open_file
-from worker.engine.files.tarstream import TarReader
+from worker.engine.files.compression import is_archive, unpack_archive
+from worker.engine.files.openat2 import closing_fd, directory_fd, open_directory, open_file
 from worker.engine.files.threadpipe import incoming
 
 DEFAULT_DOCKERFILE = "Dockerfile"
@@ -68,21 +64,13 @@ async def open_context(
             files = await disk.run(git.inside, files, source.directory)
         elif remote:
             await _fetch(remote, spool, disk)
-            if await disk.run(_is_archive, spool):
-                await disk.run(_unpack, spool, files)
-            else:
-                text = await disk.run(_text_of, spool, remote)
+            text = await disk.run(_unpack_or_read, spool, files, remote)
         else:
-            await _receive(body, files)
+            async with incoming(body, "build-context") as came:
+                await came.thread.run(unpack_archive, came.source, files)
         if text is None:
             text = await disk.run(take_dockerfile, files, dockerfile)
         yield Context(files, text)
-
-
-async def _receive(body: AsyncIterator[bytes], files: Path) -> None:
-    """Unpack an archive while it arrives."""
-    async with incoming(body, "build-context") as came:
-        await came.thread.run(_extract, came.source, files)
 
 
 async def _fetch(remote: str, spool: Path, disk: Pool) -> None:
@@ -94,31 +82,23 @@ async def _fetch(remote: str, spool: Path, disk: Pool) -> None:
         raise Upstream(f"error downloading remote context {remote}: {error.message}") from error
 
 
-def _is_archive(path: Path) -> bool:
-    with open(path, "rb") as file:
-        try:
-            return next(iter(TarReader(LayerReader(file, threading.Event(), hashing=False))), None) is not None
-        except InvalidArgument:
-            return False
-
-
-def _text_of(path: Path, remote: str) -> str:
-    with open(path, "rb") as file:
-        return _decoded(file.read(DOCKERFILE_BYTES_MAX + 1), remote)
-
-
-def _unpack(spool: Path, files: Path) -> None:
+def unpack_download(spool: Path, files: Path) -> bool:
+    """Unpack a file and remove it. Returns False if it is not an archive."""
     with open(spool, "rb") as file:
-        _extract(file, files)
+        if not is_archive(file):
+            return False
+        file.seek(0)
+        unpack_archive(file, files)
     spool.unlink()
+    return True
 
 
-def _extract(source: BufferedReader, files: Path) -> None:
-    root = os.open(files, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
-    try:
-        extract(LayerReader(source, threading.Event(), hashing=False), root)
-    finally:
-        os.close(root)
+def _unpack_or_read(spool: Path, files: Path, remote: str) -> str | None:
+    """The text of a Dockerfile; None for an archive."""
+    if unpack_download(spool, files):
+        return None
+    with open(spool, "rb") as file:
+        return _decoded(file.read(DOCKERFILE_BYTES_MAX + 1), remote)
 
 
 def take_dockerfile(files: Path, name: str) -> str:
@@ -128,13 +108,10 @@ def take_dockerfile(files: Path, name: str) -> str:
     ignore = read_text_file(files, IGNORE_FILE)
     if ignore is not None:
         ignored = Ignored(ignore.splitlines())
-        root = os.open(files, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
-        try:
+        with directory_fd(files) as root:
             for each in (path.strip("/"), IGNORE_FILE):
                 if ignored(each):
                     _remove(root, each)
-        finally:
-            os.close(root)
     return text
 
 
@@ -159,20 +136,12 @@ def read_dockerfile(files: Path, name: str) -> tuple[str, str]:
 def read_text_file(files: Path, path: str) -> str | None:
     """The text of a small file in the directory; None for a missing file. Links are followed only within the
     directory."""
-    root = os.open(files, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
-    try:
-        return _read(root, path)
-    finally:
-        os.close(root)
-
-
-def _read(root: int, path: str) -> str | None:
-    try:
-        file = open_file(root, path)
-    except (FileNotFoundError, NotADirectoryError):
-        return None
-    with file:
-        return _decoded(file.read(DOCKERFILE_BYTES_MAX + 1), path)
+    with directory_fd(files) as root:
+        try:
+            with open_file(root, path) as file:
+                return _decoded(file.read(DOCKERFILE_BYTES_MAX + 1), path)
+        except (FileNotFoundError, NotADirectoryError):
+            return None
 
 
 def _decoded(data: bytes, name: str) -> str:
@@ -186,9 +155,5 @@ def _decoded(data: bytes, name: str) -> str:
 
 def _remove(root: int, path: str) -> None:
     above, _, name = path.rpartition("/")
-    with contextlib.suppress(OSError):
-        directory = open_directory(root, above)
-        try:
-            os.unlink(name, dir_fd=directory)
-        finally:
-            os.close(directory)
+    with contextlib.suppress(OSError), closing_fd(open_directory(root, above)) as directory:
+        os.unlink(name, dir_fd=directory)

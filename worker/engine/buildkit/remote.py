@@ -5,16 +5,14 @@ from __future__ import annotations
 
 import contextlib
 import os
-import threading
 import urllib.parse
 from collections.abc import AsyncIterator, Sequence
-from io import BufferedReader
 from pathlib import Path
 
 from api.errors import InvalidArgument
 from base.offload import Pool
 from worker.engine.builder import git
-from worker.engine.builder.context import DEFAULT_DOCKERFILE, DOCKERFILE_BYTES_MAX
+from worker.engine.builder.context import DEFAULT_DOCKERFILE, DOCKERFILE_BYTES_MAX, unpack_download
 from worker.engine.builder.dockerfile.globs import Ignored
 from worker.engine.builder.downloads import download, is_web_address
 from worker.engine.builder.scope import check_download
@@ -22,9 +20,7 @@ from worker.engine.buildkit.messages import BytesMessage
 from worker.engine.buildkit.options import SESSION_HOST
 from worker.engine.buildkit.session import Session
 from worker.engine.buildkit.sshforward import serve_agent
-from worker.engine.files.compression import LayerReader
-from worker.engine.files.extract import extract
-from worker.engine.files.tarstream import TarReader
+from worker.engine.files.compression import unpack_archive
 from worker.engine.files.threadpipe import incoming
 
 PULL = "/moby.upload.v1.Upload/Pull"
@@ -43,7 +39,7 @@ async def fetch(address: str, session: Session, home: Path, disk: Pool) -> tuple
         check_download(session.limits, address)
     if url.hostname == SESSION_HOST:
         async with incoming(_uploaded(session, url.path), "build-context") as came:
-            await came.thread.run(_unpack, came.source, files)
+            await came.thread.run(unpack_archive, came.source, files)
     elif git.is_git(address):
         source = git.parse(address)
         commit = await git.fetch(source, files, lambda name: serve_agent(session, name, home))
@@ -79,27 +75,8 @@ async def _uploaded(session: Session, path: str) -> AsyncIterator[bytes]:
 
 def _take(spool: Path, files: Path, address: str) -> None:
     """An archive, or else a Dockerfile."""
-    with open(spool, "rb") as file:
-        if _is_archive(file):
-            file.seek(0)
-            _unpack(file, files)
-            spool.unlink()
-            return
+    if unpack_download(spool, files):
+        return
     if spool.stat().st_size > DOCKERFILE_BYTES_MAX:
         raise InvalidArgument(f"{address} is not an archive, and is too long for a Dockerfile")
     spool.rename(files / DEFAULT_DOCKERFILE)
-
-
-def _is_archive(file: BufferedReader) -> bool:
-    try:
-        return next(iter(TarReader(LayerReader(file, threading.Event(), hashing=False))), None) is not None
-    except InvalidArgument:
-        return False
-
-
-def _unpack(source: BufferedReader, files: Path) -> None:
-    root = os.open(files, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
-    try:
-        extract(LayerReader(source, threading.Event(), hashing=False), root)
-    finally:
-        os.close(root)

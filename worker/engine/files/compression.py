@@ -20,7 +20,9 @@ from isal import igzip, isal_zlib
 
 from api.errors import Cancelled, InvalidArgument
 from worker.engine.files import limits
-from worker.engine.files.tarstream import Readable
+from worker.engine.files.extract import extract
+from worker.engine.files.openat2 import directory_fd
+from worker.engine.files.tarstream import Readable, TarReader
 
 _MAGICS = {
     # A skippable frame, which zstd's parallel variant writes first, begins with one of sixteen bytes.
@@ -87,14 +89,15 @@ def compress(source: Path, target: Writable) -> None:
 def read_plain(file: BufferedReader) -> Iterator[bytes]:
     """The uncompressed content in chunks. Raises InvalidArgument for damaged content."""
     plain = open_plain(file)
-    while True:
-        try:
-            data = plain.read(limits.CHUNK)
-        except _ERRORS as error:
-            raise InvalidArgument(f"archive is damaged: {str(error) or type(error).__name__}") from error
-        if not data:
-            return
+    while data := _chunk(plain):
         yield data
+
+
+def _chunk(plain: Readable) -> bytes:
+    try:
+        return plain.read(limits.CHUNK)
+    except _ERRORS as error:
+        raise InvalidArgument(f"archive is damaged: {str(error) or type(error).__name__}") from error
 
 
 class LayerReader:
@@ -106,7 +109,7 @@ class LayerReader:
     def __init__(
         self,
         file: BufferedReader,
-        stop: threading.Event,
+        stop: threading.Event | None = None,
         progress: Callable[[int], None] | None = None,
         *,
         hashing: bool = True,
@@ -122,12 +125,9 @@ class LayerReader:
         self._buffer = memoryview(b"")
 
     def _fill(self) -> None:
-        if self._stop.is_set():
+        if self._stop is not None and self._stop.is_set():
             raise Cancelled("context canceled")
-        try:
-            data = self._plain.read(limits.CHUNK)
-        except _ERRORS as error:
-            raise InvalidArgument(f"archive is damaged: {str(error) or type(error).__name__}") from error
+        data = _chunk(self._plain)
         if self._hash is not None:
             self._hash.update(data)
         self.size += len(data)
@@ -156,3 +156,17 @@ class LayerReader:
                 raise InvalidArgument(f"layer has more than {limits.TRAILING_MAX} bytes after the end of its archive")
             self._fill()
         return "sha256:" + self._hash.hexdigest()
+
+
+def is_archive(file: BufferedReader) -> bool:
+    """Whether the file begins with a tar header, compressed or not."""
+    try:
+        return next(iter(TarReader(LayerReader(file, hashing=False))), None) is not None
+    except InvalidArgument:
+        return False
+
+
+def unpack_archive(source: BufferedReader, directory: Path) -> None:
+    """Unpack a tar, compressed or not. Raises the errors of `extract`."""
+    with directory_fd(directory) as root:
+        extract(LayerReader(source, hashing=False), root)

@@ -14,7 +14,7 @@ from pathlib import Path
 
 from worker.engine.files import overlayxattrs
 from worker.engine.files.compression import Writable
-from worker.engine.files.openat2 import open_directory
+from worker.engine.files.openat2 import closing_fd, directory_fd, open_directory
 from worker.engine.files.tarwriter import TarWriter
 
 _MARK = ".wh."
@@ -41,16 +41,13 @@ def write_layer(
 
     Raises OSError.
     """
-    root = os.open(upper, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
-    try:
+    with directory_fd(upper) as root:
         changes = _Changes(_bare(root, without))
         for piece in TarWriter(root, changes).pieces():
             target.write(piece)
             if stopped():
                 break
         return changes.layer
-    finally:
-        os.close(root)
 
 
 class _Changes:
@@ -119,18 +116,12 @@ def _bare(root: int, paths: Sequence[str]) -> set[str]:
 def _is_bare(root: int, path: str, bare: set[str]) -> bool:
     above, _, name = path.rpartition("/")
     try:
-        directory = open_directory(root, above)
-        try:
+        with closing_fd(open_directory(root, above)) as directory:
             info = os.stat(name, dir_fd=directory, follow_symlinks=False)
-        finally:
-            os.close(directory)
         if not stat.S_ISDIR(info.st_mode):
             return stat.S_ISREG(info.st_mode) and not info.st_size
-        directory = open_directory(root, path)
-        try:
+        with closing_fd(open_directory(root, path)) as directory:
             return all(f"{path}/{name}" in bare for name in os.listdir(directory))
-        finally:
-            os.close(directory)
     except OSError:
         return False
 

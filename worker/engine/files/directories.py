@@ -5,7 +5,7 @@ from __future__ import annotations
 import errno
 import os
 
-from worker.engine.files.openat2 import open_directory, open_in_root
+from worker.engine.files.openat2 import closing_fd, open_directory, open_in_root
 from worker.engine.files.tree import chmod_at
 
 _LINKS_MAX = 40
@@ -26,8 +26,7 @@ def make_directories(root: int, path: str, owner: tuple[int, int] = (0, 0), mode
         try:
             os.close(open_in_root(root, location, os.O_PATH | os.O_DIRECTORY))
         except FileNotFoundError:
-            parent = open_directory(root, done or "/")
-            try:
+            with closing_fd(open_directory(root, done or "/")) as parent:
                 link = _link(parent, name)
                 if link is not None:
                     links += 1
@@ -39,8 +38,6 @@ def make_directories(root: int, path: str, owner: tuple[int, int] = (0, 0), mode
                 os.mkdir(name, 0o755, dir_fd=parent)
                 chmod_at(parent, name, mode)
                 os.chown(name, *owner, dir_fd=parent, follow_symlinks=False)
-            finally:
-                os.close(parent)
         done = location
 
 

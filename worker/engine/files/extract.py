@@ -20,7 +20,7 @@ from api.errors import InvalidArgument
 from base.usernamespace import unmapped_ids
 from worker.engine.files import limits, overlayxattrs, tarstream
 from worker.engine.files.freespace import FreeSpace
-from worker.engine.files.openat2 import open_directory
+from worker.engine.files.openat2 import closing_fd, open_directory
 from worker.engine.files.tarstream import Member, Readable, TarReader
 from worker.engine.files.tree import chmod_at, link_in_root, make_node, remove_at, write_all
 from worker.engine.files.writeback import LONG, begin_writeback
@@ -153,17 +153,11 @@ class _Extraction:
         parts = path.split("/")
         for depth in range(1, len(parts) + 1):
             above, name = "/".join(parts[: depth - 1]), parts[depth - 1]
-            fd = open_directory(self._root, above)
-            try:
-                with contextlib.suppress(FileExistsError):
-                    os.mkdir(name, 0o755, dir_fd=fd)
-                    chmod_at(fd, name, 0o755)
-                    if self._options.owner:
-                        os.chown(
-                            name, *self._options.ids.outside(*self._options.owner), dir_fd=fd, follow_symlinks=False
-                        )
-            finally:
-                os.close(fd)
+            with closing_fd(open_directory(self._root, above)) as fd, contextlib.suppress(FileExistsError):
+                os.mkdir(name, 0o755, dir_fd=fd)
+                chmod_at(fd, name, 0o755)
+                if self._options.owner:
+                    os.chown(name, *self._options.ids.outside(*self._options.owner), dir_fd=fd, follow_symlinks=False)
         return open_directory(self._root, path)
 
     # --- kinds of entries ---
@@ -242,15 +236,10 @@ class _Extraction:
         """A hard link to itself: removing the entry first would remove the link's target."""
         above, _, name = self._placed(clean_path(member.link, member.name)).rpartition("/")
         try:
-            fd = open_directory(self._root, above)
+            with closing_fd(open_directory(self._root, above)) as fd:
+                target = os.stat(name or ".", dir_fd=fd, follow_symlinks=False)
         except OSError:
             return False
-        try:
-            target = os.stat(name or ".", dir_fd=fd, follow_symlinks=False)
-        except OSError:
-            return False
-        finally:
-            os.close(fd)
         return (target.st_dev, target.st_ino) == (there.st_dev, there.st_ino)
 
     def _file(self, parent: int, name: str, member: Member, reader: TarReader) -> None:

@@ -16,7 +16,7 @@ from typing import Protocol
 
 import msgspec
 
-from worker.engine.files.openat2 import open_directory, reopen
+from worker.engine.files.openat2 import closing_fd, open_directory, reopen
 from worker.engine.files.tarhead import head
 from worker.engine.idmap import CAPABILITY, SAME, IdMap
 
@@ -74,12 +74,9 @@ class TarWriter:
         inside = True
         if start or name:
             above, _, base = start.rpartition("/")
-            directory = open_directory(self._root, above)
-            try:
+            with closing_fd(open_directory(self._root, above)) as directory:
                 info = os.stat(base or ".", dir_fd=directory, follow_symlinks=False)  # raises where nothing is
                 inside = yield from self._member(directory, base or ".", name, is_file=stat.S_ISREG(info.st_mode))
-            finally:
-                os.close(directory)
         pending = [(start or ".", name)] if inside else []  # a list, not recursion: depth costs memory only
         while pending:
             pending += reversed((yield from self._directory(*pending.pop())))

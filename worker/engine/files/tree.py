@@ -16,7 +16,7 @@ from typing import NamedTuple
 import msgspec
 
 from base.usernamespace import in_user_namespace
-from worker.engine.files.openat2 import open_directory, reopen
+from worker.engine.files.openat2 import closing_fd, open_directory, reopen
 from worker.engine.files.overlayxattrs import OPAQUE, PREFIX, PRIVATE
 
 _DEPTH_MAX = 128
@@ -53,13 +53,10 @@ def remove_at(directory: int, name: str) -> None:
             return  # a read-only disk refuses before it looks for the entry
         if error.errno not in (errno.EISDIR, errno.EPERM):
             raise
-    top = os.open(name, _DIRECTORY, dir_fd=directory)
-    try:
+    with closing_fd(os.open(name, _DIRECTORY, dir_fd=directory)) as top:
         # Directories too deep are moved to the top: go down again until nothing had to be moved.
         while _empty(top, top, 0):
             pass
-    finally:
-        os.close(top)
     os.rmdir(name, dir_fd=directory)
 
 
@@ -180,11 +177,8 @@ def link_in_root(root: int, path: str, directory: int, name: str) -> None:
     """Give the entry at `path` below `root` a further name in `directory`. link(2) itself would follow a symbolic link
     that a container has put in place of a parent, and so give the container a file of the host."""
     above, _, base = path.rpartition("/")
-    parent = open_directory(root, above)
-    try:
+    with closing_fd(open_directory(root, above)) as parent:
         os.link(base, name, src_dir_fd=parent, dst_dir_fd=directory, follow_symlinks=False)
-    finally:
-        os.close(parent)
 
 
 def _check_is_here(path: str) -> None:

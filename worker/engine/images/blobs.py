@@ -17,7 +17,7 @@ from types import TracebackType
 
 from api.errors import InvalidArgument
 from worker.engine.files.freespace import FreeSpace
-from worker.engine.files.openat2 import sync_filesystem
+from worker.engine.files.openat2 import directory_fd, sync_filesystem
 from worker.engine.files.writeback import begin_writeback
 from worker.engine.images.growingfile import GrowingFile
 
@@ -213,11 +213,8 @@ class BlobStore:
 
     def sync(self) -> None:
         """Put all blobs on disk."""
-        fd = os.open(self._directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
-        try:
+        with directory_fd(self._directory) as fd:
             sync_filesystem(fd)
-        finally:
-            os.close(fd)
 
     def shares_disk_with(self, other: Path) -> bool:
         """Whether a sync of `other`'s file system also syncs the blobs."""

@@ -22,7 +22,7 @@ from api.errors import InvalidArgument
 from worker.engine.files import limits
 from worker.engine.files.compression import LayerReader, compression_of, format_of
 from worker.engine.files.extract import ExtractOptions, extract
-from worker.engine.files.openat2 import sync_filesystem
+from worker.engine.files.openat2 import directory_fd, sync_filesystem
 from worker.engine.files.tree import remove_tree
 from worker.engine.images.growingfile import GrowingFile
 
@@ -135,11 +135,8 @@ class LayerStore:
         diff.chmod(0o755)
         try:
             reader = LayerReader(file, stop, progress, hashing=not known)
-            root = os.open(diff, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
-            try:
+            with directory_fd(diff) as root:
                 done = extract(reader, root, ExtractOptions(whiteouts=True))
-            finally:
-                os.close(root)
             diff_id = known or reader.finish()
             while file.read(limits.CHUNK):  # also the padding: an arriving blob is verified only at its end
                 pass
@@ -173,11 +170,8 @@ class LayerStore:
 
     def sync(self) -> None:
         """Put all unpacked layers on disk."""
-        fd = os.open(self._root, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
-        try:
+        with directory_fd(self._root) as fd:
             sync_filesystem(fd)
-        finally:
-            os.close(fd)
 
     def set_aside(self, chain: str) -> Path | None:
         """Take a layer out of sight, quickly. The caller removes the returned path (`remove_tree`). None for a missing

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import threading
 import time
 from collections.abc import AsyncIterator, Sequence
 from itertools import groupby
@@ -77,9 +76,7 @@ class Loader:
         known = {layer.diff_id for layer in store.index.layers.values()}
         parts: dict[str, Part] = {}
         async with incoming(body, "image-load") as came:
-            reader = await came.thread.run(
-                lambda: ArchiveReader(LayerReader(came.source, threading.Event(), hashing=False))
-            )
+            reader = await came.thread.run(lambda: ArchiveReader(LayerReader(came.source, hashing=False)))
             while (found := await came.thread.run(reader.next_file)) is not None:
                 path, member = found
                 writer = store.blobs.writer()

@@ -7,8 +7,6 @@ arrival: arriving artifacts belong to no plugin yet.
 from __future__ import annotations
 
 import contextlib
-import os
-import threading
 from collections.abc import AsyncIterator, Collection, Iterator, Mapping, Sequence
 from pathlib import Path
 
@@ -21,9 +19,8 @@ from base.clock import Clock
 from base.ids import hex_id
 from worker.engine.database.records import Records
 from worker.engine.files import limits
-from worker.engine.files.compression import LayerReader
+from worker.engine.files.compression import unpack_archive
 from worker.engine.files.difftar import write_layer
-from worker.engine.files.extract import extract
 from worker.engine.files.threadpipe import Incoming, incoming
 from worker.engine.files.tree import remove_tree
 from worker.engine.images.manifest import PLUGIN_CONFIG
@@ -160,11 +157,7 @@ class Artifacts:
 
 def _unpack(came: Incoming, home: Path) -> None:
     home.mkdir(mode=0o700, parents=True)
-    root = os.open(home, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
-    try:
-        extract(LayerReader(came.source, threading.Event(), hashing=False), root)
-    finally:
-        os.close(root)
+    unpack_archive(came.source, home)
 
 
 def _read_config(path: Path) -> dict[str, object]:

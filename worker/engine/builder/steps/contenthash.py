@@ -14,7 +14,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from worker.engine.builder.cachekey import absolute
 from worker.engine.builder.dockerfile.globs import may_match_nothing
 from worker.engine.files import overlayxattrs
-from worker.engine.files.openat2 import open_directory, open_in_root
+from worker.engine.files.openat2 import closing_fd, open_directory, open_in_root
 from worker.engine.remotecache.chains import digest_of
 
 _CHUNK = 1 << 20
@@ -62,12 +62,9 @@ class _Look:
 
     def followed(self, path: str) -> str:
         """The digest of a file, or of a directory with all that is in it. Links to them are followed."""
-        fd = open_in_root(self._root, path, os.O_RDONLY | os.O_NONBLOCK)
-        try:
+        with closing_fd(open_in_root(self._root, path, os.O_RDONLY | os.O_NONBLOCK)) as fd:
             info = os.fstat(fd)
             return self._tree(fd, top=not path) if stat.S_ISDIR(info.st_mode) else self._digest(fd, info)
-        finally:
-            os.close(fd)
 
     def _tree(self, fd: int, *, top: bool) -> str:
         header, entries = self._read(fd, "")
@@ -94,24 +91,18 @@ class _Look:
         same digest, as BuildKit makes it."""
         parts = []
         for path in sorted(paths, key=_sort_key):
-            fd = open_in_root(self._root, path, os.O_RDONLY | os.O_NONBLOCK)
-            try:
+            with closing_fd(open_in_root(self._root, path, os.O_RDONLY | os.O_NONBLOCK)) as fd:
                 info = os.fstat(fd)
                 if stat.S_ISDIR(info.st_mode):
                     return ""
                 parts.append(os.fsencode(posixpath.basename(path)) + self._digest(fd, info).encode())
-            finally:
-                os.close(fd)
         return digest_of(b"\0".join(parts))
 
     def _read(self, root: int, path: str) -> tuple[str, list[tuple[bytes, str]]]:
         """The digest of a directory's own attributes, and what is in it: see `_Directory`."""
-        fd = open_directory(root, path)
-        try:
+        with closing_fd(open_directory(root, path)) as fd:
             entries = [(os.fsencode(name), self._entry(fd, name)) for name in os.listdir(fd)]
             return self._digest(fd, os.fstat(fd)), sorted(entries)
-        finally:
-            os.close(fd)
 
     def _entry(self, directory: int, name: str) -> str:
         info = os.stat(name, dir_fd=directory, follow_symlinks=False)

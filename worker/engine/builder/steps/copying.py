@@ -9,7 +9,6 @@ from __future__ import annotations
 import errno
 import os
 import posixpath
-import threading
 
 from api.errors import InvalidArgument
 from worker.engine.builder.steps.fileattrs import FileAttrs
@@ -17,10 +16,9 @@ from worker.engine.builder.steps.merging import copy_one, merge
 from worker.engine.builder.steps.sources import Source, reason_of
 from worker.engine.builder.steps.staging import Staging
 from worker.engine.files import directories
-from worker.engine.files.compression import LayerReader
+from worker.engine.files.compression import LayerReader, is_archive
 from worker.engine.files.extract import ExtractOptions, extract
-from worker.engine.files.openat2 import open_directory, open_in_root
-from worker.engine.files.tarstream import TarReader
+from worker.engine.files.openat2 import closing_fd, open_directory, open_in_root
 
 DISK_FAILS = (errno.ENOSPC, errno.EDQUOT, errno.EIO)
 
@@ -74,18 +72,14 @@ def is_directory(root: int, path: str) -> bool:
 def _copy_into_directory(source: Source, root: int, destination: str, look: FileAttrs, aside: Staging | None) -> None:
     existed = is_directory(root, destination)
     make_directories(root, destination, look.above, look.directories)
-    origin = open_directory(source.root, source.path)
-    try:
-        target = open_directory(root, destination)
-        try:
-            if not existed:
-                os.fchown(target, *look.maker)
-                os.fchmod(target, look.copied)
-            merge(source, origin, target, look, aside, _relative_path(root, target) if aside is not None else "")
-        finally:
-            os.close(target)
-    finally:
-        os.close(origin)
+    with (
+        closing_fd(open_directory(source.root, source.path)) as origin,
+        closing_fd(open_directory(root, destination)) as target,
+    ):
+        if not existed:
+            os.fchown(target, *look.maker)
+            os.fchmod(target, look.copied)
+        merge(source, origin, target, look, aside, _relative_path(root, target) if aside is not None else "")
 
 
 def _relative_path(root: int, directory: int) -> str:
@@ -101,16 +95,12 @@ def _copy_file_to(source: Source, root: int, destination: str, look: FileAttrs) 
         above, name = posixpath.split(_followed(root, destination))
     make_directories(root, above, look.maker, look.directories)
     above_source, name_source = posixpath.split(_followed(source.root, "/" + source.path))
-    origin = open_directory(source.root, above_source)
-    try:
-        target = open_directory(root, above)
-        try:
-            info = os.stat(name_source, dir_fd=origin, follow_symlinks=False)
-            copy_one(origin, name_source, info, target, name, look)
-        finally:
-            os.close(target)
-    finally:
-        os.close(origin)
+    with (
+        closing_fd(open_directory(source.root, above_source)) as origin,
+        closing_fd(open_directory(root, above)) as target,
+    ):
+        info = os.stat(name_source, dir_fd=origin, follow_symlinks=False)
+        copy_one(origin, name_source, info, target, name, look)
 
 
 def _followed(root: int, path: str) -> str:
@@ -118,15 +108,10 @@ def _followed(root: int, path: str) -> str:
     for _ in range(40):
         above, name = posixpath.split(path.rstrip("/"))
         try:
-            directory = open_directory(root, above)
+            with closing_fd(open_directory(root, above)) as directory:
+                link = os.readlink(name, dir_fd=directory)
         except OSError:
             return path
-        try:
-            link = os.readlink(name, dir_fd=directory)
-        except OSError:
-            return path
-        finally:
-            os.close(directory)
         path = "/" + posixpath.normpath(posixpath.join(above, link)).lstrip("/")
     raise OSError(errno.ELOOP, "too many levels of symbolic links", path)
 
@@ -135,21 +120,14 @@ def _followed(root: int, path: str) -> str:
 
 
 def _is_archive(source: Source) -> bool:
-    """Whether the file begins with a tar header, compressed or not."""
     fd = open_in_root(source.root, source.path, os.O_RDONLY)
     with os.fdopen(fd, "rb") as file:
-        try:
-            return next(iter(TarReader(LayerReader(file, threading.Event(), hashing=False))), None) is not None
-        except InvalidArgument:
-            return False
+        return is_archive(file)
 
 
 def _unpack(source: Source, root: int, destination: str, look: FileAttrs) -> None:
     make_directories(root, destination, look.unpacked)
-    target = open_directory(root, destination)
-    try:
+    with closing_fd(open_directory(root, destination)) as target:
         fd = open_in_root(source.root, source.path, os.O_RDONLY)
         with os.fdopen(fd, "rb") as file:
-            extract(LayerReader(file, threading.Event(), hashing=False), target, ExtractOptions(owner=look.archived))
-    finally:
-        os.close(target)
+            extract(LayerReader(file, hashing=False), target, ExtractOptions(owner=look.archived))

@@ -10,7 +10,6 @@ import stat
 from collections.abc import Callable, Sequence
 from functools import partial
 from pathlib import Path
-from typing import Any
 
 import msgspec
 from msgspec.structs import replace
@@ -33,6 +32,7 @@ from worker.engine.builder.steps.layers import LayerBuilder, Origin, opened
 from worker.engine.builder.steps.owners import owner_of
 from worker.engine.builder.steps.sources import Source
 from worker.engine.builder.steps.workspace import MountedRoot
+from worker.engine.files.openat2 import directory_fd
 
 _CHECKSUM = "sha256:"
 
@@ -301,7 +301,7 @@ def _check(digest: str, checksum: str, address: str) -> None:
         raise InvalidArgument(f"ADD failed: digest mismatch {found}: {checksum} of {address}")
 
 
-def _as_source(stack: contextlib.AsyncExitStack | Any, home: Path, name: str, modified_ns: int) -> Source:
+def _as_source(stack: contextlib.AsyncExitStack, home: Path, name: str, modified_ns: int) -> Source:
     file = home / "download"
     file.chmod(0o600)
     os.utime(file, ns=(modified_ns, modified_ns))
@@ -312,17 +312,13 @@ def _as_source(stack: contextlib.AsyncExitStack | Any, home: Path, name: str, mo
 def make_workdir(merged: Path, path: str, user: str) -> None:
     """The directory of a WORKDIR; "" is root's. Raises InvalidArgument."""
     owner = owner_of(user, merged, classic=False).owner
-    root = os.open(merged, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
-    try:
+    with directory_fd(merged) as root:
         copying.make_directories(root, path, owner)
-    finally:
-        os.close(root)
 
 
 def copy_all(root: MountedRoot, found: Sequence[Source], destination: str, look: FileAttrs) -> None:
     """Copy to a path in a root. Raises InvalidArgument."""
-    with contextlib.ExitStack() as stack:
-        merged = opened(stack, root.merged)
+    with directory_fd(root.merged) as merged:
         # With several sources, a later source may change a file of an earlier one, which must then be in the root.
         aside = root.aside if len(found) == 1 else None
         for source in found:

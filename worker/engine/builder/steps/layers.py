@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import hashlib
-import os
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from functools import partial
 from pathlib import Path
@@ -23,6 +22,7 @@ from worker.engine.builder.progress import Reporter
 from worker.engine.builder.scope import mark
 from worker.engine.builder.steps.committer import NewImage
 from worker.engine.builder.steps.workspace import MountedRoot
+from worker.engine.files.openat2 import directory_fd
 from worker.engine.images import reference as references
 from worker.engine.images.model import platform_of
 from worker.engine.images.platforms import HOST, Platform
@@ -314,8 +314,6 @@ class LayerBuilder:
         return base_image(chains[-1] if chains else "", digests, (self.platform or HOST).usual)
 
 
-def opened(stack: contextlib.AsyncExitStack | contextlib.ExitStack, directory: Path) -> int:
+def opened(stack: contextlib.AsyncExitStack, directory: Path) -> int:
     """A descriptor of the directory until the stack is closed."""
-    fd = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
-    stack.callback(os.close, fd)
-    return fd
+    return stack.enter_context(directory_fd(directory))

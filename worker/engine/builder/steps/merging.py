@@ -11,20 +11,14 @@ from api.errors import InvalidArgument
 from worker.engine.builder.steps.fileattrs import FileAttrs
 from worker.engine.builder.steps.sources import Source
 from worker.engine.builder.steps.staging import Staging
-from worker.engine.files.openat2 import open_directory
+from worker.engine.files.openat2 import closing_fd, directory_fd, open_directory
 from worker.engine.files.tree import Attributes, copy_entry, link_in_root, remove_at
-
-_DIRECTORY = os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC
 
 
 def merge(what: Source, origin: int, target: int, look: FileAttrs, aside: Staging | None, path: str) -> None:
     """Copy the content of `origin` into `target`, whose path in its root is `path`. New files may be made in `aside`.
     Raises InvalidArgument, OSError."""
-    with contextlib.ExitStack() as stack:
-        beside = -1
-        if aside is not None:
-            beside = os.open(aside.home, _DIRECTORY)
-            stack.callback(os.close, beside)
+    with directory_fd(aside.home) if aside is not None else contextlib.nullcontext(-1) as beside:
         _Merge(what, origin, target, look, aside, beside, path).run()
 
 
@@ -51,45 +45,35 @@ class _Merge:
             pending += self._directory(*pending.pop())
         # set last, because every new file changes the times of its directory
         for base, path, info in reversed(self._made):
-            fd = open_directory(base, path)
-            try:
+            with closing_fd(open_directory(base, path)) as fd:
                 os.fchown(fd, *self._look.owner_of(info))
                 os.fchmod(fd, self._look.mode(info.st_mode))
                 os.utime(fd, ns=(info.st_mtime_ns, info.st_mtime_ns))
-            finally:
-                os.close(fd)
 
     def _directory(self, where: str, fresh: str | None) -> list[tuple[str, str | None]]:
         """Copy the entries of a directory. `fresh`: the directory's path in `aside`; None if the directory is in the
         root. Returns the subdirectories in the same form."""
-        source = open_directory(self._origin, where)
-        try:
+        with closing_fd(open_directory(self._origin, where)) as source:
             names = [name for name in sorted(os.listdir(source)) if not self._what.excluded(_join(where, name))]
             if fresh is not None:
                 return self._entries(source, names, where, self._beside, fresh)
             if self._aside is None:
                 return self._entries(source, names, where, self._target, where)
-            target = open_directory(self._target, where)
-            try:
+            with closing_fd(open_directory(self._target, where)) as target:
                 there = set(os.listdir(target))
                 below = self._entries(source, [name for name in names if name in there], where, self._target, where)
                 new = [name for name in names if name not in there]
                 if new:
                     os.utime(target)  # as new entries would
                     below += self._entries(source, new, where, self._beside, self._aside.begin(_join(self._top, where)))
-            finally:
-                os.close(target)
             return below
-        finally:
-            os.close(source)
 
     def _entries(
         self, source: int, names: Sequence[str], where: str, base: int, location: str
     ) -> list[tuple[str, str | None]]:
         """Copy some entries to directory `path` of `base`. Returns as `_directory`."""
         below: list[tuple[str, str | None]] = []
-        into = open_directory(base, location)
-        try:
+        with closing_fd(open_directory(base, location)) as into:
             for name in names:
                 info = os.stat(name, dir_fd=source, follow_symlinks=False)
                 path, new = _join(where, name), _join(location, name)
@@ -99,8 +83,6 @@ class _Merge:
                     below.append((path, new if base == self._beside else None))
                 else:
                     self._file(source, name, info, into, (base, new, path))
-        finally:
-            os.close(into)
         return below
 
     def _file(self, source: int, name: str, info: os.stat_result, into: int, where: tuple[int, str, str]) -> None:

@@ -26,7 +26,7 @@ from worker.engine.builder.steps.contenthash import checksum
 from worker.engine.builder.steps.layers import LayerBuilder, Origin, opened
 from worker.engine.containers.rootfs import layered
 from worker.engine.containers.rootfs.inroot import resolved
-from worker.engine.files.openat2 import open_in_root
+from worker.engine.files.openat2 import directory_fd, open_in_root
 from worker.engine.files.tree import copy_tree
 
 
@@ -244,12 +244,8 @@ def _within(root: Path, path: str) -> Path:
 def _fill(mount: MountRequest, start: Path | None, location: Path) -> None:
     location.mkdir(0o700)
     if start is not None:
-        source, target = (os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC) for path in (start, location))
-        try:
+        with directory_fd(start) as source, directory_fd(location) as target:
             copy_tree(source, target)
-        finally:
-            os.close(source)
-            os.close(target)
     if start is None or (mount.uid, mount.gid, mount.mode) != (0, 0, 0o755):
         _give(location, mount.mode, mount.uid, mount.gid)
 

@@ -11,9 +11,7 @@ import posixpath
 from collections.abc import Iterator
 from pathlib import Path
 
-from worker.engine.files.openat2 import open_directory
-
-_DIRECTORY = os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC
+from worker.engine.files.openat2 import closing_fd, directory_fd, open_directory
 
 
 class Staging:
@@ -46,7 +44,7 @@ class Staging:
 
     def move_in(self, upper: Path) -> None:
         """Once the root is not mounted. Raises OSError."""
-        with _opened(os.open(upper, _DIRECTORY)) as top:
+        with directory_fd(upper) as top:
             for number, path in enumerate(self._paths):
                 made = self.home / str(number)
                 with _changed(top, path) as into:
@@ -55,7 +53,7 @@ class Staging:
             for first, second in self._links:
                 above, name = posixpath.split(first)
                 path, other = posixpath.split(second)
-                with _opened(open_directory(top, above)) as source, _changed(top, path) as into:
+                with closing_fd(open_directory(top, above)) as source, _changed(top, path) as into:
                     with contextlib.suppress(FileNotFoundError):
                         os.unlink(other, dir_fd=into)  # the whiteout that hides the earlier file
                     os.link(name, other, src_dir_fd=source, dst_dir_fd=into, follow_symlinks=False)
@@ -63,16 +61,8 @@ class Staging:
 
 
 @contextlib.contextmanager
-def _opened(fd: int) -> Iterator[int]:
-    try:
-        yield fd
-    finally:
-        os.close(fd)
-
-
-@contextlib.contextmanager
 def _changed(top: int, path: str) -> Iterator[int]:
-    with _opened(open_directory(top, path)) as directory:
+    with closing_fd(open_directory(top, path)) as directory:
         info = os.fstat(directory)
         yield directory
         os.utime(directory, ns=(info.st_atime_ns, info.st_mtime_ns))

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import base64
 import contextlib
-import os
 from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import aclosing
 from typing import Final
@@ -27,6 +26,7 @@ from worker.engine.buildkit.progress import Progress, ProgressStep
 from worker.engine.buildkit.session import Session
 from worker.engine.buildkit.session_messages import Packet
 from worker.engine.buildkit.sessionclient import ClientDirectories, login
+from worker.engine.files.openat2 import directory_fd
 from worker.engine.files.tarwriter import Tree, together
 from worker.engine.images import reference as image_reference
 from worker.engine.images.attestationstore import TagTarget
@@ -294,8 +294,7 @@ class BuildExporter:
             for name, each in wanted.items():
                 view = await self._images.store.resolve(each)
                 mounted = await stack.enter_async_context(self._directories.workspace.root(view.layers))
-                found[name] = os.open(mounted.merged, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
-                stack.callback(os.close, found[name])
+                found[name] = stack.enter_context(directory_fd(mounted.merged))
                 if reported := built.attestations.get(each):
                     await self._directories.disk.run(write_statements, found[name], reported)
             yield found

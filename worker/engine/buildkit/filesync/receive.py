@@ -22,7 +22,7 @@ from worker.engine.buildkit import modes
 from worker.engine.buildkit.session_messages import DATA, ERR, STAT, Packet, Stat
 from worker.engine.files import limits
 from worker.engine.files.openat2 import open_in_root
-from worker.engine.files.tree import make_node, remove_at
+from worker.engine.files.tree import make_node, remove_at, write_all
 from worker.engine.files.writeback import LONG, begin_writeback
 
 DEPTH_MAX = 200
@@ -199,9 +199,7 @@ class Receiver:
             self.received += len(packet.data)
             if self.received > limits.UNPACKED_MAX:
                 raise InvalidArgument(f"a build context can't have more than {limits.UNPACKED_MAX} bytes")
-            left = memoryview(packet.data)
-            while left:
-                left = left[os.write(fd, left) :]
+            write_all(fd, packet.data)
             return
         del self._wanted[packet.id], self._open[packet.id]
         try:
