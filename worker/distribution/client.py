@@ -17,12 +17,11 @@ from api.types.imagetransfer import IMAGES_SERVICE, BlobStatus, ImageDescription
 from base.supervise import alongside
 from worker.distribution.downloads import Download
 from worker.distribution.link import Peers
-from worker.distribution.verify import digest_of
 from worker.engine.images.ingestion import Ingestion
 from worker.engine.images.manifest import Descriptor
 from worker.engine.images.model import parse_config
 from worker.engine.images.progress import silent
-from worker.engine.images.reference import check_digest
+from worker.engine.images.reference import check_digest, digest_of
 from worker.engine.registry.download import LayerFetcher
 
 if TYPE_CHECKING:

@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
-from weakref import WeakValueDictionary
 
 from api.types.imagetransfer import ImageDescription, WantedImage
+from base.locks import KeyedLocks
 
 
 class Download:
@@ -22,7 +21,7 @@ class Download:
 class Downloads:
     def __init__(self) -> None:
         self._running: dict[WantedImage, Download] = {}
-        self._locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
+        self._locks = KeyedLocks()
 
     def get(self, image: WantedImage) -> Download | None:
         return self._running.get(image)
@@ -30,8 +29,7 @@ class Downloads:
     @asynccontextmanager
     async def begin(self, image: WantedImage) -> AsyncIterator[Download]:
         """Waits for another download of the same image."""
-        lock = self._locks.setdefault(image.id or image.reference, asyncio.Lock())
-        async with lock:
+        async with self._locks.of(image.id or image.reference):
             download = self._running[image] = Download(image)
             try:
                 yield download

@@ -20,10 +20,9 @@ from base.supervise import to_its_end
 from worker.distribution import local
 from worker.distribution.downloads import Download, Downloads
 from worker.distribution.link import Leader
-from worker.distribution.verify import digest_of
 from worker.engine.files import limits
 from worker.engine.images.blobs import BlobWriter
-from worker.engine.images.reference import Reference
+from worker.engine.images.reference import Reference, digest_of
 from worker.engine.images.store import ImageStore
 
 if TYPE_CHECKING:

@@ -2,18 +2,12 @@
 
 from __future__ import annotations
 
-import hashlib
-
 from api.errors import InvalidArgument
 from api.types.imagetransfer import ImageDescription
 from worker.engine.images.manifest import choose_platform, parse_manifest
 from worker.engine.images.model import parse_config, platform_of
 from worker.engine.images.platforms import Platform
-from worker.engine.images.reference import Reference, check_digest
-
-
-def digest_of(data: bytes) -> str:
-    return f"sha256:{hashlib.sha256(data).hexdigest()}"
+from worker.engine.images.reference import Reference, check_digest, digest_of
 
 
 def check_description(name: Reference, description: ImageDescription, host: Platform, *, trusted: bool) -> None:

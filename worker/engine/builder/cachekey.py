@@ -17,7 +17,8 @@ import msgspec
 from base.text import whole
 from worker.engine.builder.dockerfile.mountflags import DEFAULT_AGENT, MountRequest
 from worker.engine.images.platforms import Platform
-from worker.engine.remotecache.chains import CONTENT, Key, Link, digest_of
+from worker.engine.images.reference import digest_of
+from worker.engine.remotecache.chains import CONTENT, Key, Link
 
 _ALL = digest_of(b"/")
 _NONE = -1

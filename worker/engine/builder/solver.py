@@ -260,7 +260,7 @@ class _Sources:
         directory, _, digest = address.removeprefix(LAYOUT).partition("@")
         before = set(self._tools.store.index.images)
         content_store = client.layout(directory.partition(":")[0])
-        image = await self._tools.registries.read_image(content_store, digest, platform, report)
+        image = await self._tools.registries.puller.read_image(content_store, digest, platform, report)
         self._brought.update({image} - before)
         return image
 

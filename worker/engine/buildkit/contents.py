@@ -4,7 +4,6 @@ over containerd's content service, which buildx serves in the session."""
 from __future__ import annotations
 
 import contextlib
-import hashlib
 from collections.abc import AsyncIterator, Awaitable, Callable
 from typing import Annotated, Final, TypeVar
 
@@ -12,7 +11,9 @@ from api.errors import NotFound, Upstream
 from api.wire.protobuf import Message
 from worker.engine.buildkit.grpcclient import Call
 from worker.engine.buildkit.session import Session
+from worker.engine.images.reference import digest_of
 from worker.engine.registry.interfaces import Reader
+from worker.engine.registry.push import single_chunk
 
 T = TypeVar("T")
 _SERVICE: Final = "/containerd.services.content.v1.Content"
@@ -64,7 +65,7 @@ class Contents:
                 data += more
         if len(data) > size_max:
             raise Upstream(f"blob {digest[:80]} is larger than {size_max} bytes")
-        if f"sha256:{hashlib.sha256(data).hexdigest()}" != digest:
+        if digest_of(data) != digest:
             raise Upstream(f"the client has another content of {digest[:80]}")
         return data
 
@@ -110,13 +111,9 @@ class Contents:
 
     async def put_manifest(self, tag: str, raw: bytes, media_type: str) -> str:
         """The client keeps the tags."""
-        digest = f"sha256:{hashlib.sha256(raw).hexdigest()}"
-
-        async def once() -> AsyncIterator[bytes]:
-            yield raw
-
+        digest = digest_of(raw)
         if not await self.has_blob(digest):
-            await self.upload(digest, len(raw), once)
+            await self.upload(digest, len(raw), lambda: single_chunk(raw))
         return digest
 
 

@@ -3,11 +3,10 @@ unchanged. Pure."""
 
 from __future__ import annotations
 
-import hashlib
-
 from api.errors import InvalidArgument, NotSupported
 from api.wire.protobuf import decode, encode
 from worker.engine.buildkit.messages import Definition, Empty, Input, Op, Source
+from worker.engine.images.reference import digest_of
 
 _SCHEME = "shoal-image://"
 
@@ -16,8 +15,8 @@ def definition_of(image: str) -> Definition:
     """A graph with a source for the image and an end. It needs metadata: clients treat a graph without metadata as
     empty."""
     source = encode(Op(source=Source(identifier=f"{_SCHEME}{image}")))
-    end = encode(Op(inputs=[Input(digest=_digest(source))]))
-    return Definition(ops=[source, end], metadata={_digest(source): Empty(), _digest(end): Empty()})
+    end = encode(Op(inputs=[Input(digest=digest_of(source))]))
+    return Definition(ops=[source, end], metadata={digest_of(source): Empty(), digest_of(end): Empty()})
 
 
 def image_of(definition: Definition) -> str:
@@ -30,7 +29,3 @@ def image_of(definition: Definition) -> str:
         if op.source is not None and op.source.identifier.startswith(_SCHEME):
             return op.source.identifier.removeprefix(_SCHEME)
     raise NotSupported("a graph of steps (LLB) as a build context is not offered")
-
-
-def _digest(data: bytes) -> str:
-    return f"sha256:{hashlib.sha256(data).hexdigest()}"

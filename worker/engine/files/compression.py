@@ -58,17 +58,14 @@ def open_plain(file: BufferedReader) -> Readable:
 
 def compression_of(file: BufferedReader) -> str:
     """As `format_of`, for an open file. Nothing is consumed."""
-    return _kind(file.peek(6))
+    head = file.peek(6)
+    return next((name for name, magic in _MAGICS.items() if magic.match(head)), "")
 
 
 def format_of(path: Path) -> str:
     """A file's compression: `gzip`, `zstd`, `bzip2`, `xz`, or "" for none."""
     with open(path, "rb") as file:
-        return _kind(file.read(6))
-
-
-def _kind(head: bytes) -> str:
-    return next((name for name, magic in _MAGICS.items() if magic.match(head)), "")
+        return compression_of(file)
 
 
 class Writable(Protocol):

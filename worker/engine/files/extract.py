@@ -58,7 +58,6 @@ class Extracted(msgspec.Struct):
 
     bytes: int = 0
     """Sum of the sizes of files and symbolic links."""
-    members: int = 0
 
 
 def clean_path(path: str, member: str) -> str:
@@ -122,7 +121,6 @@ class _Extraction:
                     if error.errno == errno.EINVAL and (unmapped := unmapped_ids(*self._owner(member))):
                         reason = unmapped
                     raise InvalidArgument(f"failed to extract {member.name!r}: {reason}") from error
-                self._done.members += 1
             self._set_directory_times()
         finally:
             self._forget_parent()

@@ -5,7 +5,6 @@ and has a layer for each statement. No engine runs such a manifest, for its plat
 from __future__ import annotations
 
 import contextlib
-import hashlib
 from collections.abc import Mapping, Sequence
 from typing import Any
 from urllib.parse import quote
@@ -16,7 +15,7 @@ from api.types.build import Attestation
 from api.types.image import AttestationStatement
 from worker.engine.images.manifest import OCI_CONFIG, OCI_MANIFEST, Descriptor
 from worker.engine.images.platforms import Platform
-from worker.engine.images.reference import Reference
+from worker.engine.images.reference import Reference, digest_of
 
 _STATEMENT = "https://in-toto.io/Statement/v0.1"
 _LAYER = "application/vnd.in-toto+json"
@@ -73,11 +72,11 @@ def attach(
     layers, blobs = [], {}
     for each in attestations:
         raw = statement(each, subjects)
-        blobs[_digest(raw)] = raw
+        blobs[digest_of(raw)] = raw
         layers.append({**_described(_LAYER, raw), "annotations": {"in-toto.io/predicate-type": each.kind}})
     diff_ids = [layer["digest"] for layer in layers]
     config = msgspec.json.encode({**_NOWHERE, "config": {}, "rootfs": {"type": "layers", "diff_ids": diff_ids}})
-    blobs[_digest(config)] = config
+    blobs[digest_of(config)] = config
     about = {"schemaVersion": 2, "mediaType": OCI_MANIFEST, "config": _described(OCI_CONFIG, config), "layers": layers}
     manifest = msgspec.json.encode(about)
     refers = {_REFERS: digest, _KIND: _OWN_KIND}
@@ -119,8 +118,4 @@ def statements_in(attached: Attached) -> list[Attestation]:
 
 
 def _described(kind: str, raw: bytes) -> dict[str, Any]:
-    return {"mediaType": kind, "digest": _digest(raw), "size": len(raw)}
-
-
-def _digest(raw: bytes) -> str:
-    return "sha256:" + hashlib.sha256(raw).hexdigest()
+    return {"mediaType": kind, "digest": digest_of(raw), "size": len(raw)}

@@ -17,7 +17,6 @@ from types import TracebackType
 
 from api.errors import InvalidArgument
 from worker.engine.files.freespace import FreeSpace
-from worker.engine.files.openat2 import directory_fd, sync_filesystem
 from worker.engine.files.writeback import begin_writeback
 from worker.engine.images.growingfile import GrowingFile
 
@@ -149,21 +148,21 @@ class BlobStore:
     """All blobs below a directory."""
 
     def __init__(self, root: Path) -> None:
-        self._directory = root / "sha256"
+        self.directory = root / "sha256"
         self.temporary = root / "tmp"
         self.downloading: dict[str, BlobWriter] = {}
         """The writers of running downloads, by the expected digest. Changed on the event loop only."""
 
     def prepare(self) -> None:
         """Make the directories; remove blobs half-written before a crash."""
-        for directory in (self._directory, self.temporary):
+        for directory in (self.directory, self.temporary):
             directory.mkdir(mode=0o700, parents=True, exist_ok=True)
         for left in self.temporary.iterdir():
             left.unlink()
 
     def path(self, digest: str) -> Path:
         """The path of a blob, existing or not."""
-        return self._directory / digest.removeprefix("sha256:")
+        return self.directory / digest.removeprefix("sha256:")
 
     def has(self, digest: str) -> bool:
         """True if the whole blob exists."""
@@ -209,13 +208,4 @@ class BlobStore:
 
     def all(self) -> list[str]:
         """The digests of all blobs."""
-        return ["sha256:" + name for name in os.listdir(self._directory)]
-
-    def sync(self) -> None:
-        """Put all blobs on disk."""
-        with directory_fd(self._directory) as fd:
-            sync_filesystem(fd)
-
-    def shares_disk_with(self, other: Path) -> bool:
-        """Whether a sync of `other`'s file system also syncs the blobs."""
-        return os.stat(self._directory).st_dev == os.stat(other).st_dev
+        return ["sha256:" + name for name in os.listdir(self.directory)]

@@ -5,7 +5,6 @@ Invariant: an ingestion pins each layer and blob before looking for it or writin
 
 from __future__ import annotations
 
-import hashlib
 from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
 from typing import Protocol
@@ -15,7 +14,7 @@ from base.offload import Pool
 from worker.engine.images.blobs import BlobStore
 from worker.engine.images.layers import Unpacked, chain_id
 from worker.engine.images.model import ImageConfig, Index, LayerRecord, parse_config
-from worker.engine.images.reference import Reference
+from worker.engine.images.reference import Reference, digest_of
 
 Progress = Callable[[int], None]
 """Called with how many compressed bytes were read so far."""
@@ -79,7 +78,7 @@ class Ingestion:
 
     async def put(self, data: bytes) -> str:
         """Keep a small blob; returns its digest."""
-        self.pin("sha256:" + hashlib.sha256(data).hexdigest())
+        self.pin(digest_of(data))
         return await self._store.disk.run(self._store.blobs.put, data)
 
     @property

@@ -8,7 +8,6 @@ ChainID"). Everything here blocks; callers run it in threads.
 from __future__ import annotations
 
 import errno
-import hashlib
 import io
 import os
 import secrets
@@ -22,9 +21,10 @@ from api.errors import InvalidArgument
 from worker.engine.files import limits
 from worker.engine.files.compression import LayerReader, compression_of, format_of
 from worker.engine.files.extract import ExtractOptions, extract
-from worker.engine.files.openat2 import directory_fd, sync_filesystem
+from worker.engine.files.openat2 import directory_fd
 from worker.engine.files.tree import remove_tree
 from worker.engine.images.growingfile import GrowingFile
+from worker.engine.images.reference import digest_of
 
 _TEMPORARY = "tmp-"
 
@@ -33,7 +33,7 @@ def chain_id(parent: str, diff_id: str) -> str:
     """The chain id of a layer on top of chain `parent` ("" for the lowest)."""
     if not parent:
         return diff_id
-    return "sha256:" + hashlib.sha256(f"{parent} {diff_id}".encode()).hexdigest()
+    return digest_of(f"{parent} {diff_id}".encode())
 
 
 def chain_ids(diff_ids: list[str]) -> list[str]:
@@ -59,26 +59,21 @@ class LayerStore:
     """All unpacked layers below a directory."""
 
     def __init__(self, root: Path) -> None:
-        self._root = root
+        self.root = root
 
     def prepare(self) -> None:
         """Make the directory; remove layers half-made or half-removed before a crash."""
-        self._root.mkdir(mode=0o710, parents=True, exist_ok=True)
-        for name in os.listdir(self._root):
+        self.root.mkdir(mode=0o710, parents=True, exist_ok=True)
+        for name in os.listdir(self.root):
             if name.startswith(_TEMPORARY):
-                remove_tree(self._root / name)
+                remove_tree(self.root / name)
 
     def _home(self, chain: str) -> Path:
-        return self._root / chain.removeprefix("sha256:")
+        return self.root / chain.removeprefix("sha256:")
 
     def path(self, chain: str) -> Path:
         """The lower directory of a layer."""
         return self._home(chain) / "diff"
-
-    @property
-    def root(self) -> Path:
-        """The directory of all layers."""
-        return self._root
 
     def has(self, chain: str) -> bool:
         """True if the whole layer exists."""
@@ -86,10 +81,10 @@ class LayerStore:
 
     def all(self) -> list[str]:
         """The chain ids of all layers."""
-        return ["sha256:" + name for name in os.listdir(self._root) if not name.startswith(_TEMPORARY)]
+        return ["sha256:" + name for name in os.listdir(self.root) if not name.startswith(_TEMPORARY)]
 
     def _aside(self) -> Path:
-        return self._root / (_TEMPORARY + secrets.token_hex(8))
+        return self.root / (_TEMPORARY + secrets.token_hex(8))
 
     def unpack(
         self,
@@ -167,11 +162,6 @@ class LayerStore:
             if error.errno not in (errno.ENOTEMPTY, errno.EEXIST):
                 raise
             remove_tree(unpacked.home)  # the same layer came another way
-
-    def sync(self) -> None:
-        """Put all unpacked layers on disk."""
-        with directory_fd(self._root) as fd:
-            sync_filesystem(fd)
 
     def set_aside(self, chain: str) -> Path | None:
         """Take a layer out of sight, quickly. The caller removes the returned path (`remove_tree`). None for a missing

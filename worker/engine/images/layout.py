@@ -7,7 +7,6 @@ Blocking.
 
 from __future__ import annotations
 
-import hashlib
 import tarfile
 from collections.abc import Generator, Iterable, Iterator, Mapping, Sequence
 from typing import Any
@@ -19,8 +18,8 @@ from worker.engine.images.manifest import OCI_CONFIG, OCI_INDEX, OCI_MANIFEST
 from worker.engine.images.model import LayerRecord
 from worker.engine.images.originalindex import Origin, attestations_again, entry_again, index_again
 from worker.engine.images.platforms import parse_platform
-from worker.engine.images.reference import Reference
-from worker.engine.images.save import SavedImage, blob_content, header, layer_content, small_file, whole_archive
+from worker.engine.images.reference import Reference, digest_of
+from worker.engine.images.save import SavedImage, header, layer_content, small_file, whole_archive
 
 _LAYER = "application/vnd.oci.image.layer.v1.tar"
 _VERSION = {"imageLayoutVersion": "1.0.0"}
@@ -115,7 +114,7 @@ def _blobs(image: SavedImage, written: set[str]) -> Generator[bytes, None, dict[
         if described["digest"] not in written:
             written.add(described["digest"])
             yield header(_path(described["digest"]), described["size"])
-            yield from (layer_content(layer, blob) if image.came is None else blob_content(layer, blob))
+            yield from layer_content(layer, blob, as_stored=image.came is not None)
     config = yield from _document(OCI_CONFIG, image.raw, written)
     if image.came is not None:
         return (yield from _document(image.came.kind, image.came.raw, written))
@@ -125,7 +124,7 @@ def _blobs(image: SavedImage, written: set[str]) -> Generator[bytes, None, dict[
 def described_manifest(image: str, config_size: int, layers: Sequence[LayerRecord]) -> dict[str, Any]:
     """The descriptor of the manifest that an archive of the image has."""
     raw = _manifest(_described(OCI_CONFIG, image, config_size), _plain(layers))
-    return _described(OCI_MANIFEST, "sha256:" + hashlib.sha256(raw).hexdigest(), len(raw))
+    return _described(OCI_MANIFEST, digest_of(raw), len(raw))
 
 
 def _manifest(config: Mapping[str, Any], layers: Sequence[Mapping[str, Any]]) -> bytes:
@@ -133,7 +132,7 @@ def _manifest(config: Mapping[str, Any], layers: Sequence[Mapping[str, Any]]) ->
 
 
 def _document(kind: str, raw: bytes, written: set[str]) -> Generator[bytes, None, dict[str, Any]]:
-    digest = "sha256:" + hashlib.sha256(raw).hexdigest()
+    digest = digest_of(raw)
     if digest not in written:
         written.add(digest)
         yield small_file(_path(digest), raw)

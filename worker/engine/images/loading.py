@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import time
 from collections.abc import AsyncIterator, Sequence
 from itertools import groupby
 
@@ -17,15 +16,14 @@ from base.ids import short_id
 from worker.engine.files.compression import LayerReader
 from worker.engine.files.threadpipe import incoming
 from worker.engine.images.archive import Archive, ArchivedImage, ArchiveReader, Part
-from worker.engine.images.ingestion import Ingestion
+from worker.engine.images.ingestion import Ingestion, Progress
 from worker.engine.images.layers import Unpacked
 from worker.engine.images.model import ReferenceRecord, parse_config
 from worker.engine.images.platforms import Platform, for_host, mismatch, parse_platform, suited
-from worker.engine.images.progress import Report, silent, step
+from worker.engine.images.progress import Report, silent, step, throttled
 from worker.engine.images.reference import Reference
 from worker.engine.images.store import ImageStore
 
-_PROGRESS_INTERVAL_S = 0.1
 _Early = dict[str, asyncio.Task[Unpacked | Exception]]
 
 
@@ -96,7 +94,7 @@ class Loader:
     async def _unpack_early(self, part: Part, report: Report) -> Unpacked | Exception:
         """An error matters only if an image needs this part."""
         try:
-            return await self._store.unpacker.prepare(part.digest, progress=_Progress(part, report))
+            return await self._store.unpacker.prepare(part.digest, progress=_progress(part, report))
         except Exception as error:  # noqa: BLE001 - raised by whoever needs the layer
             return error
 
@@ -154,7 +152,7 @@ class Loader:
                 raise InvalidArgument(
                     f"layer has diff id {ready.diff_id}, but the image's configuration says {diff_id}"
                 )
-        await ingestion.add_layer(layer.digest, diff_id, _Progress(layer, report), ready)
+        await ingestion.add_layer(layer.digest, diff_id, _progress(layer, report), ready)
         report(step("Loading layer", layer.size, layer.size, short_id(layer.digest)))
 
 
@@ -180,16 +178,5 @@ def _for_platform(images: Sequence[ArchivedImage], wanted: Platform) -> list[Arc
     return [own[best]]
 
 
-class _Progress:
-    """Reports a layer's progress, now and then."""
-
-    def __init__(self, layer: Part, report: Report) -> None:
-        self._layer = layer
-        self._report = report
-        self._last = 0.0
-
-    def __call__(self, at: int) -> None:
-        now = time.monotonic()
-        if now - self._last >= _PROGRESS_INTERVAL_S:
-            self._last = now
-            self._report(step("Loading layer", at, self._layer.size, short_id(self._layer.digest)))
+def _progress(layer: Part, report: Report) -> Progress:
+    return throttled(report, "Loading layer", layer.size, short_id(layer.digest))

@@ -91,12 +91,7 @@ class Platform(msgspec.Struct, frozen=True):
         return runs.index(other.machine) if other.machine in runs else None
 
 
-def host_architecture() -> str:
-    """This machine's architecture in the words of images (`amd64`)."""
-    return architecture_of(platform.machine())
-
-
-HOST = Platform("linux", host_architecture())
+HOST = Platform("linux", architecture_of(platform.machine()))
 """The default platform of images."""
 
 
@@ -127,7 +122,7 @@ def parse_platform(text: str) -> Platform:
     if machine:
         return Platform(system, *_machine(*machine))
     if _SYSTEM.fullmatch(system):
-        return Platform(system, host_architecture())
+        return Platform(system, HOST.architecture)
     name, variant = _machine(system)
     if not _MACHINE.fullmatch(name):
         raise InvalidArgument(f'"{text}": unknown operating system or architecture: invalid argument')

@@ -6,6 +6,7 @@ Invariant: a feed holds at most one pending progress message a layer; all other 
 from __future__ import annotations
 
 import asyncio
+import time
 from collections.abc import AsyncIterator, Awaitable, Callable
 from typing import Any, TypeVar
 
@@ -14,6 +15,7 @@ Message = dict[str, Any]
 Report = Callable[[Message], None]
 BAR_WIDTH = 50
 PENDING_MAX = 1000
+_INTERVAL_S = 0.1
 _UNITS = ("B", "kB", "MB", "GB", "TB", "PB")
 
 
@@ -48,6 +50,20 @@ def step(status: str, current: int, total: int, key: str) -> Message:
 def state(status: str, key: str) -> Message:
     """A layer's new state."""
     return {"status": status, "progressDetail": {}, "id": key}
+
+
+def throttled(report: Report, status: str, total: int, key: str) -> Callable[[int], None]:
+    """A function that takes a layer's bytes so far, and reports them at most once per interval."""
+    last = 0.0
+
+    def progress(current: int) -> None:
+        nonlocal last
+        now = time.monotonic()
+        if now - last >= _INTERVAL_S:
+            last = now
+            report(step(status, current, total, key))
+
+    return progress
 
 
 class Feed:

@@ -6,6 +6,7 @@ Invariant: a `Reference` is always in normal form (`docker.io/library/busybox:la
 
 from __future__ import annotations
 
+import hashlib
 import re
 
 import msgspec
@@ -65,18 +66,13 @@ class Reference(msgspec.Struct, frozen=True):
 
     def with_tag(self, tag: str) -> Reference:
         """The same repository under a tag. Raises InvalidArgument for an impossible tag."""
-        return replace(self, tag=check_tag(tag), digest="")
+        if not _TAG.fullmatch(tag):
+            raise InvalidArgument(f"invalid tag format: {tag!r}")
+        return replace(self, tag=tag, digest="")
 
     def with_digest(self, digest: str) -> Reference:
         """The same repository at a digest. Raises InvalidArgument for anything but a sha256 digest."""
         return replace(self, tag="", digest=check_digest(digest))
-
-
-def check_tag(tag: str) -> str:
-    """The tag itself. Raises InvalidArgument for an impossible tag."""
-    if not _TAG.fullmatch(tag):
-        raise InvalidArgument(f"invalid tag format: {tag!r}")
-    return tag
 
 
 def check_digest(digest: str) -> str:
@@ -84,6 +80,10 @@ def check_digest(digest: str) -> str:
     if not _DIGEST.fullmatch(digest):
         raise InvalidArgument(f"invalid digest format: {digest!r}")
     return digest
+
+
+def digest_of(data: bytes) -> str:
+    return f"sha256:{hashlib.sha256(data).hexdigest()}"
 
 
 def is_digest(text: str) -> bool:

@@ -66,25 +66,14 @@ def small_file(name: str, data: bytes) -> bytes:
     return header(name, len(data)) + data + bytes(-len(data) % _BLOCK)
 
 
-def layer_content(layer: LayerRecord, blob: Path) -> Iterator[bytes]:
+def layer_content(layer: LayerRecord, blob: Path, *, as_stored: bool = False) -> Iterator[bytes]:
+    """The uncompressed layer, or with `as_stored` its blob, compressed or not."""
     written = 0
     with open(blob, "rb") as file:
-        for data in read_plain(file):
+        for data in iter(lambda: file.read(limits.CHUNK), b"") if as_stored else read_plain(file):
             written += len(data)
             yield data
-    if written != layer.tar_size:
-        raise Internal(f"blob {layer.blob} of layer {layer.diff_id} is damaged")
-    yield bytes(-written % _BLOCK)
-
-
-def blob_content(layer: LayerRecord, blob: Path) -> Iterator[bytes]:
-    """The layer as its blob is, compressed or not."""
-    written = 0
-    with open(blob, "rb") as file:
-        while data := file.read(limits.CHUNK):
-            written += len(data)
-            yield data
-    if written != layer.blob_size:
+    if written != (layer.blob_size if as_stored else layer.tar_size):
         raise Internal(f"blob {layer.blob} of layer {layer.diff_id} is damaged")
     yield bytes(-written % _BLOCK)
 

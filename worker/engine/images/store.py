@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
+import os
 from collections import Counter
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import asynccontextmanager
@@ -26,6 +27,7 @@ from base import faultpoint
 from base.clock import Clock
 from base.offload import Pool
 from worker.engine.database.records import Delete, Put, Records
+from worker.engine.files.openat2 import directory_fd, sync_filesystem
 from worker.engine.files.tree import remove_tree
 from worker.engine.images import reference as references
 from worker.engine.images.attestationstore import StatementStore
@@ -305,9 +307,11 @@ class ImageStore:
 
     def _sync(self) -> None:
         """Put all files of images on disk."""
-        self.layers.sync()
-        if not self.blobs.shares_disk_with(self.layers.root):
-            self.blobs.sync()
+        with directory_fd(self.layers.root) as layers:
+            sync_filesystem(layers)
+        if os.stat(self.blobs.directory).st_dev != os.stat(self.layers.root).st_dev:
+            with directory_fd(self.blobs.directory) as blobs:
+                sync_filesystem(blobs)
 
     async def collect(self) -> list[str]:
         """Remove unneeded layers and blobs. Returns the chain ids of the removed layers."""
@@ -339,7 +343,7 @@ class ImageStore:
         async with self._change:
             image = self.index.get(source)
             await self._point(target, self._behind(source, image), by_hand=by_hand)
-        self._events.publish("image", "tag", image, self.attributes(image, target.familiar()))
+        self.publish("tag", image, target.familiar())
 
     async def name(
         self,
@@ -359,7 +363,7 @@ class ImageStore:
                 await self.disk.run(self._sync)
             behind = ReferenceRecord(image=image, platforms=dict(platforms), statements=statements)
             await self.add_reference(target, behind, by_hand=by_hand)
-        self._events.publish("image", "tag", image, self.attributes(image, target.familiar()))
+        self.publish("tag", image, target.familiar())
 
     def _behind(self, source: str, image: str) -> ReferenceRecord:
         """What `source` stands for: an id for a single image, a name for those of all its platforms."""
@@ -474,10 +478,8 @@ class ImageStore:
         async with self._change:
             named = None
             if not references.is_full_id(text):
-                try:
+                with contextlib.suppress(InvalidArgument):
                     named = references.parse(text).tagged()
-                except InvalidArgument:
-                    named = None
             plan = plan_removal(self.index, text, named, force=force, prune=prune, running=self.container_running)
             attributes = {image: self.attributes(image, image) for image in [plan.image, *plan.delete]}
             await self._apply(plan.untag, plan.delete)

@@ -7,10 +7,10 @@ import threading
 from collections.abc import Callable, Coroutine
 from pathlib import Path
 from typing import Any
-from weakref import WeakValueDictionary
 
 from api.errors import ShoalError
 from base import faultpoint
+from base.locks import KeyedLocks
 from base.offload import Pool
 from base.supervise import TaskOwner
 from worker.engine.files import limits
@@ -35,7 +35,7 @@ class Unpacker:
         self._sweepers = Pool("image-sweep", 1)
         self._owner = TaskOwner("images")
         self._closing = False
-        self._unpacking: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
+        self._unpacking = KeyedLocks()
 
     async def close(self) -> None:
         """Stop what runs, and wait for its threads."""
@@ -56,9 +56,8 @@ class Unpacker:
     ) -> LayerRecord:
         """Unpack a blob on top of chain `parent`, each layer by a single thread at a time; see `Ingestion.unpack`."""
         key = chain_id(parent, diff_id) if diff_id else f"{parent} {blob}"
-        lock = self._unpacking.setdefault(key, asyncio.Lock())
         try:
-            async with lock:
+            async with self._unpacking.of(key):
                 record = self._index.layers.get(key)
                 if record is None:
                     done, ready = ready or await self.prepare(blob, diff_id, progress), None
@@ -97,12 +96,8 @@ class Unpacker:
 
     def discard(self, aside: Path) -> None:
         """Remove a directory without a name, in the background. The next start removes the leftovers of a crash."""
-
-        async def work() -> None:
-            await self._sweepers.run(remove_tree, aside)
-
         if not self._closing:
-            self._owner.spawn(work(), name=f"remove {aside.name}")
+            self._owner.spawn(self._sweepers.run(remove_tree, aside), name=f"remove {aside.name}")
 
     async def settled(self) -> None:
         """Wait until all discarded files are gone from the disk."""

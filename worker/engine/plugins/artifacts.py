@@ -12,7 +12,7 @@ from pathlib import Path
 
 import msgspec
 
-from api.errors import InvalidArgument, NotFound, ShoalError
+from api.errors import InvalidArgument, NotFound
 from api.types.auth import AuthConfig
 from api.types.plugin import PluginPrivilege
 from base.clock import Clock
@@ -25,16 +25,15 @@ from worker.engine.files.threadpipe import Incoming, incoming
 from worker.engine.files.tree import remove_tree
 from worker.engine.images.manifest import PLUGIN_CONFIG
 from worker.engine.images.model import ReferenceRecord
+from worker.engine.images.platforms import HOST
 from worker.engine.images.progress import Report
 from worker.engine.images.reference import Reference
 from worker.engine.images.store import ImageStore
 from worker.engine.plugins.config import PluginConfig, parse
 from worker.engine.plugins.privileges import check_granted
 from worker.engine.registry.config import RegistryConfig
-from worker.engine.registry.endpoints import endpoints
 from worker.engine.registry.pull import Puller
 from worker.engine.registry.push import Pusher
-from worker.engine.registry.responses import explain
 
 CONFIG_FILE = "config.json"
 ROOT = "rootfs"
@@ -47,26 +46,12 @@ class _Quiet:
         del kind, action, actor_id, attributes
 
 
-class _PluginPuller(Puller):
-    async def config(self, reference: Reference, auth: AuthConfig | None) -> bytes:
-        """The configuration alone."""
-        refused: ShoalError | None = None
-        for endpoint in await endpoints(reference, self._config):
-            try:
-                async with self._session(endpoint, reference, auth) as repository:
-                    return (await self._find(repository, reference.digest or reference.tag)).config
-            except ShoalError as error:
-                refused = self._worse(refused, explain(error, reference))
-        assert refused is not None, "there is always an endpoint"
-        raise refused
-
-
 class Artifacts:
     """All artifacts of this host."""
 
     def __init__(self, records: Records, root: Path, registries: RegistryConfig, clock: Clock) -> None:
         self._store = ImageStore(records, root, _Quiet(), clock)
-        self._puller = _PluginPuller(self._store, registries, PLUGIN_CONFIG)
+        self._puller = Puller(self._store, registries, PLUGIN_CONFIG)
         self._pusher = Pusher(self._store, registries, PLUGIN_CONFIG)
         self._spool = root / "incoming"
         self._arriving = 0
@@ -98,7 +83,7 @@ class Artifacts:
 
     async def remote_config(self, reference: Reference, auth: AuthConfig | None) -> PluginConfig:
         """The configuration of a plugin in a registry, without fetching the plugin. Raises as `pull`."""
-        return parse(await self._puller.config(reference, auth))
+        return parse((await self._puller.resolve(reference, auth, HOST)).config)
 
     async def pull(
         self,

@@ -7,7 +7,6 @@ registry and to its token service: never to a mirror, and never from a verified 
 from __future__ import annotations
 
 import asyncio
-import hashlib
 import logging
 import socket
 import ssl
@@ -27,6 +26,7 @@ from base.http.urls import same_origin, with_digest
 from worker.engine.files import limits
 from worker.engine.images import documents
 from worker.engine.images.manifest import ACCEPTED
+from worker.engine.images.reference import digest_of
 from worker.engine.registry.authorization import Authorization, Scopes
 from worker.engine.registry.certificates import tls_context
 from worker.engine.registry.config import Endpoint, RegistryConfig
@@ -147,7 +147,7 @@ class Repository:
         async def fetch() -> tuple[bytes, str, str]:
             async with self.request("GET", self.url(f"manifests/{reference}"), _MANIFESTS) as response:
                 raw = await small_body(response, limits.MANIFEST_MAX, "manifest")
-                return raw, response.content_type, "sha256:" + hashlib.sha256(raw).hexdigest()
+                return raw, response.content_type, digest_of(raw)
 
         raw, media_type, digest = await self.retried(fetch)
         if reference.startswith("sha256:") and digest != reference:
@@ -175,7 +175,7 @@ class Repository:
                 return await small_body(response, size_max, "blob")
 
         raw: bytes = await self.retried(fetch)
-        if "sha256:" + hashlib.sha256(raw).hexdigest() != digest:
+        if digest_of(raw) != digest:
             raise Upstream(f"filesystem layer verification failed for digest {digest}")
         return raw
 
@@ -259,7 +259,7 @@ class Repository:
                 pass
 
         await self.retried(send)
-        return "sha256:" + hashlib.sha256(raw).hexdigest()
+        return digest_of(raw)
 
     async def tags(self) -> list[str]:
         """All tags of the repository, page by page."""

@@ -7,24 +7,22 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import time
 from collections.abc import AsyncIterator, Sequence
-from weakref import WeakValueDictionary
 
 from api.errors import InvalidArgument, Upstream
+from base.ids import short_id
+from base.locks import KeyedLocks
 from worker.engine.files import limits
 from worker.engine.images.blobs import BlobWriter
 from worker.engine.images.ingestion import Ingestion
 from worker.engine.images.layers import Unpacked, chain_ids
 from worker.engine.images.manifest import Descriptor
 from worker.engine.images.model import LayerRecord
-from worker.engine.images.progress import Report, state, step
+from worker.engine.images.progress import Report, state, step, throttled
 from worker.engine.images.store import ImageStore
 from worker.engine.registry.config import RegistryConfig
 from worker.engine.registry.interfaces import BlobSource, Reader
 from worker.engine.registry.responses import RegistryError
-
-_PROGRESS_INTERVAL_S = 0.1
 
 
 class LayerFetcher:
@@ -33,7 +31,7 @@ class LayerFetcher:
     def __init__(self, store: ImageStore, config: RegistryConfig) -> None:
         self._store = store
         self._config = config
-        self._downloading: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
+        self._downloading = KeyedLocks()
         """By digest: concurrent pulls fetch a common layer once."""
 
     async def fetch(
@@ -52,17 +50,19 @@ class LayerFetcher:
             if not ingestion.known_layer(diff_id):
                 break
             if announced:
-                report(state("Already exists", _key(layer)))
+                report(state("Already exists", short_id(layer.digest)))
             known += 1
         missing = list(zip(layers, diff_ids, strict=True))[known:]
         for layer, _diff_id in missing:
-            report(state("Pulling fs layer", _key(layer)))
+            report(state("Pulling fs layer", short_id(layer.digest)))
         chains = ["", *chain_ids(list(diff_ids))][known:]
         async with self._transfer(content_store, ingestion, report) as transfer:
             for layer, diff_id in missing:
                 transfer.begin(layer, diff_id)
             unpacked = [
-                transfer.group.create_task(transfer.unpack(layer, parent, diff_id), name=f"unpack {_key(layer)}")
+                transfer.group.create_task(
+                    transfer.unpack(layer, parent, diff_id), name=f"unpack {short_id(layer.digest)}"
+                )
                 for parent, (layer, diff_id) in zip(chains, missing, strict=False)
             ]
         ingestion.layers += [task.result() for task in unpacked]
@@ -106,7 +106,7 @@ class _Transfer:
     def __init__(
         self,
         store: ImageStore,
-        downloading: WeakValueDictionary[str, asyncio.Lock],
+        downloading: KeyedLocks,
         slots: asyncio.Semaphore,
         content_store: BlobSource,
         ingestion: Ingestion,
@@ -130,7 +130,7 @@ class _Transfer:
         self._ingestion.pin(layer.digest)
         if layer.digest not in self._downloads:
             work = self._download(layer, diff_id)
-            self._downloads[layer.digest] = self.group.create_task(work, name=f"download {_key(layer)}")
+            self._downloads[layer.digest] = self.group.create_task(work, name=f"download {short_id(layer.digest)}")
 
     def drop(self) -> None:
         """Discard what a failed pull has unpacked."""
@@ -145,16 +145,8 @@ class _Transfer:
         await asyncio.wait([download])
         if download.cancelled() or download.exception() is not None:
             raise asyncio.CancelledError  # the download's own error ends the pull
-        key = _key(layer)
-        last = 0.0
-
-        def progress(at: int) -> None:
-            nonlocal last
-            now = time.monotonic()
-            if now - last >= _PROGRESS_INTERVAL_S:
-                last = now
-                self._report(step("Extracting", at, layer.size, key))
-
+        key = short_id(layer.digest)
+        progress = throttled(self._report, "Extracting", layer.size, key)
         if layer.digest in self._early:
             await asyncio.wait([self._early[layer.digest]])
         early = self._early.pop(layer.digest, None)  # gone if the image has the same layer twice
@@ -165,11 +157,10 @@ class _Transfer:
         return record
 
     async def _download(self, layer: Descriptor, diff_id: str) -> None:
-        key = _key(layer)
+        key = short_id(layer.digest)
         if self._slots.locked():
             self._report(state("Waiting", key))
-        lock = self._downloading.setdefault(layer.digest, asyncio.Lock())
-        async with self._slots, lock:
+        async with self._slots, self._downloading.of(layer.digest):
             if not self._store.blobs.has(layer.digest):
                 await self._fetch(layer, diff_id)
         self._report(state("Download complete", key))
@@ -182,9 +173,9 @@ class _Transfer:
             if diff_id and layer.size >= limits.ARRIVING_MIN:
                 arriving = await disk.run(writer.arriving)
                 unpacking = self._store.unpacker.prepare_arriving(arriving, layer.digest, diff_id)
-                self._early[layer.digest] = self.group.create_task(unpacking, name=f"follow {_key(layer)}")
+                self._early[layer.digest] = self.group.create_task(unpacking, name=f"follow {short_id(layer.digest)}")
             await self._content_store.retried(lambda: self._receive(layer, writer))
-            self._report(state("Verifying Checksum", _key(layer)))
+            self._report(state("Verifying Checksum", short_id(layer.digest)))
             await disk.run(writer.commit, layer.digest)
         except InvalidArgument as error:
             raise Upstream(error.message) from error
@@ -197,24 +188,14 @@ class _Transfer:
         async with self._content_store.open_blob(layer.digest, writer.size) as (body, start):
             if start != writer.size:
                 writer.restart()
-            last = 0.0
-            while True:
-                data = await _gather(body)
-                if not data:
-                    break
+            progress = throttled(self._report, "Downloading", layer.size, short_id(layer.digest))
+            while data := await _gather(body):
                 if writer.size + len(data) > layer.size:
                     raise RegistryError(416, "", f"layer {layer.digest} is larger than the manifest says")
                 await self._store.disk.run(writer.write, data)
-                now = time.monotonic()
-                if now - last >= _PROGRESS_INTERVAL_S:
-                    last = now
-                    self._report(step("Downloading", writer.size, layer.size, _key(layer)))
+                progress(writer.size)
         if writer.size < layer.size:
             raise Upstream(f"layer {layer.digest} was cut off after {writer.size} of {layer.size} bytes")
-
-
-def _key(layer: Descriptor) -> str:
-    return layer.digest.removeprefix("sha256:")[:12]
 
 
 async def _gather(body: Reader) -> bytes:

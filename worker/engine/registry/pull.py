@@ -127,11 +127,13 @@ class Puller:
 
     async def look(self, reference: Reference, auth: AuthConfig | None, platform: Platform) -> tuple[ImageConfig, str]:
         """The configuration of an image, and its digest, without its layers. Raises as `pull` does."""
+        found = await self.resolve(reference, auth, platform)
+        return found.image, found.digest
 
-        async def ask(opened: Callable[[], Repository]) -> tuple[ImageConfig, str]:
+    async def resolve(self, reference: Reference, auth: AuthConfig | None, platform: Platform) -> ResolvedImage:
+        async def ask(opened: Callable[[], Repository]) -> ResolvedImage:
             async with opened() as repository:
-                found = await self._find(repository, reference.digest or reference.tag, platform)
-                return found.image, found.digest
+                return await self._find(repository, reference.digest or reference.tag, platform)
 
         return await self.at_any_endpoint(reference, auth, ask)
 
@@ -187,15 +189,12 @@ class Puller:
 
     async def tags(self, reference: Reference, auth: AuthConfig | None) -> list[str]:
         """All tags of a repository, for `pull --all-tags`."""
-        refused: ShoalError | None = None
-        for endpoint in await endpoints(reference, self._config):
-            try:
-                async with self._session(endpoint, reference, auth) as repository:
-                    return await repository.tags()
-            except ShoalError as error:
-                refused = self._worse(refused, explain(error, reference))
-        assert refused is not None, "there is always an endpoint"
-        raise refused
+
+        async def ask(opened: Callable[[], Repository]) -> list[str]:
+            async with opened() as repository:
+                return await repository.tags()
+
+        return await self.at_any_endpoint(reference, auth, ask)
 
     async def _unchanged(
         self, repository: Repository, reference: Reference, platform: Platform
@@ -212,7 +211,7 @@ class Puller:
         known = digest and image in index.images_of(str(reference.with_digest(digest)))
         return (image, digest) if known and image in index.images_of(str(reference)) else None
 
-    async def _find(self, content_store: ContentStore, reference: str, platform: Platform = HOST) -> ResolvedImage:
+    async def _find(self, content_store: ContentStore, reference: str, platform: Platform) -> ResolvedImage:
         """`reference`: a tag or digest."""
         raw, media_type, digest = await content_store.manifest(reference)
         manifest = parse_manifest(raw, media_type)

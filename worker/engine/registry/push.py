@@ -6,8 +6,6 @@ The manifest goes only after all its parts, so an interrupted push never publish
 from __future__ import annotations
 
 import asyncio
-import hashlib
-import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from functools import partial
 from pathlib import Path
@@ -30,8 +28,8 @@ from worker.engine.images.model import Index, LayerRecord, ReferenceRecord, no_s
 from worker.engine.images.originalindex import OriginalManifest, attestations_again, entry_again, index_again
 from worker.engine.images.platformmatch import image_for
 from worker.engine.images.platforms import for_host, parse_platform
-from worker.engine.images.progress import Message, Report, state, step
-from worker.engine.images.reference import Reference
+from worker.engine.images.progress import Message, Report, state, throttled
+from worker.engine.images.reference import Reference, digest_of
 from worker.engine.images.store import ImageStore
 from worker.engine.registry.client import Repository
 from worker.engine.registry.config import RegistryConfig
@@ -40,7 +38,6 @@ from worker.engine.registry.interfaces import BlobStore, ContentStore
 from worker.engine.registry.responses import RegistryError
 
 T = TypeVar("T")
-_PROGRESS_INTERVAL_S = 0.1
 _OCI_LAYERS = {
     "gzip": "application/vnd.oci.image.layer.v1.tar+gzip",
     "zstd": "application/vnd.oci.image.layer.v1.tar+zstd",
@@ -147,7 +144,7 @@ class Pusher:
             if record is not None:
                 digest = await self._publish(repository, reference, record, written, media_type, report)
             else:
-                digest = f"sha256:{hashlib.sha256(written).hexdigest()}"
+                digest = digest_of(written)
                 await repository.put_manifest(digest, written, media_type)
             return Descriptor(mediaType=media_type, digest=digest, size=len(written))
 
@@ -183,7 +180,7 @@ class Pusher:
         for number, (name, image) in enumerate(behind.images.items()):
             heard, came, platform = announced or number > 0, behind.came(image), parse_platform(name)
             raw, kind = await self._parts(repository, pins, image, came, reference, report, announced=heard, oci=True)
-            digest = await repository.put_manifest(f"sha256:{hashlib.sha256(raw).hexdigest()}", raw, kind)
+            digest = await repository.put_manifest(digest_of(raw), raw, kind)
             manifests.append(entry_again(came, digest, len(raw), platform))
             for more in attestations_again(came, digest, references, platform, behind.attestations.get(image, ())):
                 attached.append(await self._attach(repository, more))
@@ -219,6 +216,7 @@ class Pusher:
                 mediaType=_OCI_LAYERS[blob.format],
                 digest=blob.digest,
                 size=blob.size,
+                annotations={manifest.DIFF_ID: chains[chain].diff_id},
             )
             for chain, blob in zip(chains, written, strict=True)
         }
@@ -365,15 +363,12 @@ class Pusher:
         return _Blob(digest, size, store.blobs.path(digest), "gzip")
 
     async def _read(self, blob: _Blob, key: str, report: Report) -> AsyncIterator[bytes]:
-        at, last = 0, 0.0
+        at, progress = 0, throttled(report, "Pushing", blob.size, key)
         with open(blob.path, "rb") as file:
             while data := await self._store.disk.run(file.read, limits.CHUNK):
                 yield data
                 at += len(data)
-                now = time.monotonic()
-                if now - last >= _PROGRESS_INTERVAL_S:
-                    last = now
-                    report(step("Pushing", at, blob.size, key))
+                progress(at)
 
 
 def _elsewhere(index: Index, layer: LayerRecord, reference: Reference) -> str:

@@ -12,8 +12,6 @@ from api.types.distribution import Distribution, ImageVolumes
 from api.types.image import SearchResult
 from base.histogram import LONG_S, DurationHistogram
 from worker.engine.images import reference as image_reference
-from worker.engine.images.attestationstore import TagTarget
-from worker.engine.images.manifest import Descriptor
 from worker.engine.images.model import ImageConfig
 from worker.engine.images.platforms import HOST, Platform, wanted_platform
 from worker.engine.images.progress import Report, silent
@@ -21,7 +19,6 @@ from worker.engine.images.reference import Reference
 from worker.engine.images.store import ImageStore
 from worker.engine.registry.config import RegistryConfig
 from worker.engine.registry.distribution import distribution
-from worker.engine.registry.interfaces import ContentStore
 from worker.engine.registry.login import log_in
 from worker.engine.registry.pull import Prefetch, Puller
 from worker.engine.registry.push import Pusher, refers_to
@@ -80,10 +77,6 @@ class Registries:
         """See `Puller.look`."""
         return await self.puller.look(image_reference.parse(reference).tagged(), auth, platform)
 
-    async def read_image(self, content_store: ContentStore, digest: str, platform: Platform, report: Report) -> str:
-        """An image outside of registries; see `Puller.read_image`."""
-        return await self.puller.read_image(content_store, digest, platform, report)
-
     async def pull_tags(self, name: str, tag: str, auth: AuthConfig | None, report: Report, platform: str = "") -> None:
         """ "Create an image" by pulling. Without a tag or digest anywhere, all tags of the repository are pulled."""
         reference, wanted = image_reference.parse(name), wanted_platform(platform)
@@ -136,31 +129,13 @@ class Registries:
         for number, one in enumerate(tags):
             await self.pusher.push(one, auth, report, announced=announced or number > 0, platform=platform)
 
-    async def push_index(self, name: str, auth: AuthConfig | None, report: Report) -> Descriptor:
-        """Push a name as an index; see `Pusher.push_index`."""
-        return await self.pusher.push_index(image_reference.parse(name).tagged(), auth, report)
-
-    async def write_images(
-        self, content_store: ContentStore, behind: TagTarget, references: Sequence[str], report: Report
-    ) -> Descriptor:
-        """See `Pusher.write_images`."""
-        return await self.pusher.write_images(
-            content_store, behind, [image_reference.parse(each) for each in references], report
-        )
-
-    async def push_by_digest(
-        self, repository: str, behind: TagTarget, auth: AuthConfig | None, report: Report
-    ) -> Descriptor:
-        """See `Pusher.push_by_digest`."""
-        return await self.pusher.push_by_digest(image_reference.parse(repository), behind, auth, report)
-
     async def distribution(self, name: str, auth: AuthConfig | None) -> Distribution:
         """ "Get image information from the registry"; see `distribution.distribution`."""
         return await distribution(image_reference.parse(name).tagged(), auth, self.config)
 
     async def image_volumes(self, name: str, auth: AuthConfig | None) -> ImageVolumes:
         """The paths of the image's `VOLUME` instructions, and its health check, without a pull."""
-        image, _ = await self.puller.look(image_reference.parse(name).tagged(), auth, HOST)
+        image, _ = await self.look(name, auth, HOST)
         return ImageVolumes.of(image.config or {})
 
     async def search(

@@ -12,13 +12,10 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 import msgspec
 
 from api.errors import InvalidArgument
+from worker.engine.images.reference import digest_of
 
 ROOT, CONTENT = 0, -1
 """What stands in a digest behind the @: the number of the step's output, and for content nothing of the kind."""
-
-
-def digest_of(data: bytes) -> str:
-    return f"sha256:{hashlib.sha256(data).hexdigest()}"
 
 
 class Key:

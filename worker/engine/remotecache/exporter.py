@@ -2,25 +2,23 @@
 
 from __future__ import annotations
 
-import hashlib
 from collections.abc import Mapping, Sequence
 
 import msgspec
-from msgspec.structs import replace
 
 from api.types.auth import AuthConfig
 from worker.engine.images import reference as references
 from worker.engine.images.ingestion import Ingestion
 from worker.engine.images.manifest import OCI_MANIFEST, Descriptor
 from worker.engine.images.progress import Report
-from worker.engine.images.reference import Reference
+from worker.engine.images.reference import Reference, digest_of
 from worker.engine.registry.client import Repository
-from worker.engine.registry.interfaces import BlobStore, ContentStore
+from worker.engine.registry.interfaces import ContentStore
 from worker.engine.registry.push import single_chunk
 from worker.engine.registry.registries import Registries
 from worker.engine.remotecache.gha import service_of
 from worker.engine.remotecache.ghaclient import open_cache
-from worker.engine.remotecache.manifest import CACHE_CONFIG, DIFF_ID, MadeStep, artifact, index
+from worker.engine.remotecache.manifest import CACHE_CONFIG, MadeStep, artifact, index
 
 
 class CacheExporter:
@@ -56,7 +54,7 @@ class CacheExporter:
         """This service has an index in place of a manifest. For `settings` see `gha.service_of`. Also raises
         NotSupported."""
         async with open_cache(service_of(settings), self._registries.config) as cache, self._store.ingest() as pins:
-            layers, documents = await self._write_layers(cache, pins, images, report)
+            layers, documents = await self._registries.pusher.write_layers(cache, pins, images, report)
             await cache.put_index(index(layers, documents, steps))
 
     async def _write(
@@ -68,9 +66,9 @@ class CacheExporter:
         steps: Sequence[MadeStep],
         reference: Reference | None = None,
     ) -> Descriptor:
-        layers, documents = await self._write_layers(content_store, pins, images, report, reference)
+        layers, documents = await self._registries.pusher.write_layers(content_store, pins, images, report, reference)
         raw, described = artifact(layers, documents, steps)
-        digest = f"sha256:{hashlib.sha256(raw).hexdigest()}"
+        digest = digest_of(raw)
         if not await content_store.has_blob(digest):
             await content_store.upload(digest, len(raw), lambda: single_chunk(raw))
         config = {"mediaType": CACHE_CONFIG, "digest": digest, "size": len(raw)}
@@ -78,18 +76,3 @@ class CacheExporter:
         written = msgspec.json.encode(document)
         digest = await content_store.put_manifest(reference.tag if reference is not None else "", written, OCI_MANIFEST)
         return Descriptor(mediaType=OCI_MANIFEST, digest=digest, size=len(written))
-
-    async def _write_layers(
-        self,
-        blobs: BlobStore,
-        pins: Ingestion,
-        images: Sequence[str],
-        report: Report,
-        reference: Reference | None = None,
-    ) -> tuple[dict[str, Descriptor], list[tuple[bytes, Sequence[str]]]]:
-        """As `Pusher.write_layers`; each layer is annotated with its diff ID."""
-        layers, documents = await self._registries.pusher.write_layers(blobs, pins, images, report, reference)
-        records = self._store.index.layers
-        return {
-            chain: replace(layer, annotations={DIFF_ID: records[chain].diff_id}) for chain, layer in layers.items()
-        }, documents

@@ -26,6 +26,7 @@ from worker.engine.files import limits
 from worker.engine.registry.client import silence
 from worker.engine.registry.config import RegistryConfig
 from worker.engine.registry.decoding import decode_json
+from worker.engine.registry.push import single_chunk
 from worker.engine.registry.responses import RegistryError, address_of, error_of, no_connection, small_body
 from worker.engine.registry.retry import patiently
 from worker.engine.remotecache.gha import VERSION, ActionsService, layer_key, next_key
@@ -119,10 +120,6 @@ class ActionsCache:
 
     async def put_index(self, raw: bytes) -> None:
         """Publish the index of a cache, after its layers. Raises Upstream."""
-
-        async def content() -> AsyncIterator[bytes]:
-            yield raw
-
         key = self._service.index_key(self._service.own)
         taken = ""
         for attempt in range(2 * _OTHERS_TRIES):
@@ -131,7 +128,7 @@ class ActionsCache:
             if attempt >= _OTHERS_TRIES and taken:  # whoever reserved this number has gone
                 following = next_key(key, taken)
             try:
-                await self._save(following, len(raw), content)
+                await self._save(following, len(raw), lambda: single_chunk(raw))
                 return
             except RegistryError as error:
                 if error.status != _EXISTS:

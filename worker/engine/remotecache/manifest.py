@@ -7,7 +7,6 @@ the images of whole stages besides, for steps without a key.
 from __future__ import annotations
 
 import base64
-import hashlib
 from collections.abc import Mapping, Sequence
 from typing import Any, TypeVar
 
@@ -16,8 +15,9 @@ import msgspec
 from api.errors import InvalidArgument
 from worker.engine.files import limits
 from worker.engine.images import reference as references
-from worker.engine.images.manifest import OCI_CONFIG, Descriptor, Manifest
+from worker.engine.images.manifest import DIFF_ID, OCI_CONFIG, Descriptor, Manifest
 from worker.engine.images.model import RootFS
+from worker.engine.images.reference import digest_of
 from worker.engine.registry.decoding import decode_json
 from worker.engine.registry.interfaces import BlobStore
 from worker.engine.remotecache.chains import Chain, Key, Record, Records, Result, written
@@ -26,8 +26,6 @@ T = TypeVar("T")
 CACHE_CONFIG = "application/vnd.buildkit.cacheconfig.v0"
 INLINE = "moby.buildkit.cache.v0"
 """The field of an image's configuration with the records of its steps."""
-DIFF_ID = "containerd.io/uncompressed"
-"""The annotation without which BuildKit takes no layer."""
 
 
 class AboutLayer(msgspec.Struct, omit_defaults=True, rename="camel"):
@@ -263,7 +261,7 @@ def images_of(found: Manifest, config: CacheConfig) -> list[tuple[bytes, Manifes
     for image in config.images:
         if any(not 0 <= number < len(found.layers) for number in image.layers):
             raise InvalidArgument("invalid build cache: a layer is missing")
-        digest = f"sha256:{hashlib.sha256(image.config).hexdigest()}"
+        digest = digest_of(image.config)
         own = Descriptor(mediaType=OCI_CONFIG, digest=digest, size=len(image.config))
         images.append((image.config, Manifest(config=own, layers=[found.layers[number] for number in image.layers])))
     return images

@@ -141,10 +141,6 @@ class LocalDirectories:
         """Undo `set_aside`."""
         doomed.rename(self._root / name)
 
-    def erase(self, doomed: Path) -> None:
-        """Remove a volume set aside before."""
-        remove_tree(doomed)
-
 
 def _doomed(name: str) -> str:
     """The first part of the name for a volume set aside. The volume's own name may have the maximal length."""

@@ -30,6 +30,7 @@ from base.offload import Pool
 from worker.engine.database.records import Delete, Put, Records
 from worker.engine.files import pathcalls
 from worker.engine.files.sizes import tree_bytes
+from worker.engine.files.tree import remove_tree
 from worker.engine.interfaces import FILLING, Events, VolumeView
 from worker.engine.pluginclient.finder import Finder
 from worker.engine.pluginclient.protocol import Refused
@@ -127,25 +128,19 @@ class VolumeStore:
                         f'driver "{known.driver}"'
                     )
                 return self._view(known, created=False)
-            if driver in ("", LOCAL):
+            record = VolumeRecord(
+                name=name,
+                driver=driver or LOCAL,
+                options=dict(options),
+                labels=dict(labels),
+                created_ns=self._clock.now_ns(),
+                anonymous=anonymous,
+            )
+            if record.local:
                 check_name(name)
                 check_options(name, options)
-                record = self._new(name, LOCAL, options, labels, anonymous=anonymous)
                 return self._view(await self._create_local(record), created=True)
-            record = self._new(name, driver, options, labels, anonymous=anonymous)
             return await self._create_by_plugin(record)
-
-    def _new(
-        self, name: str, driver: str, options: Mapping[str, str], labels: Mapping[str, str], *, anonymous: bool
-    ) -> VolumeRecord:
-        return VolumeRecord(
-            name=name,
-            driver=driver,
-            options=dict(options),
-            labels=dict(labels),
-            created_ns=self._clock.now_ns(),
-            anonymous=anonymous,
-        )
 
     async def _create_local(self, record: VolumeRecord) -> VolumeRecord:
         name = record.name
@@ -487,7 +482,7 @@ class VolumeStore:
         except BaseException:
             await self._pool.clean_up(self._local.put_back, name, doomed)
             raise
-        await pathcalls.run_long([doomed], partial(self._local.erase, doomed))
+        await pathcalls.run_long([doomed], partial(remove_tree, doomed))
 
     async def _forget(self, name: str, *, chosen: bool = False) -> None:
         """`chosen`: somebody has asked for the removal of the data."""

@@ -15,7 +15,7 @@ from worker.engine.builder.cachekey import absolute
 from worker.engine.builder.dockerfile.globs import may_match_nothing
 from worker.engine.files import overlayxattrs
 from worker.engine.files.openat2 import closing_fd, open_directory, open_in_root
-from worker.engine.remotecache.chains import digest_of
+from worker.engine.images.reference import digest_of
 
 _CHUNK = 1 << 20
 _KINDS = {stat.S_IFLNK: 2, stat.S_IFCHR: 3, stat.S_IFBLK: 4, stat.S_IFDIR: 5, stat.S_IFIFO: 6}

@@ -33,7 +33,7 @@ from worker.engine.images.attestationstore import TagTarget
 from worker.engine.images.manifest import Descriptor
 from worker.engine.images.model import platform_of
 from worker.engine.images.platforms import Platform
-from worker.engine.images.progress import Message, Report
+from worker.engine.images.progress import Message, Report, silent
 from worker.engine.images.reference import Reference
 from worker.engine.images.service import ImageService
 from worker.engine.images.store import is_deployment
@@ -165,9 +165,7 @@ class BuildExporter:
                 return await self._write_cache(images, steps, entry.attributes["dest"])
             if entry.type == _SERVICE:
                 with self._progress.begin("exporting to GitHub Actions Cache"):
-                    await CacheExporter(self._registries).to_github_actions(
-                        entry.attributes, images, lambda _message: None, steps
-                    )
+                    await CacheExporter(self._registries).to_github_actions(entry.attributes, images, silent, steps)
                 return {}
             reference = image_reference.parse(entry.attributes["ref"]).tagged()
             async with self._pushing(reference, "exporting cache to registry") as (auth, reported):
@@ -183,7 +181,7 @@ class BuildExporter:
         """The client adds the manifest to the directory's index."""
         with self._progress.begin("exporting cache to client directory"):
             content_store = Contents(self._session, directory)
-            made = await CacheExporter(self._registries).to_backend(content_store, images, lambda _message: None, steps)
+            made = await CacheExporter(self._registries).to_backend(content_store, images, silent, steps)
         about = {"mediaType": made.mediaType, "digest": made.digest, "size": made.size}
         return {"cache.manifest": msgspec.json.encode(about).decode()}
 
@@ -215,31 +213,23 @@ class BuildExporter:
                 elif built.platforms or built.attestations:
                     response |= await self._push_index(reference)
                 else:
-                    response["containerimage.digest"] = await self._push(reference) or built.image
+                    response["containerimage.digest"] = await self._push(reference)
         return response
 
     async def _push(self, reference: Reference) -> str:
         """Push the image; returns the digest of its manifest in the registry."""
         async with self._pushing(reference) as (auth, reported):
-            digest = ""
-
-            def note(message: Message) -> None:
-                nonlocal digest
-                digest = (message.get("aux") or {}).get("Digest", digest)
-                reported(message)
-
-            await self._registries.push(str(reference), "", auth, note)
-        return digest
+            return await self._registries.pusher.push(reference, auth, reported)
 
     async def _push_index(self, reference: Reference) -> dict[str, str]:
         async with self._pushing(reference) as (auth, reported):
-            return _described(await self._registries.push_index(str(reference), auth, reported))
+            return _described(await self._registries.pusher.push_index(reference, auth, reported))
 
     async def _push_by_digest(self, repository: Reference, built: Built) -> dict[str, str]:
         images = built.platforms or {str(self._platform(built.image).usual): built.image}
         async with self._pushing(repository) as (auth, reported):
             behind = TagTarget(images, built.attestations)
-            return _described(await self._registries.push_by_digest(str(repository), behind, auth, reported))
+            return _described(await self._registries.pusher.push_by_digest(repository, behind, auth, reported))
 
     def _platform(self, image: str) -> Platform:
         return platform_of(self._images.store.index.configs[image])
@@ -261,13 +251,11 @@ class BuildExporter:
 
     async def _fill_layout(self, built: Built, attributes: Mapping[str, str]) -> dict[str, str]:
         """Write the images to a directory of the client, an OCI layout. The client adds the name to its index."""
-        references = [str(reference) for reference in _references(attributes)]
+        references = _references(attributes)
         behind = TagTarget(built.platforms or {str(self._platform(built.image).usual): built.image}, built.attestations)
         content_store = Contents(self._session, _LAYOUT, kind="")
-        response = _described(
-            await self._registries.write_images(content_store, behind, references, lambda _message: None)
-        )
-        return response | ({"image.name": ",".join(references)} if references else {})
+        response = _described(await self._registries.pusher.write_images(content_store, behind, references, silent))
+        return response | ({"image.name": ",".join(map(str, references))} if references else {})
 
     async def _pieces(self, built: Built, exporter: Exporter) -> AsyncIterator[bytes]:
         if exporter.type in _ARCHIVES:
