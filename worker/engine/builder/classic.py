@@ -8,13 +8,12 @@ from __future__ import annotations
 import contextlib
 import logging
 from collections import deque
-from collections.abc import AsyncIterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Sequence
 from pathlib import Path
 
 from msgspec.structs import replace
 
 from api.errors import InvalidArgument, NotFound, NotSupported
-from api.types.auth import AuthConfig
 from api.types.build import CONTEXT, DOCKERFILE, BuildFailed, BuildRequest
 from base.ids import short_id
 from worker.engine.builder.context import DEFAULT_DOCKERFILE, Context, open_context
@@ -22,7 +21,7 @@ from worker.engine.builder.contexts import Contexts
 from worker.engine.builder.dockerfile.arguments import BuildArguments, automatic
 from worker.engine.builder.dockerfile.parser import parse
 from worker.engine.builder.dockerfile.stages import plan
-from worker.engine.builder.job import Job, Tools, login_for
+from worker.engine.builder.job import Job, Tools
 from worker.engine.builder.progress import TextReporter
 from worker.engine.builder.solver import solve
 from worker.engine.builder.stagegraph import build, declare_arguments
@@ -31,7 +30,7 @@ from worker.engine.builder.textclient import TextClient
 from worker.engine.images import reference as references
 from worker.engine.images.ingestion import Ingestion
 from worker.engine.images.platforms import HOST, wanted_platform
-from worker.engine.images.progress import Message, Report
+from worker.engine.images.progress import Message, Report, silent
 from worker.engine.images.reference import Reference
 from worker.engine.images.store import is_deployment
 
@@ -40,32 +39,14 @@ _QUIET_KEPT = 1000
 """Messages of a quiet build that are shown if the build fails."""
 
 
-class Requester:
+class Requester(TextClient):
     """The client of a classic build: the builder can ask for nothing but the files and logins of the request."""
-
-    def __init__(self, files: Path, auths: Mapping[str, AuthConfig]) -> None:
-        self._files = files
-        self._auths = auths
-
-    def warn(self, short: str, *, line: int = 0, detail: Sequence[str] = (), url: str = "") -> None:
-        """The classic builder has no warnings."""
-
-    @contextlib.asynccontextmanager
-    async def directory(
-        self, name: str, *, only: Sequence[str] = (), without: Sequence[str] = ()
-    ) -> AsyncIterator[Path]:
-        if name != CONTEXT:
-            raise NotFound(f"there is no context {name}")
-        yield self._files
 
     async def secret(self, secret_id: str) -> bytes | None:
         raise NotSupported(f"secret {secret_id}: the classic builder can't ask the client for secrets, BuildKit can")
 
     def agent(self, agent_id: str) -> contextlib.AbstractAsyncContextManager[Path]:
         raise NotSupported(f"ssh {agent_id}: the classic builder can't reach the client's ssh agent, BuildKit can")
-
-    async def login(self, registry: str) -> AuthConfig | None:
-        return login_for(registry, self._auths)
 
 
 async def classic_build(tools: Tools, request: BuildRequest, body: AsyncIterator[bytes], report: Report) -> str:
@@ -104,7 +85,7 @@ async def classic_build(tools: Tools, request: BuildRequest, body: AsyncIterator
 async def _build(tools: Tools, request: BuildRequest, context: Context, pins: Ingestion, report: Report) -> str:
     todo = plan(parse(context.dockerfile), request.target, request.labels)
     known = automatic(HOST, wanted_platform(request.platform) or HOST, request.target)
-    requester = Requester(context.files, request.auths)
+    requester = Requester({CONTEXT: context.files}, request.auths, silent)  # the classic builder has no warnings
     async with contextlib.AsyncExitStack() as stack:
         job = Job(
             tools=tools,

@@ -36,7 +36,7 @@ class Step(Protocol):
 class ClientRequests(Protocol):
     """A client, as both kinds of builds ask him during the build."""
 
-    def warn(self, short: str, *, line: int = 0, detail: Sequence[str] = (), url: str = "") -> None:
+    def warn(self, short: str, *, line: int = 0, url: str = "") -> None:
         """A hint for the author of the Dockerfile."""
         ...
 

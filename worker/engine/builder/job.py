@@ -124,7 +124,6 @@ class Job(msgspec.Struct):
         record = index.images.get(image)
         if record is not None:
             self.pins.pin(image)
-        if record is not None:
             for chain in record.chains:
                 self.pins.pin(chain)
                 self.pins.pin(index.layers[chain].blob)

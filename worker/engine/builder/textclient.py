@@ -65,7 +65,7 @@ class TextClient:
         self._steps += 1
         return _TextStep(self._report, self._steps, name)
 
-    def warn(self, short: str, *, line: int = 0, detail: Sequence[str] = (), url: str = "") -> None:
+    def warn(self, short: str, *, line: int = 0, url: str = "") -> None:
         self._report({"stream": f"WARN: {short}" + (f" (line {line})\n" if line else "\n")})
 
     @contextlib.asynccontextmanager

@@ -101,9 +101,7 @@ class History:
             return
         entry.bytes += sum(len(log.msg) for log in news.logs)
         logs = news.logs if entry.bytes <= LOG_BYTES_MAX else []
-        entry.news.append(
-            StatusResponse(vertexes=news.vertexes, statuses=news.statuses, logs=logs, warnings=news.warnings)
-        )
+        entry.news.append(msgspec.structs.replace(news, logs=logs))
         entry.steps |= {vertex.digest: vertex for vertex in news.vertexes}
         record, steps = entry.record, entry.steps.values()
         record.steps = len(steps)

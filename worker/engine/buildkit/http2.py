@@ -49,7 +49,6 @@ class Exchange:
         self.said: dict[str, str] = {}
         """Headers and trailers."""
         self.ended = False
-        self.reset = False
 
 
 class Frames:
@@ -170,7 +169,7 @@ class Frames:
         if kind in (_HEADERS, _CONTINUATION):
             self._take_headers(kind, flags, number, body)
         elif kind == _RESET and exchange is not None:
-            exchange.ended = exchange.reset = True
+            exchange.ended = True
         elif kind == _WINDOW:
             more = int.from_bytes(body, "big") & 0x7FFFFFFF
             if exchange is not None:

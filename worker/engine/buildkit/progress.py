@@ -9,6 +9,8 @@ import asyncio
 import contextlib
 from collections.abc import Iterator, Sequence
 
+from msgspec.structs import replace
+
 from api.errors import ShoalError
 from base.clock import Clock
 from base.ids import hex_id
@@ -52,7 +54,7 @@ class Progress:
     def begin(self, name: str, inputs: Sequence[object] = ()) -> ProgressStep:
         return ProgressStep(self, name, [step.digest for step in inputs if isinstance(step, ProgressStep)])
 
-    def warn(self, short: str, detail: Sequence[str], url: str, source: SourceInfo | None, line: int) -> None:
+    def warn(self, short: str, url: str, source: SourceInfo | None, line: int) -> None:
         """Add a warning. `source`: the Dockerfile that contains `line`."""
         at = Position(line=line)
         self._new.warnings.append(
@@ -60,7 +62,6 @@ class Progress:
                 vertex=f"sha256:{hex_id()}",
                 level=1,
                 short=short.encode(),
-                detail=[text.encode() for text in detail],
                 url=url,
                 info=source,
                 ranges=[Range(start=at, end=at)] if line else [],
@@ -190,16 +191,7 @@ class ProgressStep:
             self.failed(error.message if isinstance(error, ShoalError) else CANCELED)
 
     def _end(self, *, cached: bool = False, error: str = "") -> None:
-        before = self._vertex
-        if before.completed is not None:
+        if self._vertex.completed is not None:
             return
-        self._vertex = Vertex(
-            digest=before.digest,
-            inputs=before.inputs,
-            name=before.name,
-            cached=cached,
-            started=before.started,
-            completed=self._progress.now(),
-            error=error,
-        )
+        self._vertex = replace(self._vertex, cached=cached, completed=self._progress.now(), error=error)
         self._progress.report_vertex(self._vertex)

@@ -45,7 +45,7 @@ from worker.engine.buildkit.messages import (
 from worker.engine.buildkit.options import FRONTEND, check, read
 from worker.engine.buildkit.provenance import ProvenanceOptions, parse_options
 from worker.engine.buildkit.session import Sessions
-from worker.engine.buildkit.sessionclient import ClientDirectories, open_requester
+from worker.engine.buildkit.sessionclient import ClientDirectories, SessionClient
 from worker.engine.buildkit.subrequests import lint, outline
 from worker.engine.images.manifest import described
 from worker.engine.images.platforms import parse_platform
@@ -253,7 +253,8 @@ class Service:
         options = {key: value for key, value in request.options.items() if key != "requestid"}
         parsed = read(request.frontend, options, {})
         session = await self._sessions.get((await build.owner()).session)
-        async with open_requester(parsed, session, build.progress, self._directories) as client:
+        async with contextlib.AsyncExitStack() as stack:
+            client = SessionClient(parsed, session, build.progress, self._directories, stack)
             name = parsed.dockerfile or DEFAULT_DOCKERFILE
             try:
                 async with client.directory(DOCKERFILE, only=[name, name.lower()]):
@@ -290,7 +291,8 @@ class Service:
     ) -> Built:
         started_ns = self._clock.now_ns()
         session = await self._sessions.get(owner.session)
-        async with open_requester(request, session, build.progress, self._directories, build.noted) as client:
+        async with contextlib.AsyncExitStack() as stack:
+            client = SessionClient(request, session, build.progress, self._directories, stack, build.noted)
             for kind in request.unusable_caches:
                 client.warn(f"cache import type={kind} is not offered: it is passed over")
             try:

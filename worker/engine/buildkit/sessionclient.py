@@ -58,7 +58,7 @@ class ClientDirectories(msgspec.Struct, frozen=True):
 
 
 class SessionClient:
-    """Satisfies `worker.engine.builder.client.Client`, for the length of a block (`open_requester`)."""
+    """Satisfies `worker.engine.builder.client.Client`. Fetched files stay until `stack` is closed."""
 
     def __init__(
         self,
@@ -87,8 +87,8 @@ class SessionClient:
     def step(self, name: str, *, inputs: Sequence[Step] = ()) -> Step:
         return self._progress.begin(name, inputs)
 
-    def warn(self, short: str, *, line: int = 0, detail: Sequence[str] = (), url: str = "") -> None:
-        self._progress.warn(short, detail, url, self.source, line)
+    def warn(self, short: str, *, line: int = 0, url: str = "") -> None:
+        self._progress.warn(short, url, self.source, line)
 
     # --- files ---
 
@@ -188,19 +188,6 @@ async def login(session: Session, registry: str) -> AuthConfig | None:
     if found.username:
         return AuthConfig(username=found.username, password=found.secret, serveraddress=registry)
     return AuthConfig(identitytoken=found.secret, serveraddress=registry) if found.secret else None
-
-
-@contextlib.asynccontextmanager
-async def open_requester(
-    request: BuildRequest,
-    session: Session,
-    progress: Progress,
-    directories: ClientDirectories,
-    noted: InlineCache | None = None,
-) -> AsyncIterator[SessionClient]:
-    """The client for the length of a block. Fetched files are removed then. `noted`: see `Client`."""
-    async with contextlib.AsyncExitStack() as stack:
-        yield SessionClient(request, session, progress, directories, stack, noted)
 
 
 def _read(files: Path, path: str) -> bytes | None:

@@ -286,8 +286,6 @@ def _stop_signal(instruction: Instruction, state: State, config: Config) -> str:
 
 def _shell(instruction: Instruction, state: State, config: Config) -> str:
     del state
-    if not instruction.args:
-        raise InvalidArgument("SHELL requires at least one argument")
     config["Shell"] = list(instruction.args)
     return f"SHELL {plain_list(instruction.args)}"
 
@@ -341,7 +339,7 @@ def check_health(instruction: Instruction) -> dict[str, Any]:
             found[key] = value
     retries = instruction.flags.get("retries", "0")
     number = whole(retries)
-    if number is None or number < 0:
+    if number is None:
         raise bad(f"--retries cannot be negative (not {retries})")
     found["Retries"] = number
     return found

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable
+from collections.abc import Iterator
 
 import msgspec
 
@@ -51,10 +51,10 @@ def announced(word: str, escape: str = "\\") -> Heredoc | None:
     return Heredoc(name, name == found[2], bool(found[1])) if name and not quote else None
 
 
-def take(wanted: Heredoc, next_line: Callable[[], str | None]) -> Heredoc | None:
+def take(wanted: Heredoc, following: Iterator[str]) -> Heredoc | None:
     """The heredoc with its content; None if its last line is missing."""
     lines: list[str] = []
-    while (line := next_line()) is not None:
+    for line in following:
         if (line.lstrip("\t") if wanted.chomp else line) == wanted.name:
             return Heredoc(wanted.name, wanted.expand, wanted.chomp, "".join(f"{each}\n" for each in lines))
         lines.append(line)

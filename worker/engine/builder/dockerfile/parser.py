@@ -143,18 +143,13 @@ def _documents(text: str, lines: list[str], at: int, start: int, escape: str) ->
     """The heredocs of an instruction, whose content begins at line `at`."""
     if "<<" not in text or _WITH_DOCUMENTS.match(text) is None:
         return ()
-
-    def next_line() -> str | None:
-        nonlocal at
-        at += 1
-        return lines[at - 1] if at <= len(lines) else None
-
+    rest = (lines[number] for number in range(at, len(lines)))
     found = []
     for word in words_of(text, escape):
         wanted = announced(word, escape)
         if wanted is None:
             continue
-        document = take(wanted, next_line)
+        document = take(wanted, rest)
         if document is None:
             raise BadLine("unterminated heredoc", start, len(lines))
         found.append(document)
@@ -175,12 +170,10 @@ def _parse_instruction(line: Line, escape: str) -> Instruction:
     name = name.upper()
     if name not in INSTRUCTIONS:
         raise bad_line(line.first, f"unknown instruction: {name}{_meant(name)}", f"unknown instruction: {name}")
+    flags, rest = _flags(name, more[0].strip() if more else "", line.first, escape)
     try:
-        flags, rest = _flags(name, more[0].strip() if more else "", line.first, escape)
         json, args = _arguments(name, rest, escape)
     except InvalidArgument as error:
-        if isinstance(error, BadLine):
-            raise
         raise BadLine(error.message, line.first, line.last) from None
     instruction = Instruction(
         name,
@@ -338,9 +331,8 @@ def _check(instruction: Instruction) -> None:
         raise bad_line(line, f"{name} requires exactly one argument")
     if name == "FROM" and not (len(args) == 1 or (len(args) == 3 and args[1].lower() == "as")):
         raise bad_line(line, "FROM requires either one or three arguments")
-    if name == "SHELL" and not instruction.json:
-        few = "SHELL requires at least one argument"
-        raise bad_line(line, "SHELL requires the arguments to be in JSON form" if args else few)
+    if name == "SHELL" and args and not instruction.json:
+        raise bad_line(line, "SHELL requires the arguments to be in JSON form")
     if name in ("ARG", "ENV", "EXPOSE", "LABEL", "ONBUILD", "VOLUME", "HEALTHCHECK", "SHELL") and not args:
         raise bad_line(line, f"{name} requires at least one argument")
     if name in ("ARG", "ENV", "LABEL") and any(word.startswith("=") for word in args):

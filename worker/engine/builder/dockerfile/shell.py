@@ -127,7 +127,7 @@ class _Scanner:
                 result.append(self._variable())
                 continue
             self._at += 1
-            if char == self._escape and self._peek() in ('"', "$", self._escape) and self._peek():
+            if char == self._escape and self._peek() in ('"', "$", self._escape):
                 char = self._next()
             result.append(char)
         raise self._bad("unexpected end of statement while looking for matching double-quote")
@@ -167,7 +167,7 @@ class _Scanner:
             value, char = value or None, self._next()  # "" counts as not set
             if char not in ("-", "+", "?"):
                 raise self._bad(f"unsupported modifier ({char}) in substitution")
-        if char not in ("-", "+", "?") or not char:
+        if char not in ("-", "+", "?"):
             raise self._bad("missing ':' in substitution")
         word = self._until("}")
         if char == "+":

@@ -106,11 +106,8 @@ class LayerBuilder:
         self._stand_for(files)
 
     def _stand_for(self, files: Files) -> None:
+        """Remember the newest image's files, also for caches."""
         self.files = files
-        self._note(files)
-
-    def _note(self, files: Files) -> None:
-        """Remember the newest image's files for caches."""
         job, chains = self.job, self._chains()
         if job.noted is not None and chains:
             created = job.tools.store.index.configs[self.state.image].created or ZERO_TIME
@@ -187,7 +184,7 @@ class LayerBuilder:
         return None
 
     def _new_image(self, command: list[str], container_config: Config) -> NewImage:
-        """An image for the step, with layers from elsewhere."""
+        """An image for the step, without its layer."""
         return NewImage(
             self.state.image,
             self.state.config,
@@ -229,18 +226,12 @@ class LayerBuilder:
         state = self.state
         container_config = self._step_config(command, container_config)
         image = await self.job.tools.committer.commit(
-            NewImage(
-                parent=state.image,
-                config=state.config,
-                container_config={**container_config, "Hostname": short_id(container)},
-                created_by=" ".join(command),
+            msgspec.structs.replace(
+                self._new_image(command, {**container_config, "Hostname": short_id(container)}),
                 upper=upper,
                 without=without,
                 give=give,
                 container=container,
-                author=state.author,
-                platform=self.platform or HOST,
-                relabelled=self.relabelled,
                 built=True,
                 classic=self.job.classic,
             )

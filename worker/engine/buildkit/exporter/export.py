@@ -174,7 +174,7 @@ class BuildExporter:
             if not _parse_bool(entry.attributes, "ignore-error"):
                 raise
             where = entry.attributes.get("ref") or entry.attributes.get("dest") or "GitHub's cache service"
-            self._progress.warn(f"no cache was exported to {where}: {error.message}", (), "", None, 0)
+            self._progress.warn(f"no cache was exported to {where}: {error.message}", "", None, 0)
         return {}
 
     async def _write_cache(self, images: Sequence[str], steps: Sequence[MadeStep], directory: str) -> dict[str, str]:

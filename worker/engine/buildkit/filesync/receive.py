@@ -10,6 +10,7 @@ they may have hard links elsewhere.
 
 from __future__ import annotations
 
+import contextlib
 import os
 import stat
 from collections.abc import Sequence
@@ -134,10 +135,8 @@ class Receiver:
         made = os.open(name, _DIRECTORY, dir_fd=parent.made)
         before = -1
         if parent.before >= 0:
-            try:
+            with contextlib.suppress(OSError):  # none, or something else
                 before = os.open(name, _DIRECTORY, dir_fd=parent.before)
-            except OSError:
-                before = -1  # none, or something else
         self._above.append(_Above(name, made, before, entry.modified_ns, set(os.listdir(made)) if stays else set()))
         os.fchmod(made, modes.permissions(entry.mode))
 

@@ -75,7 +75,7 @@ def outline(source: SourceInfo, request: BuildRequest) -> dict[str, bytes]:
                 state.config, _ = evaluate(step, state)
             for mount in parse_mounts(step.many.get("mount", ()), "/", state.expand):
                 if mount.kind in ("secret", "ssh"):
-                    about = {"name": mount.id or "default", "required": mount.required}
+                    about = {"name": mount.id, "required": mount.required}
                     group = found["ssh" if mount.kind == "ssh" else "secrets"]
                     group[str(about["name"])] = {**_known(about), "location": _location(step)}
     last = todo.stages[-1]
