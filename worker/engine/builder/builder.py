@@ -28,9 +28,10 @@ from worker.engine.builder.scope import BuildScope, check_request
 from worker.engine.builder.solver import solve
 from worker.engine.builder.steps.cachemounts import CacheMounts
 from worker.engine.builder.steps.committer import Committer, NewImage
-from worker.engine.builder.steps.runner import BuildContainers, remove_leftovers
+from worker.engine.builder.steps.runner import remove_leftovers
 from worker.engine.builder.steps.workspace import Workspace
 from worker.engine.containers.config.config import check_command, merge_config
+from worker.engine.containers.engine import Containers
 from worker.engine.containers.store import Container
 from worker.engine.images import reference as references
 from worker.engine.images.config import MAY_LACK
@@ -40,20 +41,6 @@ from worker.engine.images.store import ImageStore
 from worker.engine.interfaces import Events
 from worker.engine.registry.registries import Registries
 from worker.engine.remap import NOT_REMAPPED, Remap
-
-
-class Committable(BuildContainers, Protocol):
-    """Containers, as seen by commits."""
-
-    def get(self, ref: str) -> Container: ...
-
-    async def pause(self, ref: str) -> None: ...
-
-    async def unpause(self, ref: str) -> None: ...
-
-    async def written(self, ref: str) -> Path:
-        """The directory of the container's changes to the image, with all that dockerd makes with a container."""
-        ...
 
 
 class Kept(Protocol):
@@ -73,7 +60,7 @@ class Builder:
         self,
         store: ImageStore,
         registries: Registries,
-        containers: Committable,
+        containers: Containers,
         events: Events,
         data_root: Path,
         clock: Clock,

@@ -19,8 +19,9 @@ from worker.engine.builder.dockerfile.stages import Plan
 from worker.engine.builder.scope import BuildScope
 from worker.engine.builder.steps.cachemounts import CacheMounts
 from worker.engine.builder.steps.committer import Committer
-from worker.engine.builder.steps.runner import BuildContainers, Runner
+from worker.engine.builder.steps.runner import Runner
 from worker.engine.builder.steps.workspace import Workspace
+from worker.engine.containers.engine import Containers
 from worker.engine.images import reference as references
 from worker.engine.images.ingestion import Ingestion
 from worker.engine.images.model import no_such_image
@@ -39,7 +40,7 @@ class Tools(msgspec.Struct, frozen=True):
 
     store: ImageStore
     registries: Registries
-    containers: BuildContainers
+    containers: Containers
     workspace: Workspace
     committer: Committer
     caches: CacheMounts

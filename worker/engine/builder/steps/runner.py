@@ -19,11 +19,8 @@ from api.errors import NotFound, ShoalError
 from api.types import victims
 from api.types.build import BuildRequest
 from api.types.container import (
-    ContainerInspect,
-    ContainerSummary,
     CreateBody,
     CreateOptions,
-    CreateResponse,
     HealthConfig,
     HostConfig,
     LogConfig,
@@ -32,7 +29,7 @@ from api.types.mount import Mount
 from api.types.stream import AttachOptions
 from base.ids import short_id
 from base.supervise import to_its_end
-from worker.engine.containers.io.attach import AttachSession
+from worker.engine.containers.engine import Containers
 from worker.engine.containers.model import BUILD_LABEL
 from worker.engine.interfaces import STDERR
 
@@ -41,32 +38,6 @@ CPU_SHARES = 256
 _FRAME_HEAD = 8
 _NO_PROGRAM = b"xec format error"
 """What runtimes and shells say where the kernel answers ENOEXEC."""
-
-
-class BuildContainers(Protocol):
-    """Containers, as seen by builds (`worker.engine.containers.engine.Containers`)."""
-
-    async def create(
-        self, name: str | None, body: CreateBody, options: CreateOptions | None = None
-    ) -> CreateResponse: ...
-
-    async def start(self, ref: str, private_env: Sequence[str] = ()) -> None: ...
-
-    async def wait(self, ref: str) -> int: ...
-
-    async def inspect(self, ref: str) -> ContainerInspect: ...
-
-    async def attach(self, ref: str, options: AttachOptions) -> AttachSession: ...
-
-    async def remove(self, ref: str, *, force: bool = False, volumes: bool = False) -> None: ...
-
-    def upper(self, ref: str) -> Path:
-        """The directory of the container's changes to the image."""
-        ...
-
-    async def list(
-        self, all: bool = False, *, filters: Mapping[str, Sequence[str]] | None = None
-    ) -> Sequence[ContainerSummary]: ...
 
 
 class CommandFailed(ShoalError):
@@ -141,7 +112,7 @@ class Runner:
     """Runs commands for one build."""
 
     def __init__(
-        self, containers: BuildContainers, request: BuildRequest, *, hidden: bool = False, is_scoped: bool = False
+        self, containers: Containers, request: BuildRequest, *, hidden: bool = False, is_scoped: bool = False
     ) -> None:
         """`hidden`: keep the containers from people who clear their host meanwhile. The classic builder shows its
         containers, and may leave them for the user. `is_scoped`: the build is that of a stack's certificate."""
@@ -211,7 +182,7 @@ class Runner:
         return code
 
 
-async def remove_leftovers(containers: BuildContainers) -> None:
+async def remove_leftovers(containers: Containers) -> None:
     """Remove the containers of builds that a crash has ended."""
     for found in await containers.list(all=True, filters={"label": [f"{BUILD_LABEL}=temporary"]}):
         with contextlib.suppress(ShoalError):
