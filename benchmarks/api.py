@@ -5,21 +5,18 @@ converts its responses to API 1.24.
 """
 
 import asyncio
+import itertools
 import json
 import os
-import statistics
 import time
-from collections import defaultdict
 from contextlib import ExitStack
 from functools import partial
 from pathlib import Path
 
-from benchmarks.beside import ENGINES, Labs, report, show
+from benchmarks.beside import Labs, interleaved, report, show, start_labs
 from benchmarks.engine import Client, turns
 from benchmarks.results import keep
-from lab.dockerd import load
-from lab.image import archive, build
-from lab.lab import Lab, running
+from lab.lab import Lab
 from lab.state import Engine
 
 AIMS = {
@@ -46,10 +43,7 @@ MEASURE_S = 1.0
 def run(*, runs: int) -> None:
     """Measure, print, keep."""
     with ExitStack() as stack:
-        name = f"ba{os.getpid()}"
-        labs: Labs = {each: stack.enter_context(running(f"{name}-{each}", engine=each)) for each in ENGINES}
-        for lab in labs.values():
-            load(lab.socket("m1"), archive(build(), "busybox:latest"))
+        labs = start_labs(stack, "ba")
         metrics = lives(labs, runs)
         for lab in labs.values():
             with Client(lab) as client:
@@ -65,15 +59,10 @@ def run(*, runs: int) -> None:
 
 def lives(labs: Labs, runs: int) -> dict[str, dict[Engine, float]]:
     """Medians in milliseconds of the steps in a container's life. The first turn is not counted."""
-    times: dict[str, dict[Engine, list[float]]] = defaultdict(lambda: defaultdict(list))
+    names = (f"life{number}" for number in itertools.count())
     with ExitStack() as stack:
-        clients = {engine: stack.enter_context(Client(lab)) for engine, lab in labs.items()}
-        for turn in range(runs + 1):
-            for engine, client in clients.items():
-                for what, took in life(client, f"life{turn}").items():
-                    if turn:
-                        times[what][engine].append(took)
-    return {what: {engine: statistics.median(each) for engine, each in rows.items()} for what, rows in times.items()}
+        clients = {lab: stack.enter_context(Client(lab)) for lab in labs.values()}
+        return interleaved(labs, runs, lambda lab: life(clients[lab], next(names)))
 
 
 def life(client: Client, name: str) -> dict[str, float]:

@@ -1,6 +1,8 @@
 """What all comparisons with a real dockerd share: the two engines, the docker CLI with a clock, and the table of
 results."""
 
+import contextlib
+import json
 import os
 import statistics
 import subprocess
@@ -8,8 +10,10 @@ import time
 from collections.abc import Callable, Mapping
 from pathlib import Path
 
-from lab.lab import Lab
-from lab.paths import base_environment, newer
+from lab.dockerd import load
+from lab.image import archive, build
+from lab.lab import Lab, running
+from lab.paths import NEWER, base_environment, newer
 from lab.state import Engine
 
 RIVAL: Engine = "dockerd-28"
@@ -22,7 +26,25 @@ Aims = Mapping[str, tuple[float, str]]
 """Wanted ratios of shoald to dockerd, `at most` or `at least`."""
 
 
-def docker(lab: Lab, *arguments: str, data: bytes = b"", output: Path | None = None, version: str = "") -> float:
+def start_labs(stack: contextlib.ExitStack, prefix: str) -> Labs:
+    """A host with the image `busybox` for each engine, until the stack is closed."""
+    labs = {each: stack.enter_context(running(f"{prefix}{os.getpid()}-{each}", engine=each)) for each in ENGINES}
+    for lab in labs.values():
+        load(lab.socket("m1"), archive(build(), "busybox:latest"))
+    return labs
+
+
+def compose_environment(lab: Lab, directory: Path) -> dict[str, str]:
+    """For today's docker CLI with its plugins. Writes the CLI's settings into `directory`."""
+    plugins = {"cliPluginsExtraDirs": [str(NEWER / "usr/libexec/docker/cli-plugins")]}
+    (directory / "config.json").write_text(json.dumps(plugins))
+    environment = base_environment() | {"DOCKER_HOST": f"unix://{lab.socket('m1')}", "DOCKER_CONFIG": str(directory)}
+    environment["PATH"] = f"{newer('docker').parent}:{environment['PATH']}"
+    environment.pop("DOCKER_API_VERSION", None)
+    return environment
+
+
+def docker(lab: Lab, *arguments: str, data: bytes = b"", version: str = "") -> float:
     """Run a docker command and return the seconds that it took. Pending disk writes are flushed before.
 
     `version`: the API version to use, if not the version that the client negotiates.
@@ -30,7 +52,7 @@ def docker(lab: Lab, *arguments: str, data: bytes = b"", output: Path | None = N
     environment = {"DOCKER_BUILDKIT": "0"}
     if version:
         environment["DOCKER_API_VERSION"] = version
-    return _timed(lab, [str(newer("docker")), *arguments], environment, data, output)
+    return _timed(lab, [str(newer("docker")), *arguments], environment, data)
 
 
 def buildx(lab: Lab, home: Path, *arguments: str, program: Callable[[str], Path] = newer) -> float:
@@ -42,12 +64,10 @@ def buildx(lab: Lab, home: Path, *arguments: str, program: Callable[[str], Path]
     return _timed(lab, [str(plugins / "docker-buildx"), *arguments], {"DOCKER_CONFIG": str(home)})
 
 
-def _timed(
-    lab: Lab, command: list[str], environment: Mapping[str, str], data: bytes = b"", output: Path | None = None
-) -> float:
+def _timed(lab: Lab, command: list[str], environment: Mapping[str, str], data: bytes = b"") -> float:
     whole = {**base_environment(), "DOCKER_HOST": f"unix://{lab.socket('m1')}", **environment}
     os.sync()  # this engine must not wait for what the other engine has not written yet
-    with open(output or os.devnull, "wb") as out:
+    with open(os.devnull, "wb") as out:
         began = time.perf_counter()
         done = subprocess.run(
             command, input=data, stdout=out, stderr=subprocess.PIPE, env=whole, timeout=600, check=False

@@ -10,12 +10,10 @@ import statistics
 import tempfile
 from pathlib import Path
 
-from benchmarks.beside import ENGINES, Labs, buildx, interleaved, report, show
+from benchmarks.beside import buildx, interleaved, report, show, start_labs
 from benchmarks.images import contexts
 from benchmarks.results import keep
-from lab.dockerd import load
-from lab.image import archive, build
-from lab.lab import Lab, running
+from lab.lab import Lab
 
 AIMS = {
     "cold_s": (0.3, "at most"),
@@ -36,10 +34,7 @@ def run(*, turns: int, size_mb: int) -> None:
     """Measure, print, keep."""
     with contextlib.ExitStack() as stack:
         place = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="shoal-bench-")))
-        name = f"bb{os.getpid()}"
-        labs: Labs = {each: stack.enter_context(running(f"{name}-{each}", engine=each)) for each in ENGINES}
-        for lab in labs.values():
-            load(lab.socket("m1"), archive(build(), "busybox:latest"))
+        labs = start_labs(stack, "bb")
         small, large = contexts(place, size_mb)
         many, stages = _many_files(place / "many"), _stages(place / "stages")
         turn = 0

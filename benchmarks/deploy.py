@@ -18,13 +18,12 @@ import tempfile
 import time
 from pathlib import Path
 
-from benchmarks.beside import RIVAL, report, show
+from benchmarks.beside import RIVAL, compose_environment, report, show
 from benchmarks.results import keep
 from lab import swarm
 from lab.dockerd import load
 from lab.image import archive, build
 from lab.lab import Lab, running
-from lab.paths import NEWER, base_environment, newer
 from lab.unixhttp import ask
 from lab.wait import until
 
@@ -79,15 +78,11 @@ def write_project(directory: Path, role: str) -> None:
             "deploy": {"endpoint_mode": "dnsrr", "placement": placement},  # dockerd needs IPVS for virtual IPs
         }
     (directory / "compose.yaml").write_text(json.dumps({"services": services}))
-    plugins = {"cliPluginsExtraDirs": [str(NEWER / "usr/libexec/docker/cli-plugins")]}
-    (directory / "config.json").write_text(json.dumps(plugins))
 
 
 def changed(lab: Lab, directory: Path, text: str) -> float:
     """Change the page, deploy, and return the seconds until a new task of `web` runs."""
-    environment = base_environment() | {"DOCKER_HOST": f"unix://{lab.socket('m1')}", "DOCKER_CONFIG": str(directory)}
-    environment["PATH"] = f"{newer('docker').parent}:{environment['PATH']}"
-    environment.pop("DOCKER_API_VERSION", None)
+    environment = compose_environment(lab, directory)
     (directory / "web/index.html").write_text(text)
     old = running_tasks(lab)
     command = COMMANDS[lab.state().engine]

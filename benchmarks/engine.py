@@ -14,16 +14,14 @@ import shutil
 import tarfile
 import tempfile
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from benchmarks.beside import ENGINES, Labs, docker, interleaved, report, show
+from benchmarks.beside import Labs, docker, interleaved, report, show, start_labs
 from benchmarks.results import keep
 from lab import cgroups
-from lab.dockerd import load
-from lab.image import archive, build
-from lab.lab import Lab, running
+from lab.lab import Lab
 from lab.state import Engine
 from lab.unixhttp import UnixConnection
 from lab.wait import until
@@ -45,7 +43,6 @@ AIMS = {
 }
 """Measurements without an aim are only reported."""
 OLD = "1.24"
-FIRST_PING_S = 1.0
 MANY = 100
 RUNNING = 50
 SMALL_FILES = 2000
@@ -91,10 +88,7 @@ def run(*, quick: bool) -> None:
     """Measure, print, keep."""
     scale = 5 if quick else 1
     with contextlib.ExitStack() as stack:
-        name = f"be{os.getpid()}"
-        labs: Labs = {each: stack.enter_context(running(f"{name}-{each}", engine=each)) for each in ENGINES}
-        for lab in labs.values():
-            load(lab.socket("m1"), archive(build(), "busybox:latest"))
+        labs = start_labs(stack, "be")
         metrics: dict[str, Metrics] = {
             "run_ms": turns(labs, 20 // scale, once),
             "run_ms_old": turns(labs, 20 // scale, lambda lab: once(lab, OLD)),
@@ -121,15 +115,22 @@ def turns(labs: Labs, count: int, measure: Callable[[Lab], float]) -> Metrics:
     return interleaved(labs, count, lambda lab: {"": measure(lab)})[""]
 
 
-def exec_time(labs: Labs, count: int) -> Metrics:
-    """`docker exec C true`, in milliseconds."""
+@contextlib.contextmanager
+def _targets(labs: Labs) -> Iterator[None]:
+    """A running container `target` on each engine."""
     for lab in labs.values():
         lab.docker("m1", "run", "-d", "--name", "target", "busybox", "sleep", "1d")
     try:
-        return turns(labs, count, lambda lab: docker(lab, "exec", "target", "true") * 1000)
+        yield
     finally:
         for lab in labs.values():
             lab.docker("m1", "rm", "-f", "target")
+
+
+def exec_time(labs: Labs, count: int) -> Metrics:
+    """`docker exec C true`, in milliseconds."""
+    with _targets(labs):
+        return turns(labs, count, lambda lab: docker(lab, "exec", "target", "true") * 1000)
 
 
 def cycles(lab: Lab, count: int, at_once: int) -> float:
@@ -169,17 +170,12 @@ def copies(labs: Labs, size: int) -> dict[str, Metrics]:
         entry = tarfile.TarInfo("big")
         entry.size = size
         tar.addfile(entry, io.BytesIO(os.urandom(MIB) * (size // MIB)))
-    for lab in labs.values():
-        lab.docker("m1", "run", "-d", "--name", "target", "busybox", "sleep", "1d")
 
-    try:
+    with _targets(labs):
         return {
             "copy_in_s": turns(labs, 3, lambda lab: docker(lab, "cp", "-", "target:/tmp", data=whole.getvalue())),
             "copy_out_s": turns(labs, 3, lambda lab: docker(lab, "cp", "target:/tmp/big", "-")),
         }
-    finally:
-        for lab in labs.values():
-            lab.docker("m1", "rm", "-f", "target")
 
 
 def small_files(labs: Labs) -> dict[str, Metrics]:
@@ -190,8 +186,6 @@ def small_files(labs: Labs) -> dict[str, Metrics]:
             directory = source / str(number % 20)
             directory.mkdir(parents=True, exist_ok=True)
             (directory / f"file{number}").write_bytes(os.urandom(1000 + number))
-        for lab in labs.values():
-            lab.docker("m1", "run", "-d", "--name", "target", "busybox", "sleep", "1d")
 
         def there(lab: Lab) -> float:
             lab.docker("m1", "exec", "target", "rm", "-rf", "/many")
@@ -201,11 +195,8 @@ def small_files(labs: Labs) -> dict[str, Metrics]:
             shutil.rmtree(back, ignore_errors=True)
             return docker(lab, "cp", "target:/many", str(back))
 
-        try:
+        with _targets(labs):
             return {"files_in_s": turns(labs, 7, there), "files_out_s": turns(labs, 7, home)}
-        finally:
-            for lab in labs.values():
-                lab.docker("m1", "rm", "-f", "target")
 
 
 def with_containers(labs: Labs) -> dict[str, Metrics]:

@@ -20,6 +20,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
+from benchmarks.peers.observer import network_of
 from benchmarks.results import keep
 from lab import cgroups, swarm
 from lab.engines import SOCKETS
@@ -138,9 +139,7 @@ class Bench:
                 return int(connection.recv(4096).split()[1])
             return 0
 
-        init = self.lab.host("registry").init
-        assert init is not None
-        return netns.call(Path(f"/proc/{init.pid}/ns/net"), request)
+        return netns.call(Path(network_of(self.lab, "registry")), request)
 
     def wait_served(self, proxy: str, host: str) -> float:
         """Returns the time of the first response."""

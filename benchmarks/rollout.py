@@ -18,13 +18,13 @@ import time
 from pathlib import Path
 
 from benchmarks import outage_client
-from benchmarks.beside import ENGINES, RIVAL, interleaved, report, show
+from benchmarks.beside import ENGINES, RIVAL, compose_environment, interleaved, report, show
 from benchmarks.results import keep
 from lab import swarm
 from lab.dockerd import load
 from lab.image import archive, build
 from lab.lab import Lab, running
-from lab.paths import NEWER, LabError, base_environment, newer
+from lab.paths import LabError
 from lab.wait import DEADLINE_S, until
 
 AIMS = {"outage_s": (0.9, "at most"), "rollout_s": (0.2, "at most")}
@@ -76,8 +76,6 @@ class Site:
             (directory / name).mkdir(parents=True)
             (directory / name / "compose.yaml").write_text(json.dumps(project))
             (directory / name / "Dockerfile").write_text(DOCKERFILE)
-        plugins = {"cliPluginsExtraDirs": [str(NEWER / "usr/libexec/docker/cli-plugins")]}
-        (directory / "config.json").write_text(json.dumps(plugins))
 
     def outage_turn(self) -> dict[str, float]:
         if "single" not in self._created:
@@ -114,12 +112,7 @@ class Site:
         self._created.add(name)
         project = self._directory / name
         (project / "index.html").write_text(str(self._version))
-        environment = base_environment() | {
-            "DOCKER_HOST": f"unix://{self._lab.socket('m1')}",
-            "DOCKER_CONFIG": str(self._directory),
-        }
-        environment["PATH"] = f"{newer('docker').parent}:{environment['PATH']}"
-        environment.pop("DOCKER_API_VERSION", None)
+        environment = compose_environment(self._lab, self._directory)
         command = peer_command if self._lab.state().engine == RIVAL else f"{SHOAL} {name}"
         began = time.perf_counter()
         done = subprocess.run(

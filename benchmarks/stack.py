@@ -16,11 +16,9 @@ import tempfile
 import time
 from pathlib import Path
 
-from benchmarks.beside import ENGINES, docker, report, show
+from benchmarks.beside import docker, report, show, start_labs
 from benchmarks.results import keep, summary
 from lab import swarm
-from lab.dockerd import load
-from lab.image import archive, build
 from lab.lab import Lab, running
 from lab.paths import base_environment, newer
 from lab.state import Engine
@@ -34,11 +32,8 @@ def run(*, turns: int, lines: int) -> None:
     """Measure, print, keep."""
     with contextlib.ExitStack() as stack:
         directory = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="shoal-stack-")))
-        labs = {
-            engine: stack.enter_context(running(f"bench{os.getpid()}-{engine}", engine=engine)) for engine in ENGINES
-        }
+        labs = start_labs(stack, "bench")
         for lab in labs.values():
-            load(lab.socket("m1"), archive(build(), "busybox:latest"))
             lab.docker("m1", "swarm", "init", "--advertise-addr", lab.host("m1").address)
         times: dict[Engine, list[float]] = {engine: [] for engine in labs}
         for _ in range(turns):

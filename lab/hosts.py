@@ -90,7 +90,7 @@ def joined(lab: str, host: Host, argv: Sequence[str]) -> list[str]:
     if host.init is None or not alive(host.init):
         raise LabError(f"host {host.name} is off: script/lab start {host.name}")
     enter = ["nsenter", "--target", str(host.init.pid), *(["--user"] if host.unprivileged else [])]
-    enter += ["--mount", "--uts", "--ipc", "--net", "--pid", "--cgroup", "--", *argv]
+    enter += [*NAMESPACES, "--", *argv]
     return _entering(cgroups.entries(lab, host.name), enter)
 
 

@@ -8,6 +8,7 @@ import gzip
 import hashlib
 import io
 import json
+import platform
 import subprocess
 import sys
 import tarfile
@@ -101,7 +102,7 @@ def build(label: str = "") -> Image:
             tar.addfile(member, io.BytesIO(text.encode()))
     layer = buffer.getvalue()
     config = {
-        "architecture": {"x86_64": "amd64", "aarch64": "arm64"}.get(_machine(), _machine()),
+        "architecture": {"x86_64": "amd64", "aarch64": "arm64"}.get(platform.machine(), platform.machine()),
         "os": "linux",
         "created": "2024-01-01T00:00:00Z",
         "config": {
@@ -173,12 +174,6 @@ def _member(name: str, kind: bytes, mode: int) -> tarfile.TarInfo:
     member = tarfile.TarInfo(name)
     member.type, member.mode = kind, mode
     return member
-
-
-def _machine() -> str:
-    import platform
-
-    return platform.machine()
 
 
 if __name__ == "__main__":

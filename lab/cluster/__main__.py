@@ -49,9 +49,7 @@ def cluster(kind: str, name: str, *, keep: bool = False) -> Iterator[Cluster]:
 def main(argv: Sequence[str] | None = None) -> int:
     """Play; the exit status is 1 when a scenario failed."""
     parser = argparse.ArgumentParser(prog="compose-test/run", description="Run fault scenarios on a swarm of five.")
-    parser.add_argument(
-        "--on", choices=["lab", "compose", "compose2", "vagrant"], default="compose", help="how the hosts are created"
-    )
+    parser.add_argument("--on", choices=KINDS, default="compose", help="how the hosts are created")
     parser.add_argument("--times", type=int, default=1, help="number of runs")
     parser.add_argument("--keep", action="store_true", help="leave the cluster up")
     parser.add_argument("--list", action="store_true", help="list the scenarios")

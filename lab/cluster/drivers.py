@@ -20,7 +20,7 @@ COMPOSE = ROOT / ".tools" / "compose" / "docker-compose"
 COMPOSE_2 = NEWER / "usr/libexec/docker/cli-plugins/docker-compose"
 
 
-class LabCluster:
+class LabCluster(Cluster):
     """A running lab with three managers and two workers."""
 
     managers, workers = MANAGERS, WORKERS
@@ -29,39 +29,31 @@ class LabCluster:
         self._lab = lab
 
     def run(self, host: str, *argv: str, timeout_s: float = 60) -> Done:
-        """See Cluster."""
         return self._lab.run(host, *argv, timeout_s=timeout_s)
 
     def address(self, host: str) -> str:
-        """See Cluster."""
         return self._lab.host(host).address
 
     def kill(self, host: str) -> None:
-        """See Cluster."""
         self._lab.kill(host)
 
     def start(self, host: str) -> None:
-        """See Cluster."""
         self._lab.start(host)
 
     def power_off(self, host: str) -> None:
-        """See Cluster."""
         self._lab.power_off(host)
 
     def power_on(self, host: str) -> None:
-        """See Cluster."""
         self._lab.start(host)
 
     def cut(self, host: str) -> None:
-        """See Cluster."""
         self._lab.partition([host], [each for each in hosts(self) if each != host])
 
     def heal(self, host: str) -> None:
-        """See Cluster."""
         self._lab.heal([host], [each for each in hosts(self) if each != host])
 
 
-class ComposeCluster:
+class ComposeCluster(Cluster):
     """The containers of compose-test/docker-compose.yml on the engine behind `docker_host`."""
 
     managers, workers = MANAGERS, WORKERS
@@ -92,39 +84,31 @@ class ComposeCluster:
         self._compose("down", "--volumes", "--timeout", "1")
 
     def run(self, host: str, *argv: str, timeout_s: float = 60) -> Done:
-        """See Cluster."""
         return self._docker("exec", self._container(host), *argv, timeout_s=timeout_s)
 
     def address(self, host: str) -> str:
-        """See Cluster."""
         done = _checked(self._docker("inspect", self._container(host)))
         networks: Mapping[str, Mapping[str, str]] = json.loads(done.stdout)[0]["NetworkSettings"]["Networks"]
         return next(iter(networks.values()))["IPAddress"]
 
     def kill(self, host: str) -> None:
-        """See Cluster."""
         _checked(self.run(host, "shoal-node", "kill"))
 
     def start(self, host: str) -> None:
-        """See Cluster."""
         _checked(self.run(host, "shoal-node", "start"))
         wait_answers(self, host)
 
     def power_off(self, host: str) -> None:
-        """See Cluster."""
         _checked(self._docker("kill", self._container(host)))
 
     def power_on(self, host: str) -> None:
-        """See Cluster."""
         _checked(self._docker("start", self._container(host)))
         wait_answers(self, host)
 
     def cut(self, host: str) -> None:
-        """See Cluster."""
         _drop_others(self, host)
 
     def heal(self, host: str) -> None:
-        """See Cluster."""
         _checked(self.run(host, "nft", "delete table inet cut"))
 
     def _container(self, host: str) -> str:
@@ -137,13 +121,12 @@ class ComposeCluster:
         _checked(_run([*self._program, "-f", "docker-compose.yml", *argv], 300, self._environment))
 
 
-class VagrantCluster:
+class VagrantCluster(Cluster):
     """The machines of compose-test/Vagrantfile, up and provisioned, in the default size."""
 
     managers, workers = MANAGERS, WORKERS
 
     def run(self, host: str, *argv: str, timeout_s: float = 60) -> Done:
-        """See Cluster."""
         words = shlex.join(["sudo", "env", "DOCKER_HOST=unix:///run/shoal/shoal.sock", *argv])
         return self._vagrant("ssh", host, "--no-tty", "-c", words, timeout_s=timeout_s)
 
@@ -160,24 +143,19 @@ class VagrantCluster:
         _checked(self.run(host, "sh", "-c", "while systemctl is-active -q shoald; do sleep 0.1; done"))
 
     def start(self, host: str) -> None:
-        """See Cluster."""
         _checked(self.run(host, "systemctl", "start", "shoald"))
 
     def power_off(self, host: str) -> None:
-        """See Cluster."""
         _checked(self._vagrant("halt", "--force", host, timeout_s=120))
 
     def power_on(self, host: str) -> None:
-        """See Cluster."""
         _checked(self._vagrant("up", "--no-provision", host, timeout_s=300))
         wait_answers(self, host)
 
     def cut(self, host: str) -> None:
-        """See Cluster."""
         _drop_others(self, host)
 
     def heal(self, host: str) -> None:
-        """See Cluster."""
         _checked(self.run(host, "nft", "delete table inet cut"))
 
     def _vagrant(self, *argv: str, timeout_s: float = 60) -> Done:
