@@ -5,8 +5,8 @@ from __future__ import annotations
 
 import base64
 import binascii
-from collections.abc import AsyncIterator, Mapping, Sequence
-from typing import Any, Protocol, TypeVar
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, Any, Protocol, TypeVar
 
 import msgspec
 from aiohttp import web
@@ -24,13 +24,15 @@ from api.types.build import (
     BuildKey,
     BuildLimits,
     BuildOutput,
-    BuildPruneReport,
     BuildRequest,
     CacheLimits,
     CommitOptions,
     CommitResponse,
 )
 from api.types.container import ContainerConfig, Ulimit
+
+if TYPE_CHECKING:
+    from worker.engine.builder.builder import Builder
 
 PRUNE_FILTERS = (
     "until", "unused-for", "id", "parent", "type", "description", "inuse", "shared", "private", "label", "label!"
@@ -40,22 +42,6 @@ _CHUNK = 1 << 20
 _FROM_SESSION = "client-session"
 """As an address of the build context: the client sends the files on its session."""
 T = TypeVar("T")
-
-
-class BuildBackend(Protocol):
-    """The engine's builder."""
-
-    async def build(self, request: BuildRequest, body: AsyncIterator[bytes], report: Report) -> str: ...
-
-    async def prune(
-        self, filters: Mapping[str, Sequence[str]], *, every: bool, limits: CacheLimits
-    ) -> BuildPruneReport: ...
-
-    def cancel(self, build_id: str) -> None: ...
-
-    async def commit(self, options: CommitOptions) -> str: ...
-
-    async def key_of_image(self, name: str) -> str: ...
 
 
 class SessionBackend(Protocol):
@@ -69,7 +55,7 @@ class SessionBackend(Protocol):
     def cancel(self, build_id: str) -> None: ...
 
 
-def routes(backend: BuildBackend, sessions: SessionBackend, drives: Drives) -> list[Route]:
+def routes(backend: Builder, sessions: SessionBackend, drives: Drives) -> list[Route]:
     """The build and commit endpoints."""
 
     async def build(request: web.Request) -> web.StreamResponse:

@@ -4,8 +4,7 @@ from __future__ import annotations
 
 import base64
 import contextlib
-from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Mapping, Sequence
-from typing import Any, Protocol
+from typing import TYPE_CHECKING
 
 import msgspec
 from aiohttp import web
@@ -13,7 +12,6 @@ from aiohttp import web
 from api.errors import InvalidArgument, ShoalError
 from api.server.access import runlogs
 from api.server.http import (
-    RawStream,
     Route,
     empty,
     filters,
@@ -38,25 +36,20 @@ from api.server.streams import send_all
 from api.server.version_defaults import settle, settle_update
 from api.server.websocket import WebSocket
 from api.types.container import (
-    Change,
-    ContainerInspect,
     ContainerSummary,
     CreateBody,
-    CreateOptions,
-    CreateResponse,
     PathStat,
-    PruneReport,
-    TopResponse,
     UpdateBody,
     WaitError,
     WaitResponse,
-    WarningsResponse,
 )
 from api.types.since import Version
-from api.types.stream import AttachOptions, LogOptions
 from api.wire.accept import NDJSON, json_stream_type, record_separator
 from api.wire.hijack import UPGRADE_HEADER
 from api.wire.stats import of_version
+
+if TYPE_CHECKING:
+    from worker.engine.containers.engine import Containers
 
 FILTERS = (
     "ancestor",
@@ -79,97 +72,7 @@ CONDITIONS = ("not-running", "next-exit", "removed")
 PATH_STAT = "X-Docker-Container-Path-Stat"
 
 
-class Session(Protocol):
-    """A client registered with a process: run the session on the client's connection, or close it."""
-
-    @property
-    def framed(self) -> bool: ...
-
-    async def run(self, connection: RawStream | WebSocket) -> None: ...
-
-    def close(self) -> None: ...
-
-
-class ContainerBackend(Protocol):
-    """The engine's containers."""
-
-    async def list(
-        self,
-        all: bool = False,
-        limit: int = 0,
-        size: bool = False,
-        filters: Mapping[str, Sequence[str]] | None = None,
-        *,
-        since: str = "",
-        before: str = "",
-    ) -> Sequence[ContainerSummary]: ...
-
-    async def create(self, name: str | None, body: CreateBody, options: CreateOptions) -> CreateResponse: ...
-
-    async def prune(self, filters: Mapping[str, Sequence[str]]) -> PruneReport: ...
-
-    async def inspect(self, ref: str, size: bool = False) -> ContainerInspect: ...
-
-    async def top(self, ref: str, ps_args: str = "") -> TopResponse: ...
-
-    async def archive_stat(self, ref: str, path: str) -> PathStat: ...
-
-    async def archive_get(self, ref: str, path: str) -> tuple[PathStat, AsyncGenerator[bytes, None]]: ...
-
-    async def archive_put(
-        self, ref: str, path: str, body: AsyncIterator[bytes], *, keep_kinds: bool = False, as_user: bool = False
-    ) -> None: ...
-
-    def has_terminal(self, ref: str) -> bool: ...
-
-    def logs(self, ref: str, options: LogOptions) -> AsyncIterator[bytes]: ...
-
-    def json_logs(self, ref: str, options: LogOptions, separator: bytes) -> AsyncIterator[bytes]: ...
-
-    async def changes(self, ref: str) -> Sequence[Change]: ...
-
-    async def export(self, ref: str) -> AsyncIterator[bytes]: ...
-
-    async def stats(self, ref: str, *, stream: bool, once: bool) -> AsyncIterator[dict[str, Any]]: ...
-
-    async def resize(self, ref: str, height: int, width: int) -> None: ...
-
-    async def start(self, ref: str) -> None: ...
-
-    async def stop(self, ref: str, timeout_s: int | None, signal: str) -> None: ...
-
-    async def restart(self, ref: str, timeout_s: int | None, signal: str) -> None: ...
-
-    async def kill(self, ref: str, signal: str = "") -> None: ...
-
-    async def update(self, ref: str, body: UpdateBody) -> WarningsResponse: ...
-
-    async def rename(self, ref: str, name: str) -> None: ...
-
-    async def pause(self, ref: str) -> None: ...
-
-    async def unpause(self, ref: str) -> None: ...
-
-    async def attach(self, ref: str, options: AttachOptions) -> Session: ...
-
-    def waiter(self, ref: str, condition: str) -> Awaitable[int]:
-        """Registers at once, and answers with the exit code."""
-        ...
-
-    async def remove(
-        self,
-        ref: str,
-        *,
-        force: bool = False,
-        volumes: bool = False,
-        link: bool = False,
-        respond: Callable[[], Awaitable[None]] | None = None,
-    ) -> None:
-        """`respond` is called after the removal, before the destroy event."""
-        ...
-
-
-def routes(backend: ContainerBackend) -> list[Route]:
+def routes(backend: Containers) -> list[Route]:
     """All endpoints of section 3.1. `name` in a path is a container's id, name, or unique id prefix."""
     listed = Encoded(_with_requested_aliases)
 

@@ -2,41 +2,19 @@
 
 from __future__ import annotations
 
-from typing import Protocol
+from typing import TYPE_CHECKING
 
 from aiohttp import web
 
-from api.server.http import RawStream, Route, empty, hijack, read_json, reply, version_of
+from api.server.http import Route, empty, hijack, read_json, reply, version_of
 from api.server.queries import screen
-from api.types.exec import ExecBody, ExecInspect, ExecResponse, ExecStartBody
+from api.types.exec import ExecBody, ExecStartBody
+
+if TYPE_CHECKING:
+    from worker.engine.containers.lifecycle.execs import Execs
 
 
-class ExecSession(Protocol):
-    """A started exec with its client."""
-
-    @property
-    def framed(self) -> bool: ...
-
-    async def run(self, connection: RawStream) -> None: ...
-
-    async def close(self) -> None: ...
-
-
-class ExecBackend(Protocol):
-    """The engine's execs."""
-
-    async def create(self, ref: str, body: ExecBody) -> ExecResponse: ...
-
-    async def start(
-        self, exec_id: str, *, detach: bool, tty: bool, console_size: list[int] | None = None
-    ) -> ExecSession | None: ...
-
-    async def resize(self, exec_id: str, height: int, width: int) -> None: ...
-
-    def inspect(self, exec_id: str) -> ExecInspect: ...
-
-
-def routes(backend: ExecBackend) -> list[Route]:
+def routes(backend: Execs) -> list[Route]:
     """The four endpoints."""
 
     async def create(request: web.Request) -> web.StreamResponse:

@@ -6,8 +6,8 @@ object.
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Mapping, Sequence
-from typing import Any, Protocol
+from collections.abc import AsyncIterator, Sequence
+from typing import TYPE_CHECKING, Any
 
 from aiohttp import web
 from msgspec import UNSET
@@ -27,17 +27,15 @@ from api.server.http import (
 from api.server.platforms import requested_platform, requested_platforms
 from api.server.queries import boolean
 from api.server.requestkeys import VERSION
-from api.server.streams import Drives, Report, streamed
+from api.server.streams import streamed
 from api.types.image import (
-    AttestationStatement,
-    ImageHistoryItem,
-    ImageInspect,
-    ImagePruneReport,
-    ImageRemoved,
     ImageSummary,
 )
 from api.types.since import Version
 from base.clock import ZERO_TIME
+
+if TYPE_CHECKING:
+    from worker.engine.images.service import ImageService
 
 FILTERS = ("dangling", "label", "before", "since", "reference", "until")
 _CHUNK = 1 << 20
@@ -49,41 +47,6 @@ _OF_CONTAINERS = (
 # fmt: on
 """Settings that an image's configuration has no longer since 1.50."""
 _NEED_NOT_BE = ("ExposedPorts", "Healthcheck", "MacAddress", "NetworkDisabled", "PublishService", "Shell", "StopSignal")
-
-
-class ImageBackend(Drives, Protocol):
-    """The engine's images, as the endpoints need them."""
-
-    def list(
-        self,
-        filters: Mapping[str, Sequence[str]],
-        *,
-        every: bool = False,
-        name: str = "",
-        shared: bool = False,
-        manifests: bool = False,
-        identity: bool = False,
-    ) -> Sequence[ImageSummary]: ...
-
-    def inspect(self, name: str, platform: str = "", *, manifests: bool = False) -> ImageInspect: ...
-
-    def history(self, name: str, platform: str = "") -> Sequence[ImageHistoryItem]: ...
-
-    async def attestations(self, name: str, platform: str = "") -> Sequence[AttestationStatement]: ...
-
-    async def tag(self, name: str, repository: str, tag: str) -> None: ...
-
-    async def remove(self, name: str, *, force: bool, prune: bool, platform: str = "") -> Sequence[ImageRemoved]: ...
-
-    async def prune(self, filters: Mapping[str, Sequence[str]]) -> ImagePruneReport: ...
-
-    async def load(
-        self, body: AsyncIterator[bytes], report: Report, *, quiet: bool = False, only: Sequence[str] = ()
-    ) -> Sequence[str]: ...
-
-    def save(
-        self, wanted: Sequence[str], *, layout: bool = False, only: Sequence[str] = ()
-    ) -> AsyncIterator[bytes]: ...
 
 
 async def _tarball(request: web.Request, pieces: AsyncIterator[bytes]) -> web.StreamResponse:
@@ -116,7 +79,7 @@ def summaries(images: Sequence[ImageSummary], version: Version, *, counted: bool
     return found
 
 
-def routes(backend: ImageBackend) -> list[Route]:
+def routes(backend: ImageService) -> list[Route]:
     """The image endpoints over `backend`. `name` in a path is an image's id or reference."""
 
     async def list_images(request: web.Request) -> web.StreamResponse:

@@ -6,8 +6,7 @@ missing in its document, but nobody can make or set up a plugin without them.
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Mapping, Sequence
-from typing import Protocol
+from typing import TYPE_CHECKING
 
 from aiohttp import web
 
@@ -25,54 +24,16 @@ from api.server.http import (
     version_of,
 )
 from api.server.requestkeys import HEADERS
-from api.server.streams import Drives, Report, streamed
-from api.types.auth import AuthConfig
-from api.types.plugin import FirstPlugin, Plugin, PluginPrivilege
+from api.server.streams import streamed
+from api.types.plugin import PluginPrivilege
+
+if TYPE_CHECKING:
+    from worker.engine.plugins.engine import Plugins
 
 _CHUNK = 1 << 20
 
 
-class PluginBackend(Drives, Protocol):
-    """The engine's plugins."""
-
-    def list(self, filters: Mapping[str, Sequence[str]]) -> Sequence[Plugin]: ...
-
-    def inspect(self, name: str) -> Plugin: ...
-
-    def list_first(self) -> Sequence[FirstPlugin]: ...
-
-    def inspect_first(self, name: str) -> FirstPlugin: ...
-
-    def name_of(self, remote: str, name: str) -> str:
-        """The name of a plugin pulled in this way."""
-        ...
-
-    async def privileges(self, remote: str, auth: AuthConfig | None) -> Sequence[PluginPrivilege]: ...
-
-    async def pull_first(self, name: str, auth: AuthConfig | None) -> Sequence[PluginPrivilege]: ...
-
-    async def pull(
-        self, remote: str, name: str, granted: Sequence[PluginPrivilege], auth: AuthConfig | None, report: Report
-    ) -> None: ...
-
-    async def upgrade(
-        self, name: str, remote: str, granted: Sequence[PluginPrivilege], auth: AuthConfig | None, report: Report
-    ) -> None: ...
-
-    async def create(self, name: str, body: AsyncIterator[bytes]) -> None: ...
-
-    async def push(self, name: str, auth: AuthConfig | None, report: Report) -> None: ...
-
-    async def set(self, name: str, settings: Sequence[str]) -> None: ...
-
-    async def enable(self, name: str, timeout_s: int = 0) -> None: ...
-
-    async def disable(self, name: str, *, force: bool = False) -> None: ...
-
-    async def remove(self, name: str, *, force: bool = False) -> None: ...
-
-
-def routes(backend: PluginBackend) -> list[Route]:
+def routes(backend: Plugins) -> list[Route]:
     """The plugin endpoints over `backend`."""
 
     async def list_plugins(request: web.Request) -> web.StreamResponse:

@@ -6,55 +6,24 @@ the last object.
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Mapping, Sequence
-from typing import Protocol
+from collections.abc import AsyncIterator, Sequence
+from typing import TYPE_CHECKING, Protocol
 
 from aiohttp import web
 
 from api.errors import InvalidArgument
 from api.server.http import Route, auth_config, filters, integer, reply, text, version_of
 from api.server.platforms import requested_platform
-from api.server.streams import Drives, Report, streamed
-from api.types.auth import AuthConfig
-from api.types.distribution import Distribution, ImageVolumes
-from api.types.image import ImageInspect, SearchResult
+from api.server.streams import Report, streamed
+from api.types.image import SearchResult
+
+if TYPE_CHECKING:
+    from worker.engine.images.service import ImageService
+    from worker.engine.registry.registries import Registries
 
 SEARCH_FILTERS = ("stars", "is-automated", "is-official")
 SEARCH_LIMIT = 25
 _CHUNK = 1 << 20
-
-
-class RegistryBackend(Protocol):
-    """Registries, as the endpoints need them."""
-
-    async def pull_tags(
-        self, name: str, tag: str, auth: AuthConfig | None, report: Report, platform: str = ""
-    ) -> None: ...
-
-    async def distribution(self, name: str, auth: AuthConfig | None) -> Distribution: ...
-
-    async def image_volumes(self, name: str, auth: AuthConfig | None) -> ImageVolumes: ...
-
-    async def push(
-        self,
-        name: str,
-        tag: str,
-        auth: AuthConfig | None,
-        report: Report,
-        *,
-        announced: bool = False,
-        platform: str = "",
-    ) -> None: ...
-
-    async def search(
-        self, term: str, limit: int, filters: Mapping[str, Sequence[str]], auth: AuthConfig | None
-    ) -> Sequence[SearchResult]: ...
-
-
-class Pushed(Drives, Protocol):
-    """The images of this host."""
-
-    def inspect(self, name: str, platform: str = "") -> ImageInspect: ...
 
 
 class ImportBackend(Protocol):
@@ -81,7 +50,7 @@ def not_automated(found: Sequence[SearchResult], *, automated_only: bool) -> lis
     return kept
 
 
-def routes(backend: RegistryBackend, importer: ImportBackend, drives: Pushed) -> list[Route]:
+def routes(backend: Registries, importer: ImportBackend, drives: ImageService) -> list[Route]:
     """The endpoints over `backend`. `drives` runs the operations that stream progress."""
 
     async def create(request: web.Request) -> web.StreamResponse:

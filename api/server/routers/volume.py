@@ -2,33 +2,23 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
-from typing import Protocol
+from typing import TYPE_CHECKING
 
 from aiohttp import web
 
 from api.errors import NotSupported
 from api.server.http import Route, empty, filters, flag, read_json, reply, version_of
 from api.types.since import Version
-from api.types.volume import ANONYMOUS, Volume, VolumeCreate, VolumeList, VolumePruneReport
+from api.types.volume import ANONYMOUS, Volume, VolumeCreate
+
+if TYPE_CHECKING:
+    from worker.engine.volumes.store import VolumeStore
 
 DISTINGUISHED: Version = (1, 42)
 """From here on clients know anonymous volumes by their label, and a prune spares named volumes."""
 
 
-class VolumeBackend(Protocol):
-    async def create(self, body: VolumeCreate) -> Volume: ...
-
-    async def inspect(self, name: str) -> Volume: ...
-
-    async def list(self, filters: Mapping[str, Sequence[str]]) -> VolumeList: ...
-
-    async def remove(self, name: str, *, force: bool = False) -> None: ...
-
-    async def prune(self, filters: Mapping[str, Sequence[str]]) -> VolumePruneReport: ...
-
-
-def routes(backend: VolumeBackend) -> list[Route]:
+def routes(backend: VolumeStore) -> list[Route]:
     """The volume endpoints over `backend`."""
 
     async def list_volumes(request: web.Request) -> web.StreamResponse:
