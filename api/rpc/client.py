@@ -66,11 +66,9 @@ async def call(channel: grpc.aio.Channel, method: Method[Req, Resp], request: Re
         invocation.cancel()
 
 
-async def call_stream(
-    channel: grpc.aio.Channel, method: Method[Req, Resp], request: Req, *, timeout: float | None = None
-) -> AsyncGenerator[Resp, None]:
+async def call_stream(channel: grpc.aio.Channel, method: Method[Req, Resp], request: Req) -> AsyncGenerator[Resp, None]:
     """A request with a stream of responses. Closing the generator (contextlib.aclosing) cancels the call."""
-    invoke = channel.unary_stream(method.path)(method.encode(request), timeout=timeout)
+    invoke = channel.unary_stream(method.path)(method.encode(request))
     try:
         async for data in invoke:
             yield method.decode_response(data)

@@ -178,8 +178,6 @@ class App:
             if self._access is not None:
                 await self._access.admit(request)
             response = await self._run(request)
-        except asyncio.CancelledError:
-            raise
         except (ConnectionError, TimeoutError) as error:
             if request.transport is None or request.transport.is_closing():
                 return web.Response()  # the client is gone, and nobody reads this

@@ -26,32 +26,6 @@ from api.wire import versions
 from api.wire.hijack import UPGRADE_HEADER
 from base.text import whole
 
-__all__ = [
-    "JsonStream",
-    "RawStream",
-    "Route",
-    "auth_config",
-    "body_of",
-    "empty",
-    "filters",
-    "flag",
-    "hijack",
-    "integer",
-    "is_admin",
-    "is_first",
-    "json_stream",
-    "raw_stream",
-    "read_body",
-    "read_json",
-    "reply",
-    "sent",
-    "stack_client",
-    "stream_type",
-    "text",
-    "to_json",
-    "version_of",
-]
-
 log = logging.getLogger(__name__)
 _LONG_NUMBER = re.compile(rb"[0-9]{19}")
 
@@ -183,9 +157,9 @@ def integer(request: web.Request, name: str, default: int | None = None) -> int 
     return -found if value.startswith("-") else found
 
 
-def text(request: web.Request, name: str, default: str = "") -> str:
+def text(request: web.Request, name: str) -> str:
     """A text query parameter."""
-    return str(request.query.get(name, default))
+    return str(request.query.get(name, ""))
 
 
 def filters(request: web.Request, allowed: Collection[str] | None = None) -> wire_filters.Filters:

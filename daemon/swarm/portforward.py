@@ -16,7 +16,8 @@ from typing import Final
 from aiohttp import web
 
 from api.errors import Conflict, InvalidArgument, Upstream
-from api.server.http import RawStream, Route, hijack, integer
+from api.server.hijack import RawStream
+from api.server.http import Route, hijack, integer
 from api.types.container import ContainerInspect
 from worker.engine.syscalls import netns
 

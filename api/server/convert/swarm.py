@@ -38,7 +38,6 @@ from api.types.swarm import (
     STOP_GRACE_NS,
     EndpointSpec,
     NodeSpec,
-    PortConfig,
     ServiceSpec,
     SwarmSpec,
     TaskSpec,
@@ -222,7 +221,7 @@ def service_spec_body(spec: ServiceSpec) -> SpecBody:
     body = plain(spec)
     body.setdefault("Labels", {})
     body["TaskTemplate"] = task_spec_body(spec.task_template)
-    body["EndpointSpec"] = endpoint_spec_body(spec.endpoint_spec)
+    body["EndpointSpec"] = specs.endpoint_spec(spec.endpoint_spec or EndpointSpec())
     if spec.update_config is not None:
         config = spec.update_config
         body["UpdateConfig"]["Parallelism"] = config.parallelism
@@ -258,27 +257,12 @@ def task_spec_body(spec: TaskSpec) -> SpecBody:
     return body
 
 
-def endpoint_spec_body(spec: EndpointSpec | None) -> SpecBody:
-    spec = spec or EndpointSpec()
-    body: SpecBody = {"Mode": spec.mode}
-    if spec.ports:
-        body["Ports"] = [_port(port) for port in spec.ports]
-    return body
-
-
-def _port(port: PortConfig) -> SpecBody:
-    body = plain(port)
-    body["Protocol"] = port.protocol
-    body["PublishMode"] = port.publish_mode
-    return body
-
-
 def _endpoint(endpoint: Endpoint | None, spec: EndpointSpec | None, *, first: bool) -> EndpointView:
     if endpoint is None or not (first or endpoint.ports or endpoint.virtual_ips):
         return EndpointView(spec={})
     return EndpointView(
-        spec=endpoint_spec_body(spec),
-        ports=[_port(port) for port in endpoint.ports] or UNSET,
+        spec=specs.endpoint_spec(spec or EndpointSpec()),
+        ports=[specs.port_config(port) for port in endpoint.ports] or UNSET,
         virtual_ips=[VirtualIPView(network_id=vip.network_id, addr=vip.addr) for vip in endpoint.virtual_ips] or UNSET,
     )
 
@@ -315,7 +299,7 @@ def task_view(task: Task, networks: Mapping[str, SwarmNetwork] | None = None, *,
             message=status.message or UNSET,
             err=status.err or UNSET,
             container_status=_container_status(status, first=first),
-            port_status=PortStatusView(ports=[_port(port) for port in status.ports] or UNSET),
+            port_status=PortStatusView(ports=[specs.port_config(port) for port in status.ports] or UNSET),
             port_check=status.port_check or UNSET,
         ),
         desired_state=task.desired_label,

@@ -9,7 +9,8 @@ from typing import Protocol
 from aiohttp import web
 
 from api.errors import InvalidArgument
-from api.server.http import RawStream, Route, hijack, stack_client
+from api.server.hijack import RawStream
+from api.server.http import Route, hijack, stack_client
 from api.wire.hijack import UPGRADE_HEADER
 
 

@@ -18,10 +18,10 @@ from api.server.http import (
     filters,
     flag,
     integer,
+    is_first,
     read_json,
     reply,
     text,
-    version_of,
 )
 from api.server.requestkeys import HEADERS
 from api.server.streams import streamed
@@ -37,7 +37,7 @@ def routes(backend: Plugins) -> list[Route]:
     """The plugin endpoints over `backend`."""
 
     async def list_plugins(request: web.Request) -> web.StreamResponse:
-        if _is_first(request):
+        if is_first(request):
             return reply(request, backend.list_first())
         return reply(request, backend.list(filters(request)))
 
@@ -46,7 +46,7 @@ def routes(backend: Plugins) -> list[Route]:
 
     async def pull(request: web.Request) -> web.StreamResponse:
         name, remote, auth = text(request, "name"), text(request, "remote"), auth_config(request)
-        if _is_first(request):
+        if is_first(request):
             return reply(request, await backend.pull_first(name, auth))
         if not remote:
             raise InvalidArgument("remote: the plugin's reference is required")
@@ -64,7 +64,7 @@ def routes(backend: Plugins) -> list[Route]:
         return empty()
 
     async def inspect(request: web.Request) -> web.StreamResponse:
-        if _is_first(request):
+        if is_first(request):
             return await inspect_first(request)
         return reply(request, backend.inspect(request.match_info["name"]))
 
@@ -72,7 +72,7 @@ def routes(backend: Plugins) -> list[Route]:
         return reply(request, backend.inspect_first(request.match_info["name"]))
 
     async def enable(request: web.Request) -> web.StreamResponse:
-        timeout = 0 if _is_first(request) else integer(request, "timeout", 0) or 0
+        timeout = 0 if is_first(request) else integer(request, "timeout", 0) or 0
         if timeout < 0:
             raise InvalidArgument(f"negative timeout {timeout} for enabling a plugin")
         await backend.enable(request.match_info["name"], timeout)
@@ -108,11 +108,6 @@ def routes(backend: Plugins) -> list[Route]:
         Route("GET", "/plugins/{name:.+}", inspect_first),
         Route("DELETE", "/plugins/{name:.+}", remove),
     ]
-
-
-def _is_first(request: web.Request) -> bool:
-    """Whether the client speaks 1.24, or 1.24 is the engine's newest version."""
-    return version_of(request) < (1, 25)
 
 
 def _done() -> web.Response:

@@ -7,18 +7,14 @@ from aiohttp import web
 
 from api.errors import InvalidArgument
 from api.server.backends import ClusterBackend
+from api.server.convert.meta import head, plain
 from api.server.http import Route, empty, filters, integer, read_json, reply, version_of
 from api.types.secret import Config, DependencySpec, Kind, Secret, SecretBody
-from api.types.swarm_views import ObjectView, SpecBody, Version
+from api.types.swarm_views import SpecView
 from api.wire import versions
-from base.clock import rfc3339nano
 
 FILTERS: dict[Kind, tuple[str, ...]] = {"secret": ("id", "label", "name", "names"), "config": ("id", "label", "name")}
 TEMPLATES_SINCE = (1, 37)
-
-
-class DependencyView(ObjectView, kw_only=True):
-    spec: SpecBody
 
 
 class DependencyCreated(msgspec.Struct):
@@ -72,15 +68,9 @@ def _routes(kind: Kind, backend: ClusterBackend) -> list[Route]:
     ]
 
 
-def view(dependency: Secret | Config) -> DependencyView:
+def view(dependency: Secret | Config) -> SpecView:
     """A config whole, a secret without its data. Pure."""
     shown = dependency.spec if isinstance(dependency, Config) else msgspec.structs.replace(dependency.spec, data=b"")
-    spec: SpecBody = msgspec.to_builtins(shown)
+    spec = plain(shown)
     spec.setdefault("Labels", {})
-    return DependencyView(
-        id=dependency.id,
-        version=Version(index=dependency.meta.version),
-        created_at=rfc3339nano(dependency.meta.created_at),
-        updated_at=rfc3339nano(dependency.meta.updated_at),
-        spec=spec,
-    )
+    return SpecView(**head(dependency.id, dependency.meta), spec=spec)

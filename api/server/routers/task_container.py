@@ -19,7 +19,8 @@ from aiohttp import web
 
 from api.errors import InvalidArgument, ShoalError, Unavailable
 from api.server.backends import ClusterBackend
-from api.server.http import RawStream, Route, body_of, hijack, reply, version_of
+from api.server.hijack import RawStream
+from api.server.http import Route, body_of, hijack, reply, version_of
 from api.server.requestkeys import HEADERS, STREAMING, WHOLE
 from api.types.tunnel import TunnelStream
 from api.wire import versions

@@ -11,7 +11,8 @@ from aiohttp import web
 
 from api.client.exchange import Exchange
 from api.errors import Forbidden, ShoalError, Unavailable
-from api.server.http import MULTIPLEXED, RawStream, Route, hijack, is_admin, sent
+from api.server.hijack import RawStream
+from api.server.http import MULTIPLEXED, Route, hijack, is_admin, sent
 from api.server.requestkeys import HEADERS, IDENTITY, STREAMING
 from api.server.routers.container import PATH_STAT
 from api.types.access import CLIENT_HEADER, ROLE_HEADER
