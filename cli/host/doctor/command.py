@@ -16,6 +16,7 @@ from msgspec.structs import replace
 
 from api.errors import InvalidArgument, ShoalError, Unavailable
 from api.server.routers.background import BackgroundTasks
+from api.server.routers.recovery import Losses
 from api.types.access import ACCESS_PORT, ClientView
 from api.types.site import SiteReport
 from api.types.system import LogRotation, SelfTestResult, StalledPath, SwarmInfo, SystemInfo
@@ -116,11 +117,11 @@ async def examine(config: Config, host_given: str) -> list[Finding]:
     async with asyncio.TaskGroup() as group:
         looking = group.create_task(asyncio.to_thread(hostfacts.read, config, ports, process))
         asking = group.create_task(swarmfacts.read(client, about)) if about is not None else None
-    lost = await swarmfacts.losses(client) if about is not None else None
-    stalled = await _stalled_paths(client) if about is not None else []
-    rotation = await _log_rotation(client) if about is not None else None
-    tasks = await _background_tasks(client) if about is not None else None
-    pending = await _pending_settings(client) if about is not None else []
+    lost = await client.get_optional("/debug/losses", Losses) if about is not None else None
+    stalled = await client.get_optional("/debug/stalled-paths", list[StalledPath]) if about is not None else None
+    rotation = await client.get_optional("/debug/log-rotation", LogRotation) if about is not None else None
+    tasks = await client.get_optional("/debug/background-tasks", BackgroundTasks) if about is not None else None
+    pending = await client.get_optional("/debug/pending-settings", list[str]) if about is not None else None
     in_kernel = hostfacts.read_kernel()
     base_chains = await asyncio.to_thread(hostfacts.read_base_chains, in_kernel)
     reached = [f"{port.number}/{port.protocol}" for port in ports if port.needed]
@@ -134,12 +135,12 @@ async def examine(config: Config, host_given: str) -> list[Finding]:
     return [
         *findings,
         *(background.judge(tasks) if tasks is not None else ()),
-        *(warning("settings", text, "correct the setting, or apply it as described") for text in pending),
+        *(warning("settings", text, "correct the setting, or apply it as described") for text in pending or ()),
         *(background.of_audit_log(about.warnings or ()) if about is not None else ()),
         *(await _labels(client) if about is not None else ()),
         *kernel.judge(in_kernel, in_swarm=in_swarm, encrypted=encrypted),
         *(recovery.judge(lost) if lost is not None else ()),
-        *paths.judge(stalled),
+        *paths.judge(stalled or ()),
         *(logs.judge(rotation) if rotation is not None else ()),
         *host.judge(looking.result(), running=about is not None),
         *await asyncio.to_thread(updates.check, process, config.exec_root),
@@ -184,30 +185,6 @@ async def _labels(client: swarmfacts.DaemonClient) -> list[Finding]:
     except Unavailable as error:
         return [warning("labels", f"failed to list containers and volumes: {error.message}", "see the daemon's log")]
     return list(labels.judge(containers, volumes["Volumes"] or []))
-
-
-async def _stalled_paths(client: swarmfacts.DaemonClient) -> list[StalledPath]:
-    with suppress(Unavailable):  # a daemon before 0.2.0
-        return await client.get("/debug/stalled-paths", list[StalledPath])
-    return []
-
-
-async def _background_tasks(client: swarmfacts.DaemonClient) -> BackgroundTasks | None:
-    with suppress(Unavailable):  # a daemon before 0.3.0
-        return await client.get("/debug/background-tasks", BackgroundTasks)
-    return None
-
-
-async def _pending_settings(client: swarmfacts.DaemonClient) -> list[str]:
-    with suppress(Unavailable):  # a daemon before 0.3.0
-        return await client.get("/debug/pending-settings", list[str])
-    return []
-
-
-async def _log_rotation(client: swarmfacts.DaemonClient) -> LogRotation | None:
-    with suppress(Unavailable):  # a daemon before 0.2.0
-        return await client.get("/debug/log-rotation", LogRotation)
-    return None
 
 
 def _ports(config: Config, about: SystemInfo | None, *, encrypted: bool) -> list[PortWanted]:

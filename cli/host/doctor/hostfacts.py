@@ -29,6 +29,7 @@ from daemon.config.settings import Config
 from worker.engine.networks.firewall import foreignrules, legacy
 from worker.engine.networks.kernel.nft import Context
 from worker.engine.networks.wireguard import link as wireguard
+from worker.engine.reserve import usage
 from worker.engine.runtime.host import read_host
 
 PROGRAM_S = 2.0
@@ -54,24 +55,13 @@ def read(config: Config, ports: Iterable[PortWanted], daemon: int) -> HostFacts:
         disk=_disk(config.data_root),
         certificates=list(_certificates(config)),
         ports=list(_held(ports, daemon)),
-        forwarding=_text("/proc/sys/net/ipv4/ip_forward").strip() == "1",
-        connections=_number("/proc/sys/net/netfilter/nf_conntrack_count"),
-        connections_max=_number("/proc/sys/net/netfilter/nf_conntrack_max"),
+        forwarding=usage.text("/proc/sys/net/ipv4/ip_forward").strip() == "1",
+        connections=usage.number("/proc/sys/net/netfilter/nf_conntrack_count"),
+        connections_max=usage.number("/proc/sys/net/netfilter/nf_conntrack_max"),
         open_files=open_files,
         open_files_max=open_files_max,
         now_ns=time.time_ns(),
     )
-
-
-def _text(path: str | Path) -> str:
-    with suppress(OSError):
-        return Path(path).read_text(errors="replace")
-    return ""
-
-
-def _number(path: str) -> int:
-    text = _text(path).strip()
-    return int(text) if text.isdecimal() else 0
 
 
 # --- kernel and programs ---------------------------------------------------------------------------------------------
@@ -81,9 +71,9 @@ def read_kernel() -> Kernel:
     release = os.uname().release
     modules = Path("/lib/modules") / release
     there = {path.name for path in Path("/sys/module").glob("*")}
-    there |= {"overlay"} if "\toverlay\n" in _text("/proc/filesystems") else set()
-    built_in = kernel.read_modules(_text(modules / "modules.builtin"))
-    listing = _text(modules / "modules.dep")
+    there |= {"overlay"} if "\toverlay\n" in usage.text("/proc/filesystems") else set()
+    built_in = kernel.read_modules(usage.text(modules / "modules.builtin"))
+    listing = usage.text(modules / "modules.dep")
     return Kernel(
         release,
         present=frozenset(there) | built_in,
@@ -96,14 +86,14 @@ def read_kernel() -> Kernel:
 def _options(release: str) -> Mapping[str, str] | None:
     with suppress(OSError, EOFError):
         return kernel.read_options(gzip.decompress(Path("/proc/config.gz").read_bytes()).decode(errors="replace"))
-    text = _text(f"/boot/config-{release}")
+    text = usage.text(f"/boot/config-{release}")
     return kernel.read_options(text) if text else None
 
 
 def _cgroups() -> Cgroups:
     host = read_host(CGROUPS)
     if host.cgroup_version == 2:
-        return Cgroups(2, frozenset(_text(CGROUPS / "cgroup.controllers").split()), host.swap_limit)
+        return Cgroups(2, frozenset(usage.text(CGROUPS / "cgroup.controllers").split()), host.swap_limit)
     mounted = frozenset(path.name for path in CGROUPS.glob("*") if (path / "cgroup.procs").exists())
     return Cgroups(1 if mounted else 0, mounted, host.swap_limit)
 
@@ -136,7 +126,7 @@ def _filesystem(path: Path) -> str:
     """The kind of the innermost mount with this path."""
     device = os.stat(path).st_dev
     number = f"{os.major(device)}:{os.minor(device)}"
-    lines = [line.split() for line in _text("/proc/self/mountinfo").splitlines()]
+    lines = [line.split() for line in usage.text("/proc/self/mountinfo").splitlines()]
     return next((fields[fields.index("-") + 1] for fields in reversed(lines) if fields[2] == number), "")
 
 
@@ -157,7 +147,7 @@ def _held(ports: Iterable[PortWanted], daemon: int) -> Iterator[Port]:
         inodes = set(_sockets(port))
         holder = _holder(inodes) if inodes else 0  # VXLAN's own socket is the kernel's, and nobody's
         others = holder not in (0, daemon)
-        name = f"{_text(f'/proc/{holder}/comm').strip()} (process {holder})" if others else ""
+        name = f"{usage.text(f'/proc/{holder}/comm').strip()} (process {holder})" if others else ""
         yield Port(port.number, port.protocol, name, port.needed)
 
 
@@ -165,7 +155,7 @@ def _sockets(port: PortWanted) -> Iterator[str]:
     """Inodes of the sockets on the port."""
     state = _LISTENING if port.protocol == "tcp" else _UNCONNECTED
     for family in ("", "6"):
-        for line in _text(f"/proc/net/{port.protocol}{family}").splitlines()[1:]:
+        for line in usage.text(f"/proc/net/{port.protocol}{family}").splitlines()[1:]:
             fields = line.split()
             if fields[3] == state and int(fields[1].rpartition(":")[2], 16) == port.number:
                 yield fields[9]
@@ -187,7 +177,7 @@ def lock_holder(data_root: Path) -> int:
     except OSError:
         return 0
     foreign_chain = f"{os.major(found.st_dev):02x}:{os.minor(found.st_dev):02x}:{found.st_ino}"
-    lines = (line.split() for line in _text("/proc/locks").splitlines())
+    lines = (line.split() for line in usage.text("/proc/locks").splitlines())
     return next((max(int(fields[4]), 0) for fields in lines if fields[1] == "FLOCK" and fields[5] == foreign_chain), 0)
 
 

@@ -14,7 +14,6 @@ from api.client.client import Client, Unreachable
 from api.client.responses import decode
 from api.client.target import Target
 from api.errors import ShoalError, Unavailable
-from api.server.routers.recovery import Losses
 from api.types.debug import NodeCheck
 from api.types.overview import Problem
 from api.types.swarm_views import NodeView, SpecView
@@ -41,6 +40,12 @@ class DaemonClient:
         """Raises Unavailable, also with the daemon's refusal."""
         return await asyncio.to_thread(self._request, "GET", path, kind, RESPONSE_S)
 
+    async def get_optional(self, path: str, kind: type[T]) -> T | None:
+        """None if the daemon refuses or does not respond. One of an earlier release lacks some routes."""
+        with suppress(Unavailable):
+            return await self.get(path, kind)
+        return None
+
     async def post(self, path: str, kind: type[T], timeout_s: float) -> T:
         """Raises as `get`."""
         return await asyncio.to_thread(self._request, "POST", path, kind, timeout_s)
@@ -56,13 +61,6 @@ class DaemonClient:
 async def info(client: DaemonClient) -> SystemInfo:
     """Raises Unavailable when no daemon answers."""
     return await client.get("/v1.44/info", SystemInfo)
-
-
-async def losses(client: DaemonClient) -> Losses | None:
-    """The engine's losses; None for a daemon without such a response."""
-    with suppress(Unavailable):
-        return await client.get("/debug/losses", Losses)
-    return None
 
 
 async def read(client: DaemonClient, about: SystemInfo) -> SwarmFacts:
