@@ -328,10 +328,6 @@ class Daemon:
             self._engine.reload(self._config)
             self._system.reload()
 
-    async def run(self, stop: asyncio.Event) -> None:
-        """Until `stop` is set."""
-        await stop.wait()
-
     async def _end_containers(self) -> None:
         if self.host_ends:
             log.info("the host is shutting down; stopping containers")

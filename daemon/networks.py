@@ -27,7 +27,6 @@ from worker.engine.networks.filters import accepts
 from worker.engine.networks.model import GATEWAY_NETWORK
 
 OVERLAY, SWARM = "overlay", "swarm"
-PREDEFINED = ("bridge", "host", "none")
 
 
 class Networks:

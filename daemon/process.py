@@ -161,7 +161,7 @@ async def _serve(config: daemon_config.Config, words: Sequence[str], manager: Se
         faultpoint.fail_writes(failing)
         log.info("daemon ready data_root=%s", config.data_root)
         manager.notify("READY=1")
-        await daemon.run(stop)
+        await stop.wait()
         manager.notify("STOPPING=1")
     finally:
         try:

@@ -86,7 +86,7 @@ class System:
             min_api_version=versions.text(versions.OLDEST),
             git_commit=self._commit,
             go_version=f"none (Python {platform.python_version()})",
-            arch=_go_arch(),
+            arch=architecture_of(platform.machine()),
             kernel_version=platform.release(),
             build_time="",
             platform=PlatformName(name="Shoal"),
@@ -298,10 +298,6 @@ def _engine_id(data_root: Path) -> str:
     digest = hashlib.sha256(f"{machine}:{data_root}".encode()).digest()
     letters = "".join("ABCDEFGHIJKLMNOPQRSTUVWXYZ234567"[byte % 32] for byte in (digest + digest)[:48])
     return ":".join(letters[at : at + 4] for at in range(0, 48, 4))
-
-
-def _go_arch() -> str:
-    return architecture_of(platform.machine())
 
 
 def _release() -> dict[str, str]:

@@ -8,7 +8,6 @@ Times are kept during answers, and events at their publication; everything else 
 from __future__ import annotations
 
 import asyncio
-import logging
 import socket
 from collections import Counter
 from collections.abc import Iterable, Iterator
@@ -32,8 +31,6 @@ from daemon.metrics.families import histogram, histograms
 from daemon.metrics.swarm import swarm_metrics
 from daemon.swarm.swarm import Swarm
 from daemon.system import System
-
-log = logging.getLogger(__name__)
 
 AT_ONCE = 16
 """Containers read at the same time."""

@@ -43,7 +43,6 @@ from manager.cluster.recovery import force_new_cluster
 from manager.events import Emit
 from manager.wireguard import plans as wireguard
 from worker.agent.agent import Agent
-from worker.agent.clockskew import ClockSeen
 from worker.agent.limits import REBOOT_AWAY_S, RESTART_AWAY_S
 from worker.exec.controller import TaskEngine
 
@@ -168,15 +167,6 @@ class Membership:
         async with self._lock:
             if self._member is not None:
                 await self._member.stop()
-
-    def release_port(self, port: int) -> None:
-        if self._member is not None:
-            self._member.peers.release_port(port)
-
-    def refresh_description(self) -> None:
-        """By another session of the agent."""
-        if self._member is not None:
-            self._member.agent.reconnect()
 
     # --- what users ask -----------------------------------------------------------------------------------------
 
@@ -317,10 +307,6 @@ class Membership:
     def _require(self, request: Event) -> None:
         """Raises NotInSwarm when the request does not fit the phase."""
         step(self._phase, request)
-
-    def clock(self) -> ClockSeen | None:
-        """The difference between this node's clock and the leading manager's."""
-        return self._member.agent.clock if self._member is not None else None
 
     def info(self) -> SwarmInfo:
         """The Swarm part of `docker info`."""

@@ -21,7 +21,7 @@ from daemon.swarm.state import is_member
 
 if TYPE_CHECKING:
     from daemon.swarm.membership import Membership
-    from daemon.swarm.node import MemberService
+    from daemon.swarm.node import MemberService, SwarmMember
     from manager.events import Emit
     from manager.manager import Manager
     from worker.agent.clockskew import ClockSeen
@@ -73,15 +73,19 @@ class Swarm:
                 self._membership = Membership(*self._parts)
         return self._membership
 
+    @property
+    def _member(self) -> SwarmMember | None:
+        return self._membership.member if self._membership is not None else None
+
     def release_port(self, port: int) -> None:
         """See `PeerChannel.release_port`."""
-        if self._membership is not None:
-            self._membership.release_port(port)
+        if self._member is not None:
+            self._member.peers.release_port(port)
 
     def refresh_description(self) -> None:
-        """Have the managers hear how this node describes itself now."""
-        if self._membership is not None:
-            self._membership.refresh_description()
+        """Have the managers hear how this node describes itself now, by another session of the agent."""
+        if self._member is not None:
+            self._member.agent.reconnect()
 
     # --- for containers on the swarm's networks: satisfies `worker.engine.networks.guests.Managers` ---------------
 
@@ -93,8 +97,7 @@ class Swarm:
     @property
     def connected(self) -> bool:
         """Whether this node has a session with a manager."""
-        member = self._membership.member if self._membership is not None else None
-        return member is not None and member.agent.connected
+        return self._member is not None and self._member.agent.connected
 
     async def attach(self, request: AttachRequest) -> AttachResponse:
         await self._up.wait()
@@ -129,7 +132,7 @@ class Swarm:
 
     def clock(self) -> ClockSeen | None:
         """How this node's clock stands to the leading manager's; None while that is not known."""
-        return self._membership.clock() if self._membership is not None else None
+        return self._member.agent.clock if self._member is not None else None
 
     def info(self) -> SwarmInfo:
         """The Swarm part of `docker info`."""

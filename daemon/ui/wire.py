@@ -6,16 +6,7 @@ piece is its end. For a terminal, both sides send pieces, which are the messages
 
 from __future__ import annotations
 
-import struct
-from typing import TypeVar
-
 import msgspec
-
-T = TypeVar("T")
-MESSAGE_BYTES_MAX = 20 * 1024 * 1024
-"""The largest body of a request to the API, and its head."""
-READ_BYTES = 64 * 1024
-_LENGTH = struct.Struct(">I")
 
 
 class Key(msgspec.Struct, tag="Key"):

@@ -56,7 +56,7 @@ async def test_a_cloned_manager_stays_off_until_the_original_is_gone(tmp_path: P
         assert state is not None
         write_state(clone.directory, replace(state, listen_addr=elsewhere, requested_listen=elsewhere))
         async with original.up() as first:
-            await eventually(lambda: first.clock() is not None)
+            await eventually(lambda: first.member.agent.clock is not None)
             async with clone.up(elsewhere) as second:
                 await eventually(lambda: "is cloned" in problems(swarm))
                 assert f"another host, at {addr}, runs as this node" in second.info().error

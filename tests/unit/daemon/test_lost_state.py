@@ -182,7 +182,7 @@ async def test_without_any_state_json_a_worker_finds_its_managers_in_its_records
             await eventually(lambda: membership.info().local_node_state != "pending")
             assert (membership.info().local_node_state, membership.info().error) == ("active", "")
             node_id = membership.info().node_id
-            await swarm.until(lambda: membership.clock() is not None)
+            await swarm.until(lambda: membership.member.agent.clock is not None)
             assert (await swarm.first.control().get_node(node_id)).status.state is NodeStatus.READY
         after = read_state(node.directory)
         assert after is not None
