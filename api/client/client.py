@@ -115,6 +115,13 @@ class Client:
                 while data := response.read1(CHUNK_BYTES):
                     yield data
 
+    def stream_lines(self, path: str, /, **query: object) -> Iterator[list[bytes]]:
+        """As `stream`, but the whole lines that each piece completes."""
+        rest = b""
+        for data in self.stream(path, **query):
+            *lines, rest = (rest + data).split(b"\n")
+            yield lines
+
     def upload(self, path: str, pieces: Iterable[bytes], content_type: str, /, **query: object) -> bytes:
         """POST a body while it is being made. Also raises the errors of `pieces`."""
         headers = {"Content-Type": content_type, "Transfer-Encoding": "chunked"}

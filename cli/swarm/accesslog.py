@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 import sys
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 
 from api.client.client import Client
 from api.client.responses import decode
@@ -28,7 +28,9 @@ def show(
 ) -> None:
     """Without `services`, all requests. Raises Unavailable after the other nodes' lines if a node's are missing."""
     missing = []
-    for lines in _lines(client, service=",".join(services), follow=follow, tail=tail, since=since):
+    for lines in client.stream_lines(
+        "/swarm/http/logs", service=",".join(services), follow=follow, tail=tail, since=since
+    ):
         texts = []
         for line in lines:
             message = decode(line, AccessMessage)
@@ -45,13 +47,6 @@ def show(
             return
     if missing:
         raise Unavailable(f"the access log is incomplete without {', '.join(sorted(missing))}")
-
-
-def _lines(client: Client, **query: object) -> Iterator[list[bytes]]:
-    rest = b""
-    for data in client.stream("/swarm/http/logs", **query):
-        *lines, rest = (rest + data).split(b"\n")
-        yield lines
 
 
 def _text(node: str, request: AccessRequest) -> str:

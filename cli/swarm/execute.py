@@ -5,7 +5,6 @@ from __future__ import annotations
 import argparse
 import contextlib
 import os
-import signal
 from collections.abc import Sequence
 from typing import Final, NoReturn
 
@@ -15,10 +14,9 @@ from api.types.exec import ExecBody, ExecInspect, ExecResponse, ExecStartBody
 from cli import output
 from cli.parser import SERVICE, Parser
 from cli.swarm.common import terminal
-from cli.swarm.common.connection import connect
 from cli.swarm.common.polling import Poll
 from cli.swarm.common.services import add_task_arguments, running_task
-from cli.swarm.oneoff.command import FAILED, variable
+from cli.swarm.oneoff.command import run_and_exit, variable
 
 SHELL: Final = ["sh", "-c", "command -v bash >/dev/null && exec bash; exec sh"]
 EXIT_S: Final = 5.0
@@ -46,15 +44,7 @@ def main(words: Sequence[str]) -> NoReturn:
         parser.advice = f"Put -- before a command that has options: {output.program} exec db -- ls -l"
     given = parser.parse(words[:at])
     given.command += words[at + 1 :]
-    try:
-        with terminal.exiting_on_signals(), connect(given, changes=True) as client:
-            status = _execute(client, given)
-    except ShoalError as error:
-        output.error(error.message)
-        status = FAILED
-    except BrokenPipeError:
-        status = 128 + signal.SIGPIPE
-    raise SystemExit(status)
+    run_and_exit(_execute, given)
 
 
 def _execute(client: Client, given: argparse.Namespace) -> int:

@@ -116,11 +116,10 @@ class _Found(NamedTuple):
 
 def _search(client: Client, given: argparse.Namespace, since: int, **selection: object) -> _Found | None:
     """None if the manager's release cannot search."""
-    found, rest = _Found([], set(), [], set()), b""
+    found = _Found([], set(), [], set())
     query = {"since": _seconds(since), "tail": given.tail, "grep": given.grep, **selection}
     try:
-        for data in client.stream("/swarm/logs/search", **query):
-            *lines, rest = (rest + data).split(b"\n")
+        for lines in client.stream_lines("/swarm/logs/search", **query):
             for message in (decode(line, LogSearchMessage) for line in lines):
                 source = f"{message.task}@{message.node}"
                 found.lines.extend(Line(_time(line.time), source, line.text.encode()) for line in message.lines)
@@ -204,10 +203,8 @@ def _batches(client: Client, query: dict[str, object]) -> Iterator[LogBatchView 
     arrived: queue.Queue[LogBatchView | None] = queue.Queue(64)
 
     def receive() -> None:
-        rest = b""
         try:
-            for data in client.stream("/swarm/logs", stdout=1, stderr=1, **query):
-                *lines, rest = (rest + data).split(b"\n")
+            for lines in client.stream_lines("/swarm/logs", stdout=1, stderr=1, **query):
                 for line in lines:
                     arrived.put(decode(line, LogBatchView))
         except ShoalError as error:

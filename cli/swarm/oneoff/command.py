@@ -8,7 +8,7 @@ import os
 import secrets
 import signal
 import time
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Final, NoReturn
 
 from api.client.client import Client
@@ -64,9 +64,14 @@ def main(words: Sequence[str]) -> NoReturn:
     at = words.index("--") if "--" in words else len(words)
     given = _parser().parse(words[:at])
     given.command += words[at + 1 :]
+    run_and_exit(_run, given)
+
+
+def run_and_exit(run: Callable[[Client, argparse.Namespace], int], given: argparse.Namespace) -> NoReturn:
+    """Exits with the status that `run` returns, or with `FAILED` after an error."""
     try:
         with terminal.exiting_on_signals(), connect(given, changes=True) as client:
-            status = _run(client, given)
+            status = run(client, given)
     except ShoalError as error:
         output.error(error.message)
         status = FAILED
