@@ -43,6 +43,7 @@ from api.types.readiness import ClosedPort
 from api.types.swarm import NetworkSpec, PortConfig
 from api.types.usage import CounterSample, NetworkUsage, ProxyUsage
 from api.wire import publishing
+from api.wire.taskerrors import OUT_OF_MEMORY
 from base import cpus
 from base.clock import NS
 from base.supervise import to_its_end
@@ -387,7 +388,7 @@ def _health(state: ContainerState) -> str:
 def _observation(container: ContainerInspect) -> Observation:
     state: ContainerState = container.state
     phase = _PHASES.get(state.status, Phase.EXITED)
-    error = state.error or ("out of memory" if state.oom_killed else "")
+    error = state.error or (OUT_OF_MEMORY if state.oom_killed else "")
     return Observation(
         phase=phase,
         container_id=container.id,

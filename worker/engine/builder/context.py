@@ -20,7 +20,8 @@ from worker.engine.builder import git
 from worker.engine.builder.dockerfile.globs import Ignored
 from worker.engine.builder.downloads import download, is_web_address
 from worker.engine.files.compression import is_archive, unpack_archive
-from worker.engine.files.openat2 import closing_fd, directory_fd, open_directory, open_file
+from worker.engine.files.descriptors import closing_fd, directory_fd
+from worker.engine.files.openat2 import open_directory, open_file
 from worker.engine.files.threadpipe import incoming
 
 DEFAULT_DOCKERFILE = "Dockerfile"

@@ -20,8 +20,8 @@ from isal import igzip, isal_zlib
 
 from api.errors import Cancelled, InvalidArgument
 from worker.engine.files import limits
+from worker.engine.files.descriptors import directory_fd
 from worker.engine.files.extract import extract
-from worker.engine.files.openat2 import directory_fd
 from worker.engine.files.tarstream import Readable, TarReader
 
 _MAGICS = {

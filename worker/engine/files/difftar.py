@@ -14,7 +14,8 @@ from pathlib import Path
 
 from worker.engine.files import overlayxattrs
 from worker.engine.files.compression import Writable
-from worker.engine.files.openat2 import closing_fd, directory_fd, open_directory
+from worker.engine.files.descriptors import closing_fd, directory_fd
+from worker.engine.files.openat2 import open_directory
 from worker.engine.files.tarwriter import TarWriter
 
 _MARK = ".wh."

@@ -5,7 +5,8 @@ from __future__ import annotations
 import errno
 import os
 
-from worker.engine.files.openat2 import closing_fd, open_directory, open_in_root
+from worker.engine.files.descriptors import closing_fd
+from worker.engine.files.openat2 import open_directory, open_in_root
 from worker.engine.files.tree import chmod_at
 
 _LINKS_MAX = 40

@@ -19,8 +19,9 @@ import msgspec
 from api.errors import InvalidArgument
 from base.usernamespace import unmapped_ids
 from worker.engine.files import limits, overlayxattrs, tarstream
+from worker.engine.files.descriptors import closing_fd
 from worker.engine.files.freespace import FreeSpace
-from worker.engine.files.openat2 import closing_fd, open_directory
+from worker.engine.files.openat2 import open_directory
 from worker.engine.files.tarstream import Member, Readable, TarReader
 from worker.engine.files.tree import chmod_at, link_in_root, make_node, remove_at, write_all
 from worker.engine.files.writeback import LONG, begin_writeback

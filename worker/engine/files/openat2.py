@@ -8,13 +8,10 @@ Invariant: no device is opened. Such files can have any device number, and no cg
 
 from __future__ import annotations
 
-import contextlib
 import ctypes
 import errno
 import os
 import stat
-from collections.abc import Iterator
-from pathlib import Path
 from typing import BinaryIO
 
 from base.libc import check, libc
@@ -95,20 +92,6 @@ def open_directory(root: int, path: str) -> int:
 def open_file(root: int, path: str) -> BinaryIO:
     """A file below `root`, for reading; a pipe does not block. Raises OSError."""
     return open(path, "rb", opener=lambda _, flags: open_in_root(root, path, flags | os.O_NONBLOCK))
-
-
-@contextlib.contextmanager
-def closing_fd(fd: int) -> Iterator[int]:
-    """Close a descriptor at the end of a `with` block."""
-    try:
-        yield fd
-    finally:
-        os.close(fd)
-
-
-def directory_fd(path: Path) -> contextlib.AbstractContextManager[int]:
-    """A descriptor for a `with` block. Links are followed, so `path` must be the engine's own directory."""
-    return closing_fd(os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC))
 
 
 def sync_filesystem(fd: int) -> None:

@@ -16,7 +16,8 @@ from typing import Protocol
 
 import msgspec
 
-from worker.engine.files.openat2 import closing_fd, open_directory, reopen
+from worker.engine.files.descriptors import closing_fd
+from worker.engine.files.openat2 import open_directory, reopen
 from worker.engine.files.tarhead import head
 from worker.engine.idmap import CAPABILITY, SAME, IdMap
 

@@ -16,7 +16,8 @@ from typing import NamedTuple
 import msgspec
 
 from base.usernamespace import in_user_namespace
-from worker.engine.files.openat2 import closing_fd, open_directory, reopen
+from worker.engine.files.descriptors import closing_fd
+from worker.engine.files.openat2 import open_directory, reopen
 from worker.engine.files.overlayxattrs import OPAQUE, PREFIX, PRIVATE
 
 _DEPTH_MAX = 128

@@ -5,25 +5,69 @@ Invariant: an ingestion pins each layer and blob before looking for it or writin
 
 from __future__ import annotations
 
+import hashlib
+from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
-from typing import TYPE_CHECKING
+from typing import Protocol
 
 from api.errors import InvalidArgument
+from base.offload import Pool
+from worker.engine.images.blobs import BlobStore
 from worker.engine.images.layers import Unpacked, chain_id
-from worker.engine.images.model import LayerRecord, parse_config
-from worker.engine.images.reference import Reference, digest_of
-
-if TYPE_CHECKING:
-    from worker.engine.images.store import ImageStore
+from worker.engine.images.model import ImageConfig, Index, LayerRecord, parse_config
+from worker.engine.images.reference import Reference
 
 Progress = Callable[[int], None]
 """Called with how many compressed bytes were read so far."""
 
 
+class LayerUnpacker(Protocol):
+    """Makes layers of blobs, as seen by an ingestion (`unpacking.Unpacker`)."""
+
+    async def unpack(
+        self,
+        ingestion: Ingestion,
+        parent: str,
+        blob: str,
+        diff_id: str,
+        progress: Progress | None,
+        ready: Unpacked | None,
+    ) -> LayerRecord: ...
+
+
+class LayerStore(Protocol):
+    """The store, as seen by an ingestion (`store.ImageStore`)."""
+
+    pins: Counter[str]
+    disk: Pool
+    blobs: BlobStore
+    index: Index
+
+    @property
+    def unpacker(self) -> LayerUnpacker: ...
+
+    async def register(
+        self,
+        ingestion: Ingestion,
+        raw: bytes,
+        config: ImageConfig,
+        references: Iterable[Reference],
+        parent: str,
+        *,
+        built: bool,
+        classic: bool,
+        later: bool,
+        brought: bool,
+        platform: str,
+        documents: Sequence[str],
+        for_tasks: bool,
+    ) -> str: ...
+
+
 class Ingestion:
     """Builds up an image, layer by layer, lowest first. Its layers and blobs are safe from collection until the end."""
 
-    def __init__(self, store: ImageStore) -> None:
+    def __init__(self, store: LayerStore) -> None:
         self._store = store
         self.layers: list[LayerRecord] = []
         self.pinned: list[str] = []
@@ -35,7 +79,7 @@ class Ingestion:
 
     async def put(self, data: bytes) -> str:
         """Keep a small blob; returns its digest."""
-        self.pin(digest_of(data))
+        self.pin("sha256:" + hashlib.sha256(data).hexdigest())
         return await self._store.disk.run(self._store.blobs.put, data)
 
     @property

@@ -20,8 +20,8 @@ import msgspec
 from api.errors import InvalidArgument
 from worker.engine.files import limits
 from worker.engine.files.compression import LayerReader, compression_of, format_of
+from worker.engine.files.descriptors import directory_fd
 from worker.engine.files.extract import ExtractOptions, extract
-from worker.engine.files.openat2 import directory_fd
 from worker.engine.files.tree import remove_tree
 from worker.engine.images.growingfile import GrowingFile
 from worker.engine.images.reference import digest_of

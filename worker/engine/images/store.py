@@ -27,7 +27,8 @@ from base import faultpoint
 from base.clock import Clock
 from base.offload import Pool
 from worker.engine.database.records import Delete, Put, Records
-from worker.engine.files.openat2 import directory_fd, sync_filesystem
+from worker.engine.files.descriptors import directory_fd
+from worker.engine.files.openat2 import sync_filesystem
 from worker.engine.files.tree import remove_tree
 from worker.engine.images import reference as references
 from worker.engine.images.attestationstore import StatementStore

@@ -10,7 +10,7 @@ from __future__ import annotations
 import os
 
 from base.libc import check, libc, syscall
-from worker.engine.syscalls.descriptors import closing_fd, opened
+from worker.engine.files.descriptors import closing_fd, opened
 from worker.engine.syscalls.mounts import MNT_DETACH, make_readonly
 from worker.engine.syscalls.threads import in_new_thread
 

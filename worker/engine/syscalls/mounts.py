@@ -15,8 +15,8 @@ from pathlib import Path
 from typing import NamedTuple
 
 from base.libc import last_error, libc, syscall
+from worker.engine.files.descriptors import closing_fd, opened
 from worker.engine.files.overlayxattrs import USERXATTR
-from worker.engine.syscalls.descriptors import closing_fd, opened
 from worker.engine.syscalls.threads import in_new_thread
 
 MS_RDONLY, MS_NOSUID, MS_NODEV, MS_NOEXEC = 1, 2, 4, 8

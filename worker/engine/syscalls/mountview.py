@@ -14,9 +14,9 @@ from pathlib import Path
 import msgspec
 
 from base.libc import check, last_error, libc, syscall
+from worker.engine.files.descriptors import closing_fd, opened
 from worker.engine.files.openat2 import open_in_root
 from worker.engine.syscalls import mounts
-from worker.engine.syscalls.descriptors import closing_fd, opened
 from worker.engine.syscalls.threads import in_new_thread
 
 CLONE_NEWNS = 0x00020000

@@ -13,8 +13,8 @@ from pathlib import Path
 from typing import BinaryIO, TypeVar
 
 from base.libc import libc
+from worker.engine.files.descriptors import opened
 from worker.engine.syscalls import userns
-from worker.engine.syscalls.descriptors import opened
 from worker.engine.syscalls.threads import in_new_thread
 
 T = TypeVar("T")

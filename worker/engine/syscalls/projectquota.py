@@ -13,7 +13,7 @@ import struct
 from pathlib import Path
 
 from base.libc import syscall
-from worker.engine.syscalls.descriptors import opened
+from worker.engine.files.descriptors import opened
 
 _QUOTACTL_FD = 443  # the same on every architecture; Linux 5.14
 _PRJQUOTA = 2

@@ -14,9 +14,9 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 from base.libc import last_error, libc, syscall
+from worker.engine.files.descriptors import closing_fd, opened
 from worker.engine.idmap import IdMap, Range
 from worker.engine.syscalls import mounts
-from worker.engine.syscalls.descriptors import closing_fd, opened
 
 _OPEN_TREE, _MOVE_MOUNT, _MOUNT_SETATTR = 428, 429, 442  # the same on every architecture
 _OPEN_TREE_CLONE, _AT_FDCWD, _AT_EMPTY_PATH, _MOVE_MOUNT_F_EMPTY_PATH = 1, -100, 0x1000, 0x04

@@ -14,7 +14,8 @@ from collections.abc import Iterable, Mapping, Sequence
 from worker.engine.builder.cachekey import absolute
 from worker.engine.builder.dockerfile.globs import may_match_nothing
 from worker.engine.files import overlayxattrs
-from worker.engine.files.openat2 import closing_fd, open_directory, open_in_root
+from worker.engine.files.descriptors import closing_fd
+from worker.engine.files.openat2 import open_directory, open_in_root
 from worker.engine.images.reference import digest_of
 
 _CHUNK = 1 << 20

@@ -17,8 +17,9 @@ from worker.engine.builder.steps.sources import Source, reason_of
 from worker.engine.builder.steps.staging import Staging
 from worker.engine.files import directories
 from worker.engine.files.compression import LayerReader, is_archive
+from worker.engine.files.descriptors import closing_fd
 from worker.engine.files.extract import ExtractOptions, extract
-from worker.engine.files.openat2 import closing_fd, open_directory, open_in_root
+from worker.engine.files.openat2 import open_directory, open_in_root
 
 DISK_FAILS = (errno.ENOSPC, errno.EDQUOT, errno.EIO)
 

@@ -32,7 +32,7 @@ from worker.engine.builder.steps.layers import LayerBuilder, Origin, opened
 from worker.engine.builder.steps.owners import owner_of
 from worker.engine.builder.steps.sources import Source
 from worker.engine.builder.steps.workspace import MountedRoot
-from worker.engine.files.openat2 import directory_fd
+from worker.engine.files.descriptors import directory_fd
 
 _CHECKSUM = "sha256:"
 

@@ -22,7 +22,7 @@ from worker.engine.builder.progress import Reporter
 from worker.engine.builder.scope import mark
 from worker.engine.builder.steps.committer import NewImage
 from worker.engine.builder.steps.workspace import MountedRoot
-from worker.engine.files.openat2 import directory_fd
+from worker.engine.files.descriptors import directory_fd
 from worker.engine.images import reference as references
 from worker.engine.images.model import platform_of
 from worker.engine.images.platforms import HOST, Platform

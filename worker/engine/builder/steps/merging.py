@@ -11,7 +11,8 @@ from api.errors import InvalidArgument
 from worker.engine.builder.steps.fileattrs import FileAttrs
 from worker.engine.builder.steps.sources import Source
 from worker.engine.builder.steps.staging import Staging
-from worker.engine.files.openat2 import closing_fd, directory_fd, open_directory
+from worker.engine.files.descriptors import closing_fd, directory_fd
+from worker.engine.files.openat2 import open_directory
 from worker.engine.files.tree import Attributes, copy_entry, link_in_root, remove_at
 
 

@@ -26,7 +26,8 @@ from worker.engine.builder.steps.contenthash import checksum
 from worker.engine.builder.steps.layers import LayerBuilder, Origin, opened
 from worker.engine.containers.rootfs import layered
 from worker.engine.containers.rootfs.inroot import resolved
-from worker.engine.files.openat2 import directory_fd, open_in_root
+from worker.engine.files.descriptors import directory_fd
+from worker.engine.files.openat2 import open_in_root
 from worker.engine.files.tree import copy_tree
 
 

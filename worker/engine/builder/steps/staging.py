@@ -11,7 +11,8 @@ import posixpath
 from collections.abc import Iterator
 from pathlib import Path
 
-from worker.engine.files.openat2 import closing_fd, directory_fd, open_directory
+from worker.engine.files.descriptors import closing_fd, directory_fd
+from worker.engine.files.openat2 import open_directory
 
 
 class Staging:

@@ -26,7 +26,7 @@ from worker.engine.buildkit.progress import Progress, ProgressStep
 from worker.engine.buildkit.session import Session
 from worker.engine.buildkit.session_messages import Packet
 from worker.engine.buildkit.sessionclient import ClientDirectories, login
-from worker.engine.files.openat2 import directory_fd
+from worker.engine.files.descriptors import directory_fd
 from worker.engine.files.tarwriter import Tree, together
 from worker.engine.images import reference as image_reference
 from worker.engine.images.attestationstore import TagTarget

@@ -36,11 +36,11 @@ from worker.engine.containers.rootfs.rootfs import Rootfs
 from worker.engine.containers.store import Container
 from worker.engine.files import pathcalls
 from worker.engine.files.compression import open_plain
+from worker.engine.files.descriptors import closing_fd
 from worker.engine.files.extract import ExtractOptions, extract
 from worker.engine.files.openat2 import open_directory, open_in_root
 from worker.engine.files.tarwriter import Tree
 from worker.engine.runtime import users
-from worker.engine.syscalls.descriptors import closing_fd
 from worker.engine.syscalls.mountview import Graft, View, open_view
 
 THREADS = 16

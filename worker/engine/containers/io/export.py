@@ -10,9 +10,9 @@ from worker.engine.containers.deps import Deps
 from worker.engine.containers.rootfs.inroot import make_working_directory
 from worker.engine.containers.rootfs.rootfs import Rootfs
 from worker.engine.containers.store import Container
+from worker.engine.files.descriptors import opened
 from worker.engine.files.tarwriter import Tree
 from worker.engine.idmap import SAME, IdMap
-from worker.engine.syscalls.descriptors import opened
 
 
 class Exporter:

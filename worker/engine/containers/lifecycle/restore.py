@@ -16,6 +16,7 @@ import os
 from pathlib import Path
 
 from api.errors import NotFound, ShoalError
+from api.wire.taskerrors import LOST
 from worker.engine.containers.deps import Deps, Layout
 from worker.engine.containers.lifecycle.attachments import Attachments
 from worker.engine.containers.lifecycle.execs import Execs
@@ -159,7 +160,7 @@ class Restorer:
             self._runs.watch(container, process)
             return
         log.warning("container exited without leaving an exit status container=%s", container.id[:12])
-        lost = Exit(LOST_EXIT_CODE, self._deps.clock.now_ns(), error="the container ended while the daemon was away")
+        lost = Exit(LOST_EXIT_CODE, self._deps.clock.now_ns(), error=LOST)
         await self._runs.ended(container, lost)
 
     async def _renew_sockets(self, running: list[Container]) -> None:

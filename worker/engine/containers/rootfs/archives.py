@@ -9,9 +9,9 @@ from pathlib import Path
 
 from api.errors import InvalidArgument
 from api.types.swarm import DIRECTORY_BYTES_MAX, DIRECTORY_TOP
+from worker.engine.files.descriptors import opened
 from worker.engine.files.extract import ExtractOptions, extract
 from worker.engine.idmap import IdMap
-from worker.engine.syscalls.descriptors import opened
 
 
 def unpack(data: bytes, location: Path, ids: IdMap) -> Path:

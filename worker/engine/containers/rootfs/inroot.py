@@ -12,10 +12,10 @@ from pathlib import Path
 from api.errors import InvalidArgument
 from worker.engine.containers.model import ContainerRecord
 from worker.engine.files import directories
+from worker.engine.files.descriptors import closing_fd, opened
 from worker.engine.files.openat2 import open_file, open_in_root
 from worker.engine.files.tree import copy_tree
 from worker.engine.remap import NOT_REMAPPED, Remap
-from worker.engine.syscalls.descriptors import closing_fd, opened
 
 TEXT_BYTES_MAX = 4 * 1024 * 1024
 _DIRECTORY = os.O_RDONLY | os.O_DIRECTORY

@@ -12,8 +12,8 @@ import time
 from contextlib import suppress
 from pathlib import Path
 
+from worker.engine.files.descriptors import opened
 from worker.engine.networks.dns import protocol
-from worker.engine.syscalls.descriptors import opened
 
 log = logging.getLogger(__name__)
 

@@ -17,12 +17,12 @@ from pathlib import Path
 from typing import BinaryIO
 
 from api.errors import Conflict, Internal
+from worker.engine.files.descriptors import opened
 from worker.engine.networks.kernel import links6
 from worker.engine.networks.kernel.linkplans import BridgePlan, EndpointPlan
 from worker.engine.networks.kernel.rtnl import LinkSeen, RouteSocket
 from worker.engine.networks.kernel.sysctls import sysctl
 from worker.engine.syscalls import netns
-from worker.engine.syscalls.descriptors import opened
 from worker.engine.syscalls.modules import need_bridge_filter
 
 LINK_LOCAL_PREFIX, LINK_LOCAL_PREFIX6 = 16, 64

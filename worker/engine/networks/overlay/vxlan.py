@@ -21,13 +21,13 @@ import msgspec
 
 from api.types.dataplane import Overlay
 from api.wire.ipam import mac_of
+from worker.engine.files.descriptors import opened
 from worker.engine.networks.kernel import links6
 from worker.engine.networks.kernel.links import all_links, index_of, make_sandbox, remove_inside
 from worker.engine.networks.kernel.rtnl import RouteSocket
 from worker.engine.networks.kernel.sysctls import sysctl
 from worker.engine.networks.kernel.xfrm import PORT as ENCRYPTED_PORT
 from worker.engine.syscalls import netns
-from worker.engine.syscalls.descriptors import opened
 
 BRIDGE, VXLAN = "br0", "vxlan0"
 PORT = 4789
