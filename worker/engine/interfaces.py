@@ -317,10 +317,10 @@ class NetworkRequest(msgspec.Struct, frozen=True):
     extra_hosts: Sequence[str] = ()
     mac_address: str = ""
     without_ipv6: bool = False
+    """A sysctl of the user's switches IPv6 off in the container."""
     gateway_dns: bool = False
     """The embedded DNS also answers at the address of the container's gateway."""
     link_prefix: str = "sv"
-    """A sysctl of the user's switches IPv6 off in the container."""
     directory: Path = Path("/nonexistent")
     """Where hosts, hostname and resolv.conf are written (the container's directory)."""
     userns: Path | None = None

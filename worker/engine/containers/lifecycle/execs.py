@@ -256,6 +256,7 @@ class Execs:
             finally:
                 container.launching_execs -= 1
         except NotFound as error:  # the container has just ended
+            await self._not_launched(item, error)
             raise not_running(item.container.id) from error
         except ShoalError as error:
             await self._not_launched(item, error)
