@@ -265,6 +265,8 @@ class TestRemote:
         assert run(docker, built.image, "find", "/new", "/whole", "-maxdepth", "2", "-name", "HEAD") == files[3]
         assert run(docker, built.image, "cat", "/new/module/part") == "of another repository"
         assert build(docker, context(text)).text.count("Using cache") == 3
+        without = build(docker, context(f"FROM busybox\nADD --exclude=file {site}/project.git /new\n"))
+        assert "file" not in run(docker, without.image, "ls", "/new").split()
         text = f"FROM busybox\nARG SHA=wrong\nADD --checksum=$SHA {site}/project.git /new\n"
         refused = build(docker, context(text)).error
         assert "expected checksum to match wrong, got " in refused

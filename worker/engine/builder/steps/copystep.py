@@ -72,7 +72,8 @@ class _Copy:
         self._from = expand(instruction.flags.get("from", ""))
         self._chown, self._chmod = (expand(instruction.flags.get(flag, "")) for flag in ("chown", "chmod"))
         self._taken = _Taken()
-        self._excluded = _excluded([expand(text) for text in instruction.many.get("exclude", ())])
+        self._patterns = [expand(text) for text in instruction.many.get("exclude", ())]
+        self._excluded = _excluded(self._patterns)
 
     async def run(self) -> None:
         layers, name = self._layers, self._name
@@ -255,7 +256,8 @@ class _Copy:
             excluded=self._excluded,
         )  # fmt: skip
         # The digest uses the commit, because git's own files differ after each clone.
-        return replace(found, digest=f"git:{commit}:{source.directory}:{flags.get('keep-git-dir', '')}")
+        parts = ["git", commit, source.directory, flags.get("keep-git-dir", ""), *map(repr, self._patterns)]
+        return replace(found, digest=":".join(parts))
 
     async def _downloaded(self, stack: contextlib.AsyncExitStack, address: str) -> Source:
         tools, flags = self._layers.job.tools, self._instruction.flags
