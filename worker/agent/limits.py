@@ -39,8 +39,8 @@ REPORT_GATHER_S = 0.02
 """Statuses within this time travel together."""
 REPORT_PASSING_S = 0.2
 """For this time, passing states may go unreported. Most tasks run by then, and need a single report."""
-REPORT_UPDATES_MAX = 1_000
-"""Per message; a status with a long error is below 2 kB, so a report stays below the message limit of 4 MiB."""
+REPORT_BYTES_MAX = 200_000
+"""A report grows until it passes this size, which is about 1,000 usual statuses. A message may have 4 MiB."""
 ERROR_CHARACTERS_MAX = 1_500
 """Length of a status's error text; longer texts are cut."""
 LOG_PIECES_MAX = 4
@@ -48,8 +48,6 @@ LOG_PIECES_MAX = 4
 below 50 kB. Heartbeats share the connection."""
 
 assert 0 < BACKOFF_FIRST_S < BACKOFF_MAX_S < BACKOFF_LONG_S < SESSION_START_S
-assert REPORT_UPDATES_MAX * 2_048 < 4 * 1024 * 1024
-assert ERROR_CHARACTERS_MAX < 2_048
 
 ANNOUNCE_S = 2.0
 """A stopping daemon waits this long for the leader to record the stop."""

@@ -9,13 +9,13 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
-from itertools import islice
 
+import msgspec
 from msgspec.structs import replace
 
 from api.types.dispatch import TaskStatusUpdate
 from api.types.objects import TaskState, TaskStatus
-from worker.agent.limits import ERROR_CHARACTERS_MAX, REPORT_GATHER_S, REPORT_PASSING_S, REPORT_UPDATES_MAX
+from worker.agent.limits import ERROR_CHARACTERS_MAX, REPORT_BYTES_MAX, REPORT_GATHER_S, REPORT_PASSING_S
 
 Send = Callable[[list[TaskStatusUpdate]], Awaitable[None]]
 """Returns when a manager has made the updates durable; raises otherwise."""
@@ -63,7 +63,7 @@ class Reporter:
                     await self._urgent.wait()
             self._urgent.clear()
             await asyncio.sleep(REPORT_GATHER_S)
-            batch = dict(islice(self._pending.items(), REPORT_UPDATES_MAX))
+            batch = self._next_batch()
             if not batch:
                 continue
             await send([TaskStatusUpdate(task_id=task_id, status=status) for task_id, status in batch.items()])
@@ -71,3 +71,12 @@ class Reporter:
             for task_id in settled:
                 del self._pending[task_id]
             await self._acknowledged(settled)
+
+    def _next_batch(self) -> dict[str, TaskStatus]:
+        batch, size = {}, 0
+        for task_id, status in self._pending.items():
+            batch[task_id] = status
+            size += len(msgspec.msgpack.encode((task_id, status)))
+            if size > REPORT_BYTES_MAX:
+                break
+        return batch

@@ -112,3 +112,16 @@ async def test_a_forgotten_task_is_not_reported_and_a_long_error_is_cut() -> Non
     assert reporter.pending == {}
     reporter.report("b", TaskStatus(state=TaskState.FAILED, err="x" * 100_000))
     assert len(reporter.pending["b"].err) == ERROR_CHARACTERS_MAX + 1
+
+
+async def test_large_statuses_travel_in_several_reports() -> None:
+    wire, large = Wire(), TaskStatus(state=TaskState.RUNNING, anonymous_volumes=["/" * 300] * 20)
+    reporter = Reporter(wire.acknowledged)
+    for number in range(100):
+        reporter.report(str(number), large)
+    async with asyncio.TaskGroup() as group:
+        sending = group.create_task(reporter.run(wire.send))
+        await wire.settles("99", large)
+        sending.cancel()
+    assert len(wire.settled) == 100
+    assert max(map(len, wire.batches)) < 50
