@@ -28,7 +28,7 @@ import msgspec
 
 from api.client.client import Client, Unreachable
 from api.client.target import local
-from api.errors import Conflict, InvalidArgument, NotFound, ShoalError, Unauthorized, Unavailable
+from api.errors import Conflict, InvalidArgument, NotFound, NotSupported, ShoalError, Unauthorized, Unavailable
 from api.wire.hosts import DEFAULT_HOST
 from base.clock import SystemClock, rfc3339nano
 from base.hostport import joined, split
@@ -149,7 +149,7 @@ def catch_up(host: str) -> None:
     with _asking(host) as client:
         try:
             client.request("POST", "/swarm/backup")
-        except NotFound:  # a daemon of 0.3.1, where any read of the swarm waits for the writes
+        except NotSupported:  # a daemon of 0.3.1, where any read of the swarm waits for the writes
             client.request("GET", "/swarm")
 
 

@@ -8,7 +8,7 @@ from collections.abc import Sequence
 
 import msgspec
 
-from api.errors import InvalidArgument, NotFound, NotSupported, Unavailable
+from api.errors import InvalidArgument, Unavailable
 from api.types.audit import RESULTS, TAIL_MAX, AuditEntry, AuditReport
 from base.clock import NS
 from cli import output
@@ -45,10 +45,7 @@ def main(words: Sequence[str]) -> str:
     times = {name: _time(name, getattr(given, name)) for name in ("since", "until")}
     wanted = {name: getattr(given, name) for name in ("user", "action", "result", "tail")}
     with connect(given, changes=False) as client:
-        try:
-            report = client.get("/audit", AuditReport, object=given.name, **times, **wanted)
-        except NotFound:
-            raise NotSupported("this daemon has no audit log: it needs Shoal 0.3.0 or later") from None
+        report = client.get("/audit", AuditReport, object=given.name, **times, **wanted)
     if given.json:
         for entry in report.entries:
             output.say(msgspec.json.encode(entry).decode())

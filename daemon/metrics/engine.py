@@ -36,7 +36,7 @@ AT_ONCE = 16
 """Containers read at the same time."""
 ACTIONS = {
     ("POST", "/containers/create"): "create",
-    ("DELETE", "/containers/{name}"): "delete",
+    ("DELETE", "/containers/{name:.+}"): "delete",
     ("GET", "/containers/{name}/changes"): "changes",
     ("POST", "/commit"): "commit",
 }

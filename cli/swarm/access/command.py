@@ -102,13 +102,6 @@ def _parser() -> Parser:
     return parser
 
 
-def _clients(client: Client) -> bytes:
-    try:
-        return client.request("GET", PATH)
-    except NotFound:
-        raise NotSupported("this manager runs a release without shoal access: upgrade all managers first") from None
-
-
 def _path_of(name: str) -> str:
     if not name.strip(".") or "/" in name:
         raise InvalidArgument(f"invalid name {name!r}")
@@ -116,7 +109,7 @@ def _path_of(name: str) -> str:
 
 
 def _list(client: Client, given: argparse.Namespace) -> str:
-    body = _clients(client)
+    body = client.request("GET", PATH)
     if given.json:
         return output.as_json(body)
     rows = [["NAME", "ROLE", "ADDRESS", "CREATED", "EXPIRES", "STACK", "GRANTS"]]
@@ -139,7 +132,6 @@ def _list(client: Client, given: argparse.Namespace) -> str:
 def _add(client: Client, given: argparse.Namespace) -> str:
     path = _path_of(given.name)
     role = READER if given.reader else ADMIN
-    _clients(client)  # only for its error, if the manager's release is too old
     stack, grants = "", []
     if given.stack or given.allow:
         if given.reader or len(given.stack or ()) != 1:
@@ -238,7 +230,7 @@ def _new_file(path: Path) -> Iterator[BinaryIO]:
 
 def _revoke(client: Client, given: argparse.Namespace) -> str:
     path = _path_of(given.name)
-    roles = {view.name: view.role for view in decode(_clients(client), list[ClientView])}
+    roles = {view.name: view.role for view in decode(client.request("GET", PATH), list[ClientView])}
     client.request("DELETE", path)
     if roles.get(given.name) == ADMIN:
         output.note(

@@ -50,6 +50,7 @@ def test_starts_checks_networks_pulls_and_builds_are_timed(api: Api) -> None:
         return now[name] - before[name]
 
     assert more('engine_daemon_container_actions_seconds_count{action="start"}') >= 1
+    assert more('engine_daemon_container_actions_seconds_count{action="delete"}') == 1
     assert more('engine_daemon_network_actions_seconds_count{action="allocate"}') >= 1
     assert more('engine_daemon_network_actions_seconds_count{action="release"}') >= 1
     assert more("shoal_pulls_failed_total") == 1
