@@ -90,6 +90,10 @@ def test_the_site_is_built_deployed_rolled_back_and_removed(run):
     assert "secret" not in run("shoal deploy --dry-run --no-build", "admin"), "both find the same version"
     assert "allow port:8080 for shop_web" in run.add("next", "--stack=shop", "--yes")
     assert re.search(r"next +stack .* shop +port:8080", run("shoal access ls", "admin"))
+    privileged = "--name shop_z --label com.docker.stack.namespace=shop --cap-add ALL --replicas 0"
+    run(f"docker service create --detach --no-resolve-image {privileged} busybox", "admin")
+    assert "nothing was removed" in run("shoal rm shop", "next", fails=True)
+    run("docker service inspect shop_db && docker service rm shop_z", "admin")
     run("shoal rm shop --volumes --yes", "next")
     assert Swarm(run.lab).get("/swarm/volumes")["Volumes"] == []
 

@@ -6,12 +6,13 @@ import pytest
 from msgspec.structs import replace
 
 from api.types.lease import EXCLUSIVE
-from api.types.objects import NodeState, TaskState
+from api.types.objects import Hold, NodeState, TaskState
 from api.types.overview import FAULT, WARNING
 from api.types.volumesets import Member, Phase, Standby, Transfer, TransferKind, VolumeSet
 from base.clock import NS
 from cli.swarm import volumetext
 from daemon.services.volumes.listing import transfer_view
+from manager.data.volumesets import placement
 from tests.unit.manager import make
 from tests.unit.manager.test_incidents import listed, with_labels
 from tests.unit.manager.test_problems import DATABASE, NOW, slot_history, view
@@ -65,3 +66,11 @@ def test_a_failover_warns_of_further_writes_unless_the_task_is_known_to_end(stat
     shown = transfer_view(view(make.node("n1"), *items), replace(volume_set(COPY), transfer=transfer))
     assert ("host-n2 may still take writes" in volumetext.loss(shown, NOW)) == warned
     assert "stopping" not in volumetext.transfer(shown)
+
+
+@pytest.mark.parametrize(("kind", "hold"), [(TransferKind.MOVE, Hold.MOVE), (TransferKind.FAILOVER, Hold.NONE)])
+def test_only_a_move_is_a_planned_wait(kind, hold):
+    transfer = Transfer(id="t", kind=kind, target="n1", phase=Phase.STOPPING, started_at=NOW, generation=1)
+    task = replace(make.task(SERVICE, on="", state=TaskState.PENDING), labels=SERVICE.spec.labels)
+    found = placement(view(SERVICE, replace(volume_set(COPY), transfer=transfer)), task)
+    assert (found.hold, found.reason) == (hold, f"waiting for the {kind.value} of its volume data")
