@@ -6,6 +6,7 @@ A rollback that nobody has asked for keeps the present protection. One that a us
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping, Sequence
+from functools import lru_cache
 from ipaddress import ip_network
 from typing import Final, NamedTuple
 
@@ -55,7 +56,8 @@ def losses(present: Mapping[str, str], other: Mapping[str, str]) -> Iterator[Los
                 yield Loss(FORWARD_AUTH, host, path, own, theirs)
 
 
-def _is_within(allowed: Sequence[str], limit: Sequence[str]) -> bool:
+@lru_cache(maxsize=256)  # many hosts and paths have the same two lists
+def _is_within(allowed: tuple[str, ...], limit: tuple[str, ...]) -> bool:
     """An empty list admits all clients."""
     limits = [ip_network(text) for text in limit]
     if not allowed:
@@ -71,16 +73,16 @@ def kept(earlier: ServiceSpec, present: ServiceSpec, options: Collection[str] = 
     reports the rest."""
     labels = earlier.labels
     tried: set[tuple[str, str, str]] = set()
-    while True:
-        # An option of a route also covers the paths below it, so each step may settle several losses.
-        found = (loss for loss in losses(present.labels, labels) if loss.option in options)
-        loss = next((loss for loss in found if (loss.option, loss.host, loss.path) not in tried), None)
-        if loss is None:
-            return replace(earlier, labels=labels)
+    remaining = losses(present.labels, labels)
+    while (loss := next(remaining, None)) is not None:
+        if loss.option not in options or (loss.option, loss.host, loss.path) in tried:
+            continue
         tried.add((loss.option, loss.host, loss.path))
         repaired = _repaired(labels, present.labels, loss)
-        if httplabels.routes(repaired):  # invalid labels have no routes
-            labels = repaired
+        if repaired != labels and httplabels.routes(repaired):  # invalid labels have no routes
+            # An option of a route also covers the paths below it, so each step may settle several losses.
+            labels, remaining = repaired, losses(present.labels, repaired)
+    return replace(earlier, labels=labels)
 
 
 def _repaired(labels: Mapping[str, str], present: Mapping[str, str], loss: Loss) -> dict[str, str]:

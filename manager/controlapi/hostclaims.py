@@ -38,8 +38,8 @@ def check_hosts(view: View, spec: ServiceSpec, before: Service | None) -> None:
                 if _has_only_pattern(scope, host):
                     raise Conflict(
                         f"host name {host} is already in use by service '{other.spec.name}' or its previous spec. "
-                        f"Remove that service, or choose another name. To let the certificate {scope.client} take any "
-                        f"request for it, run: shoal access allow {scope.client} shared-host:{host}"
+                        f"Take it from that service, and restart the service. To let the certificate {scope.client} "
+                        f"take any request for it, run: shoal access allow {scope.client} shared-host:{host}"
                     )
 
 

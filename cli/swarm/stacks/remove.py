@@ -21,6 +21,7 @@ from cli.swarm.common.connection import connect
 from cli.swarm.common.retry import retried
 from cli.swarm.deploy.lock import Lock, history_of, locked, stack_path
 from cli.swarm.deploy.model import mounts_of
+from cli.swarm.deploy.swarm import services_of
 from cli.swarm.nodes.swarm import confirm, wait
 
 TIMEOUT_S: Final = 600
@@ -63,7 +64,7 @@ def _remove_stack(client: Client, lock: Lock, given: argparse.Namespace) -> str:
     if not objects and not volumes:
         hint = "--volumes removes the volumes that it has left" if own else f"{output.program} ls lists the names"
         raise NotFound(f"stack {name} not found: {hint}")
-    _check_removable(client, services)
+    _check_removable(client, name, services)
     plan = [f"remove {found.kind} {found.name}" for found in objects] + [_deletion(row) for row in volumes]
     if given.volumes:
         plan += [f"keep volume {row.name} on {row.node}: {reason}" for row, reason in kept]
@@ -89,11 +90,13 @@ def _remove_stack(client: Client, lock: Lock, given: argparse.Namespace) -> str:
     return f"removed {name}"
 
 
-def _check_removable(client: Client, services: set[str]) -> None:
+def _check_removable(client: Client, stack: str, services: set[str]) -> None:
     """A stack's certificate may not remove a service beyond its grants, and must not leave half of the stack."""
     changes = [PlannedChange(kind="services", verb="remove", ref=name) for name in sorted(services)]
     results = retried(lambda: client.post("/swarm/plan", list[PlannedResult], PlanRequest(changes=changes)))
-    if errors := [result.error for result in results if result.error]:
+    # A service of `shoal run` may have gone meanwhile.
+    present = retried(lambda: services_of(client, stack))
+    if errors := [result.error for result in results if result.error and result.name in present]:
         raise Conflict("\n  ".join(["nothing was removed:", *errors]))
 
 

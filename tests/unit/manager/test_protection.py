@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from unittest.mock import Mock
+
 import pytest
 from msgspec.structs import replace
 
@@ -9,7 +11,7 @@ from api.errors import InvalidArgument
 from api.types.objects import Endpoint, Service, Task, TaskState, UpdateStatus, VirtualIP
 from api.types.secret import DependencySpec, Secret
 from api.types.swarm import EndpointSpec, PortConfig, ServiceSpec, UpdateConfig
-from api.wire import httplabels, httppolicy
+from api.wire import accesscontrol, httplabels, httppolicy
 from manager import operations as ops
 from manager.controlapi.secrets import DependencyMutations
 from manager.dispatcher.networks import entries_of
@@ -320,3 +322,11 @@ async def test_routes_that_fit_into_no_message_are_not_sent(monkeypatch) -> None
     monkeypatch.setattr("manager.dispatcher.networks.ROUTES_BYTES_MAX", 10)
     with pytest.raises(InvalidArgument, match="too large"):
         entries_of(store.view(), "site")
+
+
+def test_a_rollback_does_not_start_over_for_a_protection_that_no_label_can_keep(monkeypatch) -> None:
+    earlier = release("1", {f"route.r{number}.path": f"/r{number}" for number in range(httplabels.ROUTES_MAX - 1)})
+    present = release("2", {"path": "/a,/b,/c", "allow": "10.0.0.0/24"})
+    monkeypatch.setattr(accesscontrol, "losses", Mock(wraps=accesscontrol.losses))
+    assert accesscontrol.kept(earlier, present) == earlier
+    assert accesscontrol.losses.call_count == 1

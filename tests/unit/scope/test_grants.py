@@ -495,6 +495,9 @@ async def test_a_host_name_stays_claimed_for_a_rollback(tmp_path):
         for host, status in (("a", 409), ("b", 200), ("c", 200)):
             wanted = spec("blog_web", site(f"{host}.example.com"))
             assert (await world.admin("POST", world.update("blog_web"), wanted))[0] == status
+        restarted = {"UpdateConfig": {"FailureAction": "rollback"}, "TaskTemplate": {"ForceUpdate": 1}}
+        await world.ok(world.admin, "POST", world.update(), spec(change=restarted))
+        await world.ok(world.admin, "POST", "/services/create", spec("blog_new", site("a.example.com")))
         await world.refuses("POST", world.update(), spec(change=site("b.example.com")))
         await world.allow("host:b.example.com")
         await world.ok(world.ci, "POST", world.update(), spec(change=site("b.example.com")))
