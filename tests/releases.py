@@ -9,6 +9,7 @@ from typing import NamedTuple
 
 import pytest
 
+from lab.lab import Lab
 from lab.paths import ROOT
 
 START = "import sys; from daemon.main import main; sys.exit(main(sys.argv[1:]))"
@@ -45,3 +46,11 @@ def unpack(release: Release, tree: Path) -> list[str]:
         pytest.skip(f"this clone does not have the commit {release.commit}")
     subprocess.run(["tar", "-x", "-C", str(tree), "--exclude=tests"], input=archive.stdout, check=True)
     return ["env", "-u", "PYTHONDONTWRITEBYTECODE", f"PYTHONPATH={tree}", sys.executable, "-P", "-c", START]
+
+
+def install(lab: Lab, host: str, program: list[str]) -> None:
+    """The lab has started this checkout. The old release gets an empty data root and a rebooted host."""
+    lab.stop(host)
+    assert lab.run(host, "rm", "-r", "/var/lib/shoal").returncode == 0
+    lab.power_off(host)
+    lab.start(host, program=program)

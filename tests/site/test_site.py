@@ -9,11 +9,22 @@ from collections.abc import Sequence
 
 import pytest
 
+from daemon import VERSION
 from lab.lab import running
+from tests import releases
 from tests.failures import LimitExceeded
 from tests.site import images, packages, results
-from tests.site.deployment import BUILTIN, DEADLINE_S, MANAGERS, NODES, WORKERS, Site, deployed, image_names
-from tests.site.faults import FAULTS, HTTPS_FAULTS, Fault
+from tests.site.deployment import (
+    BUILTIN,
+    DEADLINE_S,
+    MANAGERS,
+    NODES,
+    WORKERS,
+    Site,
+    deployed,
+    image_names,
+)
+from tests.site.faults import FAULTS, HTTPS_FAULTS, Fault, rolling_update
 
 pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(1800)]
 LAB = f"{os.environ.get('SHOAL_TEST_RUN', f't{os.getpid()}')}-site"
@@ -36,6 +47,41 @@ def test_full_form_with_https(capsys: pytest.CaptureFixture[str]) -> None:
 
 def test_full_form_with_wireguard_and_a_worker_behind_nat(capsys: pytest.CaptureFixture[str]) -> None:
     run_site("nginx", FAULTS, capsys, wireguard=True)
+
+
+def test_an_upgrade_from_the_last_release_restarts_no_task(tmp_path, capsys: pytest.CaptureFixture[str]) -> None:
+    def versions(site: Site) -> set[str]:
+        return {node["Description"]["Engine"]["EngineVersion"].partition("+")[0] for node in site.get("/nodes")}
+
+    def processes(site: Site) -> set[str]:
+        state = ("inspect", "--format={{.Id}} {{.State.StartedAt}}")
+        found = [(node, container) for node in NODES for container in site.docker("ps", "-q", node=node).split()]
+        return {site.docker(*state, container, node=node) for node, container in found}
+
+    program = releases.unpack(releases.RELEASES[0], tmp_path)
+    images.build_missing(image_names(BUILTIN))
+    with running(LAB, managers=len(MANAGERS), workers=len(WORKERS), timeout_s=DEADLINE_S) as lab:
+        for node in NODES:
+            releases.install(lab, node, program)
+        with deployed(lab, BUILTIN) as site:
+            assert versions(site) == {releases.RELEASES[0].version}
+            before, start, leader = processes(site), time.monotonic(), site.leader()
+            for node in sorted(NODES, key=lambda node: node == leader):
+                lab.stop(node)
+                lab.start(node)
+                site.wait_recovered()
+            site.wait(lambda: versions(site) == {VERSION}, "all nodes to report this release")
+            assert processes(site) == before
+            rolling_update(site)
+            site.wait_recovered()
+            site.client.stop()
+            cost = results.impact(site.client.completed(), start, time.monotonic())
+            rows = check_data(site, "after the upgrade")
+            with capsys.disabled():
+                print(results.table([("upgrade, and a rolling update", time.monotonic() - start, cost)]))
+                print(f"all {rows} acknowledged rows are stored exactly once")
+            if exceeded := cost.exceeded(results.Limit(failed=0)):
+                raise LimitExceeded("\n".join(exceeded))
 
 
 def run_site(proxy: str, faults: Sequence[Fault], capsys: pytest.CaptureFixture[str], wireguard: bool = False) -> None:

@@ -28,7 +28,7 @@ from tests.e2e.upgrade_workloads import (
     relay_trees,
     resolves,
 )
-from tests.releases import RELEASES, V0_1_0, V0_3_1, Release, unpack
+from tests.releases import RELEASES, V0_1_0, V0_3_1, Release, install, unpack
 from tests.support.waiting import until
 
 HOSTS = (*MANAGERS, "w1")
@@ -44,11 +44,7 @@ class MixedSwarm:
         self.lab, self.release, self.tree, self.program = lab, release, tree, program
 
     def install_release(self, host: str) -> None:
-        """The lab has started this checkout. The old release gets an empty data root and a rebooted host."""
-        self.lab.stop(host)
-        assert self.lab.run(host, "rm", "-r", "/var/lib/shoal").returncode == 0
-        self.lab.power_off(host)
-        self.lab.start(host, program=self.program)
+        install(self.lab, host, self.program)
 
     def upgrade(self, host: str) -> None:
         self._replace(host, [], VERSION)
