@@ -17,6 +17,7 @@ from api.types.objects import Service
 from api.types.secret import TYPES, Config, Kind, Secret
 from api.types.swarm import ServiceSpec
 from api.wire import secretenv
+from api.wire.specparts import with_container
 from manager import revisions
 from manager.data.volumesets import backup_secret
 from manager.labels import follow
@@ -76,8 +77,7 @@ def moved(service: Service, kind: Kind, older: Mapping[str, str], dependency: Se
     `older`: their names by id.
     """
     labels = service.spec.labels
-    template = service.spec.task_template
-    container = template.container_spec
+    container = service.spec.task_template.container_spec
     if kind == "secret":
         secrets = [
             msgspec.structs.replace(each, secret_id=dependency.id, secret_name=dependency.spec.name)
@@ -98,6 +98,4 @@ def moved(service: Service, kind: Kind, older: Mapping[str, str], dependency: Se
         changed = msgspec.structs.replace(container, configs=configs)
     if changed == container:
         return service.spec
-    return msgspec.structs.replace(
-        service.spec, labels=labels, task_template=msgspec.structs.replace(template, container_spec=changed)
-    )
+    return with_container(msgspec.structs.replace(service.spec, labels=labels), changed)

@@ -14,7 +14,7 @@ import msgspec
 
 from api import errors
 from api.types.objects import Node
-from api.types.swarm import Placement, PlacementPreference
+from api.types.swarm import Placement, PlacementPreference, TaskSpec
 
 _KEY = re.compile(r"[a-z_][a-z0-9\-_.]+", re.IGNORECASE)
 _VALUE = re.compile(r"[a-z0-9:\-_\s.*()?+\[\]\\^$|/]+", re.IGNORECASE)
@@ -50,6 +50,11 @@ def _parse_one(expression: str) -> Constraint:
 def satisfied(constraints: Sequence[Constraint], node: Node) -> bool:
     """Whether the node meets all constraints. No node meets an unknown key; values compare without case."""
     return all(_met(constraint, node) for constraint in constraints)
+
+
+def meets(node: Node, spec: TaskSpec) -> bool:
+    """Whether the node meets the spec's constraints, whatever its availability."""
+    return spec.placement is None or satisfied(parse(spec.placement.constraints), node)
 
 
 def _met(constraint: Constraint, node: Node) -> bool:

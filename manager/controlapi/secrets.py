@@ -22,6 +22,7 @@ from api.types.stacks import StackRevision
 from api.types.swarm import ConfigReference, ContainerSpec, SecretReference, ServiceSpec
 from api.wire import httplabels, secretenv, templates
 from api.wire.references import VERSION_OF, files_of
+from api.wire.specparts import with_container
 from base.ids import swarm_id
 from manager import operations as ops
 from manager.controlapi.lookup import by_prefix
@@ -194,7 +195,7 @@ def used_by(spec: ServiceSpec) -> set[str]:
 
 def with_variables(view: View, spec: ServiceSpec) -> ServiceSpec:
     """With the secrets that its labels name, whatever the client has sent for them. Raises InvalidArgument."""
-    task, container = spec.task_template, spec.task_template.container_spec
+    container = spec.task_template.container_spec
     found = {}
     for name, secret in secrets_of(view, spec).items():
         if secret is None:  # the text may be a password, given by mistake
@@ -203,8 +204,7 @@ def with_variables(view: View, spec: ServiceSpec) -> ServiceSpec:
         found[name] = secret.spec.name
     if found == container.secret_env:
         return spec
-    replace = msgspec.structs.replace
-    return replace(spec, task_template=replace(task, container_spec=replace(container, secret_env=found)))
+    return with_container(spec, msgspec.structs.replace(container, secret_env=found))
 
 
 def check_references(view: View, spec: ServiceSpec) -> None:

@@ -15,9 +15,9 @@ from msgspec.structs import replace
 from api.types.lease import is_exclusive
 from api.types.mountsharing import is_adopted, is_local_volume, written_directories
 from api.types.objects import Node, Service, SlotStatus, Task, TaskState
-from api.types.swarm import Placement, TaskSpec
+from api.types.swarm import TaskSpec
 from api.types.volumelocations import LOCATION_LABEL, DataLocation
-from api.wire import constraints
+from api.wire.constraints import meets
 from api.wire.taskerrors import has_started
 from manager.data.places import SLOTS_MAX
 from manager.data.unprotected import with_left_volumes
@@ -78,8 +78,7 @@ def predates_data(service: Service, task: Task, nodes: Iterable[Node]) -> bool:
 
 
 def _is_excluded(service: Service, node_id: str, nodes: Iterable[Node]) -> bool:
-    wanted = constraints.parse((service.spec.task_template.placement or Placement()).constraints)
-    return any(node.id == node_id and not constraints.satisfied(wanted, node) for node in nodes)
+    return any(node.id == node_id and not meets(node, service.spec.task_template) for node in nodes)
 
 
 def has_present_volume(service: Service, task: Task) -> bool:

@@ -11,10 +11,12 @@ from api.types.labels import BACKUP, SCHEDULE, STACK_LABEL
 from api.types.lease import EXCLUSIVE, is_exclusive
 from api.types.mountsharing import is_adopted, volumes_of_all_replicas
 from api.types.objects import Node, NodeState, Service, Task
-from api.types.swarm import Placement, ServiceSpec
+from api.types.swarm import ServiceSpec
 from api.types.volumelocations import LOCATION_LABEL, SHARE_LABEL, DataLocation, location_id
 from api.types.volumesets import Member, VolumeSet
-from api.wire import constraints, httplabels
+from api.wire import httplabels
+from api.wire.constraints import meets
+from api.wire.specparts import constraints_of, with_constraints
 from manager.data.places import shown
 from manager.data.records import record_of
 from manager.data.writers import allows_sharing, exclusive_rivals
@@ -55,15 +57,12 @@ def with_present_constraints(view: View, earlier: ServiceSpec, present: ServiceS
     node = view.get(Node, location.node_id) if location is not None else None
     if node is None or volume_policy(present.labels) != STAY:
         return earlier
-    placement = earlier.task_template.placement or Placement()
-    wanted = (present.task_template.placement or Placement()).constraints
-    if constraints.satisfied(constraints.parse(placement.constraints), node):
+    if meets(node, earlier.task_template):
         return earlier
-    if not constraints.satisfied(constraints.parse(wanted), node):
+    if not meets(node, present.task_template):
         return earlier  # the user has set these constraints by mistake, and the rollback repairs that
-    template = replace(earlier.task_template, placement=replace(placement, constraints=wanted))
     labels = earlier.labels | {LOCATION_LABEL: present.labels[LOCATION_LABEL]}
-    return replace(earlier, labels=labels, task_template=template)
+    return with_constraints(replace(earlier, labels=labels), constraints_of(present))
 
 
 def new_home(view: View, task: Task) -> str:
@@ -72,8 +71,8 @@ def new_home(view: View, task: Task) -> str:
     location, home = location_of_slot(view, task.labels, task.slot), view.get(Node, task.home)
     if location is None or home is None or task.spec.placement is None or volume_policy(task.labels) != STAY:
         return ""
-    wanted, target = constraints.parse(task.spec.placement.constraints), view.get(Node, location.node_id)
-    if target is None or constraints.satisfied(wanted, home) or not constraints.satisfied(wanted, target):
+    target = view.get(Node, location.node_id)
+    if target is None or meets(home, task.spec) or not meets(target, task.spec):
         return ""
     return target.id
 

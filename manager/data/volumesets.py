@@ -11,7 +11,7 @@ from api.types.labels import BACKUP, BACKUP_SECRET, STACK_LABEL
 from api.types.mountsharing import is_adopted
 from api.types.objects import Hold, Node, NodeState, Service, Task, TaskState
 from api.types.volumesets import Member, Phase, TransferKind, VolumeSet
-from api.wire import constraints
+from api.wire.constraints import meets
 from manager.data.locations import forbidden_nodes, location_of_slot, new_home
 from manager.labels.definitions import stays_with_data, volume_policy
 from manager.labels.volumelabels import moves, volume_names
@@ -56,10 +56,8 @@ def _may_join(view: View, volume_set: VolumeSet, service: Service, slot: int) ->
     if not any(member.slot == slot for member in others):
         return False
     # Constraints that exclude the node are the user's choice of another copy, unless the volumes can follow them.
-    node, wanted = view.get(Node, volume_set.node_id), service.spec.task_template.placement
-    return (
-        moving or node is None or wanted is None or constraints.satisfied(constraints.parse(wanted.constraints), node)
-    )
+    node = view.get(Node, volume_set.node_id)
+    return moving or node is None or meets(node, service.spec.task_template)
 
 
 def binds(volume_set: VolumeSet, labels: Mapping[str, str]) -> bool:

@@ -17,6 +17,7 @@ from msgspec.structs import replace
 from api.types.lease import is_exclusive
 from api.types.objects import Node, NodeState, Service, Task, TaskState
 from api.types.swarm import Placement
+from api.wire.constraints import meets
 from base.clock import NS
 from manager import canary, fencing, revisions
 from manager.cron import runs
@@ -32,7 +33,6 @@ from manager.orchestrator.slots import (
     end,
     fits,
     is_dirty,
-    meets,
     replicas_of,
     shut_out,
     slots_of,

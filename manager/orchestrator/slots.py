@@ -19,7 +19,8 @@ from api.types.lease import is_exclusive
 from api.types.objects import MISPLACED, Eviction, EvictionCause, Node, NodeState, Service, Task, TaskState, TaskStatus
 from api.types.swarm import EndpointSpec, TaskSpec
 from api.types.volumelocations import LOCATION_LABEL
-from api.wire import constraints, httplabels
+from api.wire import httplabels
+from api.wire.constraints import meets
 from base.clock import NS
 from manager.data import homes, hostnames
 from manager.labels.definitions import stays_with_data
@@ -173,11 +174,6 @@ def _takes_part(node: Node) -> bool:
 
 def _misplaced(task: Task, node: Node) -> bool:
     return node.spec.availability != "pause" and not meets(node, task.spec)
-
-
-def meets(node: Node, spec: TaskSpec) -> bool:
-    """Whether the node meets the spec's constraints, whatever its availability."""
-    return spec.placement is None or constraints.satisfied(constraints.parse(spec.placement.constraints), node)
 
 
 def takes_each(service: Service, node: Node | None) -> bool:

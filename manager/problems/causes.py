@@ -10,9 +10,9 @@ from msgspec.structs import replace
 from api.types.objects import Node, NodeState, Service, Task, TaskState
 from api.types.overview import DOWN, FAULT, WARNING, Problem
 from api.types.volumesets import VolumeSet
+from api.wire.constraints import meets
 from api.wire.taskerrors import Failure, failure_of
 from base.clock import NS, parse_time
-from manager.orchestrator.slots import meets
 from manager.problems.planned import ends_by_itself
 from manager.spec.checks import as_down, as_warning, check_of, key
 from manager.store.view import View

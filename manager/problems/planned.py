@@ -5,8 +5,8 @@ from __future__ import annotations
 from api.types.nodelabels import RESTORE_AVAILABILITY_LABEL
 from api.types.objects import Node, NodeState, Service, TaskState
 from api.types.volumesets import VolumeSet
+from api.wire.constraints import meets
 from manager.labels.volumelabels import moves
-from manager.orchestrator.slots import meets
 from manager.store.view import View
 
 

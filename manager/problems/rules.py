@@ -21,6 +21,7 @@ from api.types.overview import Problem
 from api.types.usage import BACKGROUND_PROBLEMS_MAX, NodeUsage
 from api.wire import httplabels
 from api.wire.backups import refuse_password
+from api.wire.constraints import meets
 from api.wire.hints import hint as hint_for
 from base.clock import NS
 from manager.access.expiry import expiry_problems
@@ -31,7 +32,6 @@ from manager.labels import names as label_names
 from manager.labels.availability import DRAIN_TIMEOUT
 from manager.labels.definitions import MOVE
 from manager.orchestrator.progress import progress
-from manager.orchestrator.slots import meets
 from manager.problems import failures, stalls
 from manager.problems.alertproblems import alert_problems
 from manager.problems.datapaths import path_problems

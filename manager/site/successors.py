@@ -5,14 +5,13 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Mapping, Sequence
 
-from msgspec.structs import replace
-
 from api.errors import InvalidArgument, NotFound, Unavailable
 from api.types.labels import SSH
 from api.types.objects import Node
 from api.types.swarm import ServiceSpec
 from api.types.volumelocations import DataLocation
 from api.wire import constraints
+from api.wire.specparts import with_constraints
 from manager.controlapi.lookup import find_node
 from manager.site import contents
 from manager.store.view import View
@@ -79,8 +78,7 @@ class Successors:
         placement = spec.task_template.placement
         if placement is None:
             return spec
-        placement = replace(placement, constraints=self.constraints(placement.constraints))
-        return replace(spec, task_template=replace(spec.task_template, placement=placement))
+        return with_constraints(spec, self.constraints(placement.constraints))
 
     def constraints(self, texts: Sequence[str]) -> list[str]:
         return [self._constraint(text) for text in texts]

@@ -7,13 +7,13 @@ from collections.abc import Sequence
 from api.types.objects import Node
 from api.types.swarm import ServiceSpec
 from api.wire import constraints, runoptions
+from api.wire.specparts import constraints_of
 from manager.spec.reservations import reservations_of
 
 
 def why_no_node(nodes: Sequence[Node], spec: ServiceSpec) -> str:
     """Empty if there is such a node. One that is down or drained counts, because it may return."""
-    placement = spec.task_template.placement
-    texts = placement.constraints if placement is not None else []
+    texts = constraints_of(spec)
     wanted = constraints.parse(texts)
     suitable = [node.description for node in nodes if constraints.satisfied(wanted, node)]
     if not suitable:

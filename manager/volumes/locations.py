@@ -16,6 +16,7 @@ from api.types.swarm import Mount, ServiceSpec, TaskSpec
 from api.types.volumelocations import LOCATION_LABEL, NODE_IS, DataLocation, Locations, location_id
 from api.types.volumesets import VolumeSet
 from api.wire import templates
+from api.wire.specparts import constraints_of, with_constraints
 from base.clock import NS
 from manager import revisions
 from manager.data.locations import location_of
@@ -135,12 +136,10 @@ def without_node(template: TaskSpec, node_id: str) -> TaskSpec:
 
 
 def _constrained_to(spec: ServiceSpec, source: str, target: str) -> ServiceSpec:
-    placement = spec.task_template.placement
-    if placement is None:
+    if spec.task_template.placement is None:
         return spec
-    constraints = [NODE_IS + target if text == NODE_IS + source else text for text in placement.constraints]
-    template = replace(spec.task_template, placement=replace(placement, constraints=constraints))
-    return replace(spec, task_template=template)
+    constraints = [NODE_IS + target if text == NODE_IS + source else text for text in constraints_of(spec)]
+    return with_constraints(spec, constraints)
 
 
 def directories_left_behind(view: View, volume_set: VolumeSet, target: str) -> dict[str, tuple[str, str]]:

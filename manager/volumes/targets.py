@@ -12,7 +12,7 @@ from api.types.lease import EXCLUSIVE
 from api.types.objects import EvictionCause, Node, NodeState, Service, Task, TaskState
 from api.types.volumelocations import SHARE_LABEL
 from api.types.volumesets import OldCopyKind, VolumeSet
-from api.wire.constraints import parse, satisfied
+from api.wire.constraints import meets, parse, satisfied
 from manager import canary
 from manager.data.locations import removal_hint
 from manager.data.places import shown
@@ -20,7 +20,6 @@ from manager.data.volumesets import loss
 from manager.data.writers import exclusive_rivals
 from manager.labels.definitions import MOVE, volume_policy
 from manager.labels.volumelabels import moves, volume_names
-from manager.orchestrator.slots import meets
 from manager.scheduler.decide import rank_nodes
 from manager.store.view import View
 from manager.volumes import locations

@@ -19,9 +19,10 @@ from api.types.container import ContainerBrief, MountPoint
 from api.types.labels import ANONYMOUS_LABEL, VOLUMES
 from api.types.mountsharing import holds_data, is_anonymous
 from api.types.swarm import Mount, ServiceSpec, VolumeOptions
+from api.wire.specparts import image_and_build, with_container
 from cli.swarm.common.services import tasks_of
 from cli.swarm.deploy import images
-from cli.swarm.deploy.model import IMAGE_ID, STACK, StackService, service_name
+from cli.swarm.deploy.model import STACK, StackService, mounts_of, service_name
 from cli.swarm.deploy.service import with_data
 from cli.swarm.deploy.swarm import Deployed, replicas_of
 
@@ -41,9 +42,9 @@ def keep(client: Client, service: StackService, current: Deployed | None, last: 
     spec = service.spec
     if spec.mode.is_job:
         return
-    declared = {_path(mount.target): mount for mount in _mounts(spec)}
+    declared = {_path(mount.target): mount for mount in mounts_of(spec)}
     before = current.spec if current is not None else last
-    named = {_path(mount.target): mount.source for mount in _mounts(before) if is_anonymous(mount)} if before else {}
+    named = {_path(mount.target): mount.source for mount in mounts_of(before) if is_anonymous(mount)} if before else {}
     in_use = _in_use(client, current) if current is not None else {}
     paths = {*named, *(in_use or ())}
     if current is None or _may_differ(current.spec, spec):
@@ -74,9 +75,7 @@ def keep(client: Client, service: StackService, current: Deployed | None, last: 
             path: _mount(declared.get(path) or Mount(target=path), source, spec.labels[STACK])
             for path, source in kept.items()
         }
-        task = spec.task_template
-        container = replace(task.container_spec, mounts=list(mounts.values()))
-        service.spec = replace(spec, task_template=replace(task, container_spec=container))
+        service.spec = with_container(spec, replace(spec.task_template.container_spec, mounts=list(mounts.values())))
         service.spec = with_data(service)
 
 
@@ -123,20 +122,11 @@ def _path(target: str) -> str:
     return posixpath.normpath(posixpath.join("/", target))
 
 
-def _mounts(spec: ServiceSpec) -> list[Mount]:
-    return spec.task_template.container_spec.mounts
-
-
 def _may_differ(before: ServiceSpec, spec: ServiceSpec) -> bool:
     """Whether the image's paths have to be read again. An unchanged service needs no registry."""
-    targets = {mount.target for mount in _mounts(spec)}
-    unmounted = any(mount.target not in targets and not is_anonymous(mount) for mount in _mounts(before))
-    return unmounted or _image(before) != _image(spec)
-
-
-def _image(spec: ServiceSpec) -> tuple[str, str]:
-    container = spec.task_template.container_spec
-    return container.image, container.labels.get(IMAGE_ID, "")
+    targets = {mount.target for mount in mounts_of(spec)}
+    unmounted = any(mount.target not in targets and not is_anonymous(mount) for mount in mounts_of(before))
+    return unmounted or image_and_build(before) != image_and_build(spec)
 
 
 def _name(service: str, path: str) -> str:

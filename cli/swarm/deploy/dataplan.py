@@ -12,9 +12,10 @@ from api.errors import NotFound, NotSupported
 from api.types.dataplan import DataPlan, DataRequest
 from api.types.labels import CANARY
 from api.types.volumelocations import LOCATION_LABEL
+from api.wire.specparts import constraints_of, with_constraints
 from cli.swarm.common.retry import retried
 from cli.swarm.deploy.lock import stack_path
-from cli.swarm.deploy.model import Stack, StackService, constraints_of, mounts_of, with_constraints
+from cli.swarm.deploy.model import Stack, StackService, mounts_of
 from cli.swarm.deploy.swarm import Deployed, replicas_of
 
 

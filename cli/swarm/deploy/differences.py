@@ -13,8 +13,9 @@ from typing import Final
 from api.types.labels import MESH, VOLUMES
 from api.types.swarm import DIRECTORY, HOST_NETWORK, HealthCheck, ServiceSpec
 from api.wire import httplabels, publishing
+from api.wire.specparts import constraints_of
 from base.clock import NS
-from cli.swarm.deploy.model import STACK, Stack, constraints_of, pinned_image
+from cli.swarm.deploy.model import STACK, Stack, pinned_image
 from cli.swarm.deploy.swarm import Deployed
 
 COPIED: Final = (

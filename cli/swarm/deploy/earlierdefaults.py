@@ -20,8 +20,9 @@ from api.types.mountsharing import is_anonymous, is_persistent
 from api.types.swarm import DIRECTORY, ConfigReference, FileTarget, Mount, SecretReference, ServiceSpec
 from api.wire import runoptions
 from api.wire.specform import normal_task
+from api.wire.specparts import with_container
 from cli.swarm.deploy import anonymous, images
-from cli.swarm.deploy.model import StackService
+from cli.swarm.deploy.model import StackService, mounts_of
 from cli.swarm.deploy.swarm import Deployed, replicas_of
 
 Reference = TypeVar("Reference", SecretReference, ConfigReference)
@@ -57,7 +58,7 @@ def file_modes(service: StackService, current: Deployed | None) -> Iterator[str]
                 f"{service.spec.name}: {kept.file.name} stays readable for all users of the container. To give it the "
                 "owner and mode of the project's file, pass --force-recreate"
             )
-    service.spec = replace(service.spec, task_template=replace(task, container_spec=container))
+    service.spec = with_container(service.spec, container)
 
 
 def _with_mode(reference: Reference, before: dict[str, FileTarget]) -> Reference:
@@ -92,9 +93,8 @@ def _container_labels(spec: ServiceSpec) -> dict[str, str]:
 
 
 def _set_container_labels(service: StackService, labels: dict[str, str]) -> None:
-    task = service.spec.task_template
-    container = replace(task.container_spec, labels=labels)
-    service.spec = replace(service.spec, task_template=replace(task, container_spec=container))
+    container = replace(service.spec.task_template.container_spec, labels=labels)
+    service.spec = with_container(service.spec, container)
 
 
 def volumes(
@@ -106,11 +106,11 @@ def volumes(
         return list(anonymous.keep(client, service, current, last().get(service.spec.name)))
     trial = copy.deepcopy(service)
     notes = list(anonymous.keep(client, trial, current, None))
-    adopted = {mount.target for mount in _mounts(trial.spec) if mount not in _mounts(service.spec)}
+    adopted = {mount.target for mount in mounts_of(trial.spec) if mount not in mounts_of(service.spec)}
     # A client that drops the mount drops this label too, so a service that has it needs no look at the history.
     earlier = last().get(service.spec.name) if adopted and EARLIER_PLACEMENT not in current.spec.labels else None
     # An older client has dropped the mount, so the managers must compare the present volume with the recorded one.
-    if earlier is not None and any(is_anonymous(mount) and mount.target in adopted for mount in _mounts(earlier)):
+    if earlier is not None and any(is_anonymous(mount) and mount.target in adopted for mount in mounts_of(earlier)):
         _adopt(service, trial)
         return notes
     if not _had_failover(service, current.spec):
@@ -156,9 +156,9 @@ def _had_failover(service: StackService, before: ServiceSpec) -> bool:
         return False
     if VOLUMES in before.labels and EARLIER_PLACEMENT not in before.labels:
         return False
-    known = {(mount.type, mount.source, mount.target) for mount in _mounts(before)}
-    known |= {("volume", "", mount.target) for mount in _mounts(before) if mount.type == "volume"}
-    written = [mount for mount in _mounts(service.spec) if _holds_data(mount)]
+    known = {(mount.type, mount.source, mount.target) for mount in mounts_of(before)}
+    known |= {("volume", "", mount.target) for mount in mounts_of(before) if mount.type == "volume"}
+    written = [mount for mount in mounts_of(service.spec) if _holds_data(mount)]
     is_named = any(mount.type == "volume" and mount.source for mount in written)
     return not is_named and all((mount.type, mount.source, mount.target) in known for mount in written)
 
@@ -173,7 +173,7 @@ def _is_new_data(client: Client, paths: set[str], current: Deployed) -> bool:
         known = {path.rstrip("/") for path in images.volumes_of(client, current.spec)}
     except ShoalError:
         return False
-    known |= {mount.target.rstrip("/") for mount in _mounts(current.spec) if mount.type == "volume"}
+    known |= {mount.target.rstrip("/") for mount in mounts_of(current.spec) if mount.type == "volume"}
     return not {path.rstrip("/") for path in paths} <= known or replicas_of(current.spec, current) > 1
 
 
@@ -192,7 +192,3 @@ def _without_ids(spec: ServiceSpec) -> object:
     )
     networks = [replace(attachment, target="") for attachment in task.networks]
     return replace(task, container_spec=container, networks=networks, placement=None, force_update=0)
-
-
-def _mounts(spec: ServiceSpec) -> list[Mount]:
-    return spec.task_template.container_spec.mounts

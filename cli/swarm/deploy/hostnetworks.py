@@ -6,21 +6,19 @@ from collections.abc import Collection, Mapping
 from ipaddress import ip_interface, ip_network
 from typing import Final
 
-from msgspec.structs import replace
-
 from api.client.client import Client
 from api.types.labels import VOLUMES
 from api.types.network import Network
-from api.types.swarm import Placement
+from api.types.volumelocations import NODE_IS
 from api.types.volumeviews import SwarmVolumes
+from api.wire.specparts import constraints_of, with_constraints
 from cli.swarm.deploy.differences import uses_host_network
-from cli.swarm.deploy.model import Stack, StackService, constraints_of, mounts_of
+from cli.swarm.deploy.model import Stack, StackService, mounts_of
 from cli.swarm.deploy.swarm import Deployed, replicas_of
 
 GATEWAY_NETWORK: Final = "docker_gwbridge"
 _USUAL_GATEWAY: Final = "172.18.0.1/16"
 """Of a node that has not created that bridge yet."""
-_NODE_IS: Final = "node.id=="
 
 
 def constrain_to_manager(
@@ -35,11 +33,12 @@ def constrain_to_manager(
         if not uses_host_network(spec) or not is_free or spec.mode.on_each_node or replicas_of(spec, before) > 1:
             continue
         if before is not None:
-            _constrain(service, [text for text in constraints_of(before.spec) if text.removeprefix(_NODE_IS) in nodes])
+            present = [text for text in constraints_of(before.spec) if text.removeprefix(NODE_IS) in nodes]
+            service.spec = with_constraints(spec, present)
         elif (
             len(active) > 1 and this_node in active and not _may_have_data_elsewhere(client, stack, service, this_node)
         ):
-            _constrain(service, [_NODE_IS + this_node])
+            service.spec = with_constraints(spec, [NODE_IS + this_node])
             service.plan_lines.append(f"run {spec.name} on this manager, for its host's network")
 
 
@@ -55,12 +54,6 @@ def _may_have_data_elsewhere(client: Client, stack: Stack, service: StackService
         return False
     found = client.get("/swarm/volumes", SwarmVolumes)
     return any(row.node_id != this_node and row.name.startswith(names) for row in found.volumes)
-
-
-def _constrain(service: StackService, constraints: list[str]) -> None:
-    task = service.spec.task_template
-    placement = replace(task.placement or Placement(), constraints=constraints)
-    service.spec = replace(service.spec, task_template=replace(task, placement=placement))
 
 
 def check_subnets(stack: Stack, networks: Collection[Network]) -> tuple[list[str], list[str]]:

@@ -18,6 +18,7 @@ from api.types.image import ImageBrief
 from api.types.labels import BUILD_KEY, VOLUMES
 from api.types.swarm import HealthCheck, ServiceSpec
 from api.types.volumeviews import Images
+from api.wire.specparts import with_container
 from base.clock import rfc3339nano
 from cli.swarm.common.logins import auth_header
 from cli.swarm.deploy.model import IMAGE, IMAGE_ID, Stack, StackService, pinned_image, tagged
@@ -169,4 +170,4 @@ def _pinned(spec: ServiceSpec, name: str) -> str:
 def _set(service: StackService, image: str, labels: dict[str, str] | None = None) -> None:
     task = service.spec.task_template
     container = replace(task.container_spec, image=image, labels=task.container_spec.labels | (labels or {}))
-    service.spec = replace(service.spec, task_template=replace(task, container_spec=container))
+    service.spec = with_container(service.spec, container)

@@ -7,7 +7,6 @@ from collections.abc import Callable
 from typing import Final
 
 import msgspec
-from msgspec.structs import replace
 
 from api.errors import InvalidArgument
 from api.types.labels import STACK_LABEL
@@ -15,7 +14,7 @@ from api.types.mountsharing import holds_data, is_local_volume
 from api.types.network import NetworkCreate
 from api.types.secret import DependencySpec, Kind
 from api.types.stacks import ONE_OFF_LABEL
-from api.types.swarm import IMAGE_ID_LABEL, Mount, Placement, ServiceSpec
+from api.types.swarm import IMAGE_ID_LABEL, Mount, ServiceSpec
 from api.wire import templates
 from api.wire.references import VERSION_OF
 
@@ -150,15 +149,6 @@ def written(spec: ServiceSpec) -> dict[str, str]:
                 known = templates.names(service_name=spec.name, labels=spec.labels, slot=1)
                 found[mount.target] = templates.expand(mount.source, known, "volume")
     return found
-
-
-def constraints_of(spec: ServiceSpec) -> list[str]:
-    return (spec.task_template.placement or Placement()).constraints
-
-
-def with_constraints(spec: ServiceSpec, constraints: list[str]) -> ServiceSpec:
-    placement = replace(spec.task_template.placement or Placement(), constraints=constraints)
-    return replace(spec, task_template=replace(spec.task_template, placement=placement))
 
 
 def pinned_image(spec: ServiceSpec) -> str:

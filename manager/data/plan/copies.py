@@ -6,18 +6,14 @@ from collections.abc import Collection, Iterable, Sequence
 
 from api.types.mountsharing import is_local_volume
 from api.types.objects import Node
-from api.types.swarm import Placement, ServiceSpec
 from api.types.volumelocations import DataLocation, location_id
 from api.types.volumeviews import SwarmVolume
 from api.wire import constraints
+from api.wire.specparts import constraints_of
 from manager.data import records
 from manager.data.locations import location_of
 from manager.data.places import is_path, of_slot, places_of, slots_of
 from manager.data.plan.state import Plan, Planned
-
-
-def constraints_of(spec: ServiceSpec) -> list[str]:
-    return (spec.task_template.placement or Placement()).constraints
 
 
 def allowed(plan: Plan, group: Iterable[Planned]) -> set[str]:

@@ -17,12 +17,13 @@ from api.types.labels import CANARY, SCHEDULE, VOLUMES
 from api.types.lease import is_exclusive
 from api.types.mountsharing import TIME_ZONE_FILES, is_adopted, volumes_of_all_replicas
 from api.types.objects import Node, NodeState
-from api.types.swarm import IMAGE_ID_LABEL, Mount, Placement, ServiceSpec
+from api.types.swarm import Mount, ServiceSpec
 from api.types.volumelocations import LOCATION_LABEL, NODE_IS, SHARE_LABEL, DataLocation, Location, location_id
+from api.wire.specparts import constraints_of, image_and_build, with_constraints
 from manager.data.locations import location_of
 from manager.data.places import is_path, replicas_of, shown, written_places
 from manager.data.plan import copies
-from manager.data.plan.copies import allowed, constraints_of, directories, volumes
+from manager.data.plan.copies import allowed, directories, volumes
 from manager.data.plan.state import Plan, Planned
 from manager.labels.definitions import PREFER, STAY, stays_with_data
 from manager.labels.volumelabels import is_protected, moves
@@ -361,7 +362,7 @@ class Placer:
         if service.before is None or (moves(earlier.labels) and not directories(service)):
             return
         if self._excluded_homes(service):
-            service.spec = _with_constraints(earlier, constraints_of(service.before.spec))
+            service.spec = with_constraints(earlier, constraints_of(service.before.spec))
             if self._excluded_homes(service):
                 service.spec = earlier  # the present constraints are no better
             else:
@@ -546,21 +547,11 @@ def _keeps_constraint(service: Planned, node: str) -> bool:
     if service.before is None or NODE_IS + node not in constraints_of(service.before.spec):
         return False
     spec, policy = service.spec, service.spec.task_template.restart_policy
-    if _image(spec) != _image(service.before.spec) or NODE_IS + node in constraints_of(spec):
+    if image_and_build(spec) != image_and_build(service.before.spec) or NODE_IS + node in constraints_of(spec):
         return False
     may_end = spec.mode.is_job or (policy is not None and policy.condition != "any")
     return (may_end and SCHEDULE not in spec.labels) or CANARY in spec.labels
 
 
-def _image(spec: ServiceSpec) -> tuple[str, str]:
-    container = spec.task_template.container_spec
-    return container.image, container.labels.get(IMAGE_ID_LABEL, "")
-
-
 def _mounts(spec: ServiceSpec) -> list[Mount]:
     return spec.task_template.container_spec.mounts
-
-
-def _with_constraints(spec: ServiceSpec, constraints: list[str]) -> ServiceSpec:
-    placement = replace(spec.task_template.placement or Placement(), constraints=constraints)
-    return replace(spec, task_template=replace(spec.task_template, placement=placement))
