@@ -21,6 +21,7 @@ from api.types.secret import TYPES, Config, DependencySpec, Kind, Secret
 from api.types.stacks import StackRevision
 from api.types.swarm import ConfigReference, ContainerSpec, SecretReference, ServiceSpec
 from api.wire import httplabels, secretenv, templates
+from api.wire.filters import has_label
 from api.wire.references import VERSION_OF, files_of
 from api.wire.specparts import with_container
 from base.ids import swarm_id
@@ -138,11 +139,10 @@ def find(view: View, kind: Kind, ref: str) -> Secret | Config:
 def select(view: View, kind: Kind, filters: Mapping[str, Sequence[str]]) -> Sequence[Secret | Config]:
     """Secrets and configs with any of the given ids, names or prefixes of them, and with all given labels."""
     ids, names, prefixes = (filters.get(name, ()) for name in ("id", "names", "name"))
-    wanted = [label.partition("=") for label in filters.get("label", ())]
 
     def chosen(dependency: Secret | Config) -> bool:
         name, labels = dependency.spec.name, dependency.spec.labels
-        if not all(key in labels and (not equals or labels[key] == value) for key, equals, value in wanted):
+        if not all(has_label(labels, wanted) for wanted in filters.get("label", ())):
             return False
         if not (ids or names or prefixes):
             return True

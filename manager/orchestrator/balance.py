@@ -20,16 +20,17 @@ from typing import Final
 import msgspec
 
 from api.types.objects import Cluster, Node, NodeState, Service, Task, TaskState
-from api.types.swarm import Placement, Resources
+from api.types.swarm import Placement
 from api.types.volumelocations import LOCATION_LABEL
 from api.wire import constraints
 from base.clock import NS
+from manager.data.places import replicas_of
 from manager.labels.availability import min_available
 from manager.labels.definitions import moves_a_minute, volume_policy
 from manager.orchestrator.eviction import starts_beside
 from manager.orchestrator.restart import lost_with_node
-from manager.orchestrator.slots import is_dirty, replicas_of, slots_of
-from manager.spec.reservations import occupies, reservations
+from manager.orchestrator.slots import is_dirty, slots_of
+from manager.spec.reservations import occupies, reservations, reservations_of
 from manager.spec.updatestatus import OVER
 
 MINUTE_NS: Final = 60 * NS
@@ -53,11 +54,6 @@ class Cell(msgspec.Struct, frozen=True):
     total: int
     nano_cpus: int
     memory_bytes: int
-
-    @property
-    def rank(self) -> tuple[int, int]:
-        """As the scheduler ranks nodes: fewest tasks of the service, then fewest tasks."""
-        return self.own, self.total
 
 
 def budget(service: Service, cluster: Cluster | None) -> int:
@@ -90,7 +86,7 @@ def is_steady(service: Service, own: Sequence[Task]) -> bool:
         return False
     wanted = [slot.wanted for slot in slots_of(own).values()]
     standing = [task for task in wanted if task is not None and _runs(task) and not is_dirty(task, service)]
-    return len(standing) == len(wanted) == replicas_of(service)
+    return len(standing) == len(wanted) == replicas_of(service.spec)
 
 
 def _movable(service: Service) -> bool:
@@ -99,13 +95,11 @@ def _movable(service: Service) -> bool:
     policy = service.spec.task_template.restart_policy
     if service.schedule is not None or (policy is not None and policy.condition == "none"):
         return False
-    if min_available(service.spec.labels) >= max(replicas_of(service), 1) and not starts_beside(service):
+    if min_available(service.spec.labels) >= max(replicas_of(service.spec), 1) and not starts_beside(service):
         return False
-    resources = service.spec.task_template.resources
-    reserved = resources.reservations if resources is not None else None
     held = (
         service.spec.host_ports
-        or (reserved is not None and reserved.generic_resources)
+        or reservations_of(service.spec.task_template).generic_resources
         or bool(volume_policy(service.spec.labels))  # tasks stay with their data
         or LOCATION_LABEL in service.spec.labels
     )
@@ -212,8 +206,7 @@ def _open(cell: Cell, parsed: Sequence[constraints.Constraint], service: Service
     node = cell.node
     if node.status.state is not NodeState.READY or node.spec.availability != "active":
         return False
-    resources = service.spec.task_template.resources
-    wanted = (resources.reservations if resources is not None else None) or Resources()
+    wanted = reservations_of(service.spec.task_template)
     has_capacity = wanted.nano_cpus <= max(cell.nano_cpus, 0) and wanted.memory_bytes <= max(cell.memory_bytes, 0)
     placement = service.spec.task_template.placement or Placement()
     few = not placement.max_replicas or cell.own < placement.max_replicas

@@ -25,6 +25,7 @@ from api.types.mountsharing import is_local_volume, shared_mount
 from api.types.objects import Eviction, EvictionCause, Service, Task, TaskState
 from api.types.swarm import Mount, TaskSpec
 from manager.data.homes import home_of
+from manager.data.places import replicas_of
 from manager.labels import availability
 from manager.labels.definitions import stays_with_data, volume_policy
 from manager.labels.volumelabels import moves
@@ -40,7 +41,6 @@ from manager.orchestrator.slots import (
     is_dirty,
     is_outdated,
     plan_slot,
-    replicas_of,
 )
 from manager.spec import updatestatus
 
@@ -96,7 +96,7 @@ def starts_beside(service: Service, old: TaskSpec | None = None) -> bool:
     mounts, before = _data(spec.task_template), _data(old or spec.task_template)
     if spec.update_config is not None and spec.update_config.order == "start-first":
         return shared_mount([mount for mount in mounts if not is_local_volume(mount)], before) is None
-    none_to_spare = availability.min_available(spec.labels) >= max(replicas_of(service), 1)
+    none_to_spare = availability.min_available(spec.labels) >= max(replicas_of(service.spec), 1)
     return none_to_spare and shared_mount(mounts, before) is None
 
 

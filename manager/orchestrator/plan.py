@@ -22,6 +22,7 @@ from base.clock import NS
 from manager import canary, fencing, revisions
 from manager.cron import runs
 from manager.data import homes, hostnames
+from manager.data.places import replicas_of
 from manager.labels.definitions import volume_policy
 from manager.orchestrator.canaries import Targets, holds_canary, targets_of
 from manager.orchestrator.eviction import budget_of, plan_with_evictions
@@ -33,7 +34,6 @@ from manager.orchestrator.slots import (
     end,
     fits,
     is_dirty,
-    replicas_of,
     shut_out,
     slots_of,
     takes_each,
@@ -71,7 +71,7 @@ def plan_service(context: Context, tasks: Sequence[Task], steady: Collection[int
     """
     if steady:
         rest = [task for task in tasks if task.slot not in steady]
-        if len(steady) + len(slots_of(rest)) <= replicas_of(context.service):
+        if len(steady) + len(slots_of(rest)) <= replicas_of(context.service.spec):
             plan = _plan_service(context, rest, steady)
             if plan.service is None:
                 return plan
@@ -156,7 +156,7 @@ def plan_removal(tasks: Sequence[Task]) -> list[list[Task]]:
 
 
 def _plan_replicated(context: Context, slots: dict[str, Slot], steady: Collection[int], plan: ServicePlan) -> None:
-    surplus = len(slots) + len(steady) - replicas_of(context.service)
+    surplus = len(slots) + len(steady) - replicas_of(context.service.spec)
     if surplus > 0:
         for slot in _removal_order(context, slots)[:surplus]:
             plan.groups += [[end(task, TaskState.REMOVE)] for task in slot.tasks]

@@ -7,6 +7,7 @@ from collections.abc import Sequence
 import msgspec
 
 from api.types.objects import Service, Task, TaskState
+from manager.data.places import replicas_of
 from manager.orchestrator.slots import is_dirty
 from manager.spec import updatestatus
 
@@ -40,6 +41,4 @@ def progress(service: Service, tasks: Sequence[Task]) -> Progress | None:
             if task.spec_version not in old:
                 old[task.spec_version] = is_dirty(task, service)
             done += not old[task.spec_version]
-    replicated = service.spec.mode.replicated
-    wanted = replicated.replicas if replicated is not None else None
-    return Progress(done, len(newest) if wanted is None else wanted)
+    return Progress(done, replicas_of(service.spec, default=len(newest)))

@@ -89,12 +89,6 @@ def slots_of(tasks: Sequence[Task]) -> dict[str, Slot]:
     return {key: Slot(group[0].slot, "" if group[0].slot else group[0].node_id, group) for key, group in groups.items()}
 
 
-def replicas_of(service: Service) -> int:
-    """Requested number of slots; 1 without a number in the spec."""
-    replicated = service.spec.mode.replicated
-    return 1 if replicated is None or replicated.replicas is None else replicated.replicas
-
-
 def is_dirty(task: Task, service: Service) -> bool:
     """Whether the task differs from the service's present spec. For a wanted task, only ports published by its own
     container count: all others are the routing mesh's, which only needs the task to be on the ingress network. A slot
@@ -268,9 +262,9 @@ def _away_from_home(context: Context, task: Task) -> bool:
     return not is_relocated or meets(context.nodes[home], task.spec)
 
 
-def _after_failures(task: Task, last: Task | None) -> Task:
+def _after_failures(task: Task, last: Task) -> Task:
     """The task with its predecessor's count of failures. A run of `STEADY_NS` or another spec ends the count."""
-    if last is None or last.status.state not in SELF_ENDED or last.spec_version != task.spec_version:
+    if last.status.state not in SELF_ENDED or last.spec_version != task.spec_version:
         return task
     status = last.status
     if status.ran_at and status.timestamp - status.ran_at >= STEADY_NS:
@@ -285,9 +279,9 @@ def _ended_with_host(context: Context, task: Task) -> bool:
     return lost_with_node(task) or (node is not None and 0 < task.status.timestamp <= node.away_until)
 
 
-def _after_crashes(task: Task, last: Task | None) -> Task:
+def _after_crashes(task: Task, last: Task) -> Task:
     """The task with its predecessor's count of crashes."""
-    if last is None or last.status.state not in FAILURES or not specs_equal(last.spec, task.spec):
+    if last.status.state not in FAILURES or not specs_equal(last.spec, task.spec):
         return task
     status = last.status
     if not last.crashes or (status.ran_at and status.timestamp - status.ran_at >= RECOVERED_NS):

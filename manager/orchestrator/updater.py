@@ -15,9 +15,10 @@ from api.types.objects import Task, TaskState, UpdateStatus
 from api.types.readiness import PortCheck
 from api.types.swarm import UpdateConfig
 from manager import canary
+from manager.data.places import replicas_of
 from manager.orchestrator.canaries import Targets
 from manager.orchestrator.restart import SELF_ENDED, lost_with_node
-from manager.orchestrator.slots import Context, Slot, is_dirty, is_outdated, replicas_of, settled, standing
+from manager.orchestrator.slots import Context, Slot, is_dirty, is_outdated, settled, standing
 from manager.spec import updatestatus
 
 
@@ -105,8 +106,8 @@ def _is_small(context: Context) -> bool:
         return False
     if service.spec.mode.on_each_node:
         return len(context.nodes) <= status.count
-    before = replicas_of(msgspec.structs.replace(service, spec=status.promoted_spec))
-    return 0 < before <= status.count and 0 < replicas_of(service) <= status.count
+    before = replicas_of(status.promoted_spec)
+    return 0 < before <= status.count and 0 < replicas_of(service.spec) <= status.count
 
 
 def _fails_canary(context: Context, task: Task, status: UpdateStatus) -> bool:

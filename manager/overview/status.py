@@ -20,7 +20,6 @@ from api.types.servicestatus import (
     VolumesReport,
     WaitReport,
 )
-from base.clock import rfc3339nano
 from manager import canary
 from manager.autoscaler import decide as autoscaling
 from manager.controlapi.counts import count_tasks
@@ -30,6 +29,7 @@ from manager.cron import schedule as cron
 from manager.data import homes
 from manager.labels.canary import count_of
 from manager.problems.rules import of_service, unprocessable
+from manager.site.report import time_text
 from manager.spec import updatestatus
 from manager.store.view import View
 
@@ -78,10 +78,6 @@ def _report(view: View, stored: Service, now: int) -> ServiceReport:
     )
 
 
-def _time(ns: int) -> str:
-    return rfc3339nano(ns) if ns else ""
-
-
 def _updated(service: Service, tasks: Sequence[Task]) -> int:
     running = (task for task in tasks if task.wanted and task.status.state is TaskState.RUNNING)
     return len({task.slot or task.node_id for task in running if canary.has_template(task, service)})
@@ -94,7 +90,7 @@ def _rollout(service: Service, tasks: Sequence[Task]) -> RolloutReport | None:
     return RolloutReport(
         state=status.state,
         message=status.message,
-        started_at=_time(status.started_at),
+        started_at=time_text(status.started_at),
         updated_tasks=_updated(service, tasks),
         last_failure="" if status.state in (updatestatus.UPDATING, updatestatus.COMPLETED) else _last_failure(tasks),
     )
@@ -130,10 +126,10 @@ def _schedule(view: View, service: Service, tasks: Sequence[Task], now: int) -> 
         times=labels.get(SCHEDULE) or labels.get(f"{cron.CRONJOB}schedule", ""),
         zone=str(table.zone) if table is not None else "",
         overlap=table.overlap if table is not None else "",
-        next_run="" if note else _time(runs.next_run(service, now) or 0),
+        next_run="" if note else time_text(runs.next_run(service, now) or 0),
         last_run=_run(service, tasks),
-        queued=_time(status.queued if status is not None else 0),
-        last_skipped=_time(status.skipped_at if status is not None else 0),
+        queued=time_text(status.queued if status is not None else 0),
+        last_skipped=time_text(status.skipped_at if status is not None else 0),
         note=note,
     )
 
@@ -144,9 +140,9 @@ def _run(service: Service, tasks: Sequence[Task]) -> RunReport | None:
         return None
     states = [task.status.state for task in tasks if runs.belongs(task, service)]
     return RunReport(
-        scheduled_at=_time(run.scheduled_at),
-        started_at=_time(run.started_at),
-        finished_at=_time(run.finished_at),
+        scheduled_at=time_text(run.scheduled_at),
+        started_at=time_text(run.started_at),
+        finished_at=time_text(run.finished_at),
         completed_tasks=states.count(TaskState.COMPLETE),
         failed_tasks=states.count(TaskState.FAILED) + states.count(TaskState.REJECTED),
     )
@@ -161,7 +157,7 @@ def _scaling(service: Service) -> ScalingReport | None:
         max=policy.most,
         targets=dict(policy.wanted),
         paused=not autoscaling.may_scale(service),
-        last_change=_time(step.at if step is not None else 0),
+        last_change=time_text(step.at if step is not None else 0),
         last_reason=f"{step.before} to {step.after} tasks: {step.reason}" if step is not None else "",
     )
 
@@ -196,7 +192,7 @@ def _waiting(view: View, tasks: Sequence[Task]) -> list[WaitReport]:
             task_id=each.task_id,
             slot=each.slot,
             node=view.node_name(each.node_id),
-            since=_time(each.since),
+            since=time_text(each.since),
             reason=each.reason,
             hint=each.hint,
         )
@@ -210,10 +206,10 @@ def _leaving(view: View, tasks: Sequence[Task]) -> list[WaitReport]:
             task_id=task.id,
             slot=task.shown_slot,
             node=view.node_name(task.node_id),
-            since=_time(task.eviction.since),
+            since=time_text(task.eviction.since),
             reason=task.eviction.reason,
             cause=task.eviction.cause.value,
-            deadline=_time(task.eviction.deadline),
+            deadline=time_text(task.eviction.deadline),
         )
         for task in sorted(tasks, key=lambda task: (task.slot, task.node_id))
         if task.eviction is not None and task.desired_state <= TaskState.RUNNING

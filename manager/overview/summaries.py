@@ -54,9 +54,7 @@ def _follows_tasks(summary: ServiceSummary) -> bool:
 
 
 def _finishes(service: Service) -> bool:
-    policy = service.spec.task_template.restart_policy
-    once = policy is not None and policy.condition in ("none", "on-failure")
-    return once or service.spec.mode.is_job or cron.is_labelled(service.spec.labels)
+    return cron.runs_end(service.spec) or cron.is_labelled(service.spec.labels)
 
 
 def _run(view: View, service: Service) -> tuple[str, int]:
@@ -64,9 +62,7 @@ def _run(view: View, service: Service) -> tuple[str, int]:
     if not _finishes(service):
         return "", 0
     tasks = view.tasks_of_service(service.id)
-    if service.job is not None:
-        tasks = [task for task in tasks if task.job_iteration == service.job.iteration]
-    elif service.schedule is not None:
+    if service.job is not None or service.schedule is not None:
         tasks = [task for task in tasks if runs.belongs(task, service)]
     newest = {task.slot or task.node_id: task for task in sorted(tasks, key=lambda task: task.meta.created_at)}
     states = [task.status.state for task in newest.values()]

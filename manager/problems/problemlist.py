@@ -78,7 +78,7 @@ class ProblemList:
     async def run(self) -> None:
         """Keep the reports and start times up to date until cancelled."""
         saved = await asyncio.to_thread(_load, self._path)
-        self.start_times.restore(saved, self._store.clock.now_ns())
+        self.start_times.adopt(saved, self._store.clock.now_ns())
         async with self._store.watch(("services", "tasks")) as watch:
             self._watch, self._suspects = watch, {service.id for service in self._store.view().all(Service)}
             try:

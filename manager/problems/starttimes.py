@@ -49,12 +49,8 @@ class StartTimes:
         self._leader_losses: list[int] = []
         """The last two, by `_watched_ns`."""
 
-    def restore(self, times: Mapping[str, int], now: int) -> None:
-        """Take the times from before a restart."""
-        self.adopt(times, now)
-
     def adopt(self, times: Mapping[str, int], now: int) -> None:
-        """Take the leader's times. A problem that the leader no longer knows has ended meanwhile."""
+        """Take the leader's times, or those from before a restart. A problem that they lack has ended meanwhile."""
         for key in self._taken - times.keys():
             self._forget(key)
         self._taken = times.keys() - self._ends.keys()

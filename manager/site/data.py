@@ -126,9 +126,8 @@ def check_survivors(old: View, new: View) -> None:
             continue
         originals = [volume_set.identities.get(place.name) for volume_set in old.all(VolumeSet)]
         if found.identities[place.name] not in originals:
-            node = new.get(Node, found.node_id)
-            assert node is not None
+            node = new.node_name(found.node_id)
             raise Conflict(
-                f"node {node.shown_name} has a volume {place.name} that is not the one in the backup's state, for "
+                f"node {node} has a volume {place.name} that is not the one in the backup's state, for "
                 f"example from a rehearsal. If you do not need it, run there: docker volume rm {place.name}"
             )

@@ -39,7 +39,7 @@ def test_a_follower_takes_the_start_times_of_the_leader() -> None:
 
 def test_a_problem_that_ended_while_a_manager_was_down_starts_again() -> None:
     times = StartTimes()
-    times.restore({DISK.key: NOW - 300 * NS, "disk/n2": NOW - 200 * NS}, NOW)
+    times.adopt({DISK.key: NOW - 300 * NS, "disk/n2": NOW - 200 * NS}, NOW)
     times.stamped([DISK], NOW)  # before it has caught up
     times.adopt({"disk/n2": NOW - 200 * NS}, NOW + 3 * NS)
     times.stamped([DISK], NOW + 20 * NS)
