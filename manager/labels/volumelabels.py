@@ -58,7 +58,6 @@ class BackupPolicy(NamedTuple):
     schedule: cron.CronSchedule
     repository: str
     """Empty for the repository of the site."""
-    secret: str
     keep: dict[str, int]
     command: str
     check: cron.CronSchedule | None
@@ -110,7 +109,6 @@ def backup_policy(labels: Mapping[str, str]) -> BackupPolicy | None:
     return BackupPolicy(
         cron.parse(BACKUP, labels[BACKUP], *cron.zone_of(labels, TIMEZONE, ZONE)),
         labels.get(BACKUP_REPOSITORY, ""),
-        labels.get(BACKUP_SECRET, ""),
         _named(KEEP, backups.parse_retention, labels.get(KEEP, "")),
         labels.get(BACKUP_COMMAND, ""),
         cron.parse(CHECK, labels[CHECK], *cron.zone_of(labels, TIMEZONE, ZONE)) if CHECK in labels else None,

@@ -188,7 +188,7 @@ def _ended(status: BackupStatus, error: str, now: int) -> BackupStatus:
 
 def _obstacle(view: View, service: Service, status: BackupStatus) -> str:
     node, name = view.get(Node, status.node_id), view.node_name(status.node_id)
-    if node is None or not is_ready(node):
+    if not is_ready(node):
         return f"node {name} is down"
     try:
         repository_of(view, service)

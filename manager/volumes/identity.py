@@ -178,8 +178,7 @@ class Copies:
         if volume_set.transfer is None:
             # The new epoch must exceed that of the claim, even if the clock is behind.
             after = transfers.begun(volume_set, TransferKind.RESTORE, node_id, max(now, epoch + NS), new_id())
-            assert after.transfer is not None
-            return replace(after, transfer=replace(after.transfer, adopts=True))
+            return transfers.changed(after, adopts=True)
         # This transfer copies outdated data. Once it has failed, a later round adopts the newer copy.
         if volume_set.transfer.phase is Phase.COPYING:
             return transfers.failed(volume_set, f"node {self._view.node_name(node_id)} has a newer copy", now)

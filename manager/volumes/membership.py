@@ -25,7 +25,7 @@ def reconciled(view: View, services: Sequence[Service], now: int, new_id: Callab
     sets = {each.id: _without_leavers(view, each) for each in view.all(VolumeSet)}
     for service in services:
         moving = moves(service.spec.labels)
-        if moving or volume_policy(service.spec.labels):
+        if volume_policy(service.spec.labels):
             for number, slot in service.slots.items():
                 member, volumes = Member(service=service.spec.name, slot=number), slot_volumes(view, service, number)
                 home = slot.home if moving else _started_on(view, service, number, slot.home_since) or slot.home

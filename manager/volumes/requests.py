@@ -32,10 +32,7 @@ def with_transfer(view: View, request: TransferRequest, now: int, new_id: Callab
         volume_set = _idle(view, set_of(view, request.service, request.slot), now)
         target = (_move_target if request.kind is TransferKind.MOVE else _failover_target)(view, volume_set, request)
     after = transfers.begun(volume_set, request.kind, target, now, new_id())
-    assert after.transfer is not None
-    return replace(
-        after, transfer=replace(after.transfer, requested=True, restored=request.restored, adopts=request.adopts)
-    )
+    return transfers.changed(after, requested=True, restored=request.restored, adopts=request.adopts)
 
 
 def set_of(view: View, service_ref: str, slot: int) -> VolumeSet:

@@ -75,7 +75,7 @@ def _next_task(view: View, service: Service, slot: int) -> Task:
 def refusal(view: View, volume_set: VolumeSet) -> str:
     """Why the volumes cannot leave their node now; empty if they can."""
     node, name = view.get(Node, volume_set.node_id), view.node_name(volume_set.node_id)
-    if node is None or not is_ready(node):
+    if not is_ready(node):
         return f"node {name}, which has the volumes, " + ("has left the swarm" if node is None else "is down")
     if reason := loss(view, volume_set, volume_set.volumes):
         return reason

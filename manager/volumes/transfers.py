@@ -49,17 +49,18 @@ def advance(view: View, volume_set: VolumeSet, now: int, new_id: Callable[[], st
     if transfer.phase is Phase.COPYING:
         waiting = _reason_not_to_stop(view, volume_set, transfer, now) if transfer.ready else ""
         if waiting or not transfer.ready:
-            return Step(_with(volume_set, waiting=waiting), wake_at=now + WAITS_NS if waiting else None)
-        volume_set = _with(volume_set, phase=Phase.STOPPING)
+            return Step(changed(volume_set, waiting=waiting), wake_at=now + WAITS_NS if waiting else None)
+        volume_set = changed(volume_set, phase=Phase.STOPPING)
     if transfer.phase is Phase.FINISHING:
         down = f"node {view.node_name(transfer.target)} is down"
         if not targets.is_ready(view.get(Node, transfer.target)):
-            return Step(_with(volume_set, waiting=down))
-        return Step(_with(volume_set, waiting="") if transfer.waiting == down else volume_set)
+            return Step(changed(volume_set, waiting=down))
+        return Step(changed(volume_set, waiting="") if transfer.waiting == down else volume_set)
     return _stop_tasks(view, volume_set, now)
 
 
-def _with(volume_set: VolumeSet, **changes: object) -> VolumeSet:
+def changed(volume_set: VolumeSet, **changes: object) -> VolumeSet:
+    """The set with these fields of its transfer replaced."""
     assert volume_set.transfer is not None
     return replace(volume_set, transfer=replace(volume_set.transfer, **changes))
 
@@ -199,11 +200,11 @@ def _stop_tasks(view: View, volume_set: VolumeSet, now: int) -> Step:
         replace(task, desired_state=TaskState.SHUTDOWN) for task in tasks if task.desired_state <= TaskState.RUNNING
     ]
     if source is not None and source.status.state is not NodeState.DOWN and tasks:
-        return Step(_with(volume_set, waiting=""), stop)
+        return Step(changed(volume_set, waiting=""), stop)
     if any(is_exclusive(task.labels) and not fencing.is_fenced(task, source, now) for task in tasks):
         waiting = f"node {view.node_name(volume_set.node_id)} may still run the task ({EXCLUSIVE})"
-        return Step(_with(volume_set, waiting=waiting), stop, now + WAITS_NS)
-    return Step(_with(volume_set, phase=Phase.FINISHING, waiting=""), stop)
+        return Step(changed(volume_set, waiting=waiting), stop, now + WAITS_NS)
+    return Step(changed(volume_set, phase=Phase.FINISHING, waiting=""), stop)
 
 
 def failed(volume_set: VolumeSet, error: str, now: int, *, cancelled: bool = False) -> VolumeSet:

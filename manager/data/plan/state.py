@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from typing import NamedTuple
 
 from msgspec.structs import replace
@@ -40,7 +40,7 @@ class Planned:
     """The node of each replica that has run with mounts, without those that stay scaled away."""
     record: DataRecord
     """The stored one at first. The steps make it the one that the deployment stores."""
-    places: list[Place] = field(default_factory=list)
+    places: list[Place]
 
     @property
     def name(self) -> str:
