@@ -10,7 +10,7 @@ import contextlib
 import json
 import secrets
 from collections.abc import Iterator, Mapping, Sequence
-from typing import Any, Final
+from typing import Any
 from urllib.parse import quote
 
 from api.client.client import Client
@@ -19,8 +19,6 @@ from api.types.swarm import BUILD_REPOSITORY
 from cli.swarm.common.compose import Project
 from cli.swarm.deploy.images import local_image
 from cli.swarm.deploy.model import tagged
-
-REPOSITORY: Final = BUILD_REPOSITORY
 
 
 @contextlib.contextmanager
@@ -34,7 +32,7 @@ def built(
         if service.get("build") is None:
             continue
         image = tagged(service.get("image") or f"{stack}-{name}")
-        own = private.setdefault(image, f"{REPOSITORY}:{token}-{len(private)}")
+        own = private.setdefault(image, f"{BUILD_REPOSITORY}:{token}-{len(private)}")
         if dry_run:
             changes[name] = f"{{image: {json.dumps(own)}, build: {{tags: !reset [], cache_to: !reset []}}}}"
         else:

@@ -369,10 +369,7 @@ class Deployment:
             return last_line if confirmed is None else f"{last_line}\n{confirmedplan.digest(plan)}"
         if confirmed is not None:
             confirmedplan.require(confirmed, plan, self._name)
-        before = history_of(self._client, self._name) if atomic else None
-        before_handover = None
-        if self._successions and not atomic:
-            before_handover = history_of(self._client, self._name)
+        before = history_of(self._client, self._name) if atomic or self._successions else None
         self._wait_for_jobs(changes)
         revision.services, revision.removed = changes.changed_specs(), changes.removed_names
         revision.rollback_to, revision.data = self.rollback_to, self._data_request
@@ -383,7 +380,7 @@ class Deployment:
         except Cancelled:
             raise
         except ShoalError as error:
-            raise self._failed(error, changes, before, before_handover) from None
+            raise self._failed(error, changes, before, atomic=atomic) from None
         self._lock.finish(Result.SUBMITTED if self._given.detach else Result.SUCCEEDED, self.warnings)
         self._clean_up()
         if self._given.detach:
@@ -409,29 +406,23 @@ class Deployment:
             self._lock.confirm()
             changes.remove(changes.removed_last)
 
-    def _failed(
-        self,
-        error: ShoalError,
-        failed: Changes,
-        before: StackHistory | None,
-        before_handover: StackHistory | None,
-    ) -> ShoalError:
-        """Restores `before`, or the removed services of `before_handover`, and records the result. Returns the error
+    def _failed(self, error: ShoalError, failed: Changes, before: StackHistory | None, *, atomic: bool) -> ShoalError:
+        """Restores all of `before` if `atomic`, or else its removed services, and records the result. Returns the error
         for the user."""
         result, message = Result.FAILED, error.message
         report = []
-        if before_handover is not None:
+        if before is not None and not atomic:
             try:
-                report = self._undo_handovers(failed, before_handover)
+                report = self._undo_handovers(failed, before)
             except ShoalError as again:
                 report = [f"failed to restore the removed services of {self._name}: {again.message}"]
-        if before is None:
+        if not atomic:
             # The old web service may call a service that has returned, and the new one its missing successor.
             replaced = set() if report else self._remove_replaced(failed)
             if staying := [name for name in failed.removed_last if name not in replaced]:
                 message += f"\nnot removed: {', '.join(staying)}"
         message = "\n".join([message, *report])
-        if before is not None:
+        if before is not None and atomic:
             message = message.replace(CONTINUES, "")
             output.note(f"the deployment failed: restoring {self._name}")
             try:
