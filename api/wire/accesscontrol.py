@@ -15,11 +15,9 @@ from msgspec.structs import replace
 from api.types.swarm import ServiceSpec
 from api.wire import httplabels, references
 from api.wire.httplabels import HttpLabels
+from api.wire.httppolicy import ALLOW, BASIC_AUTH, FORWARD_AUTH
 from api.wire.references import Reference
 
-ALLOW: Final = "allow"
-BASIC_AUTH: Final = "basic-auth"
-FORWARD_AUTH: Final = "forward-auth"
 OPTIONS: Final = (ALLOW, BASIC_AUTH, FORWARD_AUTH)
 
 
@@ -87,18 +85,18 @@ def kept(earlier: ServiceSpec, present: ServiceSpec, options: Collection[str] = 
 
 def _repaired(labels: Mapping[str, str], present: Mapping[str, str], loss: Loss) -> dict[str, str]:
     route, found = loss.other, dict(labels)
-    prefix = _prefix(route.name)
+    prefix = httplabels.prefix_of(route.name)
     hosts = [host for host in route.hosts if host in loss.present.hosts] or [loss.host]
     is_part = not set(route.paths) <= set(loss.present.paths) and loss.path not in route.paths
     # A further route would strip its own path, so a route that strips is protected as a whole.
     if is_part and not route.policy.strip_prefix:
         name = loss.present.name or "protected"
-        while any(label.startswith(_prefix(name)) for label in labels):
+        while any(label.startswith(httplabels.prefix_of(name)) for label in labels):
             name += "-2"
         if route.name:
             own = {label.removeprefix(prefix): value for label, value in labels.items() if label.startswith(prefix)}
-            found |= {_prefix(name) + option: value for option, value in own.items()}
-        prefix = _prefix(name)
+            found |= {httplabels.prefix_of(name) + option: value for option, value in own.items()}
+        prefix = httplabels.prefix_of(name)
         found[f"{prefix}path"] = loss.path.rstrip("/")
         if tuple(hosts) != route.hosts:
             found[f"{prefix}host"] = ",".join(hosts)
@@ -107,14 +105,10 @@ def _repaired(labels: Mapping[str, str], present: Mapping[str, str], loss: Loss)
         options.append(f"{FORWARD_AUTH}-headers")
     for option in options:
         inherited = present.get(httplabels.PREFIX + option)
-        value = present.get(_prefix(loss.present.name) + option, inherited)
+        value = present.get(httplabels.prefix_of(loss.present.name) + option, inherited)
         if value:
             found[prefix + option] = value
     return found
-
-
-def _prefix(route_name: str) -> str:
-    return f"{httplabels.ROUTE}{route_name}." if route_name else httplabels.PREFIX
 
 
 def with_versions(spec: ServiceSpec, names: Sequence[str], sources: Mapping[str, str]) -> ServiceSpec:

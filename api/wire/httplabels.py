@@ -145,12 +145,16 @@ def backend_in(own: Sequence[HttpLabels], route: HttpLabels, main: HttpLabels) -
     return route.backend
 
 
+def prefix_of(route_name: str) -> str:
+    return f"{ROUTE}{route_name}." if route_name else PREFIX
+
+
 def with_backends(labels: Mapping[str, str], task_labels: Mapping[str, str]) -> dict[str, str]:
     """`labels` with the ports and protocols of such a task."""
     changed, wanted = dict(labels), routes(labels)
     for route in wanted:
         backend = backend_in(routes(task_labels), route, wanted[0])
-        prefix = f"{ROUTE}{route.name}." if route.name else PREFIX
+        prefix = prefix_of(route.name)
         changed |= {f"{prefix}port": str(backend.port), f"{prefix}protocol": "h2c" if backend.h2c else "http"}
     return changed
 

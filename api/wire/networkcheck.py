@@ -66,7 +66,7 @@ def _of_range(text: str, subnet: Interface) -> Iterator[str]:
         yield f"CIDR block is bigger than its parent subnet {subnet}"
     if block.ip != block.network.network_address:
         yield f"it should be {block.network}"
-    if not _overlap(block, subnet):
+    if not block.network.overlaps(subnet.network):
         yield f"parent subnet {subnet} doesn't contain ip-range"
 
 
@@ -85,8 +85,3 @@ def _block(text: str) -> Interface | None:
         return ip_interface(text) if "/" in text else None
     except ValueError:
         return None
-
-
-def _overlap(one: Interface, other: Interface) -> bool:
-    first, second = sorted((one, other), key=lambda each: each.network.prefixlen)
-    return second.network.network_address in first.network

@@ -13,6 +13,7 @@ from api.errors import InvalidArgument
 from api.types.container import DeviceMapping, DeviceRequest, HostConfig
 from api.types.swarm import ServiceSpec
 from api.wire import runchecks
+from api.wire.publishing import words
 from base.text import size
 
 PREFIX: Final = "shoal.run."
@@ -43,7 +44,7 @@ def apply(labels: Mapping[str, str], host: HostConfig) -> None:
 
 def cdi_devices(labels: Mapping[str, str]) -> list[str]:
     """Devices that are named as in `nvidia.com/gpu=all`."""
-    return [each for each in _list(wanted(labels).get("devices", "")) if _CDI_NAME.fullmatch(each)]
+    return [each for each in words(wanted(labels).get("devices", "")) if _CDI_NAME.fullmatch(each)]
 
 
 def check(spec: ServiceSpec) -> None:
@@ -68,13 +69,9 @@ def check(spec: ServiceSpec) -> None:
             raise InvalidArgument(f"label {PREFIX}{name}: invalid value {text!r:.100}: {error}") from None
 
 
-def _list(text: str) -> list[str]:
-    return [each.strip() for each in text.split(",") if each.strip()]
-
-
 def _devices(text: str) -> list[DeviceMapping]:
     found = []
-    for each in _list(text):
+    for each in words(text):
         if _CDI_NAME.fullmatch(each):
             continue
         source, _, rest = each.partition(":")
@@ -113,12 +110,12 @@ def _host(text: str) -> str:
 _OPTIONS: Final[Mapping[str, tuple[str, Callable[[str], Any]]]] = {
     "privileged": ("privileged", _parse_bool),
     "devices": ("devices", _devices),
-    "device-cgroup-rules": ("device_cgroup_rules", _list),
+    "device-cgroup-rules": ("device_cgroup_rules", words),
     "shm-size": ("shm_size", _size),
-    "security-opt": ("security_opt", _list),
+    "security-opt": ("security_opt", words),
     "pid": ("pid_mode", _host),
     "ipc": ("ipc_mode", _host),
     "memory-swap": ("memory_swap", _swap),
-    "group-add": ("group_add", _list),
+    "group-add": ("group_add", words),
     "cgroup-parent": ("cgroup_parent", str),
 }

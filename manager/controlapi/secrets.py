@@ -21,7 +21,7 @@ from api.types.secret import TYPES, Config, DependencySpec, Kind, Secret
 from api.types.stacks import StackRevision
 from api.types.swarm import ConfigReference, ContainerSpec, SecretReference, ServiceSpec
 from api.wire import httplabels, secretenv, templates
-from api.wire.filters import has_label
+from api.wire.filters import matches_labels
 from api.wire.references import VERSION_OF, files_of
 from api.wire.specparts import with_container
 from base.ids import swarm_id
@@ -142,7 +142,7 @@ def select(view: View, kind: Kind, filters: Mapping[str, Sequence[str]]) -> Sequ
 
     def chosen(dependency: Secret | Config) -> bool:
         name, labels = dependency.spec.name, dependency.spec.labels
-        if not all(has_label(labels, wanted) for wanted in filters.get("label", ())):
+        if not matches_labels(filters.get("label", ()), labels):
             return False
         if not (ids or names or prefixes):
             return True

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Iterator
-from ipaddress import ip_address
 
 from msgspec.structs import replace
 
@@ -21,6 +20,7 @@ from api.types.secret import TYPES
 from api.types.stacks import StackRevision
 from api.types.volumelocations import DataLocation
 from api.types.volumesets import Member, VolumeSet
+from api.wire.publishing import is_address
 from manager import revisions
 from manager.migrations.datarecords import Migration
 from manager.site import contents
@@ -142,7 +142,7 @@ def notes(old: View, new: View, successors: Successors) -> Iterator[str]:
     yield from _service_notes(old, successors)
     for lost, successor in successors.pairs:
         for name, value in successors.labels().get(successor.id, {}).items():
-            if lost.spec.labels.get(name) == value and _is_address(value):
+            if lost.spec.labels.get(name) == value and is_address(value):
                 yield f"{successor.shown_name} gets the label {name}={value} of {lost.shown_name}: check the address"
     if any(config.enabled for config in old.all(WireGuardConfig)) and not new.all(WireGuardConfig):
         yield "the old swarm had WireGuard, and this one has not: run shoal wireguard on"
@@ -175,14 +175,6 @@ def _service_notes(old: View, successors: Successors) -> Iterator[str]:
         placement = successors.spec(spec).task_template.placement
         if placement is not None and placement != spec.task_template.placement:
             yield f"{name} gets the constraints {', '.join(placement.constraints)}: change them in its file too"
-
-
-def _is_address(text: str) -> bool:
-    try:
-        ip_address(text)
-    except ValueError:
-        return False
-    return True
 
 
 def labelled_nodes(new: View, labels: dict[str, dict[str, str]]) -> list[Node]:

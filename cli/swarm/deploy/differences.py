@@ -13,6 +13,7 @@ from typing import Final
 from api.types.labels import MESH, VOLUMES
 from api.types.swarm import DIRECTORY, HOST_NETWORK, HealthCheck, ServiceSpec
 from api.wire import httplabels, publishing
+from api.wire.httplabels import on_ingress
 from api.wire.specparts import constraints_of
 from base.clock import NS
 from cli.swarm.deploy.model import STACK, Stack, pinned_image
@@ -80,7 +81,7 @@ def notes(
         is_in_pool = bool(targets - with_subnet - {HOST_NETWORK})
         if is_in_pool and _names_docker_range(spec) and not (before and _names_docker_range(before.spec)):
             found.append(DOCKER_RANGE)
-        if targets and targets <= internal and _is_served(spec) and not (before and _is_served(before.spec)):
+        if targets and targets <= internal and on_ingress(spec) and not (before and on_ingress(before.spec)):
             found.append(NOT_INTERNAL)
         is_new = has_new_reader or before is None or not _is_proxied(before.spec)
         # The proxy may also belong to another stack.
@@ -226,10 +227,6 @@ def _health_check(spec: ServiceSpec, image_checks: Mapping[str, HealthCheck]) ->
 def _reads_socket(spec: ServiceSpec) -> bool:
     sources = (mount.source for mount in spec.task_template.container_spec.mounts if mount.type == "bind")
     return any(source.endswith(("/docker.sock", "/shoal.sock")) for source in sources)
-
-
-def _is_served(spec: ServiceSpec) -> bool:
-    return httplabels.on_ingress(spec)
 
 
 def _is_proxied(spec: ServiceSpec) -> bool:

@@ -136,7 +136,7 @@ def outranking_labels(old: ServiceSpec, stack: Stack, current: Mapping[str, Depl
         return {}
     labels = {}
     for route in routes:
-        label = f"{httplabels.ROUTE}{route.name}.priority" if route.name else httplabels.PRIORITY
+        label = f"{httplabels.prefix_of(route.name)}priority"
         priority = route.priority
         if priority in _ranks(route, planned):
             taken = set(_ranks(route, [*planned, *present]))

@@ -20,7 +20,7 @@ from api.types.secret import DependencySpec
 from api.types.stacks import Result, RevisionView, StackHistory
 from api.types.swarm import NODE_NETWORKS, PinnedImage, ServiceSpec
 from api.types.volumelocations import LOCATION_LABEL, NODE_IS
-from api.wire import accesscontrol, httplabels, secretenv
+from api.wire import accesscontrol, httplabels, httppolicy, secretenv
 from api.wire.specform import normal_task
 from api.wire.specparts import constraints_of, with_constraints
 from cli.swarm.deploy.model import IMAGE_ID, File, Stack, StackService, mounts_of, written
@@ -339,7 +339,7 @@ def with_present_protection(specs: Sequence[ServiceSpec], present: Mapping[str, 
     may be one of those that are removed."""
     options = set(accesscontrol.OPTIONS)
     if present.keys() - {spec.name for spec in specs}:
-        options.remove(accesscontrol.FORWARD_AUTH)
+        options.remove(httppolicy.FORWARD_AUTH)
     return [accesscontrol.kept(spec, present.get(spec.name, spec), options) for spec in specs]
 
 
