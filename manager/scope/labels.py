@@ -22,10 +22,11 @@ FREE: Final = frozenset(
     "schedule.overlap schedule.timezone schedule.zone share-volumes stop-delay volumes volumes.keep-old "
     "volumes.max-freeze volumes.standby run.shm-size run.memory-swap run.group-add "
     "http.allow http.body-limit http.compress http.forward-auth-headers http.header. http.log http.maintenance "
-    "http.path http.port http.preflight http.protocol http.rate-limit http.redirect http.sticky "
+    "http.path http.port http.preflight http.priority http.protocol http.rate-limit http.redirect http.sticky "
     "http.strip-prefix".split()
 )
-"""Without `shoal.`. They affect only their own service."""
+"""Without `shoal.`. They affect only their own service, or a host name that is granted with all its routes. A rename
+needs the priority to keep its site up."""
 NAMING: Final = frozenset(
     "after backup.secret env. http.basic-auth http.forward-auth http.host http.maintenance-page http.tls".split()  # noqa: SIM905
 )

@@ -163,6 +163,7 @@ class _Meeting:
             way_out = f"To replace that service, first run docker service rm {name}"
             if stack not in ("", self._plan.stack):
                 way_out = f"To update that service, use the stack name {stack}. {way_out}"
+                way_out = f"For data of its own, mount another path, or a volume without a fixed name. {way_out}"
             consent = f'If both may write at once, give this service the label {SHARE_LABEL}: "true" in the file'
             self._refuse(f"{text}. {way_out}. {consent}")
         return False

@@ -104,6 +104,8 @@ def test_previews_run_images_of_a_registry(run):
     web = f"{{image: alpine, init: true, command: [httpd, -f], deploy: {{labels: {labels}}}}}"
     (run.directory / "preview.yaml").write_text(f"services: {{web: {web}}}")
     run("shoal deploy shop-pr-1 -f ~/preview.yaml --atomic --prune", "previews")
+    (run.directory / "preview.yaml").write_text(f"services: {{front: {web}}}")
+    assert "outage" not in run("shoal deploy shop-pr-1 -f ~/preview.yaml --atomic --prune", "previews")
     assert "no grant allows the stack shop-pr-1" in run("shoal rm shop-pr-1", fails=True)
     check = "{test: echo the cause; false, interval: 100ms, retries: 1}"
     deploy = "{restart_policy: {condition: none}}"

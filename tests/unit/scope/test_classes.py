@@ -115,7 +115,6 @@ LABELS = {
     "http.forward-auth": "service:blog_web/",
     "http.host": "shop.example.com, a.b.example.com",
     "http.maintenance-page": "config:blog_file",
-    "http.priority": "9",
     "http.route.a.host": "example.org",
     "http.route.a.tls": "dns:blog_file",
     "http.tls": "secret:BLOG_FILE",
