@@ -9,13 +9,11 @@ from __future__ import annotations
 import enum
 from typing import Final, NamedTuple
 
-import msgspec
-
 from api.types.base import Record
 from api.types.ca import JoinTokens, RootCA, RootRotation
 from api.types.datarecords import DataRecord
 from api.types.genericresource import GenericResource
-from api.types.labelstate import CanaryStatus, Relabeling, ScheduleStatus
+from api.types.labelstate import CanaryStatus, Relabeling, ScalingStep, ScheduleStatus, SlotStatus
 from api.types.levels import OLDEST_LEVEL
 from api.types.readiness import PortCheck
 from api.types.swarm import IPAMPool, NetworkSpec, NodeSpec, PinnedImage, PortConfig, ServiceSpec, SwarmSpec, TaskSpec
@@ -265,79 +263,6 @@ class JobStatus(Record, frozen=True, kw_only=True):
     iteration: int = 0
     """Each update of the service does the whole job again."""
     started_at: int = 0
-
-
-class ScalingStep(Record, frozen=True, kw_only=True):
-    """A change of a service's replica count by the autoscaler (`manager.autoscaler.decide`)."""
-
-    at: int
-    before: int
-    after: int
-    reason: str
-
-
-class BackupStatus(Record, frozen=True, kw_only=True):
-    """The state of `shoal.backup` for one slot (`manager.volumes.backups`)."""
-
-    since: int = 0
-    """When the slot got the label."""
-    run_id: str = ""
-    """Of the backup that is under way."""
-    node_id: str = ""
-    started_at: int = 0
-    copied_bytes: int = 0
-    total_bytes: int = 0
-    snapshot: str = ""
-    """The ID of the last snapshot; the next two fields describe it."""
-    taken_at: int = 0
-    freeze_ns: int = 0
-    error: str = ""
-    """Why the last backup failed."""
-    failed_at: int = 0
-    copied_at: int = 0
-    """When the run became ready for its turn at the repository; 0: not yet."""
-    waiting: str = ""
-    """For a lock in the repository."""
-    notice: str = ""
-    """A warning about the last snapshot."""
-    repository: str = ""
-    """The location of the last snapshot."""
-    repository_id: str = ""
-    new_repository: bool = False
-    """A user has allowed this run to use another repository at that location."""
-    checking: bool = False
-    """The run checks the repository, and makes no snapshot."""
-    checked_at: int = 0
-    """When the last check ended."""
-    check_error: str = ""
-    volumes: list[str] = []
-    """The slot's volumes at the last snapshot. Empty for a snapshot of an earlier release."""
-
-
-class SlotStatus(Record, frozen=True, kw_only=True):
-    """What a slot remembers beyond its tasks (`manager.data.homes`)."""
-
-    created_at: int = 0
-    removed_at: int = 0
-    """When the slot was scaled away; 0 while it exists."""
-    home: str = ""
-    """The node on which a task of the slot started last."""
-    home_since: int = 0
-    """The creation time of the first task that started there."""
-    backup: BackupStatus | None = None
-    hostname: str = ""
-    """As `Task.hostname`, of the slot's first task."""
-    upgraded: bool = False
-    """False for a slot from the time when a node ran release 0.3.1 or an earlier one."""
-    dropped_volumes: dict[str, str] = {}
-    """The node of each protected volume that the slot no longer mounts, so that a rollback returns there.
-    Empty once the volume is gone."""
-    left_volumes: dict[str, list[str]] = {}
-    """By unprotected volume: the other nodes that have data which the slot's home lacks, the oldest first."""
-    always_stays: bool = msgspec.field(name="always_pinned", default=False)
-    """Whether the slot has had a label that keeps it with its volumes since its creation."""
-    has_shared_node: bool = False
-    """Release 0.4.0's form of `DataRecord.replicas_share`. It is kept for a manager that goes back to that release."""
 
 
 class Service(Record, frozen=True, kw_only=True):

@@ -16,7 +16,8 @@ import msgspec
 
 from api.errors import InvalidArgument
 from api.types.labels import SCALE
-from api.types.objects import ScalingStep, Service, Task, TaskState
+from api.types.labelstate import ScalingStep
+from api.types.objects import Service, Task, TaskState
 from api.types.swarm import ReplicatedService, ResourceRequirements, Resources, ServiceSpec, TaskSpec
 from api.types.usage import TaskUsage
 from base.clock import NS

@@ -12,9 +12,10 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from api.types.labelstate import SlotStatus
 from api.types.lease import is_exclusive
 from api.types.mountsharing import is_adopted, is_local_volume, written_directories
-from api.types.objects import Node, Service, SlotStatus, Task, TaskState
+from api.types.objects import Node, Service, Task, TaskState
 from api.types.swarm import TaskSpec
 from api.types.volumelocations import LOCATION_LABEL, DataLocation
 from api.wire.constraints import meets

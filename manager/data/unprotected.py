@@ -6,8 +6,9 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from api.types.labelstate import SlotStatus
 from api.types.mountsharing import volumes_of_all_replicas, writable_local_volumes
-from api.types.objects import Service, SlotStatus
+from api.types.objects import Service
 from api.types.volumelocations import LOCATION_LABEL
 from manager.labels.definitions import stays_with_data, volume_policy
 from manager.labels.volumelabels import volume_names

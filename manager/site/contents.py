@@ -9,7 +9,8 @@ from msgspec.structs import replace
 from api.types.alerts import AlertReceiver, AlertSettings
 from api.types.httpproxy import HttpCertificate, HttpConfig
 from api.types.labels import BACKUP, STACK_LABEL
-from api.types.objects import Meta, Node, Service, SlotStatus, SwarmNetwork, TaskState
+from api.types.labelstate import SlotStatus
+from api.types.objects import Meta, Node, Service, SwarmNetwork, TaskState
 from api.types.stacks import ONE_OFF_LABEL, StackRevision
 from api.types.swarm import ServiceMode, ServiceSpec
 from api.types.volumelocations import DataLocation

@@ -15,7 +15,8 @@ from api.errors import Conflict
 from api.types.access import ApiClient
 from api.types.alerts import AlertReceiver, AlertSettings, Mailbox
 from api.types.httpproxy import HttpCertificate, HttpConfig
-from api.types.objects import BackupStatus, Node, Service, SlotStatus, SwarmNetwork, TaskState, WireGuardConfig
+from api.types.labelstate import BackupStatus, SlotStatus
+from api.types.objects import Node, Service, SwarmNetwork, TaskState, WireGuardConfig
 from api.types.secret import TYPES
 from api.types.stacks import StackRevision
 from api.types.volumelocations import DataLocation

@@ -15,20 +15,8 @@ from typing import Any, Final
 import msgspec
 from msgspec.structs import replace
 
-from api.types.labelstate import ScheduledRun, ScheduleStatus
-from api.types.objects import (
-    BackupStatus,
-    Eviction,
-    JobStatus,
-    ManagerStatus,
-    Meta,
-    Node,
-    ScalingStep,
-    SlotStatus,
-    Task,
-    TaskStatus,
-    UpdateStatus,
-)
+from api.types.labelstate import BackupStatus, ScalingStep, ScheduledRun, ScheduleStatus, SlotStatus
+from api.types.objects import Eviction, JobStatus, ManagerStatus, Meta, Node, Task, TaskStatus, UpdateStatus
 from api.types.volumesets import Outcome, Standby, Transfer, VolumeSet
 from base.clock import NS
 

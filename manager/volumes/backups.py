@@ -12,7 +12,8 @@ from msgspec.structs import replace
 
 from api.errors import Conflict, InvalidArgument
 from api.types.labels import BACKUP
-from api.types.objects import BackupStatus, Node, Service, SlotStatus, TaskState
+from api.types.labelstate import BackupStatus, SlotStatus
+from api.types.objects import Node, Service, TaskState
 from api.types.site import SiteBackup
 from api.types.volumeorders import BackupOrder, Repository, VolumeReport
 from api.types.volumesets import Member, Phase, VolumeSet

@@ -11,7 +11,8 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from api.types.objects import Node, Service, SlotStatus
+from api.types.labelstate import SlotStatus
+from api.types.objects import Node, Service
 from api.types.volumeidentity import Inventory
 from base.clock import NS
 from manager.data.unprotected import NODES_MAX, reports_left_volumes, written_volumes

@@ -8,8 +8,9 @@ from msgspec.structs import replace
 
 from api.errors import Conflict, InvalidArgument, NotFound
 from api.types.labels import STANDBY, VOLUMES
+from api.types.labelstate import BackupStatus
 from api.types.levels import SUPERSEDED_TRANSFERS, Need
-from api.types.objects import BackupStatus, Node, Service
+from api.types.objects import Node, Service
 from api.types.volumeorders import TransferRequest
 from api.types.volumesets import Member, OldCopyKind, TransferKind, VolumeSet
 from manager.controlapi.featurelevel import check_level

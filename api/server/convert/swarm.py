@@ -16,6 +16,7 @@ from api.server.convert import specs
 from api.server.convert.meta import head, plain
 from api.server.convert.overlay import attachment_view
 from api.types.ca import Signer
+from api.types.labelstate import ScalingStep
 from api.types.objects import (
     MISPLACED,
     Cluster,
@@ -23,7 +24,6 @@ from api.types.objects import (
     JobStatus,
     NetworkAttachment,
     Node,
-    ScalingStep,
     Service,
     SwarmNetwork,
     Task,

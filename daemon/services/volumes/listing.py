@@ -7,7 +7,8 @@ from collections.abc import Iterator, Mapping, Sequence
 from msgspec.structs import replace
 
 from api.types.labels import STACK_LABEL
-from api.types.objects import BackupStatus, Node, Service
+from api.types.labelstate import BackupStatus
+from api.types.objects import Node, Service
 from api.types.volumelocations import NODE_IS
 from api.types.volumepeers import VolumeInfo
 from api.types.volumesets import OldCopy, OldCopyKind, Progress, Standby, Transfer, TransferKind, VolumeSet

@@ -12,7 +12,8 @@ from msgspec.structs import replace
 
 from api.errors import Conflict, Forbidden, InvalidArgument, NotFound, Unavailable, Upstream
 from api.types.alerts import ReceiverBody, SettingsBody
-from api.types.objects import BackupStatus, NodeState, Service, TaskState
+from api.types.labelstate import BackupStatus
+from api.types.objects import NodeState, Service, TaskState
 from api.types.secret import DependencySpec
 from api.types.site import SiteForgetBody, SiteRestoreBody, SiteSettingsBody, SiteSource
 from api.types.swarm import GlobalService, Mount, PinnedImage, RestartPolicy, ServiceMode

@@ -5,18 +5,8 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from api.types.dataplan import DataRequest, DataService, RefusalCode
-from api.types.objects import (
-    Meta,
-    Node,
-    NodeDescription,
-    NodeState,
-    NodeStatus,
-    Service,
-    SlotStatus,
-    Task,
-    TaskState,
-    TaskStatus,
-)
+from api.types.labelstate import SlotStatus
+from api.types.objects import Meta, Node, NodeDescription, NodeState, NodeStatus, Service, Task, TaskState, TaskStatus
 from api.types.stacks import Result, StackRevision
 from api.types.swarm import NodeSpec
 from api.types.volumelocations import DataLocation, location_id

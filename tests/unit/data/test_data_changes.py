@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from api.types.dataplan import RefusalCode
 from api.types.labels import ANONYMOUS_LABEL, STACK_LABEL
-from api.types.objects import SlotStatus
+from api.types.labelstate import SlotStatus
 from cli.swarm.deploy.model import IMAGE_ID
 from manager.data import records
 from tests.unit.data.stacks import Swarm, at, copy, mounting, plan, specs_of, stack_of, swarm_with, texts

@@ -8,7 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 from api.types.labels import ANONYMOUS_LABEL
-from api.types.objects import SlotStatus
+from api.types.labelstate import SlotStatus
 from api.types.volumelocations import LOCATION_LABEL, SHARE_LABEL, Location
 from api.types.volumeviews import SwarmVolume
 from cli.swarm.deploy.model import Stack

@@ -5,7 +5,8 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from api.types.objects import Service, SlotStatus, TaskState, TaskStatus, UpdateStatus
+from api.types.labelstate import SlotStatus
+from api.types.objects import Service, TaskState, TaskStatus, UpdateStatus
 from manager.data import hostnames, records
 from manager.dispatcher import networks
 from manager.orchestrator.slots import Slot, make_task

@@ -6,17 +6,8 @@ import pytest
 from msgspec.structs import replace
 
 from api.types.container import HealthConfig
-from api.types.labelstate import ScheduledRun, ScheduleStatus
-from api.types.objects import (
-    BackupStatus,
-    JobStatus,
-    ManagerStatus,
-    NodeState,
-    NodeStatus,
-    SlotStatus,
-    TaskState,
-    UpdateStatus,
-)
+from api.types.labelstate import BackupStatus, ScheduledRun, ScheduleStatus, SlotStatus
+from api.types.objects import JobStatus, ManagerStatus, NodeState, NodeStatus, TaskState, UpdateStatus
 from api.types.overview import FAULT, flattened
 from api.types.swarm import GlobalJob, GlobalService, ServiceMode, UpdateConfig
 from api.types.usage import HostFinding, NodeUsage

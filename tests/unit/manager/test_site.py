@@ -7,9 +7,9 @@ from msgspec.structs import replace
 
 from api.errors import Conflict, InvalidArgument, NotFound, NotSupported, Unavailable, Upstream
 from api.server.access.fields import FIELDS
-from api.types.labelstate import CanaryStatus, ScheduleStatus
+from api.types.labelstate import BackupStatus, CanaryStatus, ScheduleStatus, SlotStatus
 from api.types.levels import LEVEL, OLDEST_LEVEL, Need
-from api.types.objects import BackupStatus, Cluster, NodeStatus, SlotStatus, SwarmNetwork, TaskState
+from api.types.objects import Cluster, NodeStatus, SwarmNetwork, TaskState
 from api.types.site import SiteBackup, SiteRestore, SiteSettings
 from api.types.stacks import StackLock
 from api.types.swarm import GlobalService, Mount, NetworkSpec, RestartPolicy, ServiceMode

@@ -7,7 +7,8 @@ from types import SimpleNamespace
 import pytest
 
 from api.errors import InvalidArgument
-from api.types.objects import Service, SlotStatus
+from api.types.labelstate import SlotStatus
+from api.types.objects import Service
 from api.types.swarm import ServiceSpec
 from api.types.volumepeers import Snapshot
 from api.types.volumeviews import BackupBody
