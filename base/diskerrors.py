@@ -18,13 +18,13 @@ _SQLITE_FAILS = {sqlite3.SQLITE_FULL, sqlite3.SQLITE_READONLY, sqlite3.SQLITE_IO
 NO_SPACE: Final = "no space left on"
 """Words in every message about a full disk. Managers know a full node by them."""
 
-_home = Path("/")
+_data_root = Path("/")
 
 
-def set_home(path: Path) -> None:
+def set_data_root(path: Path) -> None:
     """Name the directory that errors without a path are about: the daemon's data root."""
-    global _home
-    _home = path
+    global _data_root
+    _data_root = path
 
 
 def fails(error: BaseException) -> bool:
@@ -48,9 +48,9 @@ def refuses(directory: Path, size: int) -> str:
 def describe(error: BaseException) -> str:
     """A sentence for an error that `fails` accepts. The sentence names the directory and its free space."""
     named = getattr(error, "filename", None)
-    path = Path(os.fsdecode(named)) if isinstance(named, str | bytes) else _home
-    if not path.is_absolute() or path.is_relative_to(_home):
-        path = _home
+    path = Path(os.fsdecode(named)) if isinstance(named, str | bytes) else _data_root
+    if not path.is_absolute() or path.is_relative_to(_data_root):
+        path = _data_root
     try:
         usage = os.statvfs(path if path.exists() else path.parent)
     except OSError as other:

@@ -55,13 +55,13 @@ def docker(lab: Lab, *arguments: str, data: bytes = b"", version: str = "") -> f
     return _timed(lab, [str(newer("docker")), *arguments], environment, data)
 
 
-def buildx(lab: Lab, home: Path, *arguments: str, program: Callable[[str], Path] = newer) -> float:
+def buildx(lab: Lab, config_dir: Path, *arguments: str, program: Callable[[str], Path] = newer) -> float:
     """Run a `docker buildx` command and return the seconds that it took.
 
-    `home`: the client's directory. `program`: finds the docker CLI, beside which buildx lies.
+    `config_dir`: the client's directory. `program`: finds the docker CLI, beside which buildx lies.
     """
     plugins = program("docker").parent.parent / "libexec/docker/cli-plugins"
-    return _timed(lab, [str(plugins / "docker-buildx"), *arguments], {"DOCKER_CONFIG": str(home)})
+    return _timed(lab, [str(plugins / "docker-buildx"), *arguments], {"DOCKER_CONFIG": str(config_dir)})
 
 
 def _timed(lab: Lab, command: list[str], environment: Mapping[str, str], data: bytes = b"") -> float:

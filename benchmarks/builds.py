@@ -33,10 +33,10 @@ STAGE_S = 2
 def run(*, turns: int, size_mb: int) -> None:
     """Measure, print, keep."""
     with contextlib.ExitStack() as stack:
-        place = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="shoal-bench-")))
+        scratch = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="shoal-bench-")))
         labs = start_labs(stack, "bb")
-        small, large = contexts(place, size_mb)
-        many, stages = _many_files(place / "many"), _stages(place / "stages")
+        small, large = contexts(scratch, size_mb)
+        many, stages = _many_files(scratch / "many"), _stages(scratch / "stages")
         turn = 0
 
         def measure(lab: Lab) -> dict[str, float]:
@@ -44,13 +44,13 @@ def run(*, turns: int, size_mb: int) -> None:
             turn += 1
 
             def built(context: Path, *options: str) -> float:
-                return buildx(lab, place / "client", "build", "-q", "-t", context.name, *options, str(context))
+                return buildx(lab, scratch / "client", "build", "-q", "-t", context.name, *options, str(context))
 
             quick = [(built(small, "--no-cache"), built(small)) for _ in range(SMALL_TIMES)]
             found = dict(zip(("cold_s", "cached_s"), map(statistics.median, zip(*quick, strict=True)), strict=True))
             (large / "file0").write_bytes(os.urandom(256 << 10))
             # without this, the engine would be sent only the files that changed
-            buildx(lab, place / "client", "prune", "-af")
+            buildx(lab, scratch / "client", "prune", "-af")
             found["large_s"] = built(large, "--no-cache")
             found["many_files_s"] = built(many, "--no-cache")
             (many / "0/file0").write_text(f"turn {turn}")
@@ -65,20 +65,20 @@ def run(*, turns: int, size_mb: int) -> None:
     print(f"kept in {keep('builds', {**facts, 'figures': rows})}")
 
 
-def _many_files(place: Path) -> Path:
+def _many_files(scratch: Path) -> Path:
     for number in range(FILES):
-        directory = place / str(number // 200)
+        directory = scratch / str(number // 200)
         directory.mkdir(parents=True, exist_ok=True)
         (directory / f"file{number}").write_text(f"{number} " * 50)
-    (place / "Dockerfile").write_text("FROM busybox\nCOPY . /data\n")
-    return place
+    (scratch / "Dockerfile").write_text("FROM busybox\nCOPY . /data\n")
+    return scratch
 
 
-def _stages(place: Path) -> Path:
+def _stages(scratch: Path) -> Path:
     """Write a Dockerfile of independent stages and a last stage that copies from all of them."""
     numbers = range(STAGES)
     lines = [f"FROM busybox AS s{each}\nRUN sleep {STAGE_S}; echo {each} >/{each}" for each in numbers]
     lines += ["FROM busybox", *(f"COPY --from=s{each} /{each} /" for each in numbers)]
-    place.mkdir()
-    (place / "Dockerfile").write_text("\n".join(lines) + "\n")
-    return place
+    scratch.mkdir()
+    (scratch / "Dockerfile").write_text("\n".join(lines) + "\n")
+    return scratch

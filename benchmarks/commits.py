@@ -241,8 +241,8 @@ def idle_percent(pids: list[int], seconds: float) -> list[float]:
 
 
 def one_turn(runner: asyncio.Runner, seconds: float, idle_s: float) -> dict[str, dict[str, float]]:
-    with tempfile.TemporaryDirectory(prefix="shoal-commits-", dir="/var/tmp") as place:
-        directory = Path(place)
+    with tempfile.TemporaryDirectory(prefix="shoal-commits-", dir="/var/tmp") as scratch:
+        directory = Path(scratch)
         with managers(directory) as pids:
             idle = {"shoal": statistics.mean(idle_percent(pids, idle_s))}
             metrics = runner.run(of_managers(directory, seconds, pids))

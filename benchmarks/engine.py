@@ -180,23 +180,23 @@ def copies(labs: Labs, size: int) -> dict[str, Metrics]:
 
 def small_files(labs: Labs) -> dict[str, Metrics]:
     """Seconds of `docker cp` of a directory of small files into a container and out of it."""
-    with tempfile.TemporaryDirectory(prefix="shoal-bench-") as place:
-        source, back = Path(place, "many"), Path(place, "back")
+    with tempfile.TemporaryDirectory(prefix="shoal-bench-") as scratch:
+        source, back = Path(scratch, "many"), Path(scratch, "back")
         for number in range(SMALL_FILES):
             directory = source / str(number % 20)
             directory.mkdir(parents=True, exist_ok=True)
             (directory / f"file{number}").write_bytes(os.urandom(1000 + number))
 
-        def there(lab: Lab) -> float:
+        def copy_in(lab: Lab) -> float:
             lab.docker("m1", "exec", "target", "rm", "-rf", "/many")
             return docker(lab, "cp", str(source), "target:/many")
 
-        def home(lab: Lab) -> float:
+        def copy_out(lab: Lab) -> float:
             shutil.rmtree(back, ignore_errors=True)
             return docker(lab, "cp", "target:/many", str(back))
 
         with _targets(labs):
-            return {"files_in_s": turns(labs, 7, there), "files_out_s": turns(labs, 7, home)}
+            return {"files_in_s": turns(labs, 7, copy_in), "files_out_s": turns(labs, 7, copy_out)}
 
 
 def with_containers(labs: Labs) -> dict[str, Metrics]:

@@ -78,9 +78,9 @@ def _fill(file: IO[bytes], words: random.Random, size: int, directory: str) -> N
             tar.addfile(entry, io.BytesIO(content))
 
 
-def contexts(place: Path, size_mb: int) -> tuple[Path, Path]:
+def contexts(scratch: Path, size_mb: int) -> tuple[Path, Path]:
     """Make two build contexts, a small one and one of `size_mb`, unless they exist."""
-    small, large = place / "small", place / "large"
+    small, large = scratch / "small", scratch / "large"
     if not small.exists():
         small.mkdir()
         (small / "Dockerfile").write_text(DOCKERFILE)

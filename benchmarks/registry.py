@@ -52,17 +52,17 @@ CMD ["cat", "three"]
 def run(*, turns: int, size_mb: int) -> None:
     """Measure, print, keep."""
     with contextlib.ExitStack() as stack:
-        place = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="shoal-bench-")))
+        scratch = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="shoal-bench-")))
         name = f"br{os.getpid()}"
         labs: Labs = {
             "shoald": stack.enter_context(running(f"{name}-s", engine="shoald")),
             RIVAL: stack.enter_context(running(f"{name}-d", engine=RIVAL, daemon_args=STORE)),
         }
-        cached, platforms = _contexts(place)
+        cached, platforms = _contexts(scratch)
         for lab in labs.values():
-            _build(lab, place, cached, f"--cache-to=type=registry,ref={CACHE},mode=max")
-        times = interleaved(labs, turns, lambda lab: _builds(lab, place, cached, platforms))
-        layers = _seed(labs, write_image(place / "image.tar", size_mb, LAYERS), place / "layers")
+            _build(lab, scratch, cached, f"--cache-to=type=registry,ref={CACHE},mode=max")
+        times = interleaved(labs, turns, lambda lab: _builds(lab, scratch, cached, platforms))
+        layers = _seed(labs, write_image(scratch / "image.tar", size_mb, LAYERS), scratch / "layers")
         bare: list[float] = []
         times |= interleaved(labs, turns, lambda lab: _life(lab, layers, bare))
     rows = report(times, AIMS)
@@ -73,24 +73,24 @@ def run(*, turns: int, size_mb: int) -> None:
     print(f"kept in {keep('registry', {**facts, 'load_after': os.getloadavg()[0], 'figures': rows})}")
 
 
-def _builds(lab: Lab, place: Path, cached: Path, platforms: Path) -> dict[str, float]:
+def _builds(lab: Lab, scratch: Path, cached: Path, platforms: Path) -> dict[str, float]:
     """Build from the cache as an engine that has nothing yet; and a Dockerfile for two platforms."""
     found: dict[str, list[float]] = {}
     known = f"--cache-from=type=registry,ref={CACHE}"
     both = ("--no-cache", "--platform=linux/amd64,linux/arm64")
     for _ in range(SMALL_TIMES):
-        buildx(lab, place / "client", "prune", "-af", program=newest)
+        buildx(lab, scratch / "client", "prune", "-af", program=newest)
         docker(lab, "system", "prune", "-af")
-        once = _clocked(lab, "from_cache", lambda: _build(lab, place, cached, known))
-        once |= _clocked(lab, "platforms", lambda: _build(lab, place, platforms, *both))
+        once = _clocked(lab, "from_cache", lambda: _build(lab, scratch, cached, known))
+        once |= _clocked(lab, "platforms", lambda: _build(lab, scratch, platforms, *both))
         for name, seconds in once.items():
             found.setdefault(name, []).append(seconds)
     return {name: statistics.median(some) for name, some in found.items()}
 
 
-def _build(lab: Lab, place: Path, context: Path, *options: str) -> float:
+def _build(lab: Lab, scratch: Path, context: Path, *options: str) -> float:
     arguments = ("build", "-q", "--provenance=false", "-t", context.name, *options, str(context))
-    return buildx(lab, place / "client", *arguments, program=newest)
+    return buildx(lab, scratch / "client", *arguments, program=newest)
 
 
 def _life(lab: Lab, layers: Sequence[Path], bare: list[float]) -> dict[str, float]:
@@ -117,8 +117,8 @@ def _clocked(lab: Lab, name: str, work: Callable[[], float]) -> dict[str, float]
     return {f"{name}_s": seconds, f"{name}_cpu_s": processor_s(lab.name, "m1") - before}
 
 
-def _seed(labs: Labs, tar: Path, place: Path) -> list[Path]:
-    """Put an image into both registries, byte for byte the same. Returns its layers, as files in `place`."""
+def _seed(labs: Labs, tar: Path, scratch: Path) -> list[Path]:
+    """Put an image into both registries, byte for byte the same. Returns its layers, as files in `scratch`."""
     ours = labs["shoald"]
     docker(ours, "load", "-q", "-i", str(tar))
     docker(ours, "push", "-q", IMAGE)
@@ -126,15 +126,15 @@ def _seed(labs: Labs, tar: Path, place: Path) -> list[Path]:
     forget_registry(labs[RIVAL])
     first, second = (host_lib(lab.name, "registry") / "registry" / "docker" for lab in labs.values())
     shutil.copytree(first, second)
-    place.mkdir()
+    scratch.mkdir()
     return [
-        Path(shutil.copy(blob, place / blob.parent.name)) for blob in first.glob("registry/v2/blobs/sha256/*/*/data")
+        Path(shutil.copy(blob, scratch / blob.parent.name)) for blob in first.glob("registry/v2/blobs/sha256/*/*/data")
     ]
 
 
-def _contexts(place: Path) -> tuple[Path, Path]:
+def _contexts(scratch: Path) -> tuple[Path, Path]:
     """Two build contexts: for the cache, and for two platforms."""
-    cached, platforms = place / "cached", place / "platforms"
+    cached, platforms = scratch / "cached", scratch / "platforms"
     for directory in (cached, platforms):
         directory.mkdir()
     for name in "ab":

@@ -53,11 +53,11 @@ LOOK_S = 0.5
 
 def run(nodes: int, tasks: int, services: int, rest_s: float, secrets: int, turns: int) -> None:
     """Until every task's RUNNING is back in the store, then at rest; print and keep the figures."""
-    place = SHARED_MEMORY if SHARED_MEMORY.is_dir() else None
+    parent = SHARED_MEMORY if SHARED_MEMORY.is_dir() else None
     samples = []
     for _ in range(turns):  # each in a new process, whose memory is that of one manager
         with (
-            tempfile.TemporaryDirectory(prefix="simulated-", dir=place) as directory,
+            tempfile.TemporaryDirectory(prefix="simulated-", dir=parent) as directory,
             ProcessPoolExecutor(1, multiprocessing.get_context("spawn")) as process,
         ):
             samples.append(process.submit(_turn, Path(directory), nodes, tasks, services, rest_s, secrets).result())

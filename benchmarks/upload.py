@@ -19,10 +19,10 @@ def upload(address: str, file: Path) -> None:
     connection.request("POST", "/v2/bare/blobs/uploads/", headers={"Content-Length": "0"})
     begun = connection.getresponse()
     begun.read()
-    place = urlsplit(begun.headers["Location"])
+    upload_url = urlsplit(begun.headers["Location"])
     with file.open("rb") as content:
         size = {"Content-Length": str(file.stat().st_size), "Content-Type": "application/octet-stream"}
-        connection.request("PUT", f"{place.path}?{place.query}&digest=sha256:{file.name}", content, size)
+        connection.request("PUT", f"{upload_url.path}?{upload_url.query}&digest=sha256:{file.name}", content, size)
         done = connection.getresponse()
         done.read()
     if done.status != 201:

@@ -38,14 +38,14 @@ class KeySealer:
     """Seals the keys in a certificates directory."""
 
     def __init__(self, directory: Path) -> None:
-        self._kept = MirroredFile.beside(directory, FILE)
+        self._file = MirroredFile.beside(directory, FILE)
         self._key: bytes | None = None
         self._unlock_key = ""
         self._releasing = False
 
     @property
     def there(self) -> bool:
-        return self._kept.there
+        return self._file.there
 
     @property
     def locked(self) -> bool:
@@ -59,24 +59,24 @@ class KeySealer:
 
     def open(self, unlock_key: str) -> None:
         """Raises Unauthorized for a wrong key, Internal for a damaged file."""
-        for stored in self._kept.contents():
+        for stored in self._file.contents():
             try:
                 content = msgspec.json.decode(stored, type=_File)
             except msgspec.MsgspecError:
                 continue  # the mirror copy serves
             if content.format != 1:
-                raise Internal(f"{self._kept.first}: format {content.format} is from a newer release")
+                raise Internal(f"{self._file.first}: format {content.format} is from a newer release")
             self._key, self._unlock_key = _opened(content.key, _secret_of(unlock_key)), unlock_key
-            self._kept.repair(stored)
+            self._file.repair(stored)
             return
-        raise Internal(LOST.format(self._kept.first))
+        raise Internal(LOST.format(self._file.first))
 
     def lock(self, unlock_key: str) -> bool:
         """Lock with this unlock key from now on; returns whether the key is new. Durable on return."""
         if self._unlock_key == unlock_key and self.there:
             return False
         key = self._key or os.urandom(KEY_BYTES)
-        self._kept.write(msgspec.json.encode(_File(key=_sealed(key, _secret_of(unlock_key)))))
+        self._file.write(msgspec.json.encode(_File(key=_sealed(key, _secret_of(unlock_key)))))
         self._key, self._unlock_key, self._releasing = key, unlock_key, False
         return True
 
@@ -86,7 +86,7 @@ class KeySealer:
 
     def remove(self) -> None:
         """Once nothing is sealed any more."""
-        self._kept.remove()
+        self._file.remove()
         self._key, self._unlock_key, self._releasing = None, "", False
 
     def seal(self, content: bytes) -> bytes:
@@ -98,7 +98,7 @@ class KeySealer:
         if not content.startswith(MARK):
             return content
         if self._key is None and not self.there:
-            raise Internal(LOST.format(self._kept.first))
+            raise Internal(LOST.format(self._file.first))
         if self._key is None:
             raise Unauthorized("the swarm's secrets on this node are locked")
         return _opened(content, self._key)

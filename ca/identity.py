@@ -191,8 +191,8 @@ class IdentityStore:
 
     def remove(self) -> None:
         """Forget the identity (`docker swarm leave`)."""
-        for kept in (self._certificate, self._key, self._root):
-            kept.remove()
+        for file in (self._certificate, self._key, self._root):
+            file.remove()
         (self._directory / NEXT_KEY).unlink(missing_ok=True)
 
 

@@ -118,9 +118,9 @@ class Engine:
         self.containers = Containers(deps)
         self.plugins.volumes_of, self.plugins.logged_by = self.volumes.of_driver, self.containers.logged_by
         self.client_files = ClientFiles(data / "buildkit", self.store.disk, clock)
-        kept = [self.client_files.trees]
+        caches = [self.client_files.trees]
         self.builder = Builder(
-            self.store, self.registries, self.containers, self.events, data, clock, VERSION, kept, self.remap
+            self.store, self.registries, self.containers, self.events, data, clock, VERSION, caches, self.remap
         )
         self.buildkit = LazyBuildKit(self.images, self.registries, self.builder, self.client_files, run, clock)
         self.usage = Usage(self.images, self.containers, self.volumes, self.builder)

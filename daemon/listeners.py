@@ -170,8 +170,8 @@ def _open(address: str, port: int) -> list[socket.socket]:
     found = dict.fromkeys(socket.getaddrinfo(address or None, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE))
     with contextlib.ExitStack() as stack:
         opened = []
-        for family, _, _, _, location in found:
-            opened.append(stack.enter_context(socket.create_server(location[:2], family=family, backlog=BACKLOG)))
+        for family, _, _, _, sockaddr in found:
+            opened.append(stack.enter_context(socket.create_server(sockaddr[:2], family=family, backlog=BACKLOG)))
         stack.pop_all()
         return opened
 

@@ -163,11 +163,11 @@ class Networks:
         A node of a swarm keeps the overlays' way to the world: its operator may have chosen that bridge's subnet.
         """
         wanted = Pruning.parse(filters, self._clock.now_ns())
-        kept = GATEWAY_NETWORK if self._local.in_swarm else None
+        exempt = GATEWAY_NETWORK if self._local.in_swarm else None
         unused = [
             network
             for network in await self.list({"type": ["custom"]})
-            if not (network.containers or network.ingress or network.config_only or network.name == kept)
+            if not (network.containers or network.ingress or network.config_only or network.name == exempt)
             and wanted.takes(parse_time(network.created), network.labels)
         ]
         gone = set(await self._local.prune([network.id for network in unused if network.scope != SWARM]))

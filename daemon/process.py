@@ -78,7 +78,7 @@ def run(words: Sequence[str]) -> int:
     _use_proxies(config)
     manager = ServiceManager()
     os.umask(0o022)
-    diskerrors.set_home(config.data_root)
+    diskerrors.set_data_root(config.data_root)
     openfiles.raise_limit()
     libc.limit_arenas(ARENAS)
     try:

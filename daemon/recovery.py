@@ -11,7 +11,7 @@ from daemon.engine import Engine
 from worker.engine.database.mirror import Mirror
 from worker.engine.database.recovery import last_recovery
 
-HOMES = ("", "plugins", "swarm")
+DATABASE_DIRECTORIES = ("", "plugins", "swarm")
 """Directories of the data root with records."""
 
 
@@ -42,8 +42,8 @@ class Recovery:
 
 
 def _rebuilt(data_root: Path) -> Iterator[Rebuilt]:
-    for home in HOMES:
-        recovery = last_recovery(Mirror(data_root / home / "records"))
+    for directory in DATABASE_DIRECTORIES:
+        recovery = last_recovery(Mirror(data_root / directory / "records"))
         if recovery is not None:
             yield Rebuilt(
                 file=recovery.file,

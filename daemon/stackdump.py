@@ -50,11 +50,11 @@ def _awaited(work: Any) -> Iterator[str]:
     """From a coroutine to its innermost await."""
     while work is not None:
         frame = next((found for kind in ("cr", "ag", "gi") if (found := getattr(work, f"{kind}_frame", None))), None)
-        yield _location(frame) if frame is not None else type(work).__name__
+        yield _source_line(frame) if frame is not None else type(work).__name__
         work = getattr(work, "cr_await", None) or getattr(work, "ag_await", None) or getattr(work, "gi_yieldfrom", None)
 
 
-def _location(frame: FrameType) -> str:
+def _source_line(frame: FrameType) -> str:
     return f"{frame.f_code.co_name} ({Path(frame.f_code.co_filename).name}:{frame.f_lineno})"
 
 

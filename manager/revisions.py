@@ -233,7 +233,7 @@ def spec_after_failure(service: Service) -> ServiceSpec:
     """What an automatic rollback restores. Passwords and protections cannot have caused the failure, and nobody has
     asked to remove them, so they stay."""
     earlier = canary.promoted_spec(service) or service.previous_spec or service.spec
-    return accesscontrol.kept(earlier, service.spec)
+    return accesscontrol.with_protection(earlier, service.spec)
 
 
 def rollback_spec(view: View, service: Service) -> ServiceSpec | None:

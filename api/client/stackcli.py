@@ -102,22 +102,22 @@ def _run(
     variables: Mapping[str, str] | None = None,
 ) -> tuple[str, str]:
     """Returns stdout and stderr. `text` is both the command's input and `FILE` in its directory."""
-    with tempfile.TemporaryDirectory(prefix="shoald-stack-") as home, open(Path(home, FILE), "w+b") as stdin:
+    with tempfile.TemporaryDirectory(prefix="shoald-stack-") as directory, open(Path(directory, FILE), "w+b") as stdin:
         stdin.write((text or "").encode())  # a file, because `communicate` cannot resume writing after a timeout
         stdin.seek(0)
         foreign = text is not None
         if user is not None:
             os.fchown(stdin.fileno(), user, user)
-            os.chown(home, user, user)
-        environment = {"PATH": os.environ.get("PATH", os.defpath), "HOME": home} if foreign else dict(os.environ)
+            os.chown(directory, user, user)
+        environment = {"PATH": os.environ.get("PATH", os.defpath), "HOME": directory} if foreign else dict(os.environ)
         environment = {name: value for name, value in environment.items() if not name.startswith("DOCKER_TLS")}
         if foreign and (headers := uiuser.headers()):
             environment[uiuser.VARIABLE] = headers[UI_USER_HEADER]
-            _configure_docker(Path(home, ".docker"), headers, user)
+            _configure_docker(Path(directory, ".docker"), headers, user)
         with subprocess.Popen(
             command,
             env={**environment, **(variables or {}), "DOCKER_HOST": f"unix://{socket}", "DOCKER_CONTEXT": ""},
-            cwd=home if foreign else None,
+            cwd=directory if foreign else None,
             stdin=stdin,
             stdout=subprocess.PIPE,
             stderr=subprocess.PIPE,

@@ -34,13 +34,13 @@ def _bound(host: str) -> list[socket.socket]:
     held: list[socket.socket] = []
     with contextlib.suppress(OSError):
         found = socket.getaddrinfo(address or None, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE)
-        for family, _, _, _, location in found:
+        for family, _, _, _, sockaddr in found:
             held.append(socket.socket(family))
             if family == socket.AF_INET6:
                 held[-1].setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 1)
             # On for the bind, because connections of the last daemon may linger. Off afterwards, so that no other
             # socket with the option can share the port.
             held[-1].setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-            held[-1].bind(location)
+            held[-1].bind(sockaddr)
             held[-1].setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 0)
     return held

@@ -48,5 +48,5 @@ class EventMessage(Api, kw_only=True):
         attributes = self.actor.attributes
         if version >= (1, 25) or _DURATION not in attributes:
             return self
-        kept = {name: value for name, value in attributes.items() if name != _DURATION}
-        return msgspec.structs.replace(self, actor=EventActor(id=self.actor.id, attributes=kept))
+        remaining = {name: value for name, value in attributes.items() if name != _DURATION}
+        return msgspec.structs.replace(self, actor=EventActor(id=self.actor.id, attributes=remaining))

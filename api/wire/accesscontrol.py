@@ -66,7 +66,7 @@ def _is_within(allowed: tuple[str, ...], limit: tuple[str, ...]) -> bool:
     return True
 
 
-def kept(earlier: ServiceSpec, present: ServiceSpec, options: Collection[str] = OPTIONS) -> ServiceSpec:
+def with_protection(earlier: ServiceSpec, present: ServiceSpec, options: Collection[str] = OPTIONS) -> ServiceSpec:
     """`earlier` with the present protection of each path that it serves, as far as labels can express that. `notes`
     reports the rest."""
     labels = earlier.labels
@@ -133,8 +133,8 @@ def lost_protections(present: ServiceSpec, other: ServiceSpec) -> list[str]:
     found = []
     for loss in losses(present.labels, other.labels):
         if not loss.is_other_file:
-            place = loss.host + loss.path.rstrip("/")
-            found.append(f"{place} loses its present {loss.option} protection. To keep it, deploy or set it again")
+            url = loss.host + loss.path.rstrip("/")
+            found.append(f"{url} loses its present {loss.option} protection. To keep it, deploy or set it again")
     return list(dict.fromkeys(found))
 
 

@@ -21,8 +21,8 @@ from lab.network import REGISTRY
 from lab.paths import LabError, newest, tool
 from lab.state import Engine
 
-HOME = "/var/lib/kubernetes"
-PKI = f"{HOME}/pki"
+ROOT = "/var/lib/kubernetes"
+PKI = f"{ROOT}/pki"
 API_PORT = 6443
 PODS, SERVICES = "10.244.0.0/16", "10.96.0.0/16"
 PAUSE = "localhost/pause:1"
@@ -135,7 +135,7 @@ class Kubernetes:
                 "networking": {"serviceSubnet": SERVICES},
             },
         )
-        config = nodes.write(lab, MANAGER, f"{HOME}/kubeadm.yaml", "\n---\n".join(map(json.dumps, documents)))
+        config = nodes.write(lab, MANAGER, f"{ROOT}/kubeadm.yaml", "\n---\n".join(map(json.dumps, documents)))
         phase = (self._bin / "kubeadm", "init", "phase")
         for name in ("ca", "apiserver"):
             nodes.run(lab, MANAGER, *phase, "certs", name, f"--config={config}")
@@ -165,20 +165,20 @@ class Kubernetes:
         }
         for name, identity in users.items():
             text = nodes.run(lab, MANAGER, self._bin / "kubeadm", "kubeconfig", "user", f"--config={config}", *identity)
-            nodes.write(lab, MANAGER, f"{HOME}/{name}.conf", text)
+            nodes.write(lab, MANAGER, f"{ROOT}/{name}.conf", text)
         self._tls = self._admin_context(lab)
         nodes.wait(lambda: self._request(lab, "/readyz"), "the API server")
         nodes.start(
             lab,
             MANAGER,
             self._bin / "kube-controller-manager",
-            f"--kubeconfig={HOME}/controller-manager.conf",
+            f"--kubeconfig={ROOT}/controller-manager.conf",
             f"--root-ca-file={PKI}/ca.crt",
             f"--service-account-private-key-file={PKI}/sa.key",
             "--use-service-account-credentials",
-            f"--flex-volume-plugin-dir={HOME}/volume-plugins",
+            f"--flex-volume-plugin-dir={ROOT}/volume-plugins",
         )
-        nodes.start(lab, MANAGER, self._bin / "kube-scheduler", f"--kubeconfig={HOME}/scheduler.conf")
+        nodes.start(lab, MANAGER, self._bin / "kube-scheduler", f"--kubeconfig={ROOT}/scheduler.conf")
 
     def _start_containerd(self, lab: Lab, node: str) -> None:
         nodes.run(lab, node, "sysctl", "net.ipv4.ip_forward=1")
@@ -188,47 +188,47 @@ class Kubernetes:
         ipam = {"type": "host-local", "subnet": pod_subnet(node)}
         bridge = {"type": "bridge", "isDefaultGateway": True, "hairpinMode": True, "ipam": ipam}
         network = {"cniVersion": "1.0.0", "name": "pods", "plugins": [bridge]}
-        nodes.write(lab, node, f"{HOME}/cni/pods.conflist", json.dumps(network))
-        nodes.write(lab, node, f"{HOME}/registries/{REGISTRY}:5000/hosts.toml", f'server = "http://{REGISTRY}:5000"\n')
-        config = CONTAINERD.format(pause=PAUSE, home=HOME, plugins=self._plugins)
-        nodes.start(lab, node, newest("containerd"), "-c", nodes.write(lab, node, f"{HOME}/containerd.toml", config))
-        nodes.outside(lab, node, f"{HOME}/pause.tar").write_bytes(self._pause)
-        load = (newest("ctr"), "--namespace=k8s.io", "images", "import", "--local", f"{HOME}/pause.tar")
+        nodes.write(lab, node, f"{ROOT}/cni/pods.conflist", json.dumps(network))
+        nodes.write(lab, node, f"{ROOT}/registries/{REGISTRY}:5000/hosts.toml", f'server = "http://{REGISTRY}:5000"\n')
+        config = CONTAINERD.format(pause=PAUSE, home=ROOT, plugins=self._plugins)
+        nodes.start(lab, node, newest("containerd"), "-c", nodes.write(lab, node, f"{ROOT}/containerd.toml", config))
+        nodes.outside(lab, node, f"{ROOT}/pause.tar").write_bytes(self._pause)
+        load = (newest("ctr"), "--namespace=k8s.io", "images", "import", "--local", f"{ROOT}/pause.tar")
         nodes.wait(lambda: nodes.run(lab, node, *load), "containerd")
 
     def _join(self, lab: Lab, node: str) -> None:
         for name in (f"{node}.conf", "proxy.conf"):
-            shutil.copy(nodes.outside(lab, MANAGER, f"{HOME}/{name}"), nodes.outside(lab, node, HOME))
+            shutil.copy(nodes.outside(lab, MANAGER, f"{ROOT}/{name}"), nodes.outside(lab, node, ROOT))
         kubelet = {
             "apiVersion": "kubelet.config.k8s.io/v1beta1",
             "kind": "KubeletConfiguration",
-            "volumePluginDir": f"{HOME}/volume-plugins",
+            "volumePluginDir": f"{ROOT}/volume-plugins",
             "failSwapOn": False,
             "oomScoreAdj": 0,
         }
-        config = nodes.write(lab, node, f"{HOME}/kubelet.json", json.dumps(kubelet))
-        nodes.start(lab, node, self._bin / "kubelet", f"--config={config}", f"--kubeconfig={HOME}/{node}.conf")
+        config = nodes.write(lab, node, f"{ROOT}/kubelet.json", json.dumps(kubelet))
+        nodes.start(lab, node, self._bin / "kubelet", f"--config={config}", f"--kubeconfig={ROOT}/{node}.conf")
         nodes.wait(lambda: self._get(lab, f"/api/v1/nodes/{node}"), f"{node} to register")  # as for a DaemonSet
         nodes.start(
             lab,
             node,
             self._bin / "kube-proxy",
-            f"--kubeconfig={HOME}/proxy.conf",
+            f"--kubeconfig={ROOT}/proxy.conf",
             f"--cluster-cidr={PODS}",
             "--conntrack-max-per-core=0",
             "--oom-score-adj=0",
         )
 
     def _write_manifest(self, lab: Lab, app: App) -> str:
-        return nodes.write(lab, MANAGER, f"{HOME}/{app.name}.json", json.dumps(manifest(app)))
+        return nodes.write(lab, MANAGER, f"{ROOT}/{app.name}.json", json.dumps(manifest(app)))
 
     def _kubectl(self, lab: Lab, *arguments: str) -> None:
-        nodes.run(lab, MANAGER, self._bin / "kubectl", f"--kubeconfig={HOME}/admin.conf", *arguments)
+        nodes.run(lab, MANAGER, self._bin / "kubectl", f"--kubeconfig={ROOT}/admin.conf", *arguments)
 
     def _admin_context(self, lab: Lab) -> ssl.SSLContext:
-        kubeconfig = nodes.outside(lab, MANAGER, f"{HOME}/admin.conf").read_text()
+        kubeconfig = nodes.outside(lab, MANAGER, f"{ROOT}/admin.conf").read_text()
         parts = re.findall(r"client-(?:certificate|key)-data: (\S+)", kubeconfig)
-        identity = nodes.outside(lab, MANAGER, f"{HOME}/admin.pem")
+        identity = nodes.outside(lab, MANAGER, f"{ROOT}/admin.pem")
         identity.write_bytes(b"".join(map(base64.b64decode, parts)))
         context = ssl.create_default_context(cafile=nodes.outside(lab, MANAGER, f"{PKI}/ca.crt"))
         context.load_cert_chain(identity)

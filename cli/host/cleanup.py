@@ -104,10 +104,10 @@ def remove_data(config: Config) -> None:
         config.data_root.rmdir()
 
 
-def _empty(directory: Path, kept: str = "\0") -> None:
+def _empty(directory: Path, skip_prefix: str = "\0") -> None:
     if directory.is_dir():
         for each in list(directory.iterdir()):
-            if each.name.startswith(kept):
+            if each.name.startswith(skip_prefix):
                 continue
             if each.is_dir() and not each.is_symlink():
                 shutil.rmtree(each)

@@ -40,9 +40,9 @@ def main(words: Sequence[str]) -> str:
 def describe(losses: Losses) -> Iterator[str]:
     """The response in lines. Pure."""
     for each in losses.rebuilt:
-        kept = f"; the old file is {each.kept}" if each.kept else ""
+        old_file = f"; the old file is {each.kept}" if each.kept else ""
         rest = "" if each.whole else "; something may be missing"
-        yield f"{each.file} was {each.reason} at {each.at} and rebuilt with {each.found} records{rest}{kept}"
+        yield f"{each.file} was {each.reason} at {each.at} and rebuilt with {each.found} records{rest}{old_file}"
     for unknown in losses.unknown:
         state = "running" if unknown.running else "not running"
         yield f"container {unknown.id} has no record: {state}, wrote {unknown.bytes} bytes, {unknown.path}"

@@ -191,13 +191,13 @@ def _failover(client: Client, given: argparse.Namespace) -> str:
     _follow(client, started)
     if failure := start_failure(client, given.service, started):
         raise Unavailable(f"the standby copy on {started.target} is now the current copy, but {failure}")
-    kept = f"{started.source} keeps its data as {', '.join(started.old_copies)} until you remove it"
+    old_copy_note = f"{started.source} keeps its data as {', '.join(started.old_copies)} until you remove it"
     if started.source_has_left:
-        kept = "The node that had the data has left the swarm, and its copy is not used if it joins again"
+        old_copy_note = "The node that had the data has left the swarm, and its copy is not used if it joins again"
     onward = onward_move(client, given.service, started)
     if onward:
-        return f"the standby copy on {started.target} became the current copy. {kept}\n{onward}"
-    return f"{given.service} starts on {started.target}. {kept}"
+        return f"the standby copy on {started.target} became the current copy. {old_copy_note}\n{onward}"
+    return f"{given.service} starts on {started.target}. {old_copy_note}"
 
 
 def _adopt(client: Client, given: argparse.Namespace) -> str:

@@ -15,7 +15,7 @@ from api.types.base import Record
 from api.types.levels import LEVEL, OLDEST_LEVEL
 from base.clock import Clock
 from ca import sealing
-from manager.controlapi.featurelevel import kept
+from manager.controlapi.featurelevel import highest_need
 from manager.store.store import Store
 from manager.store.view import View
 
@@ -42,7 +42,7 @@ class SiteState(Record, frozen=True, kw_only=True):
 def level_of(view: View) -> int:
     """What the data needs, and not the level of this release: during an upgrade or after a downgrade, a manager of the
     last release has to restore the backups that an upgraded leader has made."""
-    return max(kept(view).level, OLDEST_LEVEL)
+    return max(highest_need(view).level, OLDEST_LEVEL)
 
 
 def sealed(state: SiteState, key: bytes) -> bytes:

@@ -22,7 +22,7 @@ from manager.labels.volumelabels import inherits_repository
 from manager.manager import Manager
 from manager.site import coverage, data
 from manager.site.coverage import Piece, Snapshots
-from manager.site.data import Place, Source
+from manager.site.data import NodePlace, Source
 from manager.site.report import time_text
 from manager.store.view import View
 from manager.volumes.backups import repository_of
@@ -37,7 +37,7 @@ TRANSFER_S: Final = 300.0
 class Item:
     """A volume or a directory, and how far its restore has come."""
 
-    place: Place
+    place: NodePlace
     members: list[Member]
     node_id: str
     """In the new swarm."""
@@ -115,7 +115,9 @@ class SiteVolumes:
         self.newer_elsewhere = list(self._newer(taken, snapshots, swarms))
         self._check_room(new)
 
-    def _newer(self, taken: Mapping[Place, Source | None], found: Snapshots, swarms: Collection[str]) -> Iterator[str]:
+    def _newer(
+        self, taken: Mapping[NodePlace, Source | None], found: Snapshots, swarms: Collection[str]
+    ) -> Iterator[str]:
         for swarm in sorted(swarms):
             for piece in coverage.of_data(self._old, found, [swarm]):
                 if piece.place is not None and piece.place in taken and piece.source is not None:

@@ -155,7 +155,7 @@ def still_there(address: str, interfaces: Interfaces) -> bool:
     return known.is_unspecified or known.is_loopback or interfaces.has(host)
 
 
-def way_home(listen: str, advertise: str, interfaces: Interfaces) -> str:
+def own_manager_address(listen: str, advertise: str, interfaces: Interfaces) -> str:
     """`host:port` of a node's own manager for the node. Perhaps only other nodes can use the advertised address."""
     bound, port = split(listen)
     if not ipaddress.ip_address(bound).is_unspecified:
@@ -191,7 +191,7 @@ def addressed(
     *,
     path: str = "",
     remotes: Sequence[str] = (),
-    kept: NodeState | None = None,
+    present: NodeState | None = None,
 ) -> NodeState:
     """The addresses of a node that enters a swarm, as the user asked. Raises InvalidArgument.
 
@@ -199,12 +199,12 @@ def addressed(
         default: the daemon's setting for `advertise`.
         path: the address for overlay traffic; empty: the advertised address.
         remotes: the managers' addresses.
-        kept: the node's present addresses. The advertised address stays, unless the user names a new address.
+        present: the node's present addresses. The advertised address stays, unless the user names a new address.
     """
     interfaces = interfaces.towards(remotes)
     bound = resolve_listen(listen, interfaces)
-    if kept is not None and not advertise and still_there(kept.advertise_addr, interfaces):
-        advertised, advertise = kept.advertise_addr, kept.requested_advertise
+    if present is not None and not advertise and still_there(present.advertise_addr, interfaces):
+        advertised, advertise = present.advertise_addr, present.requested_advertise
     else:
         advertised = resolve_advertise(advertise, default, bound, interfaces)
     if ipaddress.ip_address(host_of(advertised)).version == 6 and host_of(bound) == "0.0.0.0":
@@ -217,7 +217,7 @@ def addressed(
         requested_advertise=advertise,
         advertise_local=still_there(advertised, interfaces),
         default_advertise=default,
-        data_path_addr=resolve_data_path(path, interfaces) or (kept.data_path_addr if kept is not None else ""),
+        data_path_addr=resolve_data_path(path, interfaces) or (present.data_path_addr if present is not None else ""),
     )
 
 

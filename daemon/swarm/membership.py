@@ -62,7 +62,7 @@ LOST = (
     "{}. Put the file back and restart shoald; or leave with `docker swarm leave --force` and join again, which "
     "stops the containers of this node's tasks."
 )
-HOME_S = 10.0
+OWN_MANAGER_S = 10.0
 """The limit for `init`, until this node has a session with the node's own new manager."""
 LEAVE_S = 10.0
 """The limit for a leaving manager's attempts to leave Raft, too."""
@@ -222,7 +222,7 @@ class Membership:
                 self._require(Event.ENTER)
                 member = await self._found(request)
         try:
-            await member.wait_ready(HOME_S)
+            await member.wait_ready(OWN_MANAGER_S)
             if member.manager is not None:
                 await member.manager.settled()
         except Unavailable as error:  # the swarm exists all the same, and `docker info` shows the fault
@@ -241,7 +241,7 @@ class Membership:
         """Make this manager the swarm's only manager. Nodes, services and networks stay as the manager knows them."""
         if member.identity.role != "manager":
             raise NotInSwarm(WORKER_NOT_A_MANAGER)
-        state = self._addresses(request, kept=member.state)
+        state = self._addresses(request, present=member.state)
         known = {*member.state.remote_managers, *(addr for _, addr in member.remote_managers())}
         known.add(member.state.moved_from or member.state.advertise_addr)
         if member.manager is not None and (rival := member.manager.rival_addr()):
@@ -340,11 +340,11 @@ class Membership:
         *,
         path: str = "",
         remotes: Sequence[str] = (),
-        kept: NodeState | None = None,
+        present: NodeState | None = None,
     ) -> NodeState:
         """As `addressed`, on this host."""
         requested, default = (request.listen_addr, request.advertise_addr), self._config.swarm_default_advertise_addr
-        return addressed(*requested, default, interface_addresses(), path=path, remotes=remotes, kept=kept)
+        return addressed(*requested, default, interface_addresses(), path=path, remotes=remotes, present=present)
 
     async def _enter(self, member: SwarmMember, start: Callable[[SwarmMember], Awaitable[None]]) -> SwarmMember:
         self._wipe()

@@ -36,7 +36,7 @@ from ca.autolock import KeySealer
 from ca.identity import Identity, IdentityStore, blocks
 from ca.renewer import Renewer
 from ca.tls import channel
-from daemon.swarm.addresses import interface_addresses, way_home
+from daemon.swarm.addresses import interface_addresses, own_manager_address
 from daemon.swarm.autolock import Autolock
 from daemon.swarm.clockcheck import clock_fault
 from daemon.swarm.clones import CLONED, original_manager
@@ -339,7 +339,7 @@ class SwarmMember:
     def _way_to(self, addr: str) -> str:
         if addr != self.state.advertise_addr:
             return addr
-        return way_home(self.state.listen_addr, addr, interface_addresses())
+        return own_manager_address(self.state.listen_addr, addr, interface_addresses())
 
     def _heard(self, message: SessionMessage) -> None:
         self._renewer.role_wanted(message.role)

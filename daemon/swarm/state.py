@@ -47,13 +47,13 @@ class NodeState(msgspec.Struct, frozen=True, kw_only=True):
     still answers there has not moved: this host is its clone."""
 
 
-def _kept(directory: Path) -> MirroredFile:
+def _state_file(directory: Path) -> MirroredFile:
     return MirroredFile(directory / STATE_FILE, directory / f"{STATE_FILE}.copy")
 
 
 def write_state(directory: Path, state: NodeState) -> None:
     """Replace state.json and its mirror copy; durable on return."""
-    _kept(directory).write(msgspec.json.encode(state), STATE_MODE)
+    _state_file(directory).write(msgspec.json.encode(state), STATE_MODE)
 
 
 def read_state(directory: Path) -> NodeState | None:
@@ -63,24 +63,24 @@ def read_state(directory: Path) -> NodeState | None:
 
 def repair_state(directory: Path) -> None:
     """Have both copies be the one that can be read, or neither be there: what can't be read is set aside."""
-    kept = _kept(directory)
+    file = _state_file(directory)
     for content, _ in _readable(directory):
-        kept.repair(content, STATE_MODE)
+        file.repair(content, STATE_MODE)
         return
-    for path in kept:
+    for path in file:
         if path.exists():
             log.warning("set aside an unreadable file file=%s kept=%s", path, set_aside(path).name)
 
 
 def _readable(directory: Path) -> Iterator[tuple[bytes, NodeState]]:
-    for content in _kept(directory).contents():
+    for content in _state_file(directory).contents():
         with suppress(msgspec.MsgspecError):
             yield content, msgspec.json.decode(content, type=NodeState)
 
 
 def is_member(directory: Path) -> bool:
     """Whether this node is in a swarm, judging by file names alone."""
-    return _kept(directory).there
+    return _state_file(directory).there
 
 
 def holds_anything(directory: Path) -> bool:
@@ -113,7 +113,7 @@ def remove(directory: Path, rescue: Callable[[Path], None] | None = None) -> Non
         return
     with suppress(OSError):  # a disk that is full is no reason to keep all of it
         begin(directory)
-    _kept(directory).remove()
+    _state_file(directory).remove()
     if rescue is not None:
         rescue(directory)
     for path in directory.iterdir():

@@ -83,8 +83,8 @@ class Stacks:
 
     async def file(self, name: str) -> StackFile:
         """The compose file of the latest deployment from the web UI; empty if there was none."""
-        kept = await self._kept(name)
-        latest = max(kept, key=lambda config: config.created_at, default=None)
+        configs = await self._source_configs(name)
+        latest = max(configs, key=lambda config: config.created_at, default=None)
         text = base64.b64decode(latest.spec["Data"]).decode() if latest is not None else ""
         try:
             return StackFile(file=text, fallback=await self._fallback(name))
@@ -218,7 +218,7 @@ class Stacks:
 
     async def _keep(self, name: str, text: str) -> None:
         """The new file first, so that at no time there is none."""
-        data, old = text.encode(), await self._kept(name)
+        data, old = text.encode(), await self._source_configs(name)
         title = _config_name(name, data)
         if all(config.spec["Name"] != title for config in old):
             labels = {STACK_LABEL: name, SOURCE: "true"}
@@ -229,7 +229,7 @@ class Stacks:
                 async with self._api.request("DELETE", f"configs/{config.id}"):
                     pass  # a config that stays is a former file, and the next deployment tries again
 
-    async def _kept(self, name: str) -> list[SpecView]:
+    async def _source_configs(self, name: str) -> list[SpecView]:
         filters = quote(msgspec.json.encode({"label": [f"{STACK_LABEL}={name}", f"{SOURCE}=true"]}))
         return await self._api.call("GET", "configs", list[SpecView], query=f"filters={filters}")
 

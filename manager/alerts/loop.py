@@ -71,8 +71,8 @@ class QuorumMailboxes:
 
     async def change(self, name: str, change: Change) -> None:
         async with self._writing:
-            kept = {receiver.id: self.get(receiver) for receiver in self._store.view().all(AlertReceiver)}
-            self._mailboxes = kept | {name: change(kept.get(name, Mailbox()))}
+            mailboxes = {receiver.id: self.get(receiver) for receiver in self._store.view().all(AlertReceiver)}
+            self._mailboxes = mailboxes | {name: change(mailboxes.get(name, Mailbox()))}
             try:
                 await asyncio.to_thread(write_durably, self._path, msgspec.json.encode(self._mailboxes))
             except OSError as error:  # which may be why there is no quorum

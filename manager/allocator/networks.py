@@ -182,7 +182,7 @@ class Addresses:
         for network in self._networks.values():
             for pool in network.pools:
                 self._used[network.id] |= {pool.gateway, *pool.auxiliary.values()}
-            self._used[network.id] |= networks6.kept_clear(network)
+            self._used[network.id] |= networks6.reserved_addresses(network)
         for service in services:
             if service.endpoint is not None:
                 for vip in service.endpoint.virtual_ips:

@@ -51,14 +51,14 @@ class RaftKeys:
         Raises Unavailable for a log without a key, Internal for an unreadable file, Unauthorized for a locked file.
         """
         self._sealer = sealer or KeySealer(directory)
-        self._kept = MirroredFile.beside(directory, FILE)
+        self._file = MirroredFile.beside(directory, FILE)
         self._clock = clock
         self._keys = self._read()
         if not self._keys:
             if log_exists:
-                raise Unavailable(f"{self._kept.first} is missing: the raft log cannot be read without its key")
+                raise Unavailable(f"{self._file.first} is missing: the raft log cannot be read without its key")
             self._write([self._new(1)])
-        elif len(set(self._kept.contents())) > 1 or not all(path.exists() for path in self._kept):
+        elif len(set(self._file.contents())) > 1 or not all(path.exists() for path in self._file):
             with suppress(OSError):  # a full disk is no obstacle: a good copy exists
                 self._write(self._keys)
         self.ring = KeyRing({key.number: key.key for key in self._keys})
@@ -79,9 +79,9 @@ class RaftKeys:
 
     def prune(self) -> None:
         """Forget keys without use in the log, which was just loaded as a whole. Blocks."""
-        kept = [key for key in self._keys[:-1] if key.number in self.ring.opened]
-        if len(kept) + 1 < len(self._keys):
-            self._write([*kept, self._keys[-1]])
+        in_use = [key for key in self._keys[:-1] if key.number in self.ring.opened]
+        if len(in_use) + 1 < len(self._keys):
+            self._write([*in_use, self._keys[-1]])
 
     def _new(self, number: int) -> _Key:
         return _Key(number=number, created=self._clock.now_ns(), key=os.urandom(KEY_BYTES))
@@ -91,7 +91,7 @@ class RaftKeys:
         counts."""
         found: dict[int, _Key] = {}
         damage: Exception | None = None
-        for stored in self._kept.contents():
+        for stored in self._file.contents():
             try:
                 found = {key.number: key for key in self._unwrapped(stored)} | found
             except msgspec.MsgspecError as error:
@@ -101,13 +101,13 @@ class RaftKeys:
                     raise
                 damage = error
         if damage is not None and not found:
-            raise Internal(f"{self._kept.first}: {damage}")
+            raise Internal(f"{self._file.first}: {damage}")
         return sorted(found.values(), key=lambda key: key.number)
 
     def _unwrapped(self, stored: bytes) -> list[_Key]:
         content = msgspec.json.decode(stored, type=_File)
         if content.wrapped not in (PLAIN, LOCKED) or content.format != 1:
-            raise Internal(f"{self._kept.first}: keys wrapped by {content.wrapped!r} are not known to this version")
+            raise Internal(f"{self._file.first}: keys wrapped by {content.wrapped!r} are not known to this version")
         keys = content.keys
         if content.wrapped == LOCKED:
             keys = msgspec.json.decode(self._sealer.unseal(content.sealed), type=list[_Key])
@@ -118,7 +118,7 @@ class RaftKeys:
         content = _File(keys=keys)
         if self._sealer.open_now:
             content = _File(wrapped=LOCKED, sealed=self._sealer.seal(msgspec.json.encode(keys)))
-        for path in reversed(self._kept):  # a crash must not leave plain keys beside sealed keys
+        for path in reversed(self._file):  # a crash must not leave plain keys beside sealed keys
             write_durably(path, msgspec.json.encode(content))
         self._keys = keys
 

@@ -29,14 +29,14 @@ def check_level(view: View, needed: Need, node_id: str) -> None:
 
 def check_joiner(view: View, level: int) -> None:
     """Raises NotSupported for a manager of a release that can't read, or would forget, parts of the swarm's state."""
-    present = kept(view)
+    present = highest_need(view)
     if level < present.level:
         raise NotSupported(
             f"this swarm has {present.field}, which the release of this manager does not know: upgrade it first"
         )
 
 
-def kept(view: View) -> Need:
+def highest_need(view: View) -> Need:
     """The highest need in the whole store."""
     found = [Need(table.level, table.name) for table in TABLES.values() if table.level and not view.empty(table)]
     cluster = view.cluster()

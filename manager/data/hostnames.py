@@ -33,12 +33,12 @@ def of_next_task(service: Service, number: int, tasks: Sequence[Task]) -> str:
         return service.data.hostname
     if slot is not None and slot.hostname:
         return slot.hostname
-    is_kept = number == 1 and _is_single_with_data(service)
-    if is_kept and (name := _of_last_run(tasks)):
+    is_stable = number == 1 and _is_single_with_data(service)
+    if is_stable and (name := _of_last_run(tasks)):
         return name
     if slot is None and moves(service.spec.labels) and (volumes := volume_names(service, number)):
         return _valid(volumes[0], number)  # as release 0.4.0, whose backups store no name
-    return _valid(service.spec.name, number) if is_kept else ""
+    return _valid(service.spec.name, number) if is_stable else ""
 
 
 def recorded(service: Service, tasks: Sequence[Task]) -> Service:

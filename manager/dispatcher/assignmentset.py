@@ -211,11 +211,11 @@ def _given_up(task: Task, view: View) -> list[Mount]:
     service = view.get(Service, task.service_id)
     if service is None or _has_no_replicas(service):
         return written
-    kept = {mount.source for mount in service.spec.task_template.container_spec.mounts}
+    still_mounted = {mount.source for mount in service.spec.task_template.container_spec.mounts}
     if task.desired_state is TaskState.REMOVE:
         # Its slot is scaled away, and a template may give each slot data of its own.
-        kept = {source for source in kept if "{{" not in source}
-    return [mount for mount in written if mount.source not in kept]
+        still_mounted = {source for source in still_mounted if "{{" not in source}
+    return [mount for mount in written if mount.source not in still_mounted]
 
 
 def _may_overlap(one: Mount, other: Mount) -> bool:

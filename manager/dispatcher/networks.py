@@ -498,7 +498,7 @@ def network_difference(
     remove = [key for key in sent.networks if key not in now.networks]
     changed = replaced(sent.services, now.services)
     update_services = [now.services[key] for key in changed if sent.services.get(key) != now.services[key]]
-    kept = len(now.services) - sum(key not in sent.services for key in changed)
-    gone = sorted(sent.services.keys() - now.services.keys()) if kept < len(sent.services) else []
+    common = len(now.services) - sum(key not in sent.services for key in changed)
+    gone = sorted(sent.services.keys() - now.services.keys()) if common < len(sent.services) else []
     remove_services = [key for key in gone if sent.services[key].network_id not in remove]
     return update, remove, update_services, remove_services

@@ -96,7 +96,7 @@ class AcmeClient:
                 if new.contact:
                     self._post(existing.location, messages.UpdateRegistration(contact=new.contact))
 
-    def place_order(self, hosts: Sequence[str], replaces: str) -> str:
+    def create_order(self, hosts: Sequence[str], replaces: str) -> str:
         """Returns the order's URL. `replaces`: the `x509.renewal_id` of the present certificate, if there is one. A CA
         may exempt such an order from its rate limits."""
         with self._requests():

@@ -55,7 +55,7 @@ class Order:
             await asyncio.to_thread(client.log_in)
             if not url:
                 replaces = x509.renewal_id(first.pem) if first.source == self._directory else ""
-                url = await asyncio.to_thread(client.place_order, self._hosts, replaces)
+                url = await asyncio.to_thread(client.create_order, self._hosts, replaces)
                 await self._save(key_pem, url)
             bundle = await self._complete(client, key_pem, url)
         except AcmeError as error:

@@ -54,15 +54,15 @@ def _with_earlier(routes: Sequence[HttpLabels], earlier: Sequence[HttpLabels]) -
                 wanted[host, path] = route, policy
     if all(policy == route.policy for route, policy in wanted.values()):
         return list(routes)
-    kept = [_for_whole_route(route, wanted) for route in routes]
+    existing = [_for_whole_route(route, wanted) for route in routes]
     added: list[HttpLabels] = []
     for (host, path), (_, policy) in sorted(wanted.items(), key=lambda entry: len(entry[0][1])):
-        route = httplabels.match([*added, *kept], host, path)
+        route = httplabels.match([*added, *existing], host, path)
         if route is not None and _protection(route.policy) != _protection(policy):
             added.insert(0, _added(wanted[host, path][0], host, path, policy, len(routes) + len(added)))
     # The tasks trust these headers, so no route may pass them on from a client.
     removed = tuple(dict.fromkeys(name for route in (*routes, *earlier) for name in route.policy.removed_headers))
-    return [route._replace(policy=replace(route.policy, removed_headers=removed)) for route in (*added, *kept)]
+    return [route._replace(policy=replace(route.policy, removed_headers=removed)) for route in (*added, *existing)]
 
 
 def _for_whole_route(route: HttpLabels, wanted: Mapping[tuple[str, str], tuple[HttpLabels, HttpPolicy]]) -> HttpLabels:

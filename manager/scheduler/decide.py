@@ -92,10 +92,10 @@ def decide(
     limits = limits or {}
     for group in _groups(pending, limits):
         limit = limits.get(group[0].id) or NodeLimit()
-        found = {decision.task.id: decision for decision in _place(group, infos, failures, limit)}
+        found = {decision.task.id: decision for decision in _schedule_group(group, infos, failures, limit)}
         # A restart or an update must not leave a service down on a node that has a little space left.
         if unplaced := [task for task in group if task.id in successors and not found[task.id].node_id]:
-            second = _place(unplaced, infos, failures, limit, on_full_disks=True)
+            second = _schedule_group(unplaced, infos, failures, limit, on_full_disks=True)
             found |= {decision.task.id: decision for decision in second}
         decisions.extend(found.values())
     return decisions
@@ -158,7 +158,7 @@ def _can_return(task: Task, home: NodeInfo, limit: NodeLimit) -> bool:
     return not is_taken and _Checks(task).passed(home)
 
 
-def _place(
+def _schedule_group(
     group: list[Task], infos: dict[str, NodeInfo], failures: Failures, limit: NodeLimit, *, on_full_disks: bool = False
 ) -> list[Decision]:
     """Schedule equal tasks."""

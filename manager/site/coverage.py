@@ -24,7 +24,7 @@ from api.wire import templates
 from api.wire.volumenames import bind_name
 from manager.labels import disposable, volumelabels
 from manager.site import contents, data
-from manager.site.data import Place, Source
+from manager.site.data import NodePlace, Source
 from manager.store.view import View
 
 Snapshots = Mapping[str, Sequence[Snapshot]]
@@ -58,7 +58,7 @@ class Piece(NamedTuple):
     state: str
     hint: str = ""
     """How to protect it."""
-    place: Place | None = None
+    place: NodePlace | None = None
     """None if no service waits for it in a restore."""
     source: Source | None = None
 
@@ -105,7 +105,9 @@ def as_recorded(view: View) -> list[Piece]:
     return of_data(view, found, [""])
 
 
-def _placed(view: View, place: Place, members: Sequence[Member], snapshots: Snapshots, owners: Sequence[str]) -> Piece:
+def _placed(
+    view: View, place: NodePlace, members: Sequence[Member], snapshots: Snapshots, owners: Sequence[str]
+) -> Piece:
     uses = []
     for member in members:
         service = view.service_named(member.service)
@@ -118,7 +120,7 @@ def _placed(view: View, place: Place, members: Sequence[Member], snapshots: Snap
     name = _name(uses[0].mount, "" if "{{" in uses[0].mount.source and not _can_have_backups(uses[0]) else place.name)
     if place.is_directory:
         sources = [
-            data.source_of(view, Place(place.node_id, name_in_snapshots(use)), [use.member], snapshots, owners)
+            data.source_of(view, NodePlace(place.node_id, name_in_snapshots(use)), [use.member], snapshots, owners)
             for use in filter(_is_scheduled, uses)
         ]
         source = next(filter(None, sources), None)
@@ -190,9 +192,9 @@ def _data_mounts(view: View, service: Service) -> list[Mount]:
     return [*volumes, *data.directories(service, mounts)]
 
 
-def _places_of_tasks(view: View, service: Service, mount: Mount) -> set[Place]:
+def _places_of_tasks(view: View, service: Service, mount: Mount) -> set[NodePlace]:
     tasks = [task for task in view.tasks_of_service(service.id) if task.status.container_id]
-    return {Place(task.node_id, _expanded(Use(service, task.slot, mount))) for task in tasks}
+    return {NodePlace(task.node_id, _expanded(Use(service, task.slot, mount))) for task in tasks}
 
 
 def _scaled_away(service: Service, mount: Mount) -> Iterator[Piece]:

@@ -20,7 +20,7 @@ from manager.site import contents
 from manager.store.view import View
 
 
-class Place(NamedTuple):
+class NodePlace(NamedTuple):
     """A volume or a directory of an old node."""
 
     node_id: str
@@ -38,9 +38,9 @@ class Source(NamedTuple):
     snapshot: Snapshot
 
 
-def places(old: View) -> dict[Place, list[Member]]:
+def places(old: View) -> dict[NodePlace, list[Member]]:
     """Each with the slots that mount it, also read-only. The tasks of a global service have the slot 0."""
-    found: dict[Place, list[Member]] = {}
+    found: dict[NodePlace, list[Member]] = {}
     for service in contents.restored_services(old):
         template = contents.proven_spec(old, service).task_template
         mounts = directories(service, template.container_spec.mounts)
@@ -49,7 +49,7 @@ def places(old: View) -> dict[Place, list[Member]]:
             known = templates.names(service_name=service.spec.name, labels=service.spec.labels, slot=number)
             paths = [templates.expand(path, known, "bind mount") for path in sources]
             for name in dict.fromkeys([*volume_names(service, number, template), *paths]):
-                found.setdefault(Place(node_id, name), []).append(Member(service=service.spec.name, slot=number))
+                found.setdefault(NodePlace(node_id, name), []).append(Member(service=service.spec.name, slot=number))
     return found
 
 
@@ -79,7 +79,7 @@ def _nodes_of_slots(old: View, service: Service, *, has_directories: bool) -> li
 
 def source_of(
     old: View,
-    place: Place,
+    place: NodePlace,
     members: Sequence[Member],
     snapshots: Mapping[str, Sequence[Snapshot]],
     owners: Sequence[str],
@@ -108,7 +108,7 @@ def _with_earlier_names(old: View, member: Member) -> set[Member]:
     return {member} | {other for other in others if old.service_named(other.service) is None}
 
 
-def current_set(new: View, place: Place, members: Sequence[Member]) -> VolumeSet | None:
+def current_set(new: View, place: NodePlace, members: Sequence[Member]) -> VolumeSet | None:
     """The set by which a node of the new swarm has the volume: after its restore, or because the host has survived."""
     for volume_set in new.all(VolumeSet):
         is_there = new.get(Node, volume_set.node_id) is not None and place.name in volume_set.identities

@@ -85,7 +85,7 @@ def pair(network: SwarmNetwork, address: str) -> list[str]:
     return [f"{paired(address.partition('/')[0], pool.subnet, pool.range)}/{pool.subnet.partition('/')[2]}"]
 
 
-def kept_clear(network: SwarmNetwork) -> set[str]:
+def reserved_addresses(network: SwarmNetwork) -> set[str]:
     """Reserved IPv4 addresses: their IPv6 addresses belong to the gateway, or to a device."""
     pool = network.pool6
     if pool is None:

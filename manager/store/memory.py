@@ -235,8 +235,8 @@ class Memory(Tables):
 
     def snapshot(self) -> bytes:
         """Everything, at the current index. Empty tables are left out, because an older manager may not know them."""
-        kept = {name: rows for name, rows in self.rows.items() if rows.by_id}
-        tables = {name: [encode(item) for item in rows.all()] for name, rows in kept.items()}
+        nonempty = {name: rows for name, rows in self.rows.items() if rows.by_id}
+        tables = {name: [encode(item) for item in rows.all()] for name, rows in nonempty.items()}
         addresses, vni = list(self.addresses.uses.values()), self.addresses.highest_vni
         return encode(Snapshot(index=self.index, time=self.time, tables=tables, addresses=addresses, highest_vni=vni))
 

@@ -237,11 +237,11 @@ def finished(view: View, volume_set: VolumeSet, identities: dict[str, VolumeIden
     standby = None if transfer.kind is TransferKind.FAILOVER else volume_set.standby
     # A restore on the same node leaves the volumes that it does not replace as they are, also the wrong ones.
     partial = transfer.target == volume_set.node_id and not transfer.adopts
-    kept = {name: each for name, each in volume_set.identities.items() if partial and name not in transfer.restored}
+    intact = {name: each for name, each in volume_set.identities.items() if partial and name not in transfer.restored}
     after = replace(
         volume_set,
-        identities={name: each for name, each in identities.items() if name in volume_set.volumes} | kept,
-        missing={name: wrong for name, wrong in volume_set.missing.items() if name in kept},
+        identities={name: each for name, each in identities.items() if name in volume_set.volumes} | intact,
+        missing={name: wrong for name, wrong in volume_set.missing.items() if name in intact},
         node_id=transfer.target,
         generation=transfer.generation,
         standby=standby,

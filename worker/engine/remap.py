@@ -28,29 +28,29 @@ class Remap(msgspec.Struct, frozen=True):
 
     ids: IdMap = SAME
     data_root: Path = Path("/")
-    home: Path | None = None
+    directory: Path | None = None
     """Holds the namespace and the mount."""
 
     @property
     def namespace(self) -> Path | None:
         """The user namespace's path. The file name contains the mapping."""
         name = "+".join(f"{each.outside}-{each.size}" for each in (*self.ids.uids, *self.ids.gids))
-        return None if self.home is None else self.home / f"userns-{name}"
+        return None if self.directory is None else self.directory / f"userns-{name}"
 
     def seen(self, path: Path) -> Path:
         """A path below the data root, with the owners seen by containers. Mounts there are not shown."""
-        return path if self.home is None else self.home / "data" / path.relative_to(self.data_root)
+        return path if self.directory is None else self.directory / "data" / path.relative_to(self.data_root)
 
     @contextlib.contextmanager
     def acting(self) -> Iterator[None]:
         """Files made by this thread belong to the containers' root user."""
-        with contextlib.nullcontext() if self.home is None else userns.making_files_as(*self.ids.root):
+        with contextlib.nullcontext() if self.directory is None else userns.making_files_as(*self.ids.root):
             yield
 
     def allows(self, path: Path, right: int) -> bool:
         """Whether the root user of containers has a right (os.R_OK, os.X_OK) to the host's path. Blocking."""
         info, (uid, gid) = path.stat(), self.ids.root
-        if self.home is None or NOBODY not in self.ids.inside(info.st_uid, info.st_gid):
+        if self.directory is None or NOBODY not in self.ids.inside(info.st_uid, info.st_gid):
             return True
         return bool(info.st_mode >> (6 if info.st_uid == uid else 3 if info.st_gid == gid else 0) & right)
 
@@ -66,18 +66,18 @@ class Remap(msgspec.Struct, frozen=True):
 
     def start_up(self) -> None:
         """Make the namespace and its mount, if missing. Blocking. Raises Internal on an unsuitable host."""
-        if self.home is None or self.namespace is None:
+        if self.directory is None or self.namespace is None:
             return
         for above in self.data_root.resolve().parents:
             if not self.allows(above, os.X_OK):
                 raise Internal(f"userns-remap: containers can't get to their files: {above} needs the permission o+x")
         try:
             # only this daemon gets to the data through this mount
-            self.home.mkdir(mode=0o700, parents=True, exist_ok=True)
+            self.directory.mkdir(mode=0o700, parents=True, exist_ok=True)
             if not netns.is_namespace(self.namespace):
                 self.namespace.unlink(missing_ok=True)
                 userns.create(self.namespace, self.ids)
-            shown = self.home / "data"
+            shown = self.directory / "data"
             self.close()
             shown.mkdir(exist_ok=True)
             userns.show_mapped(self.data_root, shown, self.namespace)
@@ -103,7 +103,7 @@ class Remap(msgspec.Struct, frozen=True):
 
     def close(self) -> None:
         """Mounted roots stay as they are."""
-        while self.home is not None and mounts.umount(self.home / "data"):
+        while self.directory is not None and mounts.umount(self.directory / "data"):
             pass
 
 

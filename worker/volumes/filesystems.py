@@ -12,7 +12,7 @@ from pathlib import Path
 from api.errors import Internal, Unavailable
 from base import libc
 from base.text import human_size
-from worker.engine.files.freespace import kept
+from worker.engine.files.freespace import reserve
 from worker.volumes import programs
 from worker.volumes.checksums.update import FICLONE
 
@@ -60,7 +60,7 @@ def has_reflinks(directory: Path) -> bool:
 def available(directory: Path) -> float:
     """The free bytes beyond the disk's reserve; negative if the reserve is in use."""
     disk = os.statvfs(directory)
-    return disk.f_bavail * disk.f_frsize - kept(disk.f_blocks * disk.f_frsize) if disk.f_blocks else float("inf")
+    return disk.f_bavail * disk.f_frsize - reserve(disk.f_blocks * disk.f_frsize) if disk.f_blocks else float("inf")
 
 
 def require_space(directory: Path, needed: int) -> None:

@@ -98,10 +98,10 @@ def importance(line: str) -> int:
 
 def bounded(lines: Iterable[str]) -> list[str]:
     found = list(lines)
-    kept = [shortened(masks.own_text(line)) for line in found[:LINES_MAX]]
+    shown = [shortened(masks.own_text(line)) for line in found[:LINES_MAX]]
     if len(found) > LINES_MAX:
-        kept.append(f"and {len(found) - LINES_MAX} more")
-    return kept
+        shown.append(f"and {len(found) - LINES_MAX} more")
+    return shown
 
 
 def shortened(text: str) -> str:

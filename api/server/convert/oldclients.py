@@ -62,13 +62,13 @@ def _restored(given: Part, stored: Part, version: Version) -> Part:
     """A part that the client has removed, such as the health check, stays removed."""
     changes: dict[str, Any] = {}
     for name in given.__struct_fields__:
-        sent, kept = getattr(given, name), getattr(stored, name)
+        sent, stored_value = getattr(given, name), getattr(stored, name)
         if version < _KNOWN_SINCE.get(type(given), {}).get(name, version):
-            changes[name] = sent or kept
-        elif isinstance(sent, msgspec.Struct) and isinstance(kept, msgspec.Struct):
-            changes[name] = _restored(sent, kept, version)
+            changes[name] = sent or stored_value
+        elif isinstance(sent, msgspec.Struct) and isinstance(stored_value, msgspec.Struct):
+            changes[name] = _restored(sent, stored_value, version)
         elif name == "mounts":
-            changes[name] = [_restored_mount(mount, kept, version) for mount in sent]
+            changes[name] = [_restored_mount(mount, stored_value, version) for mount in sent]
     return replace(given, **changes)
 
 

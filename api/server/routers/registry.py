@@ -44,10 +44,10 @@ class ImportBackend(Protocol):
 def not_automated(found: Sequence[SearchResult], *, automated_only: bool) -> list[SearchResult]:
     """Search results for API 1.44, where no image counts as automated. A search for automated images keeps the images
     that the registry doesn't call automated."""
-    kept = [each for each in found if not automated_only or not each.is_automated]
-    for each in kept:
+    matching = [each for each in found if not automated_only or not each.is_automated]
+    for each in matching:
         each.is_automated = False
-    return kept
+    return matching
 
 
 def routes(backend: Registries, importer: ImportBackend, drives: ImageService) -> list[Route]:

@@ -30,11 +30,11 @@ _ID_BYTES = 10
 class Containerd:
     """Satisfies `dataroot.Store`."""
 
-    def __init__(self, home: Path) -> None:
-        """`home`: containerd's own root."""
-        self._blobs = home / "io.containerd.content.v1.content/blobs/sha256"
-        self._names = home / "io.containerd.metadata.v1.bolt/meta.db"
-        self._snapshots = home / f"io.containerd.snapshotter.v1.{DRIVER}"
+    def __init__(self, root: Path) -> None:
+        """`root`: containerd's own root."""
+        self._blobs = root / "io.containerd.content.v1.content/blobs/sha256"
+        self._names = root / "io.containerd.metadata.v1.bolt/meta.db"
+        self._snapshots = root / f"io.containerd.snapshotter.v1.{DRIVER}"
         self._manifests: dict[str, Manifest] = {}
         """By image."""
 
@@ -88,8 +88,8 @@ class Containerd:
     def upper(self, container: str) -> Path:
         known = self._moby.at(b"snapshots", DRIVER.encode(), hex_digits(container).encode())
         name = dict(known.values()).get(b"name", b"")
-        kept = opened(content(self._snapshots / "metadata.db")).at(_VERSION, b"snapshots", name)
-        number = dict(kept.values()).get(b"id", b"")
+        bucket = opened(content(self._snapshots / "metadata.db")).at(_VERSION, b"snapshots", name)
+        number = dict(bucket.values()).get(b"id", b"")
         if not number:
             raise NotFound("containerd has no snapshot for it")
         return self._snapshots / "snapshots" / str(varint(number)) / "fs"

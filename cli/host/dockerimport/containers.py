@@ -13,7 +13,7 @@ from cli.host.dockerimport.source import Container, MountPoint
 SHARED = "container:"
 """Prefix of a mode that joins another container's namespace."""
 _MODES = ("NetworkMode", "PidMode", "IpcMode")
-_KEPT = ("IPAMConfig", "Links", "Aliases", "DriverOpts")
+_ENDPOINT_KEYS = ("IPAMConfig", "Links", "Aliases", "DriverOpts")
 """Fields of an endpoint that a user can set. All others are results."""
 _SHORT_ID = 12
 
@@ -47,17 +47,17 @@ def in_order(containers: Sequence[Container]) -> list[Container]:
     found: dict[str, Container] = {}
     begun: set[str] = set()
 
-    def place(container: Container) -> None:
+    def visit(container: Container) -> None:
         if container.id in begun:
             return
         begun.add(container.id)
         for need in sorted(needs(container)):
             if need in known:
-                place(known[need])
+                visit(known[need])
         found[container.id] = container
 
     for each in containers:
-        place(each)
+        visit(each)
     return list(found.values())
 
 
@@ -81,9 +81,9 @@ def _host_config(container: Container, names: Mapping[str, str]) -> dict[str, An
     host["Binds"] = [
         *(host.get("Binds") or []),
         *(
-            f"{each.source}:{each.place}{'' if each.writable else ':ro'}"
+            f"{each.source}:{each.target}{'' if each.writable else ':ro'}"
             for each in container.mounts
-            if each.kind in ("volume", "bind") and each.place not in targets
+            if each.kind in ("volume", "bind") and each.target not in targets
         ),
     ]
     return host
@@ -99,12 +99,12 @@ def _named(mount: Mapping[str, Any], mounts: Sequence[MountPoint]) -> dict[str, 
     """With the volume made by dockerd."""
     if mount.get("Type") != "volume" or mount.get("Source"):
         return dict(mount)
-    made = next((each.source for each in mounts if each.place == mount.get("Target")), "")
+    made = next((each.source for each in mounts if each.target == mount.get("Target")), "")
     return {**mount, "Source": made}
 
 
 def _endpoint(container: Container, endpoint: Mapping[str, Any]) -> dict[str, Any]:
-    found = {key: endpoint[key] for key in _KEPT if endpoint.get(key)}
+    found = {key: endpoint[key] for key in _ENDPOINT_KEYS if endpoint.get(key)}
     # Engines before 25 wrote down the short id, which has changed.
     aliases = [alias for alias in found.pop("Aliases", []) if alias != container.id[:_SHORT_ID]]
     address = endpoint.get("DesiredMacAddress")

@@ -89,18 +89,18 @@ class Store(Protocol):
 class DataRoot:
     """The data root of a dockerd. After a change from one store to another, both are read."""
 
-    def __init__(self, root: Path, home: Path | None = None) -> None:
-        """`home`: the root of dockerd's containerd, if not in the usual location. Raises NotFound."""
+    def __init__(self, root: Path, containerd_root: Path | None = None) -> None:
+        """`containerd_root`: the root of dockerd's containerd, if not in the usual location. Raises NotFound."""
         self._root = root
         # dockerd starts a containerd of its own, or uses the system's.
-        homes = (root / "containerd/daemon", home or root.parent / "containerd")
-        known: list[tuple[str, Store]] = [(containerd.DRIVER, containerd.Containerd(home)) for home in homes]
+        candidates = (root / "containerd/daemon", containerd_root or root.parent / "containerd")
+        known: list[tuple[str, Store]] = [(containerd.DRIVER, containerd.Containerd(path)) for path in candidates]
         known.append((overlay2.DRIVER, overlay2.Overlay2(root)))
         self._stores = {driver: store for driver, store in reversed(known) if store.there}
         """The latest last."""
         if not self._stores and not any((root / name).is_dir() for name in ("image", "volumes")):
             raise NotFound(f"{root} is not the data root of a dockerd")
-        self._homes: dict[str, Store] = {}
+        self._store_by_image: dict[str, Store] = {}
         """By image."""
         self._ids: dict[str, str] = {}
         """Image ids, by their names in containers' records."""
@@ -118,7 +118,7 @@ class DataRoot:
 
     def layers(self, image: Image) -> Sequence[Layer]:
         """Lowest first. Raises InvalidArgument, OSError."""
-        return self._homes[image.id].layers(image)
+        return self._store_by_image[image.id].layers(image)
 
     def _images(self, left: list[Skipped]) -> Sequence[Image]:
         """Of an image or tag in both stores, containerd's counts: dockerd's newer store."""
@@ -132,8 +132,8 @@ class DataRoot:
         for store in reversed(self._stores.values()):
             for image in store.images(left):
                 self._ids[image.called or image.id] = image.id
-                if image.id not in self._homes:
-                    self._homes[image.id] = store
+                if image.id not in self._store_by_image:
+                    self._store_by_image[image.id] = store
                     found.append(replace(image, tags=[tag for tag in image.tags if tag not in tags]))
                     tags.update(image.tags)
         return found

@@ -54,7 +54,7 @@ class Network(msgspec.Struct, frozen=True):
 class MountPoint(msgspec.Struct, frozen=True):
     kind: str
     """`volume`, `bind`, `tmpfs`"""
-    place: str
+    target: str
     source: str
     """The volume's name, or a path of the host."""
     writable: bool

@@ -105,15 +105,15 @@ def _certificate(certificate: CertificateReport) -> str:
 def _ports(view: ServiceView) -> Iterator[tuple[str, str]]:
     """From the service's endpoint, which has the numbers that the swarm has chosen."""
     addresses = publishing.wanted(view.spec.get("Labels") or {})
-    by_place: dict[str, list[str]] = {}
+    by_scope: dict[str, list[str]] = {}
     for port in view.endpoint.ports or ():
         number = port.get("PublishedPort", 0)
-        place = "its node" if port.get("PublishMode") == "host" else "every node"
-        place = f"{addresses[number]} of {place}" if number in addresses else place
-        by_place.setdefault(place, []).append(f"{number or 'any'}/{port.get('Protocol', 'tcp')}")
-    for place, ports in by_place.items():
+        scope = "its node" if port.get("PublishMode") == "host" else "every node"
+        scope = f"{addresses[number]} of {scope}" if number in addresses else scope
+        by_scope.setdefault(scope, []).append(f"{number or 'any'}/{port.get('Protocol', 'tcp')}")
+    for scope, ports in by_scope.items():
         more = f" and {len(ports) - PORTS_MAX} more" if len(ports) > PORTS_MAX else ""
-        yield view.spec["Name"], f"port {', '.join(ports[:PORTS_MAX])}{more} on {place}"
+        yield view.spec["Name"], f"port {', '.join(ports[:PORTS_MAX])}{more} on {scope}"
 
 
 def _closed_ports(client: Client, service: str) -> Iterator[tuple[str, str]]:

@@ -60,20 +60,20 @@ def keep(client: Client, service: StackService, current: Deployed | None, last: 
     single = not spec.mode.on_each_node and replicas_of(spec, current) <= 1
     if before is None and (paths or anonymous):
         service.risks += _left_in_compose(client, spec, paths | anonymous)
-    kept = {}
+    sources = {}
     for path in sorted(paths | anonymous):
         if path in named:
-            kept[path] = named[path]
+            sources[path] = named[path]
         elif single and in_use is not None:
-            kept[path] = in_use.get(path) or _name(spec.name, path)
+            sources[path] = in_use.get(path) or _name(spec.name, path)
             stays = "stays on its node and " if spec.labels.get(VOLUMES, "stay") == "stay" else ""
             service.plan_lines.append(f"keep {path} of {spec.name} in a volume, so it {stays}stops for each update")
         else:
             yield f"{spec.name}: each new task starts with an empty {path}. Mount a named volume there to keep its data"
-    if kept:
+    if sources:
         mounts = declared | {
             path: _mount(declared.get(path) or Mount(target=path), source, spec.labels[STACK])
-            for path, source in kept.items()
+            for path, source in sources.items()
         }
         service.spec = with_container(spec, replace(spec.task_template.container_spec, mounts=list(mounts.values())))
         service.spec = with_data(service)

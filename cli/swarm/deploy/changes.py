@@ -291,8 +291,8 @@ def _labels_change_containers(before: ServiceSpec, after: ServiceSpec) -> bool:
     if before.labels.get(PORT_CHECK) != after.labels.get(PORT_CHECK) == "false":  # a task may be waiting for its port
         return True
     old, new = publishing.wanted(before.labels), publishing.wanted(after.labels)
-    kept_ports = set(before.host_ports) & set(after.host_ports)
-    if any(old.get(port.published_port) != new.get(port.published_port) for port in kept_ports):
+    common_ports = set(before.host_ports) & set(after.host_ports)
+    if any(old.get(port.published_port) != new.get(port.published_port) for port in common_ports):
         return True
     container = after.task_template.container_spec
     try:

@@ -318,11 +318,11 @@ class Deployment:
         specs: Sequence[ServiceSpec],
         current: Mapping[str, Deployed],
         scaled: Collection[str],
-        kept: Collection[str] = (),
+        exempt: Collection[str] = (),
         *,
         is_restore: bool = False,
     ) -> Changes:
-        """`kept`: the services that keep their present specs."""
+        """`exempt`: the services that keep their present specs."""
         tasks = {name: tasks_of(self._client, service.id) for name, service in current.items()}
         states = {name: [task.status.state for task in found] for name, found in tasks.items()}
         history = history_of(self._client, self._name)
@@ -335,8 +335,8 @@ class Deployment:
             changing={name for name, service in current.items() if _is_changing(service) and not is_restore},
             deployed=[revision.services for revision in history.revisions if revision.result == Result.SUCCEEDED],
         )
-        specs = [spec for spec in specs if spec.name not in kept]
-        specs += [spec for name, spec in present.specs.items() if name in kept]
+        specs = [spec for spec in specs if spec.name not in exempt]
+        specs += [spec for name, spec in present.specs.items() if name in exempt]
         if is_restore:
             specs = with_present_protection(specs, present.specs)
         revert = Revert(self._name, specs, present)
@@ -442,25 +442,25 @@ class Deployment:
         because its earlier spec could remove a protection. Returns a report on those that keep the new version."""
         self._lock.confirm()
         current = services_of(self._client, self._name)
-        kept, scaled, report = set(), set(), []
+        exempt, scaled, report = set(), set(), []
         for name, service in current.items():
             planned_from, submitted = failed.current.get(name), failed.submitted.get(name)
             changes = changes_by_others(service, planned_from, submitted)
             created_by_others = planned_from is None and name not in failed.changed
             if changes or created_by_others:
-                kept.add(name)
+                exempt.add(name)
             if changes and submitted is not None:
                 report += [f"{name}: was not restored, because another command has changed it", *changes]
             known = [planned_from.spec if planned_from is not None else None, submitted]
             if service.spec.mode not in [spec.mode for spec in known if spec is not None]:
                 scaled.add(name)
         # A service that keeps its new version needs the services that were created for it.
-        needed = with_dependencies(failed.stack, kept & failed.submitted.keys())
-        for name in sorted((needed & current.keys()) - failed.current.keys() - kept):
-            kept.add(name)
+        needed = with_dependencies(failed.stack, exempt & failed.submitted.keys())
+        for name in sorted((needed & current.keys()) - failed.current.keys() - exempt):
+            exempt.add(name)
             report.append(f"{name}: was not removed, because a service that was not restored depends on it")
-        specs = self._specs_of(before, failed.current.keys() - kept)
-        restore = self._plan_return(specs, current, scaled, kept, is_restore=True)
+        specs = self._specs_of(before, failed.current.keys() - exempt)
+        restore = self._plan_return(specs, current, scaled, exempt, is_restore=True)
         self._wait_for_jobs(restore)
         self._roll_out(restore)
         return report

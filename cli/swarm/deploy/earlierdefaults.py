@@ -52,10 +52,10 @@ def file_modes(service: StackService, current: Deployed | None) -> Iterator[str]
         configs=[_with_mode(reference, before) for reference in task.container_spec.configs],
     )
     # Only a secret is a file that not all users of this machine can read.
-    for wanted, kept in zip(task.container_spec.secrets, container.secrets, strict=True):
-        if wanted != kept and kept.file is not None:
+    for wanted, old in zip(task.container_spec.secrets, container.secrets, strict=True):
+        if wanted != old and old.file is not None:
             yield (
-                f"{service.spec.name}: {kept.file.name} stays readable for all users of the container. To give it the "
+                f"{service.spec.name}: {old.file.name} stays readable for all users of the container. To give it the "
                 "owner and mode of the project's file, pass --force-recreate"
             )
     service.spec = with_container(service.spec, container)

@@ -64,9 +64,9 @@ def _clear(client: Client, stack: str) -> str:
     client.request("DELETE", f"{stack_path(stack)}/revisions")
     remove_old_versions(client, stack, [])
     services = client.get("/services", list[dict[str, Any]], filters={"label": [f"{STACK_LABEL}={stack}"]})
-    if kept := sorted(service["Spec"]["Name"] for service in services if service.get("PreviousSpec")):
+    if with_previous := sorted(service["Spec"]["Name"] for service in services if service.get("PreviousSpec")):
         raise Conflict(
-            f"removed the revisions of {stack}, but not the previous spec and secrets of {', '.join(kept)}. "
+            f"removed the revisions of {stack}, but not the previous spec and secrets of {', '.join(with_previous)}. "
             "Finish the update or promote the canary, and clear the history again"
         )
     return f"removed the history of {stack}"

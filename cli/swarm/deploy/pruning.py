@@ -59,16 +59,16 @@ def order(stack: Stack, current: Mapping[str, Deployed], pruned: Sequence[str], 
 def _unselected_successor(old: ServiceSpec, stack: Stack, current: Mapping[str, Deployed]) -> str:
     """The service of the file that would take its place, if the deployment leaves that one out. Else empty."""
 
-    def takes_its_place(spec: ServiceSpec, matches: Callable[[ServiceSpec, ServiceSpec], bool]) -> bool:
+    def is_replacement(spec: ServiceSpec, matches: Callable[[ServiceSpec, ServiceSpec], bool]) -> bool:
         before = current.get(spec.name)
         return matches(spec, old) and not (before is not None and matches(before.spec, old))
 
     # The strongest evidence decides: a worker may have the volume of a web service, and does not serve its route.
     for matches in (shares_entrance, shares_data, are_indistinct):
-        if any(takes_its_place(service.spec, matches) for service in stack.services):
+        if any(is_replacement(service.spec, matches) for service in stack.services):
             return ""
         for spec in stack.unselected:
-            if takes_its_place(spec, matches):
+            if is_replacement(spec, matches):
                 return spec.name
     return ""
 

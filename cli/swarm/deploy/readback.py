@@ -43,9 +43,12 @@ def changes_by_others(stored: Deployed, planned_from: Deployed | None, submitted
     # The managers may have rolled an earlier update back. Unlike a user's rollback, that leaves no previous spec.
     rolled_back_automatically = stored.update_state.startswith("rollback") and stored.previous_spec is None
     if rolled_back_automatically and planned_from is not None and planned_from.previous_spec is not None:
-        known += [planned_from.previous_spec, accesscontrol.kept(planned_from.previous_spec, planned_from.spec)]
+        known += [
+            planned_from.previous_spec,
+            accesscontrol.with_protection(planned_from.previous_spec, planned_from.spec),
+        ]
     if rolled_back_automatically and planned_from is not None and submitted is not None:
-        known.append(accesscontrol.kept(planned_from.spec, submitted))
+        known.append(accesscontrol.with_protection(planned_from.spec, submitted))
     # The other command has started from the spec that is closest to the stored one.
     return min((_changes(spec, stored.spec) for spec in known), key=len, default=[])
 

@@ -301,11 +301,11 @@ class Revert:
         """Tasks would wait forever for a job that has failed or is gone."""
         unfinished = self._jobs - {*self._present.completed}
         entries = _after(spec)
-        kept = [entry for entry in entries if self._service_in(entry) not in unfinished]
-        if kept == entries:
+        remaining = [entry for entry in entries if self._service_in(entry) not in unfinished]
+        if remaining == entries:
             return spec
         labels = {key: value for key, value in spec.labels.items() if key != AFTER}
-        return replace(spec, labels=labels | ({AFTER: ",".join(kept)} if kept else {}))
+        return replace(spec, labels=labels | ({AFTER: ",".join(remaining)} if remaining else {}))
 
     def _service_in(self, entry: str) -> str:
         name = entry.partition(":")[0].strip()
@@ -340,7 +340,7 @@ def with_present_protection(specs: Sequence[ServiceSpec], present: Mapping[str, 
     options = set(accesscontrol.OPTIONS)
     if present.keys() - {spec.name for spec in specs}:
         options.remove(httppolicy.FORWARD_AUTH)
-    return [accesscontrol.kept(spec, present.get(spec.name, spec), options) for spec in specs]
+    return [accesscontrol.with_protection(spec, present.get(spec.name, spec), options) for spec in specs]
 
 
 def _with_same_data(spec: ServiceSpec, others: Iterable[ServiceSpec]) -> ServiceSpec | None:
@@ -382,16 +382,16 @@ def _with_present_data(spec: ServiceSpec, now: ServiceSpec) -> ServiceSpec:
         return _with_location_of(spec, now) if uses_data else spec
     task, container = spec.task_template, spec.task_template.container_spec
     named = {mount.target for mount in container.mounts if mount.source or mount.type != "volume"}
-    kept = {mount.target: mount for mount in now.task_template.container_spec.mounts if is_anonymous(mount)}
-    kept = {target: mount for target, mount in kept.items() if target not in named}
-    mounts = [*(mount for mount in container.mounts if mount.target not in kept), *kept.values()]
+    reused = {mount.target: mount for mount in now.task_template.container_spec.mounts if is_anonymous(mount)}
+    reused = {target: mount for target, mount in reused.items() if target not in named}
+    mounts = [*(mount for mount in container.mounts if mount.target not in reused), *reused.values()]
     if not any(map(is_persistent, mounts)):
         return spec
     task = replace(task, container_spec=replace(container, mounts=mounts))
     spec = replace(spec, labels=spec.labels | {VOLUMES: now.labels[VOLUMES]}, task_template=task)
     spec = _with_location_of(spec, now)
     # Two tasks must not write to a volume that the earlier spec did not have.
-    return replace(spec, update_config=now.update_config, rollback_config=now.rollback_config) if kept else spec
+    return replace(spec, update_config=now.update_config, rollback_config=now.rollback_config) if reused else spec
 
 
 def _with_location_of(spec: ServiceSpec, now: ServiceSpec) -> ServiceSpec:

@@ -148,7 +148,7 @@ def _check(state: State, node: NodeView, this_node: str, *, force: bool) -> None
 
 def _data_left(state: State, node: NodeView) -> list[str]:
     moved = state.data_on(node, "move") if node.status.state == "ready" else []
-    return sorted({*state.data_on(node), *state.untied_data_on(node)} - {*moved})
+    return sorted({*state.data_on(node), *state.unprotected_data_on(node)} - {*moved})
 
 
 def _plan(state: State, node: NodeView, guarded: list[NodeView]) -> Iterator[str]:

@@ -57,8 +57,8 @@ def reboot(given: argparse.Namespace) -> str:
             parts += state.drain_warnings(node)
         if state.loses_quorum(node):
             parts.append("the swarm cannot be changed meanwhile")
-        if untied := state.untied_data_on(node):
-            parts.append(f"{', '.join(untied)} may start on another node with empty volumes (see shoal.volumes)")
+        if unprotected := state.unprotected_data_on(node):
+            parts.append(f"{', '.join(unprotected)} may start on another node with empty volumes (see shoal.volumes)")
         return "; ".join(parts)
 
     return _roll(given, plan, _Turn.reboot, "rebooted")

@@ -116,13 +116,13 @@ class State(msgspec.Struct, frozen=True, kw_only=True):
             elif service.id not in self.start_first:
                 yield f"{service.name} will be down while it moves, because its update order is not start-first"
 
-    def untied_data_on(self, node: NodeView) -> list[str]:
+    def unprotected_data_on(self, node: NodeView) -> list[str]:
         """The services with a writable volume on the node whose tasks may start elsewhere without it."""
-        tied = self.data_on(node, "stay", "move")
+        protected = self.data_on(node, "stay", "move")
         return [
             service.name
             for service in self._long_running()
-            if service.name not in tied and service.mode == "replicated"
+            if service.name not in protected and service.mode == "replicated"
             if any(task.node_id == node.id and any(map(_has_data, _mounts(task))) for task in self._of(service))
         ]
 
@@ -132,7 +132,7 @@ class State(msgspec.Struct, frozen=True, kw_only=True):
         movable = [
             service for service in self.only_on(node) if service.mode == "replicated" and service.volumes is None
         ]
-        leaves_data = self.data_on(node, "move") or self.untied_data_on(node)
+        leaves_data = self.data_on(node, "move") or self.unprotected_data_on(node)
         return bool(movable) and any(map(is_healthy, others)) and not leaves_data
 
     def regressions(self, before: State) -> Iterator[str]:
@@ -157,5 +157,5 @@ def _mounts(task: TaskView) -> list[dict[str, Any]]:
 
 
 def _has_data(mount: dict[str, Any]) -> bool:
-    kept = mount.get("Type", "volume") in ("volume", "bind") and not mount.get("Source", "").endswith(".sock")
-    return kept and not mount.get("ReadOnly")
+    is_data = mount.get("Type", "volume") in ("volume", "bind") and not mount.get("Source", "").endswith(".sock")
+    return is_data and not mount.get("ReadOnly")

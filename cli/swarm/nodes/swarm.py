@@ -47,8 +47,8 @@ def update(client: Client, node_id: str, labels: Mapping[str, str] | None = None
         try:
             node = client.get(f"/nodes/{node_id}", NodeView)
             merged = labels_of(node) | dict(labels or {})
-            kept = {key: value for key, value in merged.items() if value or key not in (labels or {})}
-            spec = node.spec | fields | {"Labels": kept}
+            new_labels = {key: value for key, value in merged.items() if value or key not in (labels or {})}
+            spec = node.spec | fields | {"Labels": new_labels}
             client.request("POST", f"/nodes/{node_id}/update", spec, version=node.version.index)
         except (OutOfSequence, NotFound) as error:
             return [error.message]

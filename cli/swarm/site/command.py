@@ -79,8 +79,8 @@ def _parser() -> Parser:
 
 
 def _add_source(parser: Parser, *, required: bool) -> None:
-    places = "s3:HOST/BUCKET, sftp:USER@HOST:/PATH, or a directory that all nodes share"
-    parser.add_argument("--repository", default="", required=required, metavar="LOCATION", help=places)
+    forms = "s3:HOST/BUCKET, sftp:USER@HOST:/PATH, or a directory that all nodes share"
+    parser.add_argument("--repository", default="", required=required, metavar="LOCATION", help=forms)
     variables = "a file with RESTIC_PASSWORD=... and the storage's keys"
     parser.add_argument("--credentials", type=Path, required=required, metavar="FILE", help=variables)
 

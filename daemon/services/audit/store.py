@@ -29,12 +29,12 @@ RETRY_S: Final = 2.0
 
 def newest(entries: Iterable[AuditEntry], count: int) -> list[AuditEntry]:
     """Each once, the oldest first. Pure."""
-    kept: dict[str, AuditEntry] = {}
+    latest: dict[str, AuditEntry] = {}
     for entry in entries:
-        kept[entry.id] = entry
-        if len(kept) > 2 * count + 1000:
-            kept = {entry.id: entry for entry in _last(kept.values(), count)}
-    return _last(kept.values(), count)
+        latest[entry.id] = entry
+        if len(latest) > 2 * count + 1000:
+            latest = {entry.id: entry for entry in _last(latest.values(), count)}
+    return _last(latest.values(), count)
 
 
 def _last(entries: Iterable[AuditEntry], count: int) -> list[AuditEntry]:

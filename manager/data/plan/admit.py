@@ -43,7 +43,7 @@ def admit(
     """
     plan = Plan(view, survey, stack, request)
     specs, counts = _declared(view, stack, request)
-    nodes = Placer(plan, this_node).place()
+    nodes = Placer(plan, this_node).assign_nodes()
     changes.check(plan)
     sharing.check(plan, specs if has_file else None, nodes)
     stored = {}

@@ -90,7 +90,7 @@ def _earlier(plan: Plan, service: Planned, mount: RecordedMount, in_use: Collect
     """Stored facts decide first: the same data, data that was left, or the service's own at that path."""
     own_identities = plan.identities(mount.place, service.replicas)
     # The data of a removed service with this name may have gone on under another one.
-    kept = plan.written_by(service.spec, service.replicas) if service.before is not None else in_use
+    still_written = plan.written_by(service.spec, service.replicas) if service.before is not None else in_use
     names = list(plan.records)
     if service.before is not None and service.name in plan.records:
         names.insert(0, service.name)
@@ -107,7 +107,7 @@ def _earlier(plan: Plan, service: Planned, mount: RecordedMount, in_use: Collect
                 return _Earlier(name, earlier)
         for earlier in sorted(mounts, key=lambda other: other.target != mount.target):
             is_own = name == service.name and overlap(earlier.target, mount.target)
-            if is_own and _is_given_up(plan, earlier, 1, kept):
+            if is_own and _is_given_up(plan, earlier, 1, still_written):
                 return _Earlier(name, earlier)
             if mount.place in earlier.left and _is_given_up(plan, earlier, 1, in_use):
                 return _Earlier(name, earlier)

@@ -53,19 +53,19 @@ class Placer:
             for mount in _mounts(spec):
                 self._users.setdefault(mount.source, set()).add(spec.name)
 
-    def place(self) -> dict[str, set[str]]:
+    def assign_nodes(self) -> dict[str, set[str]]:
         """Adds the placements and locations to the result. Returns the nodes on which each service may run."""
         plan = self._plan
         if plan.request.is_rollback:
             for service in plan.services:
                 self._keep_node(service)
         for group in self._groups():
-            self._place_group(group)
+            self._assign_group(group)
             for service in group:
                 self._check_constraints(service)
         for service in plan.services:
             for path in directories(service, read_only=True):
-                self._place_reader(service, path)
+                self._assign_reader(service, path)
             self._check_replicas(service)
             self._locate_bind_mounts(service)
             plan.result.placements[service.name] = self._placement(service)
@@ -150,7 +150,7 @@ class Placer:
 
     # --- services that share volumes --------------------------------------------------------------------------------
 
-    def _place_group(self, group: list[Planned]) -> None:
+    def _assign_group(self, group: list[Planned]) -> None:
         plan = self._plan
         has_project = any(service.given.project_paths for service in group)
         together = has_project or (len(group) > 1 and not all(moves(service.spec.labels) for service in group))
@@ -415,7 +415,7 @@ class Placer:
 
     # --- single services --------------------------------------------------------------------------------------------
 
-    def _place_reader(self, service: Planned, path: str) -> None:
+    def _assign_reader(self, service: Planned, path: str) -> None:
         """A node without the path would mount an empty directory."""
         plan, eligible = self._plan, self._homes(service) or self._eligible([service])
         writers = [

@@ -143,8 +143,8 @@ class _Meeting:
     def _hand_over(self, after: ServiceSpec | None) -> None:
         plan, source = self._plan, self._theirs.mount.source
         # The other replicas keep a template. The scheduler makes a task wait for one that is scaled away.
-        is_kept = after is not None and any(place.mount.source == source for place in written_places(after))
-        sources = [] if is_kept and after is not None and replicas_of(after) else [source]
+        still_writes = after is not None and any(place.mount.source == source for place in written_places(after))
+        sources = [] if still_writes and after is not None and replicas_of(after) else [source]
         handover = Handover(giver=self._name, taker=self._service.name, place=self._where, sources=sources)
         plan.result.handovers.append(handover)
         plan.result.gained.setdefault(self._service.name, []).append(source)

@@ -40,7 +40,7 @@ def layer(tmp_path: Path) -> Path:
 def test_made_once_and_taken_down(place: PluginPaths, layer: Path) -> None:
     for _ in range(2):
         roots.prepare(place, [layer], propagated=True)
-    assert roots.mounts_below(place.home) == [place.merged, place.propagated]
+    assert roots.mounts_below(place.directory) == [place.merged, place.propagated]
     assert (place.merged / "file").read_text() == "of the layer"
     (place.merged / "written").write_text("x")
     # What the plugin mounts is seen by the host: another mount namespace stands for the plugin's.
@@ -50,7 +50,7 @@ def test_made_once_and_taken_down(place: PluginPaths, layer: Path) -> None:
 
     roots.take_down(place)
     roots.take_down(place)
-    assert roots.mounts_below(place.home) == []
+    assert roots.mounts_below(place.directory) == []
     assert list((place.propagated / "v").iterdir()) == []
     roots.prepare(place, [layer], propagated=False)
     assert (place.merged / "written").read_text() == "x", "what it wrote stays"
@@ -66,7 +66,7 @@ def test_removal_does_not_walk_into_what_is_mounted(place: PluginPaths, layer: P
     mounts.bind(precious, place.propagated / "bound")
     roots.remove(place)
     assert (precious / "data").read_text() == "kept"
-    assert not place.home.exists()
+    assert not place.directory.exists()
     assert not place.sockets.exists()
     assert roots.mounts_below(tmp_path) == []
     roots.remove(place)

@@ -139,7 +139,7 @@ async def test_holes_are_never_read_or_filled(node):
 
 async def test_a_volume_that_grows_during_a_pass_does_not_fill_the_disk(node, monkeypatch):
     source, replica = await volume(node), replica_of(node)
-    monkeypatch.setattr("worker.engine.files.freespace.KEPT_SHARE", 2)
+    monkeypatch.setattr("worker.engine.files.freespace.RESERVE_SHARE", 2)
     monkeypatch.setattr(watchdog, "POLL_S", 0.001)
     with mounted(node.local.store.root / ".copies", "-t", "tmpfs", "-o", "size=128m", "small") as disk:
         await replica.describe()

@@ -14,7 +14,7 @@ from base import diskerrors
 
 @pytest.fixture(autouse=True)
 def home(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
-    monkeypatch.setattr(diskerrors, "_home", tmp_path)
+    monkeypatch.setattr(diskerrors, "_data_root", tmp_path)
     return tmp_path
 
 

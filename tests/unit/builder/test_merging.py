@@ -92,7 +92,7 @@ def test_a_file_is_lent_only_as_it_is(tmp_path: Path) -> None:
     plant(tmp_path / "files", {"a": "one", "b": "two"})
     os.chown(tmp_path / "files/b", 7, 7)
     aside = Staging(tmp_path / "aside")
-    aside.home.mkdir()
+    aside.directory.mkdir()
     origin = os.open(tmp_path / "files", os.O_RDONLY | os.O_DIRECTORY)
     try:
         put(tmp_path, Source(origin, "", True, "", "", lent=True), {}, aside)

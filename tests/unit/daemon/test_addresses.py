@@ -10,12 +10,12 @@ from daemon.swarm.addresses import (
     Interfaces,
     _ipv6,
     addressed,
+    own_manager_address,
     resolve_advertise,
     resolve_data_path,
     resolve_listen,
     resolve_remote,
     still_there,
-    way_home,
 )
 
 ONE = Interfaces(eth0="10.0.0.5")
@@ -124,7 +124,7 @@ def test_addresses_of_ipv6_have_brackets_before_a_port() -> None:
     assert resolve_data_path("eth0", six()) == "fd00::5"
     assert still_there("[fd00::5]:2377", six())
     assert not still_there("[fd00::6]:2377", six())
-    assert way_home("[::]:2377", "[fd00::5]:2377", six()) == "[fd00::5]:2377"
+    assert own_manager_address("[::]:2377", "[fd00::5]:2377", six()) == "[fd00::5]:2377"
 
 
 def test_ipv6_is_chosen_on_a_host_without_ipv4_and_for_managers_that_have_it() -> None:

@@ -94,5 +94,5 @@ def test_a_blob_leaves_room_and_a_small_one_is_always_written(fake: Disk, tmp_pa
 
 
 def test_what_stays_free() -> None:
-    assert freespace.kept(1000 * MIB) == 10 * MIB
-    assert freespace.kept(1 << 44) == 1 << 30
+    assert freespace.reserve(1000 * MIB) == 10 * MIB
+    assert freespace.reserve(1 << 44) == 1 << 30

@@ -48,8 +48,8 @@ async def test_files_are_there_before_the_blob_is_whole(host: Host, owner: TaskO
         unpacked = await unpacking
     assert unpacked is not None
     assert (unpacked.diff_id, unpacked.tar_size) == (digest_of(LAYER), len(LAYER))
-    assert (unpacked.home / "diff/second").read_bytes() == SECOND
-    host.store.unpacker.discard(unpacked.home)
+    assert (unpacked.directory / "diff/second").read_bytes() == SECOND
+    host.store.unpacker.discard(unpacked.directory)
 
 
 @pytest.mark.parametrize("end", ["close", "restart", "wrong", "cancel"])

@@ -328,5 +328,5 @@ def test_a_rollback_does_not_start_over_for_a_protection_that_no_label_can_keep(
     earlier = release("1", {f"route.r{number}.path": f"/r{number}" for number in range(httplabels.ROUTES_MAX - 1)})
     present = release("2", {"path": "/a,/b,/c", "allow": "10.0.0.0/24"})
     monkeypatch.setattr(accesscontrol, "losses", Mock(wraps=accesscontrol.losses))
-    assert accesscontrol.kept(earlier, present) == earlier
+    assert accesscontrol.with_protection(earlier, present) == earlier
     assert accesscontrol.losses.call_count == 1

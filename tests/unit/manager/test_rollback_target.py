@@ -94,5 +94,5 @@ def test_another_forward_auth_service_counts_as_a_loss():
     route = {"shoal.http.host": "shop.test", "shoal.http.port": "80"}
     earlier = ServiceSpec(name="web", labels=route | {"shoal.http.forward-auth": "service:weak/verify"})
     present = ServiceSpec(name="web", labels=route | {"shoal.http.forward-auth": "service:strict/verify"})
-    assert accesscontrol.kept(earlier, present) == present
+    assert accesscontrol.with_protection(earlier, present) == present
     assert "loses its present forward-auth" in accesscontrol.notes(present, earlier)[0]

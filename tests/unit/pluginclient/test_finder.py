@@ -29,7 +29,7 @@ class Two:
             raise NotFound(f"plugin {text} is disabled")
         if self.driver_name(text) != "acme/vols:latest":
             return None
-        return Plugin("acme/vols:latest", Address(socket=Path("/none")), home=Path("/home"), handshake=False)
+        return Plugin("acme/vols:latest", Address(socket=Path("/none")), directory=Path("/home"), handshake=False)
 
     async def ready(self, text: str) -> None:
         self.waited.append(text)
@@ -43,10 +43,10 @@ async def test_managed_ones_come_first_and_need_no_handshake(tmp_path: Path) -> 
     assert finder.driver_name("acme/vols") == "acme/vols:latest"
     assert finder.driver_name("little") == "little"
     found = await finder.driver("acme/vols")
-    assert (found.name, found.home, await found.activate()) == ("acme/vols:latest", Path("/home"), True)
+    assert (found.name, found.directory, await found.activate()) == ("acme/vols:latest", Path("/home"), True)
     assert managed.waited == ["acme/vols"]
     assert list(finder.managed_names(LOG)) == []
-    assert finder.find("little").home is None
+    assert finder.find("little").directory is None
     for name, text in (("acme/off", "is disabled"), ("other", 'plugin "other" not found')):
         with pytest.raises(NotFound, match=text):
             finder.find(name)

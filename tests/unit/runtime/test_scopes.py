@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from api.errors import InvalidArgument
-from worker.engine.runtime.scopes import own_service, place
+from worker.engine.runtime.scopes import choose_cgroup, own_service
 from worker.engine.runtime.spec import cgroup_path
 
 
@@ -25,14 +25,14 @@ from worker.engine.runtime.spec import cgroup_path
     ],
 )
 def test_place(parent: str, shared: bool, always_scope: bool, cgroup: str, slice_: str | None) -> None:
-    found, scope = place(cgroup_path("c1", parent), shared=shared, always_scope=always_scope)
+    found, scope = choose_cgroup(cgroup_path("c1", parent), shared=shared, always_scope=always_scope)
     assert (found, scope and scope.slice) == (cgroup, slice_)
 
 
 @pytest.mark.parametrize("name", [".slice", "a--b.slice", "a-.slice", "-a.slice", "a b.slice", "ä.slice"])
 def test_invalid_slices_are_refused(name: str) -> None:
     with pytest.raises(InvalidArgument, match="not a valid systemd slice"):
-        place(cgroup_path("c1", name), shared=True, always_scope=False)
+        choose_cgroup(cgroup_path("c1", name), shared=True, always_scope=False)
 
 
 @pytest.mark.parametrize(

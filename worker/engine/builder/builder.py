@@ -43,7 +43,7 @@ from worker.engine.registry.registries import Registries
 from worker.engine.remap import NOT_REMAPPED, Remap
 
 
-class Kept(Protocol):
+class FileCache(Protocol):
     """Files of a build for later builds."""
 
     async def records(self) -> list[CacheRecord]: ...
@@ -65,10 +65,10 @@ class Builder:
         data_root: Path,
         clock: Clock,
         version: str,
-        kept: Sequence[Kept] = (),
+        caches: Sequence[FileCache] = (),
         remap: Remap = NOT_REMAPPED,
     ) -> None:
-        """`kept`: stores of files besides the builder's own that a prune may empty."""
+        """`caches`: stores of files besides the builder's own that a prune may empty."""
         self._store = store
         self._data_root = data_root
         self._containers = containers
@@ -88,7 +88,7 @@ class Builder:
             disk=disk,
             remap=remap,
         )
-        self._kept: Sequence[Kept] = (self._tools.caches, *kept)
+        self._caches: Sequence[FileCache] = (self._tools.caches, *caches)
 
     async def start_up(self) -> None:
         """Remove leftovers of builds that a crash has ended. Containers must be up already."""
@@ -141,8 +141,8 @@ class Builder:
             free = (await self._tools.disk.run(shutil.disk_usage, self._data_root)).free
             found = {record.id: record for record in over(found.values(), limits, free)}
         gone, freed = await self._store.forget_steps(found), 0
-        for kept in self._kept:
-            removed = await kept.remove(found)
+        for cache in self._caches:
+            removed = await cache.remove(found)
             freed += sum(found[each].size for each in removed)
             gone += removed
         self._events.publish("builder", "prune", "", {"reclaimed": str(freed)})
@@ -153,8 +153,8 @@ class Builder:
         if self._tools.limits is not None:  # a prune needs this list too
             raise self._tools.limits.scope.refusal("access to the cache of all builds")
         found = steps(self._store.index)
-        for kept in self._kept:
-            found += await kept.records()
+        for cache in self._caches:
+            found += await cache.records()
         return found
 
     async def solve(self, request: BuildRequest, client: Client) -> Built:

@@ -283,6 +283,6 @@ def _filled(about: Mapping[str, Any]) -> dict[str, Any]:
 
 def _json(about: Mapping[str, Any]) -> bytes:
     """As Go writes it."""
-    kept = {key: value for key, value in about.items() if value or key != "Variant"}
-    text = json.dumps(kept, separators=(",", ":"), ensure_ascii=False)
+    fields = {key: value for key, value in about.items() if value or key != "Variant"}
+    text = json.dumps(fields, separators=(",", ":"), ensure_ascii=False)
     return "".join(_ESCAPED.get(each, each) for each in text).encode("utf-8", "surrogateescape")

@@ -116,9 +116,9 @@ async def _build(tools: Tools, request: BuildRequest, context: Context, pins: In
 
 async def _solve(tools: Tools, request: BuildRequest, context: Context, pins: Ingestion, report: Report) -> str:
     """The image that buildx would get."""
-    async with tools.workspace.directory() as home:
-        await tools.disk.run((home / DEFAULT_DOCKERFILE).write_bytes, context.dockerfile.encode())
-        client = TextClient({CONTEXT: context.files, DOCKERFILE: home}, request.auths, report)
+    async with tools.workspace.directory() as scratch:
+        await tools.disk.run((scratch / DEFAULT_DOCKERFILE).write_bytes, context.dockerfile.encode())
+        client = TextClient({CONTEXT: context.files, DOCKERFILE: scratch}, request.auths, report)
         arguments = {name: value for name, value in request.build_args.items() if value is not None}
         try:
             image = (await solve(tools, replace(request, dockerfile="", build_args=arguments), client)).image

@@ -55,8 +55,8 @@ async def open_context(
 
     Raises: InvalidArgument (archive, Dockerfile), NotSupported, Upstream.
     """
-    async with directories.directory() as home:
-        files, spool = home / "files", home / "spool"
+    async with directories.directory() as scratch:
+        files, spool = scratch / "files", scratch / "spool"
         await disk.run(files.mkdir)
         text: str | None = None
         if git.is_git(remote):

@@ -139,7 +139,7 @@ def provenance(options: ProvenanceOptions, story: BuildMetadata) -> Attestation:
         *(Material(address, "sha1", commit) for address, commit in taken.repositories.items()),
         *(Material(address, "sha256", digest) for address, digest in taken.files.items()),
     ]
-    own = sorted(name for name, location in story.locations.items() if not _is_elsewhere(location))
+    own = sorted(name for name, source in story.locations.items() if not _is_elsewhere(source))
     complete = not own and set(story.locations.values()) <= {each.uri for each in materials}
     hermetic = complete and not taken.network
     vcs = {key.removeprefix("vcs:"): value for key, value in story.options.items() if key.startswith("vcs:") and value}

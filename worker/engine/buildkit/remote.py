@@ -26,13 +26,13 @@ from worker.engine.files.threadpipe import incoming
 PULL = "/moby.upload.v1.Upload/Pull"
 
 
-async def fetch(address: str, session: Session, home: Path, disk: Pool) -> tuple[Path, str]:
-    """Download a context and unpack it in `home`, an empty directory. If the address has a text, the text becomes the
+async def fetch(address: str, session: Session, work: Path, disk: Pool) -> tuple[Path, str]:
+    """Download a context and unpack it in `work`, an empty directory. If the address has a text, the text becomes the
     only file, `Dockerfile`. Returns the files, and the commit of a repository, "" for all else.
 
     Raises: InvalidArgument, NotSupported, Upstream.
     """
-    files, spool = home / "files", home / "spool"
+    files, spool = work / "files", work / "spool"
     await disk.run(files.mkdir)
     url = urllib.parse.urlsplit(address)
     if url.hostname != SESSION_HOST:
@@ -42,7 +42,7 @@ async def fetch(address: str, session: Session, home: Path, disk: Pool) -> tuple
             await came.thread.run(unpack_archive, came.source, files)
     elif git.is_git(address):
         source = git.parse(address)
-        commit = await git.fetch(source, files, lambda name: serve_agent(session, name, home))
+        commit = await git.fetch(source, files, lambda name: serve_agent(session, name, work))
         return await disk.run(git.inside, files, source.directory), commit
     elif is_web_address(address):
         await download(address, spool, disk)

@@ -96,19 +96,19 @@ class SessionClient:
     async def directory(
         self, name: str, *, only: Sequence[str] = (), without: Sequence[str] = ()
     ) -> AsyncIterator[Path]:
-        location = self._request.locations.get(name)
-        if location is None:
+        source = self._request.locations.get(name)
+        if source is None:
             raise NotFound(f"the client has no directory {name}")
-        if is_address(location):
-            files = await self._remote(location)
+        if is_address(source):
+            files = await self._remote(source)
             if without:
                 await self._directories.disk.run(leave_out, files, without)
             await self._look_at(name, files)
             yield files
             return
         small = name == DOCKERFILE or (bool(only) and all(path.endswith(IGNORE_FILE) for path in only))
-        key = "" if small or not self._session.shared_key else f"{self._session.shared_key}/{location}"
-        options = {"dir-name": [location], "followpaths": only, "exclude-patterns": without}
+        key = "" if small or not self._session.shared_key else f"{self._session.shared_key}/{source}"
+        options = {"dir-name": [source], "followpaths": only, "exclude-patterns": without}
         what = "dockerfile" if name == DOCKERFILE else CONTEXT
 
         async def receive(receiver: Receiver) -> None:
@@ -137,8 +137,8 @@ class SessionClient:
         async with self._fetching:
             if address not in self._fetched:
                 with self._progress.begin("[internal] load remote build context"):
-                    home = await self._stack.enter_async_context(self._directories.workspace.directory())
-                    self._fetched[address], commit = await fetch(address, self._session, home, self._directories.disk)
+                    work = await self._stack.enter_async_context(self._directories.workspace.directory())
+                    self._fetched[address], commit = await fetch(address, self._session, work, self._directories.disk)
                     if commit:
                         self.commits[address] = commit
             return self._fetched[address]
@@ -165,7 +165,7 @@ class SessionClient:
 
     @contextlib.asynccontextmanager
     async def agent(self, agent_id: str) -> AsyncIterator[Path]:
-        async with self._directories.workspace.directory() as home, serve_agent(self._session, agent_id, home) as path:
+        async with self._directories.workspace.directory() as work, serve_agent(self._session, agent_id, work) as path:
             yield path
 
     async def login(self, registry: str) -> AuthConfig | None:

@@ -39,8 +39,8 @@ class CallStream:
 
 
 @contextlib.asynccontextmanager
-async def serve_agent(session: Session, agent_id: str, home: Path) -> AsyncIterator[Path]:
-    """Provide the socket in `home` for the time of a `with` block. Raises NotFound if the client has no such agent."""
+async def serve_agent(session: Session, agent_id: str, work: Path) -> AsyncIterator[Path]:
+    """Provide the socket in `work` for the time of a `with` block. Raises NotFound if the client has no such agent."""
     name = agent_id or "default"
     try:
         await session.ask(CHECK, AgentRequest(id=name), Empty)
@@ -56,7 +56,7 @@ async def serve_agent(session: Session, agent_id: str, home: Path) -> AsyncItera
     def accept(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         connections.spawn(forward(reader, writer), name="connection")
 
-    path = home / "agent"
+    path = work / "agent"
     listener = await asyncio.start_unix_server(accept, path)
     try:
         yield path

@@ -24,7 +24,7 @@ def seen_networks(record: ContainerRecord, sandbox: Sandbox | None, networks: Ne
 def networks_of(record: ContainerRecord, sandbox: Sandbox | None) -> dict[str, EndpointSettings]:
     """The real endpoints while the container runs, the requested endpoints (without addresses) otherwise."""
     if sandbox is not None:
-        return {name: _kept(record.endpoints.get(name), made, name) for name, made in sandbox.endpoints.items()}
+        return {name: _as_shown(record.endpoints.get(name), made, name) for name, made in sandbox.endpoints.items()}
     mode = record.host_config.network_mode
     if record.config.network_disabled or mode.startswith("container:"):
         return {}
@@ -35,7 +35,7 @@ def networks_of(record: ContainerRecord, sandbox: Sandbox | None) -> dict[str, E
     return {name: requested.get(name, EndpointSettings()), **requested}
 
 
-def _kept(settings: EndpointSettings | None, made: EndpointSettings, network: str) -> EndpointSettings:
+def _as_shown(settings: EndpointSettings | None, made: EndpointSettings, network: str) -> EndpointSettings:
     """On `host` and `none` a container's endpoint settings have no effect, and are shown as they were given."""
     if settings is None or network not in ("host", "none"):
         return made

@@ -220,8 +220,8 @@ class ContainerStore:
         try:
             yield chosen
         finally:
-            kept = self._containers.get(holder)
-            if kept is None or kept.record.name != chosen:
+            existing = self._containers.get(holder)
+            if existing is None or existing.record.name != chosen:
                 del self._names[chosen]
 
     async def add(self, record: ContainerRecord) -> Container:

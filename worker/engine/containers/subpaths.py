@@ -66,8 +66,8 @@ class Subpaths:
         await self._disk.run(take_away_all, self._directory)
 
 
-def _mount(whole: Path, subpath: str, location: Path) -> None:
-    location.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+def _mount(whole: Path, subpath: str, mountpoint: Path) -> None:
+    mountpoint.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
     root = os.open(whole, os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
         part = open_beneath(root, posixpath.normpath(subpath), os.O_PATH)
@@ -82,10 +82,10 @@ def _mount(whole: Path, subpath: str, location: Path) -> None:
         os.close(root)
     try:
         if stat.S_ISDIR(os.fstat(part).st_mode):
-            location.mkdir(mode=0o700)
+            mountpoint.mkdir(mode=0o700)
         else:
-            location.touch(mode=0o600)
-        mounts.bind(Path(f"/proc/thread-self/fd/{part}"), location, recursive=False)
+            mountpoint.touch(mode=0o600)
+        mounts.bind(Path(f"/proc/thread-self/fd/{part}"), mountpoint, recursive=False)
     finally:
         os.close(part)
 

@@ -48,11 +48,11 @@ def in_memory(path: Path, spare: Path) -> sqlite3.Connection:
     """A copy of a database on a disk that can't be written, where SQLite opens no file. `spare`: a directory on another
     disk. Raises sqlite3.Error, OSError."""
     spare.mkdir(mode=0o700, parents=True, exist_ok=True)
-    with tempfile.TemporaryDirectory(dir=spare) as location:
+    with tempfile.TemporaryDirectory(dir=spare) as directory:
         for end in ("", "-wal"):
             with suppress(FileNotFoundError):
-                shutil.copyfile(path.with_name(path.name + end), Path(location, path.name + end))
-        with closing(connect(Path(location, path.name))) as source:
+                shutil.copyfile(path.with_name(path.name + end), Path(directory, path.name + end))
+        with closing(connect(Path(directory, path.name))) as source:
             copy = sqlite3.connect(":memory:", isolation_level=None, check_same_thread=False)
             source.backup(copy)
             return copy

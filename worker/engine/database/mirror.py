@@ -70,16 +70,16 @@ class _File(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class Mirror:
-    """All files of a database. `table_files` names the tables with a location of their own; None: the table has no
+    """All files of a database. `table_files` names the tables with a directory of their own; None: the table has no
     files, because other records determine its content."""
 
-    def __init__(self, home: Path, table_files: Mapping[str, TableFiles | None] | None = None) -> None:
-        self._home = home
+    def __init__(self, root: Path, table_files: Mapping[str, TableFiles | None] | None = None) -> None:
+        self._root = root
         self._table_files = dict(table_files or {})
 
     def files_of(self, table: str) -> TableFiles | None:
         """The files of a table; None for a table without files."""
-        return self._table_files[table] if table in self._table_files else TableFiles(self._home / table)
+        return self._table_files[table] if table in self._table_files else TableFiles(self._root / table)
 
     def put(self, table: str, key: str, value: bytes) -> None:
         """Write a record's file. Raises OSError. A record whose directory is missing gets no file.
@@ -134,7 +134,7 @@ class Mirror:
 
     def tables(self) -> list[str]:
         """Every table with a location for files."""
-        found = {entry.name for entry in self._home.iterdir() if entry.is_dir()} if self._home.is_dir() else set()
+        found = {entry.name for entry in self._root.iterdir() if entry.is_dir()} if self._root.is_dir() else set()
         return sorted(found | {table for table, table_files in self._table_files.items() if table_files is not None})
 
     def every(self) -> Iterator[Copy | Path]:
@@ -181,7 +181,7 @@ class Mirror:
 
     def mirror_file(self, name: str) -> MirrorFile:
         """A file about all other files."""
-        return MirrorFile(self._home / f"{name}{_SUFFIX}")
+        return MirrorFile(self._root / f"{name}{_SUFFIX}")
 
 
 class MirrorFile(msgspec.Struct, frozen=True):

@@ -20,7 +20,7 @@ from worker.engine.files.tarwriter import TarWriter
 
 _MARK = ".wh."
 _OPAQUE_MARK = ".wh..wh..opq"
-_KEPT_XATTRS = ("security.capability", "user.")
+_COPIED_XATTRS = ("security.capability", "user.")
 
 
 class Layer:
@@ -95,7 +95,7 @@ class _Changes:
             for name in os.listxattr(of, follow_symlinks=followed):
                 if name.startswith(overlayxattrs.PRIVATE):
                     continue
-                if name.startswith(_KEPT_XATTRS):
+                if name.startswith(_COPIED_XATTRS):
                     value = os.getxattr(of, name, follow_symlinks=followed)
                     found[f"SCHILY.xattr.{name}"] = value.decode("utf-8", "surrogateescape")
                 else:

@@ -16,30 +16,30 @@ _LINKS_MAX = 40
 def make_directories(root: int, path: str, owner: tuple[int, int] = (0, 0), mode: int = 0o755) -> None:
     """Make the missing directories of `path`. For a dangling link, make its target.
 
-    Raises OSError with the place: ENOTDIR for a file in the way, ELOOP for endless links.
+    Raises OSError with the path: ENOTDIR for a file in the way, ELOOP for endless links.
     """
     done, ahead, links = "", path.split("/"), 0
     while ahead:
         name = ahead.pop(0)
         if name in ("", "."):
             continue
-        location = f"{done}/{name}"
+        current = f"{done}/{name}"
         try:
-            os.close(open_in_root(root, location, os.O_PATH | os.O_DIRECTORY))
+            os.close(open_in_root(root, current, os.O_PATH | os.O_DIRECTORY))
         except FileNotFoundError:
             with closing_fd(open_directory(root, done or "/")) as parent:
                 link = _link(parent, name)
                 if link is not None:
                     links += 1
                     if links > _LINKS_MAX:
-                        raise OSError(errno.ELOOP, os.strerror(errno.ELOOP), location) from None
+                        raise OSError(errno.ELOOP, os.strerror(errno.ELOOP), current) from None
                     ahead = link.split("/") + ahead
                     done = "" if link.startswith("/") else done
                     continue
                 os.mkdir(name, 0o755, dir_fd=parent)
                 chmod_at(parent, name, mode)
                 os.chown(name, *owner, dir_fd=parent, follow_symlinks=False)
-        done = location
+        done = current
 
 
 def _link(parent: int, name: str) -> str | None:

@@ -10,9 +10,9 @@ import errno
 import os
 from pathlib import Path
 
-KEPT_SHARE = 100
+RESERVE_SHARE = 100
 """One part of so many stays free, ..."""
-KEPT_MAX = 1 << 30
+RESERVE_MAX = 1 << 30
 """... and never more than this."""
 STEP = 64 << 20
 """The disk is looked at again after so many bytes, because others write to it, too."""
@@ -28,9 +28,9 @@ class WouldFill(OSError):
         self.needed = needed
 
 
-def kept(size: int) -> int:
+def reserve(size: int) -> int:
     """How much of a disk of this size stays free."""
-    return min(size // KEPT_SHARE, KEPT_MAX)
+    return min(size // RESERVE_SHARE, RESERVE_MAX)
 
 
 class FreeSpace:
@@ -46,7 +46,7 @@ class FreeSpace:
         if self._left >= 0:
             return
         disk = os.statvfs(self._target)
-        free = disk.f_bavail * disk.f_frsize - kept(disk.f_blocks * disk.f_frsize)
+        free = disk.f_bavail * disk.f_frsize - reserve(disk.f_blocks * disk.f_frsize)
         if disk.f_blocks and size + _ENTRY > free:  # some file systems don't know their size
             raise WouldFill(size)
         self._left = max(0, min(free - size - _ENTRY, STEP))

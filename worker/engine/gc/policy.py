@@ -51,17 +51,17 @@ def is_full(free_bytes: int, disk_bytes: int, *, was_full: bool) -> bool:
     return free_bytes < (2 * least if was_full else least)
 
 
-def removable_steps(index: Index, pinned: Collection[str]) -> set[str]:
+def removable_steps(index: Index, in_use: Collection[str]) -> set[str]:
     """The images that exist only as cached build steps. A step below a build's result is part of that result.
 
     Args:
-        pinned: images that a running build uses.
+        in_use: images that a running build uses.
     """
     named = {*index.references.values(), *index.companions()}
     found = {
         record.id
         for record in index.visible()
-        if record.cache_only and record.id not in named and record.id not in pinned and not index.holds.get(record.id)
+        if record.cache_only and record.id not in named and record.id not in in_use and not index.holds.get(record.id)
     }
     for image in index.images.keys() - found:
         while (image := index.images[image].parent) in found:

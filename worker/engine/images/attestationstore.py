@@ -39,8 +39,8 @@ class TagTarget(msgspec.Struct, frozen=True):
         )
 
     def with_only(self, images: Collection[str]) -> TagTarget:
-        kept = {platform: image for platform, image in self.images.items() if image in images}
-        return TagTarget(kept, self.attestations, self.origin)
+        remaining = {platform: image for platform, image in self.images.items() if image in images}
+        return TagTarget(remaining, self.attestations, self.origin)
 
     def came(self, image: str) -> OriginalManifest | None:
         """The manifest that an image came with."""
@@ -51,7 +51,7 @@ class StatementStore(msgspec.Struct, frozen=True):
     blobs: BlobStore
     index: Index
     disk: Pool
-    pinned: Callable[[str], int]
+    pin_count: Callable[[str], int]
     """Whether somebody still needs a blob."""
     discard: Callable[[Path], None]
     """Removes a file in the background."""
@@ -91,7 +91,7 @@ class StatementStore(msgspec.Struct, frozen=True):
     def drop(self, old: Collection[str]) -> None:
         """Remove blobs of a name that changed or went (`Index.blobs_of`), unless another name has them, too."""
         for digest in old:
-            if not self.pinned(digest) and not self.index.needs_blob(digest):
+            if not self.pin_count(digest) and not self.index.needs_blob(digest):
                 aside = self.blobs.set_aside(digest)
                 if aside is not None:
                     self.discard(aside)

@@ -101,11 +101,11 @@ def settings(config: Mapping[str, Any], what: str) -> dict[str, Any]:
 
 def readable_settings(config: Mapping[str, Any]) -> tuple[dict[str, Any], list[str]]:
     """As `settings`, but wrong fields are left out and named: for stored images."""
-    kept: dict[str, Any] = {}
+    valid: dict[str, Any] = {}
     dropped = []
     for key, value in config.items():
         try:
-            kept |= settings({key: value}, "field")
+            valid |= settings({key: value}, "field")
         except InvalidArgument:
             dropped.append(key)
-    return kept, dropped
+    return valid, dropped

@@ -70,12 +70,12 @@ class Ingestion:
     def __init__(self, store: LayerStore) -> None:
         self._store = store
         self.layers: list[LayerRecord] = []
-        self.pinned: list[str] = []
+        self.pin_keys: list[str] = []
 
     def pin(self, key: str) -> None:
         """Keep a blob (by digest) or a layer (by chain id) until the ingestion ends."""
         self._store.pins[key] += 1
-        self.pinned.append(key)
+        self.pin_keys.append(key)
 
     async def put(self, data: bytes) -> str:
         """Keep a small blob; returns its digest."""

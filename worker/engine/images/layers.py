@@ -47,7 +47,7 @@ def chain_ids(diff_ids: list[str]) -> list[str]:
 class Unpacked(msgspec.Struct, frozen=True):
     """The content of a layer under a temporary name: to be placed or discarded."""
 
-    home: Path
+    directory: Path
     diff_id: str
     size: int
     """Bytes in files."""
@@ -68,12 +68,12 @@ class LayerStore:
             if name.startswith(_TEMPORARY):
                 remove_tree(self.root / name)
 
-    def _home(self, chain: str) -> Path:
+    def _directory(self, chain: str) -> Path:
         return self.root / chain.removeprefix("sha256:")
 
     def path(self, chain: str) -> Path:
         """The lower directory of a layer."""
-        return self._home(chain) / "diff"
+        return self._directory(chain) / "diff"
 
     def has(self, chain: str) -> bool:
         """True if the whole layer exists."""
@@ -124,8 +124,8 @@ class LayerStore:
         progress: Callable[[int], None] | None,
     ) -> Unpacked:
         """`known`: the diff id, if it need not be computed."""
-        home = self._aside()
-        diff = home / "diff"
+        directory = self._aside()
+        diff = directory / "diff"
         diff.mkdir(parents=True)
         diff.chmod(0o755)
         try:
@@ -139,36 +139,36 @@ class LayerStore:
             if expected and diff_id != expected:
                 raise InvalidArgument(f"layer has diff id {diff_id}, but the image's configuration says {expected}")
         except BaseException:
-            remove_tree(home)
+            remove_tree(directory)
             raise
-        return Unpacked(home, diff_id, done.bytes, tar_size)
+        return Unpacked(directory, diff_id, done.bytes, tar_size)
 
     def take(self, diff: Path, diff_id: str, size: int, tar_size: int) -> Unpacked:
         """Make a directory of the same file system, in overlayfs's form, the content of a layer."""
-        home = self._aside()
-        home.mkdir()
+        directory = self._aside()
+        directory.mkdir()
         try:
-            os.rename(diff, home / "diff")
+            os.rename(diff, directory / "diff")
         except OSError:
-            home.rmdir()
+            directory.rmdir()
             raise
-        return Unpacked(home, diff_id, size, tar_size)
+        return Unpacked(directory, diff_id, size, tar_size)
 
     def install(self, unpacked: Unpacked, chain: str) -> None:
         """Give a layer its name."""
         try:
-            os.rename(unpacked.home, self._home(chain))
+            os.rename(unpacked.directory, self._directory(chain))
         except OSError as error:
             if error.errno not in (errno.ENOTEMPTY, errno.EEXIST):
                 raise
-            remove_tree(unpacked.home)  # the same layer came another way
+            remove_tree(unpacked.directory)  # the same layer came another way
 
     def set_aside(self, chain: str) -> Path | None:
         """Take a layer out of sight, quickly. The caller removes the returned path (`remove_tree`). None for a missing
         layer."""
         aside = self._aside()
         try:
-            os.rename(self._home(chain), aside)
+            os.rename(self._directory(chain), aside)
         except FileNotFoundError:
             return None
         return aside

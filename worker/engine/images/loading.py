@@ -59,7 +59,7 @@ class Loader:
         finally:
             for task in early.values():
                 if not task.cancelled() and isinstance(unused := task.result(), Unpacked):
-                    self._store.unpacker.discard(unused.home)
+                    self._store.unpacker.discard(unused.directory)
 
     async def _receive(
         self,
@@ -148,7 +148,7 @@ class Loader:
                 raise result
             ready = result
             if ready.diff_id != diff_id:
-                self._store.unpacker.discard(ready.home)
+                self._store.unpacker.discard(ready.directory)
                 raise InvalidArgument(
                     f"layer has diff id {ready.diff_id}, but the image's configuration says {diff_id}"
                 )

@@ -197,12 +197,12 @@ class ImageStore:
         try:
             yield ingestion
         finally:
-            for key in ingestion.pinned:
+            for key in ingestion.pin_keys:
                 self.pins[key] -= 1
                 if not self.pins[key]:
                     del self.pins[key]
             await self.collect()
-            unused = {key for key in ingestion.pinned if not self.pins[key] and not self.index.needs_blob(key)}
+            unused = {key for key in ingestion.pin_keys if not self.pins[key] and not self.index.needs_blob(key)}
             for aside in [self.blobs.set_aside(key) for key in sorted(unused)]:
                 if aside is not None:
                     self.unpacker.discard(aside)

@@ -67,7 +67,7 @@ class Unpacker:
             return record
         finally:
             if ready is not None:
-                self.discard(ready.home)
+                self.discard(ready.directory)
 
     def _install(self, ingestion: Ingestion, parent: str, blob: str, done: Unpacked) -> LayerRecord:
         """Make unpacked files a layer, unless the same layer has come another way. Nothing is awaited in here."""
@@ -75,12 +75,12 @@ class Unpacker:
         ingestion.pin(chain)
         record = self._index.layers.get(chain)
         if record is not None:
-            self.discard(done.home)
+            self.discard(done.directory)
             return record
         try:
             self._layers.install(done, chain)
         except OSError:
-            self.discard(done.home)
+            self.discard(done.directory)
             raise
         faultpoint.reach("layer.placed")
         record = LayerRecord(
@@ -157,7 +157,7 @@ class Unpacker:
             halt()
             await asyncio.wait([task])
             if not task.cancelled() and isinstance(late := task.result(), Unpacked):
-                self.discard(late.home)
+                self.discard(late.directory)
             raise
         if isinstance(result, Exception):
             raise result

@@ -23,7 +23,7 @@ def check(body: NetworkCreate) -> None:
         raise Forbidden("a configuration network cannot depend on another configuration network")
 
 
-def kept(body: NetworkCreate, network_id: str, now_ns: int) -> NetworkRecord:
+def new_record(body: NetworkCreate, network_id: str, now_ns: int) -> NetworkRecord:
     """The record of a settings-only network. It has no link, and its subnets stay free for other networks. Raises
     Forbidden."""
     check(body)

@@ -51,9 +51,9 @@ def absent(port: OverlayPort, ingress: Overlay, host: HostAddresses) -> list[str
     return [word for word in publishing.words(port.at) if not is_here(word)]
 
 
-def number(location: ListenAddress) -> int:
+def number(listener: ListenAddress) -> int:
     """The proxy's number for its listening socket: for ANY the port, as in earlier releases."""
-    address, port = location
+    address, port = listener
     return _address_number(address) << _PORT_BITS | port
 
 

@@ -114,7 +114,7 @@ class NetworkStore:
         driver = body.driver or "bridge"
         self.check_name(body)
         if body.config_only:
-            return configonly.kept(body, network_id, now_ns)
+            return configonly.new_record(body, network_id, now_ns)
         _check_driver(body, driver)
         body = configonly.taken_over(body, self.networks.values())
         if driver in ("host", "null"):

@@ -93,14 +93,14 @@ class Plugin:
         address: Address,
         *,
         kind: Kind = VOLUME,
-        home: Path | None = None,
+        directory: Path | None = None,
         on_host: Callable[[str], str] = lambda path: path,
         handshake: bool = True,
     ) -> None:
-        """`home`: contains all of the plugin's files on the host. `on_host`: from the plugin's paths to the host's.
+        """`directory`: has all of the plugin's files on the host. `on_host`: from the plugin's paths to the host's.
         `handshake`: ask for the plugin's kind first."""
         self.name = name
-        self.home = home
+        self.directory = directory
         self.kind = kind
         self.on_host = on_host
         self._address = address

@@ -110,18 +110,18 @@ class Artifacts:
     async def make(self, body: AsyncIterator[bytes]) -> str:
         """Make a plugin from an archive with `config.json` and `rootfs/`; returns its digest. Raises
         InvalidArgument."""
-        home = self._spool / hex_id()
+        scratch = self._spool / hex_id()
         disk = self._store.disk
         try:
             async with incoming(body, "plugin") as came:
-                await came.thread.run(_unpack, came, home)
-            document = await disk.run(_read_config, home / CONFIG_FILE)
-            if not (home / ROOT).is_dir() or (home / ROOT).is_symlink():
+                await came.thread.run(_unpack, came, scratch)
+            document = await disk.run(_read_config, scratch / CONFIG_FILE)
+            if not (scratch / ROOT).is_dir() or (scratch / ROOT).is_symlink():
                 raise InvalidArgument(f"the plugin's archive has no directory {ROOT}")
             async with self._store.ingest() as ingestion:
                 writer = self._store.blobs.writer()
                 try:
-                    await disk.run(write_layer, home / ROOT, writer)
+                    await disk.run(write_layer, scratch / ROOT, writer)
                     ingestion.pin(writer.digest())
                     blob = await disk.run(writer.commit)
                 finally:
@@ -130,7 +130,7 @@ class Artifacts:
                 document["rootfs"] = {"type": "layers", "diff_ids": [layer.diff_id]}
                 return await ingestion.register(msgspec.json.encode(document))
         finally:
-            await disk.clean_up(remove_tree, home)
+            await disk.clean_up(remove_tree, scratch)
 
     async def collect(self, needed: Collection[str]) -> None:
         """Remove unneeded artifacts, except during an arrival."""
@@ -140,9 +140,9 @@ class Artifacts:
                     await self._store.remove(artifact, force=True)
 
 
-def _unpack(came: Incoming, home: Path) -> None:
-    home.mkdir(mode=0o700, parents=True)
-    unpack_archive(came.source, home)
+def _unpack(came: Incoming, scratch: Path) -> None:
+    scratch.mkdir(mode=0o700, parents=True)
+    unpack_archive(came.source, scratch)
 
 
 def _read_config(path: Path) -> dict[str, object]:

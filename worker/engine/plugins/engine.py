@@ -63,9 +63,9 @@ class Plugins:
     ) -> None:
         self._installed = data_root / "plugins/installed"
         self._sockets = exec_root / "plugins"
-        home = data_root / "plugins"
+        directory = data_root / "plugins"
         self._records = Records(
-            home / "plugins.db", traces=[self._installed, home / "layers"], spare=exec_root / "late"
+            directory / "plugins.db", traces=[self._installed, directory / "layers"], spare=exec_root / "late"
         )
         self._artifacts = Artifacts(self._records, data_root / "plugins", registries, clock)
         self._events = events
@@ -446,7 +446,7 @@ class Plugins:
             record.full_name,
             Address(socket=instance.socket),
             kind=kind,
-            home=paths.home,
+            directory=paths.directory,
             on_host=lambda path: paths.on_host(path, config.propagated_mount),
             handshake=False,
         )

@@ -28,44 +28,44 @@ ALL_DEVICES = "a *:* rwm"
 class PluginPaths(msgspec.Struct, frozen=True):
     """The files of a plugin."""
 
-    home: Path
+    directory: Path
     """`<data-root>/plugins/installed/<id>`."""
     sockets: Path
     """`<exec-root>/plugins/<short id>`: the plugin's own /run/docker/plugins."""
 
     @property
     def upper(self) -> Path:
-        return self.home / "upper"
+        return self.directory / "upper"
 
     @property
     def work(self) -> Path:
-        return self.home / "work"
+        return self.directory / "work"
 
     @property
     def merged(self) -> Path:
-        return self.home / "rootfs"
+        return self.directory / "rootfs"
 
     @property
     def propagated(self) -> Path:
         """Shows the plugin's mounts in its PropagatedMount."""
-        return self.home / "propagated-mount"
+        return self.directory / "propagated-mount"
 
     @property
     def log(self) -> Path:
-        return self.home / "output.log"
+        return self.directory / "output.log"
 
     @property
     def logging(self) -> Path:
         """The log driver's own /run/docker/logging."""
-        return self.home / "logging"
+        return self.directory / "logging"
 
     @property
     def exit_file(self) -> Path:
-        return self.home / "exit.json"
+        return self.directory / "exit.json"
 
     @property
     def bundle(self) -> Path:
-        return self.home / "bundle"
+        return self.directory / "bundle"
 
     def on_host(self, path: str, propagated_mount: str) -> str:
         """The host's path for a plugin's `path`, never outside of the plugin's root; "" stays ""."""

@@ -27,7 +27,7 @@ def prepare(paths: PluginPaths, layers: Sequence[Path], *, propagated: bool) -> 
         paths.upper.chmod(0o755)  # becomes the plugin's /
         remove_tree(paths.logging)  # pipes of an earlier run
         paths.logging.mkdir(mode=0o700)
-        mounted = mounts_below(paths.home)
+        mounted = mounts_below(paths.directory)
         if paths.merged not in mounted:
             mounts.overlay(layers, paths.upper, paths.work, paths.merged)
             mounts.make_private(paths.merged)
@@ -57,14 +57,14 @@ def clear_sockets(paths: PluginPaths) -> None:
 def take_down(paths: PluginPaths) -> None:
     """Unmount everything, the plugin's own mounts first; idempotent. The plugin's files stay."""
     remove_tree(paths.sockets)
-    for target in reversed(mounts_below(paths.home)):
+    for target in reversed(mounts_below(paths.directory)):
         mounts.umount(target)
 
 
 def remove(paths: PluginPaths) -> None:
     """Everything of a plugin; idempotent."""
     take_down(paths)
-    remove_tree(paths.home)
+    remove_tree(paths.directory)
 
 
 def mounts_below(directory: Path) -> list[Path]:

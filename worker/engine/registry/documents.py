@@ -31,16 +31,16 @@ class Indexed(msgspec.Struct, frozen=True):
 async def keep_documents(repository: Repository, ingestion: Ingestion, found: Indexed) -> Sequence[str]:
     """Keep the documents of an image; returns their blobs, the index first. An image is complete without its
     statements: those that the registry does not give are left out."""
-    kept = [await ingestion.put(found.index), await ingestion.put(found.manifest)]
+    stored = [await ingestion.put(found.index), await ingestion.put(found.manifest)]
     remaining = limits.STATEMENTS_MAX
     for each in found.attached[:_ATTACHED_MAX]:
         try:
             blobs, size = await _attached(repository, ingestion, each.digest, remaining)
-            kept += blobs
+            stored += blobs
             remaining -= size
         except ShoalError as error:
             log.warning("attestations of an image are left out manifest=%s reason=%s", each.digest, error)
-    return kept
+    return stored
 
 
 async def _attached(

@@ -137,7 +137,7 @@ class _Transfer:
         for task in self._early.values():
             unpacked = None if task.cancelled() or task.exception() is not None else task.result()
             if unpacked is not None:
-                self._store.unpacker.discard(unpacked.home)
+                self._store.unpacker.discard(unpacked.directory)
 
     async def unpack(self, layer: Descriptor, parent: str, diff_id: str = "") -> LayerRecord:
         """Unpack a layer after its download, independently of the layers below."""

@@ -140,8 +140,8 @@ def _step(at: Instruction, state: _State, architecture: int) -> list[_State] | i
 
 
 def _moved(state: _State, over: int, loaded: int | None = None) -> _State:
-    kept = state.loaded if loaded is None else loaded
-    return _State(state.position + 1 + over, kept, state.first, state.last, state.missing)
+    now_loaded = state.loaded if loaded is None else loaded
+    return _State(state.position + 1 + over, now_loaded, state.first, state.last, state.missing)
 
 
 def _load(offset: int) -> Instruction:

@@ -40,7 +40,7 @@ def copy(program: str) -> str:
 def _find(program: str) -> str:
     if "/" in program:
         return program
-    paths = [os.path.join(location, program) for location in os.get_exec_path()]
+    paths = [os.path.join(directory, program) for directory in os.get_exec_path()]
     return next((path for path in paths if os.access(path, os.X_OK)), program)
 
 

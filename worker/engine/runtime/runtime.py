@@ -68,13 +68,13 @@ class MonitorRuntime:
         clock: Clock | None = None,
         always_scope: bool = False,
     ) -> None:
-        """`always_scope`: see `scopes.place`."""
+        """`always_scope`: see `scopes.choose_cgroup`."""
         self._monitors = exec_root / "m"
         self._execs = exec_root / "x"
         self._seccomp = exec_root / "seccomp"
         self._crun = Crun(binary, exec_root / "crun", arguments)
         self._clock = clock or SystemClock()
-        self._zygote = ZygoteLink(binary, exec_root / "warmup", self._place_zygote)
+        self._zygote = ZygoteLink(binary, exec_root / "warmup", self._move_zygote_to_scope)
         self._checks = CheckClient(self._zygote)
         self._systemd = scopes.systemd_runs()
         self._always_scope = always_scope
@@ -119,7 +119,7 @@ class MonitorRuntime:
                     os.kill(pid, signal.SIGKILL)
             suspects = found
 
-    async def _place_zygote(self, pid: int) -> None:
+    async def _move_zygote_to_scope(self, pid: int) -> None:
         self._shared_scope = False
         if self._systemd and scopes.unified():
             try:
@@ -185,7 +185,7 @@ class MonitorRuntime:
         cgroup, scope = plan.spec.get("linux", {}).get("cgroupsPath", ""), None
         if self._systemd:
             await self._zygote.start()
-            cgroup, scope = scopes.place(cgroup, shared=self._shared_scope, always_scope=self._always_scope)
+            cgroup, scope = scopes.choose_cgroup(cgroup, shared=self._shared_scope, always_scope=self._always_scope)
         directory = self._directory(plan.id)
         directory.mkdir(mode=0o700)
         faultpoint.reach("monitor.directory")

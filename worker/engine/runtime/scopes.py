@@ -68,7 +68,7 @@ def slice_cgroup(name: str) -> str:
     return "".join(f"/{'-'.join(words[:count])}.slice" for count in range(1, len(words) + 1))
 
 
-def place(cgroup: str, *, shared: bool, always_scope: bool) -> tuple[str, Scope | None]:
+def choose_cgroup(cgroup: str, *, shared: bool, always_scope: bool) -> tuple[str, Scope | None]:
     """Returns the cgroup for a container that asks for `<parent>/<id>`, and its own scope if it needs one.
 
     Args:

@@ -180,7 +180,7 @@ class ContainerSettings(msgspec.Struct, frozen=True):
     ids: IdMap = SAME
     """The mapping of this user namespace."""
     cgroup_parent: str = ""
-    """Default `/shoal`; the container's cgroup is `<parent>/<id>`. Under systemd see `scopes.place`."""
+    """Default `/shoal`; the container's cgroup is `<parent>/<id>`. Under systemd see `scopes.choose_cgroup`."""
     annotations: Mapping[str, str] = msgspec.field(default_factory=dict)
 
 

@@ -43,8 +43,8 @@ def _share(owner: int, other: int, path: str, at: str, *, readonly: bool) -> Non
             if readonly:
                 make_readonly(tree)
             check(libc.setns(target, CLONE_NEWNS), "setns")
-            location = os.fsencode(at or path)
+            mountpoint = os.fsencode(at or path)
             if at:
-                libc.umount2(location, MNT_DETACH)
-            arguments = (tree, b"", _AT_FDCWD, location, _MOVE_MOUNT_F_EMPTY_PATH)
+                libc.umount2(mountpoint, MNT_DETACH)
+            arguments = (tree, b"", _AT_FDCWD, mountpoint, _MOVE_MOUNT_F_EMPTY_PATH)
             syscall(f"move_mount {at or path}", _MOVE_MOUNT, *arguments)

@@ -75,9 +75,9 @@ def _overlay_by_fsconfig(top_first: Sequence[str], upper: Path | None, work: Pat
         for path in top_first:
             _set(context, "lowerdir+", path)
         # the kernel takes backslashes out of these options
-        for option, location in (("upperdir", upper), ("workdir", work)):
-            if location is not None:
-                _set(context, option, os.fspath(location).replace("\\", "\\\\"))
+        for option, directory in (("upperdir", upper), ("workdir", work)):
+            if directory is not None:
+                _set(context, option, os.fspath(directory).replace("\\", "\\\\"))
         for option in _OPTIONS:
             _set(context, *option.split("="))
         syscall(f"overlay at {target}", _FSCONFIG, context, _FSCONFIG_CMD_CREATE, None, None, 0)
@@ -107,13 +107,13 @@ def _overlay_by_mount(top_first: Sequence[str], upper: Path | None, work: Path |
     with ExitStack() as stack:
         changes = [os.fspath(path) for path in (upper, work) if path is not None]
         directories = [stack.enter_context(opened(path, os.O_PATH | os.O_DIRECTORY)) for path in (*top_first, *changes)]
-        location = os.path.abspath(target)
+        mountpoint = os.path.abspath(target)
         os.chdir("/proc/self/fd")
         names = list(map(str, directories))
-        layers, kept = names[: len(top_first)], zip(("upperdir", "workdir"), names[len(top_first) :], strict=False)
+        layers, writable = names[: len(top_first)], zip(("upperdir", "workdir"), names[len(top_first) :], strict=False)
         whole = "".join(f",{option}" for option in _OPTIONS)
-        options = f"lowerdir={':'.join(layers)}{''.join(f',{option}={name}' for option, name in kept)}{whole}"
-        mount("overlay", Path(location), "overlay", 0, options)
+        options = f"lowerdir={':'.join(layers)}{''.join(f',{option}={name}' for option, name in writable)}{whole}"
+        mount("overlay", Path(mountpoint), "overlay", 0, options)
 
 
 def mount(source: str | Path, target: Path, kind: str | None, flags: int = 0, options: str = "") -> None:

@@ -38,7 +38,7 @@ class VolumeDriver:
     """A plugin that makes volumes."""
 
     def __init__(self, plugin: Plugin) -> None:
-        self.name, self.home, self.activate = plugin.name, plugin.home, plugin.activate
+        self.name, self.directory, self.activate = plugin.name, plugin.directory, plugin.activate
         self._plugin = plugin
 
     async def create(self, volume: str, options: Mapping[str, str]) -> None:

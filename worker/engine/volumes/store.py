@@ -562,7 +562,7 @@ class VolumeStore:
 
 def _check_within(path: Path, plugin: VolumeDriver) -> None:
     """Refuse paths outside of a plugin's own root, also behind symbolic links."""
-    if plugin.home is not None and not path.resolve().is_relative_to(plugin.home.resolve()):
+    if plugin.directory is not None and not path.resolve().is_relative_to(plugin.directory.resolve()):
         raise Internal(f"VolumeDriver.Mount: plugin {plugin.name}: the mountpoint leads out of the plugin's own root")
 
 

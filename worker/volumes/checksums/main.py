@@ -74,12 +74,12 @@ def prepare(given: Mapping[str, int]) -> None:
 
     update.remove_outdated(received(), beat)
     size = 0
-    for wanted, kept in update.outdated(pairs()):
+    for wanted, local_blocks in update.outdated(pairs()):
         size += wanted.size
         if "original" in given:
             update.clone(wanted, given["original"])
         elif wanted.is_large:
-            update.fetch(wanted, kept, requests, responses)
+            update.fetch(wanted, local_blocks, requests, responses)
     if (paths := changes.changed_paths(pairs())) is not None:
         # rsync reaches the root only through a path below it, so the first one is always listed.
         paths.update(path for path, _, _, _ in islice(_rows(given["source_index"]), 2))

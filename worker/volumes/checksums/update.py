@@ -24,13 +24,13 @@ def remove_outdated(pairs: Iterator[Pair], beat: Callable[[], None]) -> None:
     """Comes first, so that a renamed file never takes its space twice."""
     for wanted, found in pairs:
         beat()
-        if found is not None and not _is_kept(found, wanted):
+        if found is not None and not _is_reusable(found, wanted):
             with contextlib.suppress(FileNotFoundError):  # with its directory
                 (shutil.rmtree if stat.S_ISDIR(found.mode) else os.unlink)(b"/" + found.path)
 
 
-def _is_kept(found: Entry, wanted: Entry | None) -> bool:
-    """The links of a kept file are links on the source too, so it can be changed in place."""
+def _is_reusable(found: Entry, wanted: Entry | None) -> bool:
+    """The links of a reused file are links on the source too, so it can be changed in place."""
     if wanted is None:
         return False
     return found.has_content_of(wanted) or (found.is_large and wanted.is_large and found.link == wanted.link)
@@ -41,14 +41,14 @@ def outdated(pairs: Iterator[Pair]) -> Iterator[tuple[Entry, bytes]]:
     for wanted, found in pairs:
         if wanted is None or not stat.S_ISREG(wanted.mode) or wanted.link:
             continue
-        if found is None or not _is_kept(found, wanted):
+        if found is None or not _is_reusable(found, wanted):
             yield wanted, b""
         elif not found.has_content_of(wanted):
             yield wanted, found.blocks
 
 
-def fetch(wanted: Entry, kept: bytes, requests: BufferedIOBase, responses: BufferedIOBase) -> None:
-    requests.write(wanted.record(kept))
+def fetch(wanted: Entry, local_blocks: bytes, requests: BufferedIOBase, responses: BufferedIOBase) -> None:
+    requests.write(wanted.record(local_blocks))
     requests.flush()
     with _written(wanted) as descriptor:
         blocks.receive(descriptor, wanted.size, responses)

@@ -37,7 +37,7 @@ class CacheMountInfo(msgspec.Struct, frozen=True):
 
 
 class _Cache(msgspec.Struct):
-    home: Path
+    directory: Path
     about: CacheMountInfo
     users: int = 0
     writing: threading.Lock = msgspec.field(default_factory=threading.Lock)
@@ -59,12 +59,12 @@ class CacheMounts:
 
     def _load(self) -> None:
         self._root.mkdir(mode=0o700, parents=True, exist_ok=True)
-        for home in self._root.iterdir():
+        for directory in self._root.iterdir():
             try:
-                about = msgspec.json.decode((home / _ABOUT).read_bytes(), type=CacheMountInfo)
-                self._known[home.name] = _Cache(home, about)
+                about = msgspec.json.decode((directory / _ABOUT).read_bytes(), type=CacheMountInfo)
+                self._known[directory.name] = _Cache(directory, about)
             except (OSError, msgspec.DecodeError):
-                remove_tree(home)
+                remove_tree(directory)
 
     @contextlib.asynccontextmanager
     async def take(self, key: str, sharing: str, description: str, fill: Callable[[Path], None]) -> AsyncIterator[Path]:
@@ -83,10 +83,10 @@ class CacheMounts:
                     cache = await self._disk.run(
                         self._make, CacheMountInfo(key, description, self._clock.now_ns()), fill
                     )
-                    self._known[cache.home.name] = cache
+                    self._known[cache.directory.name] = cache
                 cache.users += 1
             try:
-                yield cache.home / _FILES
+                yield cache.directory / _FILES
             finally:
                 cache.users -= 1
                 about = cache.about
@@ -95,21 +95,21 @@ class CacheMounts:
                 await self._disk.clean_up(_write, cache)
 
     def _make(self, about: CacheMountInfo, fill: Callable[[Path], None]) -> _Cache:
-        home = self._root / secrets.token_hex(12)
-        home.mkdir(0o700)
+        directory = self._root / secrets.token_hex(12)
+        directory.mkdir(0o700)
         try:
-            fill(home / _FILES)
-            cache = _Cache(home, about)
+            fill(directory / _FILES)
+            cache = _Cache(directory, about)
             _write(cache)
         except BaseException:
-            remove_tree(home)
+            remove_tree(directory)
             raise
         return cache
 
     async def records(self) -> list[CacheRecord]:
         """All caches with their present sizes."""
         known = list(self._known.values())
-        sizes = await self._disk.run(lambda: [tree_bytes([each.home / _FILES]) for each in known])
+        sizes = await self._disk.run(lambda: [tree_bytes([each.directory / _FILES]) for each in known])
         return [_shown(each, size) for each, size in zip(known, sizes, strict=True)]
 
     async def remove(self, ids: Collection[str]) -> list[str]:
@@ -122,22 +122,22 @@ class CacheMounts:
 
 def _write(cache: _Cache) -> None:
     with cache.writing:
-        if cache.home.exists():
-            (cache.home / "new").write_bytes(msgspec.json.encode(cache.about))
-            (cache.home / "new").rename(cache.home / _ABOUT)
+        if cache.directory.exists():
+            (cache.directory / "new").write_bytes(msgspec.json.encode(cache.about))
+            (cache.directory / "new").rename(cache.directory / _ABOUT)
 
 
 def _remove(cache: _Cache) -> None:
     with cache.writing:
         # removed first: after a crash, the rest no longer counts as a cache
-        (cache.home / _ABOUT).unlink(missing_ok=True)
-        remove_tree(cache.home)
+        (cache.directory / _ABOUT).unlink(missing_ok=True)
+        remove_tree(cache.directory)
 
 
 def _shown(cache: _Cache, size: int) -> CacheRecord:
     about = cache.about
     return CacheRecord(
-        id=cache.home.name,
+        id=cache.directory.name,
         parent="",
         parents=[],
         type=KIND,

@@ -189,5 +189,5 @@ class Committer:
         }
         history = [{key: value for key, value in msgspec.to_builtins(item).items() if value}
                    for item in document["history"]]  # fmt: skip
-        kept = {key: value for key, value in document.items() if value or key in ("config", "rootfs")}
-        return msgspec.json.encode({**kept, "history": history})
+        fields = {key: value for key, value in document.items() if value or key in ("config", "rootfs")}
+        return msgspec.json.encode({**fields, "history": history})

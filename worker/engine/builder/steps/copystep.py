@@ -108,12 +108,12 @@ class _Copy:
                     if layers.job.classic:
                         look = FileAttrs(owner, mode, copied=mode(stat.S_IFDIR | 0o755))
                     else:
-                        kept = bool(self._from) and not self._chown
+                        preserves_owner = bool(self._from) and not self._chown
                         archived = owner if self._chown else None
                         # `u=rwx` is for what is copied alone; new directories are made with a umask.
                         above = mode(0) & 0o755 if self._chmod[:1].isdigit() else 0o755
                         look = FileAttrs(
-                            owner=None if kept else owner,
+                            owner=None if preserves_owner else owner,
                             mode=mode,
                             unpacked=owner,
                             archived=archived,
@@ -185,7 +185,7 @@ class _Copy:
     async def _sources(self, stack: contextlib.AsyncExitStack, texts: Sequence[str]) -> list[Source]:
         disk, documents = self._layers.job.tools.disk, list(self._instruction.documents)
         adding = self._name == "ADD"
-        place: int | None = None
+        root_fd: int | None = None
         found: list[Source] = []
         for text in texts:
             if documents and announced(text, self._layers.state.escape):
@@ -200,10 +200,10 @@ class _Copy:
             else:
                 if self._instruction.flags.get("checksum"):
                     raise InvalidArgument("checksum can't be specified for files of the build context")
-                place = await self._place(stack) if place is None else place
+                root_fd = await self._open_source_root(stack) if root_fd is None else root_fd
                 these = await disk.run(
                     sources.find_sources,
-                    place,
+                    root_fd,
                     text,
                     what=self._name,
                     unpack=adding and self._instruction.flags.get("unpack") != "false",
@@ -214,10 +214,10 @@ class _Copy:
                     strict=self._layers.job.classic,
                 )
                 found += these
-                self._taken.root, self._taken.paths[text] = place, [source.path for source in these]
+                self._taken.root, self._taken.paths[text] = root_fd, [source.path for source in these]
         return found
 
-    async def _place(self, stack: contextlib.AsyncExitStack) -> int:
+    async def _open_source_root(self, stack: contextlib.AsyncExitStack) -> int:
         job = self._layers.job
         if not self._from:
             return opened(stack, await job.contexts.get(whole=self._layers.triggered))
@@ -228,19 +228,19 @@ class _Copy:
     async def _document(self, stack: contextlib.AsyncExitStack, document: Heredoc) -> Source:
         state, tools = self._layers.state, self._layers.job.tools
         text = shell.fill(document.text, state.variables(), state.escape) if document.expand else document.text
-        home = await stack.enter_async_context(tools.workspace.directory())
+        scratch = await stack.enter_async_context(tools.workspace.directory())
         data = text.encode("utf-8", "surrogateescape")
-        await tools.disk.run(_write, home / "document", data)
+        await tools.disk.run(_write, scratch / "document", data)
         self._taken.documents.append(cachekey.document(document.name, data))
         digest = hashlib.sha256(document.name.encode() + b"\0" + data).hexdigest()
-        return Source(opened(stack, home), "document", False, f"file:{digest}", document.name.rpartition("/")[2])
+        return Source(opened(stack, scratch), "document", False, f"file:{digest}", document.name.rpartition("/")[2])
 
     async def _repository(self, stack: contextlib.AsyncExitStack, address: str) -> Source:
         job, flags = self._layers.job, self._instruction.flags
         tools = job.tools
         check_download(tools.limits, address)
-        home = await stack.enter_async_context(tools.workspace.directory())
-        source, files = git.parse(address), home / "files"
+        scratch = await stack.enter_async_context(tools.workspace.directory())
+        source, files = git.parse(address), scratch / "files"
         await tools.disk.run(files.mkdir)
         try:
             commit = await git.fetch(source, files, job.client.agent, keep=flags.get("keep-git-dir") == "true")
@@ -262,20 +262,20 @@ class _Copy:
     async def _downloaded(self, stack: contextlib.AsyncExitStack, address: str) -> Source:
         tools, flags = self._layers.job.tools, self._instruction.flags
         check_download(tools.limits, address)
-        home = await stack.enter_async_context(tools.workspace.directory())
+        scratch = await stack.enter_async_context(tools.workspace.directory())
         try:
-            got = await download(address, home / "download", tools.disk)
+            got = await download(address, scratch / "download", tools.disk)
         except ShoalError as error:
             raise type(error)(f"ADD failed: {error.message}") from error
         job = self._layers.job
         if flags.get("checksum") or job.request.accounted:
-            digest = await tools.disk.run(_sha256, home / "download")
+            digest = await tools.disk.run(_sha256, scratch / "download")
             job.taken.files[address] = digest
             if flags.get("checksum"):
                 _check(digest, self._layers.state.expand(flags["checksum"]), address)
         if not got.name and self._instruction.args[-1].endswith("/"):
             raise InvalidArgument(f"cannot determine filename for source {address}")
-        source = await tools.disk.run(_as_source, stack, home, got.name, got.modified_ns)
+        source = await tools.disk.run(_as_source, stack, scratch, got.name, got.modified_ns)
         return replace(source, unpack=flags.get("unpack") == "true")
 
 
@@ -303,11 +303,11 @@ def _check(digest: str, checksum: str, address: str) -> None:
         raise InvalidArgument(f"ADD failed: digest mismatch {found}: {checksum} of {address}")
 
 
-def _as_source(stack: contextlib.AsyncExitStack, home: Path, name: str, modified_ns: int) -> Source:
-    file = home / "download"
+def _as_source(stack: contextlib.AsyncExitStack, scratch: Path, name: str, modified_ns: int) -> Source:
+    file = scratch / "download"
     file.chmod(0o600)
     os.utime(file, ns=(modified_ns, modified_ns))
-    (source,) = sources.find_sources(opened(stack, home), "download", what="ADD", unpack=False, from_context=True)
+    (source,) = sources.find_sources(opened(stack, scratch), "download", what="ADD", unpack=False, from_context=True)
     return replace(source, name=name)
 
 

@@ -19,7 +19,7 @@ from worker.engine.files.tree import Attributes, copy_entry, link_in_root, remov
 def merge(what: Source, origin: int, target: int, look: FileAttrs, aside: Staging | None, path: str) -> None:
     """Copy the content of `origin` into `target`, whose path in its root is `path`. New files may be made in `aside`.
     Raises InvalidArgument, OSError."""
-    with directory_fd(aside.home) if aside is not None else contextlib.nullcontext(-1) as beside:
+    with directory_fd(aside.directory) if aside is not None else contextlib.nullcontext(-1) as beside:
         _Merge(what, origin, target, look, aside, beside, path).run()
 
 
@@ -70,14 +70,14 @@ class _Merge:
             return below
 
     def _entries(
-        self, source: int, names: Sequence[str], where: str, base: int, location: str
+        self, source: int, names: Sequence[str], where: str, base: int, destination: str
     ) -> list[tuple[str, str | None]]:
         """Copy some entries to directory `path` of `base`. Returns as `_directory`."""
         below: list[tuple[str, str | None]] = []
-        with closing_fd(open_directory(base, location)) as into:
+        with closing_fd(open_directory(base, destination)) as into:
             for name in names:
                 info = os.stat(name, dir_fd=source, follow_symlinks=False)
-                path, new = _join(where, name), _join(location, name)
+                path, new = _join(where, name), _join(destination, name)
                 if stat.S_ISDIR(info.st_mode):
                     _make_directory(into, name, path, replaces=self._look.replaces)
                     self._made.append((base, new, info))

@@ -242,13 +242,13 @@ def _within(root: Path, path: str) -> Path:
         os.close(fd)
 
 
-def _fill(mount: MountRequest, start: Path | None, location: Path) -> None:
-    location.mkdir(0o700)
+def _fill(mount: MountRequest, start: Path | None, directory: Path) -> None:
+    directory.mkdir(0o700)
     if start is not None:
-        with directory_fd(start) as source, directory_fd(location) as target:
+        with directory_fd(start) as source, directory_fd(directory) as target:
             copy_tree(source, target)
     if start is None or (mount.uid, mount.gid, mount.mode) != (0, 0, 0o755):
-        _give(location, mount.mode, mount.uid, mount.gid)
+        _give(directory, mount.mode, mount.uid, mount.gid)
 
 
 def _give(path: Path, mode: int, uid: int, gid: int) -> None:

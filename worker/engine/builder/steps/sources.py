@@ -102,8 +102,8 @@ def find_sources(
             continue
         source = _source(root, path, what, unpack=unpack, from_context=from_context, excluded=excluded, owned=owned)
         if parents:
-            kept = "/".join(path.split("/")[dropped:])
-            source = replace(source, above=kept if source.is_directory else posixpath.dirname(kept))
+            rest = "/".join(path.split("/")[dropped:])
+            source = replace(source, above=rest if source.is_directory else posixpath.dirname(rest))
         found.append(source)
     return found
 

@@ -19,18 +19,18 @@ class Staging:
     """The new files of one root. A directory that gets such files must also be changed in the mounted root, so that the
     upper directory contains it. Its times stay as they are then."""
 
-    def __init__(self, home: Path) -> None:
-        """`home`: an empty directory of the upper directory's file system."""
-        self.home = home
+    def __init__(self, directory: Path) -> None:
+        """`directory`: an empty directory of the upper directory's file system."""
+        self.directory = directory
         self.lent = False
         """Some files have a name elsewhere, too."""
         self._paths: list[str] = []
         self._links: list[tuple[str, str]] = []
 
     def begin(self, path: str) -> str:
-        """A directory in `home` for new entries of a directory of the root."""
+        """A directory in `directory` for new entries of a directory of the root."""
         name = str(len(self._paths))
-        (self.home / name).mkdir(0o700)
+        (self.directory / name).mkdir(0o700)
         self._paths.append(path)
         return name
 
@@ -47,7 +47,7 @@ class Staging:
         """Once the root is not mounted. Raises OSError."""
         with directory_fd(upper) as top:
             for number, path in enumerate(self._paths):
-                made = self.home / str(number)
+                made = self.directory / str(number)
                 with _changed(top, path) as into:
                     for name in os.listdir(made):
                         os.rename(made / name, name, dst_dir_fd=into)

@@ -45,30 +45,30 @@ class Workspace:
 
     def _prepare(self) -> None:
         if self._root.exists():
-            for home in self._root.iterdir():
-                self._remove(home)
+            for directory in self._root.iterdir():
+                self._remove(directory)
         self._root.mkdir(mode=0o700, parents=True, exist_ok=True)
 
-    def _remove(self, home: Path) -> None:
-        mounts.umount(home / "merged")
-        remove_tree(home)
+    def _remove(self, directory: Path) -> None:
+        mounts.umount(directory / "merged")
+        remove_tree(directory)
 
     @contextlib.asynccontextmanager
     async def directory(self) -> AsyncIterator[Path]:
         """An empty directory for the length of a block."""
-        home = self._root / secrets.token_hex(8)
-        await self._disk.run(home.mkdir, 0o700)
+        directory = self._root / secrets.token_hex(8)
+        await self._disk.run(directory.mkdir, 0o700)
         try:
-            yield home
+            yield directory
         finally:
-            await self._disk.clean_up(self._remove, home)
+            await self._disk.clean_up(self._remove, directory)
 
     @contextlib.asynccontextmanager
     async def memory(self) -> AsyncIterator[Path]:
         """Provide an empty directory in memory for the time of a `with` block. Programs in it can run: a heredoc may be
         a script."""
-        async with self.directory() as home:
-            path = home / "merged"
+        async with self.directory() as directory:
+            path = directory / "merged"
             await self._disk.run(path.mkdir, 0o700)
             await self._disk.run(mounts.tmpfs, path, "mode=0700", mounts.MS_NOSUID | mounts.MS_NODEV)
             yield path
@@ -82,14 +82,14 @@ class Workspace:
     async def root(self, layers: Sequence[Path], remap: Remap = NOT_REMAPPED) -> AsyncIterator[MountedRoot]:
         """Provide a writable root over `layers` (lowest first) for the time of a `with` block. `remap`: for a root that
         a container uses."""
-        async with self.directory() as home:
-            yield await self._disk.run(_mount, home, list(layers), remap)
+        async with self.directory() as directory:
+            yield await self._disk.run(_mount, directory, list(layers), remap)
 
 
-def _mount(home: Path, layers: list[Path], remap: Remap) -> MountedRoot:
-    root = MountedRoot(home / "merged", home / "upper", Staging(home / "aside"))
-    empty, work = home / "empty", home / "work"
-    for path in (root.merged, root.upper, root.aside.home, work, empty):
+def _mount(directory: Path, layers: list[Path], remap: Remap) -> MountedRoot:
+    root = MountedRoot(directory / "merged", directory / "upper", Staging(directory / "aside"))
+    empty, work = directory / "empty", directory / "work"
+    for path in (root.merged, root.upper, root.aside.directory, work, empty):
         path.mkdir()
     for path in (root.upper, empty):
         path.chmod(0o755)

@@ -35,7 +35,7 @@ class Tree(msgspec.Struct):
 
     id: str
     files: Path
-    home: contextlib.AsyncExitStack
+    cleanup: contextlib.AsyncExitStack
     size: int = 0
     made_ns: int = 0
     used_ns: int = 0
@@ -96,10 +96,10 @@ class Trees:
     async def _new(self, former: Tree | None, receive: Receive) -> Tree:
         """Receive into a new directory. `former` does not change."""
         async with contextlib.AsyncExitStack() as stack:
-            home = await stack.enter_async_context(self._workspace.directory())
-            files = home / "files"
+            directory = await stack.enter_async_context(self._workspace.directory())
+            files = directory / "files"
             await self._disk.run(files.mkdir, 0o755)
-            tree = Tree(home.name, files, stack, made_ns=self._clock.now_ns())
+            tree = Tree(directory.name, files, stack, made_ns=self._clock.now_ns())
             if former is not None:
                 self._use(former)
             try:
@@ -107,7 +107,7 @@ class Trees:
             finally:
                 if former is not None:
                     self._let_go(former)
-            tree.home = stack.pop_all()
+            tree.cleanup = stack.pop_all()
         self._use(tree)
         return tree
 
@@ -145,7 +145,7 @@ class Trees:
         """Nobody waits for the removal of thousands of files."""
         tree.users -= 1
         if not tree.users:
-            self._owner.spawn(tree.home.aclose(), name=f"remove {tree.id}")
+            self._owner.spawn(tree.cleanup.aclose(), name=f"remove {tree.id}")
 
     def _keep(self, key: str, tree: Tree) -> None:
         former = self._kept.pop(key, None)

@@ -120,7 +120,7 @@ class Creator:
         if is_managed and not host.cgroup_parent:
             host.cgroup_parent = deps.defaults.task_cgroup_parent
         host.cgroupns_mode = host.cgroupns_mode or ("private" if deps.host.cgroup_version == 2 else "host")
-        if deps.remap.home is not None and host.userns_mode != "host":
+        if deps.remap.directory is not None and host.userns_mode != "host":
             _check_remapped(host)
         requested = {name: [spec.Throttle(0, 0, 0)] for name in throttled(host)}
         warnings += spec.warnings(replace(resources(host), throttles=requested), deps.host)

@@ -238,10 +238,10 @@ def _bind(mount: MountRecord, source: Path, *, readonly_below: bool, limits: Seq
     """`limits` are named again because crun sets all flags of a bind again, and lifts those that are not named."""
     writable = mount.rw and "ro" not in limits
     access = "rw" if writable else ("rro" if readonly_below else "ro")
-    kept = [option for option in limits if option != "ro"]
-    options = ("rbind", access, mount.propagation or "rprivate", *kept)
+    flags = [option for option in limits if option != "ro"]
+    options = ("rbind", access, mount.propagation or "rprivate", *flags)
     if mount.alone:  # crun takes any recursive option as a request for the mounts below
-        options = ("bind", access, options[2].removeprefix("r"), *kept)
+        options = ("bind", access, options[2].removeprefix("r"), *flags)
     return Mount(mount.destination, str(source), "bind", options)
 
 

@@ -14,8 +14,8 @@ from worker.engine.files.extract import ExtractOptions, extract
 from worker.engine.idmap import IdMap
 
 
-def unpack(data: bytes, location: Path, ids: IdMap) -> Path:
-    """Creates `location`, and returns the directory to mount. Raises InvalidArgument."""
+def unpack(data: bytes, directory: Path, ids: IdMap) -> Path:
+    """Creates `directory`, and returns the directory to mount. Raises InvalidArgument."""
     inflater = zlib.decompressobj(16 + zlib.MAX_WBITS)
     try:
         archive = inflater.decompress(data, DIRECTORY_BYTES_MAX + 1)
@@ -23,12 +23,12 @@ def unpack(data: bytes, location: Path, ids: IdMap) -> Path:
         raise InvalidArgument("it is not a tar archive compressed with gzip") from None
     if len(archive) > DIRECTORY_BYTES_MAX or not inflater.eof:
         raise InvalidArgument(f"it is truncated, or unpacks to more than {DIRECTORY_BYTES_MAX} bytes")
-    location.mkdir()
-    with opened(location, os.O_RDONLY | os.O_DIRECTORY) as root:
+    directory.mkdir()
+    with opened(directory, os.O_RDONLY | os.O_DIRECTORY) as root:
         written = extract(io.BytesIO(archive), root, ExtractOptions(ids=ids, may_fill=True)).bytes
     if written > DIRECTORY_BYTES_MAX:
         raise InvalidArgument(f"its sparse files have more than {DIRECTORY_BYTES_MAX} bytes")
-    top = location / DIRECTORY_TOP
+    top = directory / DIRECTORY_TOP
     if top.is_symlink() or not top.is_dir():
         raise InvalidArgument(f"it has no directory {DIRECTORY_TOP}")
     return top

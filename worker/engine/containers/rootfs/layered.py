@@ -66,15 +66,15 @@ def _merged(directories: Sequence[str], name: str, path: str) -> list[Entry]:
     """The entries of this name that the overlay shows, topmost first: several directories, or a single other entry."""
     found: list[Entry] = []
     for directory in directories:
-        location = f"{directory}/{name}"
+        host_path = f"{directory}/{name}"
         try:
-            entry = Entry(path, location, os.lstat(location))
+            entry = Entry(path, host_path, os.lstat(host_path))
         except (OSError, ValueError):  # also names that no file can have
             continue
         if not entry.is_directory:
             whiteout = stat.S_ISCHR(entry.info.st_mode) and not entry.info.st_rdev
             return found if found or whiteout else [entry]
         found.append(entry)
-        if overlayxattrs.OPAQUE in os.listxattr(location):
+        if overlayxattrs.OPAQUE in os.listxattr(host_path):
             break
     return found

@@ -89,26 +89,26 @@ class SecretMounts:
         await self._disk.run(take_away_all, self._layout.secrets)
 
 
-def _lay_out(location: Path, files: Sequence[SecretFile], ids: IdMap) -> list[Mount]:
-    take_away(location)
-    location.mkdir(mode=DIRECTORY_MODE, parents=True)
-    mounts.mount("ramfs", location, "ramfs", mounts.MS_NOSUID | mounts.MS_NODEV, f"mode={DIRECTORY_MODE:o}")
+def _lay_out(directory: Path, files: Sequence[SecretFile], ids: IdMap) -> list[Mount]:
+    take_away(directory)
+    directory.mkdir(mode=DIRECTORY_MODE, parents=True)
+    mounts.mount("ramfs", directory, "ramfs", mounts.MS_NOSUID | mounts.MS_NODEV, f"mode={DIRECTORY_MODE:o}")
     found = []
     for number, file in enumerate(files):
-        path = (_unpack if file.is_archive else _write)(location / str(number), file, ids)
+        path = (_unpack if file.is_archive else _write)(directory / str(number), file, ids)
         found.append(Mount(file.target, str(path), "bind", ("bind", "ro", "rprivate")))
-    _make_read_only(location)
+    _make_read_only(directory)
     faultpoint.reach("files.handed")
     return found
 
 
-def _make_read_only(location: Path) -> None:
+def _make_read_only(directory: Path) -> None:
     """A child that another thread has just forked keeps our files open for writing, until it runs its program."""
     flags = mounts.MS_REMOUNT | mounts.MS_RDONLY | mounts.MS_NOSUID | mounts.MS_NODEV
     deadline = time.monotonic() + BUSY_S
     while True:
         try:
-            mounts.mount("ramfs", location, None, flags)
+            mounts.mount("ramfs", directory, None, flags)
             return
         except OSError as error:
             if error.errno != errno.EBUSY or time.monotonic() > deadline:

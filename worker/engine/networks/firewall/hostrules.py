@@ -33,7 +33,7 @@ LOOK_AGAIN_S = 0.1
 NAMED_MAX = 5
 """Differences that a log message lists."""
 
-_THEIRS = {place.table for place in foreignrules.FOREIGN_CHAINS}
+_THEIRS = {chain.table for chain in foreignrules.FOREIGN_CHAINS}
 _HEAD = re.compile(r"^\t(?:chain|map|set) (\S+) \{\n", re.MULTILINE)
 
 

@@ -118,9 +118,15 @@ class Traffic:
         return self._counts.setdefault(_route_of(pool), _Counts())
 
     def _count(
-        self, counts: _Counts, old: Outcomes, new: Outcomes, ended: Collection[_Wait], begun: Collection[str], kept: int
+        self,
+        counts: _Counts,
+        old: Outcomes,
+        new: Outcomes,
+        ended: Collection[_Wait],
+        begun: Collection[str],
+        still_open: int,
     ) -> None:
-        """`kept`: how many of the newly forwarded requests are still open."""
+        """`still_open`: how many of the newly forwarded requests are still open."""
         answered = errors = 0
         for server, responses in new.by_server.items():
             earlier = old.by_server.get(server, Responses(0, 0))
@@ -144,8 +150,8 @@ class Traffic:
             else:
                 counts.abandoned[wait.step_s] += 1
         # Short requests are not followed one by one. But if there was no response at all, none of them had one.
-        kept = max(kept, new.open - old.open)  # the list leaves out those that still connect
-        short = max(new.forwarded - old.forwarded - kept, 0) + sum(not wait.step_s for wait in ended)
+        still_open = max(still_open, new.open - old.open)  # the list leaves out those that still connect
+        short = max(new.forwarded - old.forwarded - still_open, 0) + sum(not wait.step_s for wait in ended)
         if short and not (answered or errors or own_errors):
             counts.abandoned[0] += short
 

@@ -73,10 +73,10 @@ def _power_of_two(count: int) -> int:
 def in_slots(before: Sequence[T], after: Sequence[T]) -> tuple[T, ...]:
     """`after` in the order that leaves most backends in their slots."""
     wanted = dict.fromkeys(after)
-    kept = before[: len(wanted)]
-    placed = set(kept)
+    prefix = before[: len(wanted)]
+    placed = set(prefix)
     others = (each for each in wanted if each not in placed)
-    return (*[each if each in wanted else next(others) for each in kept], *others)
+    return (*[each if each in wanted else next(others) for each in prefix], *others)
 
 
 def difference(before: Backends | Publications, after: Backends | Publications) -> tuple[set[Element], set[Element]]:

@@ -203,8 +203,8 @@ class SandboxKernel:
             await self.rules.unpublish([port for port in published if port.by_rule])
             await self._forget_flows(published)
         finally:
-            kept = {(port.protocol, port.host_ip, port.host_port) for port in keeping}
-            self.give_back(each for each in published if (each.protocol, each.host_ip, each.host_port) not in kept)
+            in_use = {(port.protocol, port.host_ip, port.host_port) for port in keeping}
+            self.give_back(each for each in published if (each.protocol, each.host_ip, each.host_port) not in in_use)
 
     async def _forget_flows(self, published: Sequence[PublishedPort]) -> None:
         udp = [each for each in published if each.protocol == "udp" and not each.direct]
@@ -233,16 +233,16 @@ class SandboxKernel:
             return await self.link_exists(made.link)
         return await self._pool.run(_has_link, Path(record.netns), made.interface)
 
-    async def unlink(self, record: SandboxRecord, left: Sequence[EndpointRecord], kept: Sequence[EndpointPlan]) -> None:
-        """Remove the links of some endpoints of a running sandbox. Default routes by removed links lead by `kept` links
+    async def unlink(self, record: SandboxRecord, left: Sequence[EndpointRecord], rest: Sequence[EndpointPlan]) -> None:
+        """Remove the links of some endpoints of a running sandbox. Default routes by removed links lead by `rest` links
         from then on."""
         for made in left:
             await self.remove_endpoint(record, made)
             faultpoint.reach("link.removed")
         if any(made.gateway for made in left):  # an earlier release may have ranked the networks in another way
-            gateway = next((plan.gateway for plan in kept if plan.gateway), "")
+            gateway = next((plan.gateway for plan in rest if plan.gateway), "")
             await self._pool.run(links.set_default_route, Path(record.netns), gateway)
-        after = next((plan for plan in kept if plan.gateway6), None)
+        after = next((plan for plan in rest if plan.gateway6), None)
         if record.way_out6 in left and after is not None:  # else the route went with the last link
             await self._pool.run(links6.set_default_route, Path(record.netns), after.interface, after.gateway6)
 

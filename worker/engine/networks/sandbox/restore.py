@@ -43,19 +43,19 @@ class SandboxRestorer:
     async def _present(self, found: Sequence[SandboxRecord]) -> list[SandboxRecord]:
         """The records that can all be true. A crash may leave two records for a container, port or address: a past
         run's record, without a namespace, and the present run's record. The past run's record is removed."""
-        kept = {record.id: record for record in found}
+        remaining = {record.id: record for record in found}
         holders: dict[Hashable, str] = {}
         for record in found:
             claims = _claims(record)
-            rivals = {holders[claim] for claim in claims if claim in holders} & kept.keys()
+            rivals = {holders[claim] for claim in claims if claim in holders} & remaining.keys()
             lost = {record.id} if rivals and not await self._deps.kernel.namespace_of(record) else rivals
-            for past in map(kept.pop, lost):
+            for past in map(remaining.pop, lost):
                 log.info("sandbox of a past run removed container=%s", past.container_id[:12])
                 await self._deps.kernel.links_gone(past)
                 await self._deps.records.write(Delete(model.SANDBOXES, past.id), fleeting=True)
-            if record.id in kept:
+            if record.id in remaining:
                 holders |= dict.fromkeys(claims, record.id)
-        return list(kept.values())
+        return list(remaining.values())
 
     async def networks(self) -> None:
         """Bridges and rules as the records say. Raises for a predefined network; failures of user networks are
