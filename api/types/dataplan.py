@@ -81,6 +81,8 @@ class DataPlan(Api, kw_only=True):
     """By service: the sources under which an earlier task may still write to the data that it gets."""
     replaces: dict[str, str] = {}
     """By service: the one whose data it continues."""
+    harmless: list[str] = []
+    """The places that replace one without data. Only the nodes show that, so the revision's request must allow them."""
     lines: list[str] = []
     warnings: list[str] = []
     standing: list[str] = []

@@ -150,6 +150,8 @@ def _compare(plan: Plan, service: Planned, mount: RecordedMount, earlier: _Earli
         # A replica that does not exist now can have left data only under a name of its own.
         may_have_data = plan.has_data(old) or bool(copies.silent_nodes(plan, old))
         had_data = may_have_data and (slot in had or SLOT in earlier.mount.place)
+        if not had_data and old != new:
+            plan.result.harmless.append(new)
         if had_data and plan.identity(old) != plan.identity(new):
             of_others = plan.identity(new) in plan.identities(earlier.mount.place, len(had))
             if _judge(plan, service, mount, earlier, slot, of_others=of_others):

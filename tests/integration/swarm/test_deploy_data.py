@@ -67,6 +67,22 @@ def test_a_renamed_volume_is_refused_also_after_its_service_was_removed(project)
     assert "its data is in volume gone_data, but it would mount volume other" in project.deploy("gone", status=1)
 
 
+def test_a_mistyped_volume_can_be_corrected_until_it_has_data(api, project):
+    def deploy(volume, status=0):
+        write_file(project, db={"volumes": ["data:/data"]})
+        project.replace("compose.yaml", '"data": {}', f'"data": {{"name": "{volume}"}}')
+        return project.deploy("typo", status=status)
+
+    def is_recorded(volume):
+        return any(row["Name"] == volume and row["Current"] for row in api.ok("GET", "/swarm/volumes")["Volumes"])
+
+    for volume in ("right", "wrong", "right"):
+        deploy(volume)
+        until(lambda volume=volume: is_recorded(volume), what=f"the record of {volume}")
+    project.run("typo_db", "--", "touch", "/data/row")
+    assert "lacks what was written since" in deploy("wrong", status=1)
+
+
 def test_a_rollback_removes_a_service_before_its_directory_is_used_under_another_name(project, tmp_path_factory):
     directory = tmp_path_factory.mktemp("data")
     (directory / "row").touch()

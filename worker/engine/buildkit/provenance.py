@@ -121,7 +121,7 @@ class BuildMetadata(msgspec.Struct, frozen=True):
     frontend: str
     options: Mapping[str, str]
     locations: Mapping[str, str]
-    """See `BuildRequest.places`."""
+    """See `BuildRequest.locations`."""
     source: SourceInfo | None
     """The Dockerfile."""
     taken: BuildInputs
