@@ -86,6 +86,12 @@ def repository_of(template: TaskSpec) -> str:
     return template.container_spec.image.partition("@")[0].rpartition("/")[2].partition(":")[0]
 
 
+def is_same_program(one: TaskSpec, other: TaskSpec) -> bool:
+    """Whether both run the same command of the same image, in any version."""
+    first, second = one.container_spec, other.container_spec
+    return repository_of(one) == repository_of(other) and (first.command, first.args) == (second.command, second.args)
+
+
 def writable_local_volumes(mounts: Iterable[Mount]) -> list[str]:
     """The names of the local volumes that a slot's tasks write to, one task after the other."""
     names = (

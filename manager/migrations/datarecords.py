@@ -13,10 +13,10 @@ from msgspec.structs import replace
 
 from api.types.datarecords import DataRecord, Grant, RecordedMount
 from api.types.lease import is_exclusive
-from api.types.mountsharing import repository_of
+from api.types.mountsharing import is_same_program
 from api.types.objects import Service
 from api.types.stacks import StackRevision
-from api.types.swarm import ServiceSpec, TaskSpec
+from api.types.swarm import ServiceSpec
 from api.wire import httplabels
 from base.clock import NS
 from manager.data import records
@@ -85,7 +85,7 @@ class Migration:
     def _is_second_writer(self, service: Service, place: Place, other: Service, theirs: Place) -> bool:
         """Whether 0.4.0 reported a fault, and the data is guarded or both services are of one stack."""
         one, two = service.spec, other.spec
-        if place.target != theirs.target or not _is_same_program(one.task_template, two.task_template):
+        if place.target != theirs.target or not is_same_program(one.task_template, two.task_template):
             return False
         if any(httplabels.HOST in writer.spec.labels for writer, _ in self._writers_of(service, place)):
             return False
@@ -122,9 +122,3 @@ def _replicas_have_shared(service: Service) -> bool:
         slot.home for slot in slots if slot.home and not slot.upgraded and slot.home_since < slot.created_at + NS
     ]
     return any(slot.has_shared_node for slot in slots) or len(set(first_homes)) < len(first_homes)
-
-
-def _is_same_program(one: TaskSpec, other: TaskSpec) -> bool:
-    """Whether both run the same command of the same image, in any version."""
-    first, second = one.container_spec, other.container_spec
-    return repository_of(one) == repository_of(other) and (first.command, first.args) == (second.command, second.args)

@@ -13,7 +13,7 @@ from api.types.labels import CANARY
 from api.types.swarm import ServiceSpec
 from api.wire import httplabels
 from cli.swarm.deploy.model import Stack
-from cli.swarm.deploy.replacement import are_indistinct, shares_data, shares_entrance
+from cli.swarm.deploy.replacement import may_replace, shares_data, shares_entrance
 from cli.swarm.deploy.swarm import Deployed
 
 
@@ -64,7 +64,7 @@ def _unselected_successor(old: ServiceSpec, stack: Stack, current: Mapping[str, 
         return matches(spec, old) and not (before is not None and matches(before.spec, old))
 
     # The strongest evidence decides: a worker may have the volume of a web service, and does not serve its route.
-    for matches in (shares_entrance, shares_data, are_indistinct):
+    for matches in (shares_entrance, shares_data, may_replace):
         if any(is_replacement(service.spec, matches) for service in stack.services):
             return ""
         for spec in stack.unselected:

@@ -6,6 +6,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import NamedTuple
 
 from api.types.labels import CANARY, SCHEDULE
+from api.types.mountsharing import is_same_program
 from api.types.swarm import Resources, ServiceSpec
 from api.wire import accesscontrol, httplabels
 from api.wire.httplabels import HttpLabels
@@ -107,9 +108,9 @@ def shares_data(one: ServiceSpec, other: ServiceSpec) -> bool:
     return not set(written(one).values()).isdisjoint(written(other).values())
 
 
-def are_indistinct(one: ServiceSpec, other: ServiceSpec) -> bool:
-    """Neither has a route, a port or data, so no fact says whether one replaces the other."""
-    return not any(_entrances(spec) or written(spec) for spec in (one, other))
+def may_replace(new: ServiceSpec, old: ServiceSpec) -> bool:
+    """Whether it has a route, a port, the data or the program of the other one."""
+    return shares_entrance(new, old) or shares_data(new, old) or is_same_program(new.task_template, old.task_template)
 
 
 def is_periodic_or_job(spec: ServiceSpec) -> bool:
