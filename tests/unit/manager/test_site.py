@@ -293,7 +293,7 @@ def test_a_backup_has_the_level_that_its_data_needs(monkeypatch):
 
     monkeypatch.setattr(state, "LEVEL", OLDEST_LEVEL)
     assert open_in_the_last_release().level == OLDEST_LEVEL
-    monkeypatch.setattr(state, "kept", lambda view: Need(LEVEL, "a new feature"))
+    monkeypatch.setattr(state, "highest_need", lambda view: Need(LEVEL, "a new feature"))
     with pytest.raises(NotSupported, match="later release"):
         open_in_the_last_release()
 
