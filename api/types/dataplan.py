@@ -82,7 +82,7 @@ class DataPlan(Api, kw_only=True):
     replaces: dict[str, str] = {}
     """By service: the one whose data it continues."""
     harmless: list[str] = []
-    """The places that replace one without data. Only the nodes show that, so the revision's request must allow them."""
+    """Places that were left only for empty ones. Only the nodes show that, so the revision's request allows them."""
     lines: list[str] = []
     warnings: list[str] = []
     standing: list[str] = []

@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from api.types.dataplan import RefusalCode
 from api.types.datarecords import SLOT, DataRecord, Grant, RecordedMount
 from api.types.mountsharing import is_local_volume, overlap
+from api.types.volumesets import VolumeSet
 from manager.data import records
 from manager.data.places import is_path, of_slot, places_of, replicas_of, shown, slots_of
 from manager.data.plan import copies
@@ -38,7 +39,7 @@ def check(plan: Plan) -> None:
         for mount in records.mounts_of(service.spec):
             earlier = _earlier(plan, service, mount, in_use)
             if earlier is not None:
-                _compare(plan, service, mount, earlier)
+                _compare(plan, service, mount, _newest_data(plan, mount, earlier))
                 continued.append(earlier.mount)
             accepted.append(_accepted(plan, service, mount, earlier))
             has_changed = earlier is not None and earlier.mount.place in accepted[-1].left
@@ -142,6 +143,20 @@ def _guess_of_rename(plan: Plan, service: Planned, mount: RecordedMount, in_use:
     return min(candidates, key=lambda earlier: not earlier.is_certain, default=None)
 
 
+def _newest_data(plan: Plan, mount: RecordedMount, earlier: _Earlier) -> _Earlier:
+    """For a return to a place that was left: the newest one since then that is not known to be empty."""
+    left = earlier.mount.left
+    if mount.place not in left:
+        return earlier
+    # A lost volume that was created again is empty too.
+    lost = {name for volume_set in plan.view.all(VolumeSet) for name in volume_set.missing}
+    for place in (earlier.mount.place, *left[: left.index(mount.place)]):
+        if place in lost or plan.has_data(place) or not plan.copies(place):
+            return earlier._replace(mount=replace(earlier.mount, place=place))
+    plan.result.harmless.append(mount.place)
+    return earlier
+
+
 def _compare(plan: Plan, service: Planned, mount: RecordedMount, earlier: _Earlier) -> None:
     present = plan.view.service_named(earlier.service)
     had = slots_of(replicas_of(present.spec) if present is not None else plan.records[earlier.service].replicas)
@@ -150,8 +165,6 @@ def _compare(plan: Plan, service: Planned, mount: RecordedMount, earlier: _Earli
         # A replica that does not exist now can have left data only under a name of its own.
         may_have_data = plan.has_data(old) or bool(copies.silent_nodes(plan, old))
         had_data = may_have_data and (slot in had or SLOT in earlier.mount.place)
-        if not had_data and old != new:
-            plan.result.harmless.append(new)
         if had_data and plan.identity(old) != plan.identity(new):
             of_others = plan.identity(new) in plan.identities(earlier.mount.place, len(had))
             if _judge(plan, service, mount, earlier, slot, of_others=of_others):

@@ -240,3 +240,19 @@ def test_an_earlier_client_cannot_bring_a_renamed_service_back_on_the_volume_tha
     assert not create("dump").plan.refusals
     with pytest.raises(Conflict, match="lacks what was written since"):
         create("db")
+
+
+def test_a_return_is_harmless_only_if_all_later_volumes_are_known_to_be_empty():
+    swarm, filled, empty = Swarm(), (copy("v1", "w1"), copy("v2", "w1")), copy("typo", "w1", empty=True)
+    for volume in ("v1", "v2", "typo"):
+        swarm.deploy({"db": at(volume)}, *filled, empty)
+
+    def return_to(volume, *copies):
+        return swarm.admit(stack_of({"db": at(volume)}), *copies).plan
+
+    corrected, older = return_to("v2", *filled, empty), return_to("v1", *filled, empty)
+    assert (corrected.harmless, corrected.refusals, older.harmless) == (["v2"], [], [])
+    assert "its data is in volume v2, but it would mount volume v1" in older.refusals[0].text
+    assert return_to("v2", *filled).harmless == []
+    swarm.put(VolumeSet(id="set", node_id="w1", members=[], volumes=["typo"], missing={"typo": "is another one"}))
+    assert return_to("v2", *filled, empty).harmless == []
