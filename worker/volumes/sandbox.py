@@ -87,7 +87,7 @@ async def try_once() -> None:
     with tempfile.TemporaryDirectory(prefix="shoal-sandbox-") as directory:
         os.chown(directory, _OTHER_USER, _OTHER_USER)
         # Not touch: with Rust coreutils it is a link to one program for all commands, and `running` resolves links.
-        write = [*PYTHON, "-c", "open('/volume/file', 'w').close()"]
+        write = [*PYTHON, "-c", "import sys; sys.tracebacklimit = 0; open('/volume/file', 'w').close()"]
         async with running(write, WRITE, writable={"/volume": Path(directory)}) as child:
             code, errors = await child.result()
     if code:
