@@ -275,8 +275,9 @@ class BeginSiteRestore(Operation, frozen=True, kw_only=True):
     restore: SiteRestore
     backup: SiteBackup
     spec: SwarmSpec
-    """Of the old swarm, like the next field."""
+    """Of the old swarm, like the next two fields."""
     version_key: bytes
+    confined_stacks: list[str] = []
     node_labels: dict[str, dict[str, str]] = {}
 
 

@@ -183,6 +183,7 @@ class Restore:
                 ),
                 spec=self._cluster.spec,
                 version_key=self._cluster.version_key or initial_key(self._cluster),
+                confined_stacks=self._cluster.confined_stacks,
                 node_labels=self._successors.labels(),
             )
             await manager.execute(operation)

@@ -98,8 +98,9 @@ def _begin(operation: ops.BeginSiteRestore, batch: Batch) -> None:
         orchestration=old.orchestration,
         task_defaults=old.task_defaults,
     )
+    confined = sorted({*cluster.confined_stacks, *operation.confined_stacks})
     # With another version key, the next deployment would rename all secrets and configs, and so replace the tasks.
-    batch.put(replace(cluster, spec=spec, version_key=operation.version_key))
+    batch.put(replace(cluster, spec=spec, version_key=operation.version_key, confined_stacks=confined))
     for node in labelled_nodes(view, operation.node_labels):
         if node != view.get(Node, node.id):
             batch.put(node)

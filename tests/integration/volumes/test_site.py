@@ -11,6 +11,7 @@ import pytest
 from msgspec.structs import replace
 
 from api.errors import Conflict, Forbidden, InvalidArgument, NotFound, Unavailable, Upstream
+from api.types.access import ClientBody
 from api.types.alerts import ReceiverBody, SettingsBody
 from api.types.labelstate import BackupStatus
 from api.types.objects import NodeState, Service, TaskState
@@ -19,6 +20,7 @@ from api.types.site import SiteForgetBody, SiteRestoreBody, SiteSettingsBody, Si
 from api.types.swarm import GlobalService, Mount, PinnedImage, RestartPolicy, ServiceMode
 from api.wire.volumenames import bind_name
 from base.supervise import alongside
+from cli.swarm.access.context import new_key
 from daemon.services.volumes.api import VolumeApi
 from daemon.site import restore as restore_module
 from daemon.site.api import SiteApi
@@ -240,6 +242,9 @@ async def test_an_interrupted_import_starts_nothing_and_is_finished_by_a_repetit
     await old.control.create_dependency("secret", DependencySpec(name="token", data=b"hunter2"))
     for name in ("a", "b", "c"):
         await old.control.create_service(service_spec(name))
+    await old.swarm.first.manager.access.add(
+        "ci", ClientBody(role="stack", stack="s", request=new_key()[1], address="m")
+    )
     await old.set(location)
     manager = new.swarm.first.manager
     execute = manager.execute
@@ -266,6 +271,7 @@ async def test_an_interrupted_import_starts_nothing_and_is_finished_by_a_repetit
     view, before = new.store.view(), old.store.view()
     assert view.dependency_named("secret", "token").spec.data == b"hunter2"
     assert view.cluster().version_key == before.cluster().version_key
+    assert view.confinement("s") == {"s"}
     assert view.cluster().root_ca != before.cluster().root_ca
     await new.control.remove_service("b")
     await new.restore(location)
