@@ -34,6 +34,7 @@ from manager.controlapi.lookup import Filters, find_node, find_service, find_tas
 from manager.controlapi.networks import find_network
 from manager.controlapi.pendingreasons import waiting
 from manager.cron.runs import next_run
+from manager.data.locations import location_of
 from manager.httpproxy import dnssettings, legoprogram
 from manager.httpproxy.checks import warnings as route_warnings
 from manager.labels import follow
@@ -225,8 +226,9 @@ class Control:
 
     def warnings(self, spec: ServiceSpec) -> list[str]:
         """About labels of an accepted spec."""
+        location = location_of(self._store.view(), spec.labels)
         return [
-            *warnings(spec),
+            *warnings(spec, is_spread=location is not None and not location.shared),
             *label_names.warnings(spec),
             *route_warnings(spec),
             *follow.warnings(self._store.view(), spec),

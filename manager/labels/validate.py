@@ -71,12 +71,13 @@ def needed(labels: Mapping[str, str]) -> Need:
     return max(found, default=Need())
 
 
-def warnings(spec: ServiceSpec) -> list[str]:
-    """About labels that are accepted, but do not do what the user may expect."""
+def warnings(spec: ServiceSpec, *, is_spread: bool = False) -> list[str]:
+    """About labels that are accepted, but do not do what the user may expect. `is_spread`: the spec's location
+    binds only its first replica."""
     found = []
     if httplabels.is_misplaced(spec):
         found.append(f"label {httplabels.HOST} has no effect on containers: {httplabels.WHERE_LABELS_BELONG}")
-    found += volumelabels.warnings(spec)
+    found += volumelabels.warnings(spec, is_spread=is_spread)
     if error := cron.error_of(spec.labels):
         found.append(f"the swarm starts no scheduled runs of this service: {error}")
     if CANARY in spec.labels and not canary.applies(spec):

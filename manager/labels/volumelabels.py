@@ -171,7 +171,7 @@ def uncovered(labels: Mapping[str, str], mounts: Mapping[str, str]) -> list[str]
 UNCOVERED_HINT: Final = f"mount a named volume there or make it read-only; {BINDS}=PATH backs up a bind mount"
 
 
-def warnings(spec: ServiceSpec) -> list[str]:
+def warnings(spec: ServiceSpec, *, is_spread: bool) -> list[str]:
     mounts = {}
     for mount in (each for each in spec.task_template.container_spec.mounts if not each.read_only):
         if mount.type == "bind" and not is_system_path(mount.source):
@@ -180,17 +180,17 @@ def warnings(spec: ServiceSpec) -> list[str]:
             mounts[mount.target] = "external" if mount.source else "anonymous"
     return (
         [f"{text}: {UNCOVERED_HINT}" for text in uncovered(spec.labels, mounts)]
-        + _replica_warnings(spec)
+        + _replica_warnings(spec, is_spread=is_spread)
         + _directory_warnings(spec)
     )
 
 
-def _replica_warnings(spec: ServiceSpec) -> list[str]:
+def _replica_warnings(spec: ServiceSpec, *, is_spread: bool) -> list[str]:
     replicas = spec.mode.replicated.replicas if spec.mode.replicated is not None else None
     volumes = volumes_of_all_replicas(spec.task_template.container_spec.mounts)
     if not volumes or (replicas or 0) < 2 or not stays_with_data(spec.labels) or spec.labels.get(SHARE_LABEL) == "true":
         return []
-    if LOCATION_LABEL in spec.labels and not is_protected(spec.labels):
+    if LOCATION_LABEL in spec.labels and not is_spread and not is_protected(spec.labels):
         return []  # `shoal deploy` has placed the replicas, which share their volumes as under Compose
     if moves(spec.labels):
         return [

@@ -6,6 +6,7 @@ from collections.abc import Iterator, Sequence
 from typing import Final
 
 from api.types.labels import SCALE, SCHEDULE
+from api.types.mountsharing import volumes_of_all_replicas
 from api.types.objects import Service, TaskState
 from api.types.overview import Problem
 from api.types.stacks import ONE_OFF_LABEL
@@ -14,7 +15,7 @@ from api.wire import httplabels
 from manager.data.places import Place, is_path, of_slot, shown, written_places
 from manager.data.records import record_of, stack_of, unaccepted_changes
 from manager.data.writers import Files, Writer, allows_sharing, may_share, written_files
-from manager.labels.definitions import volume_policy
+from manager.labels.definitions import stays_with_data, volume_policy
 from manager.spec.checks import as_warning, service_problem
 from manager.store.view import View
 
@@ -27,6 +28,7 @@ def data_problems(view: View) -> Iterator[Problem]:
     services.sort(key=lambda service: service.meta.created_at)
     for service in services:
         yield from _of_changed_data(service)
+        yield from _of_divided_data(view, service)
     yield from _of_second_writers(view, [service for service in services if _keeps_writing(service)])
 
 
@@ -46,6 +48,27 @@ def _of_changed_data(service: Service) -> Iterator[Problem]:
             f"mount {shown(old)} again. If the service has the right data: {accept}",
             part=mount.target,
         )
+
+
+def _of_divided_data(view: View, service: Service) -> Iterator[Problem]:
+    """A file means one volume for all replicas. Only a warning, because the volume may be a cache."""
+    name, record = service.spec.name, record_of(service)
+    if not record.is_from_file or record.replicas > 1 or allows_sharing(service.spec) or not _keeps_writing(service):
+        return
+    tasks = view.tasks_of_service(service.id)
+    nodes = {task.slot: task.node_id for task in tasks if task.wanted and task.status.state is TaskState.RUNNING}
+    volumes = volumes_of_all_replicas(service.spec.task_template.container_spec.mounts)
+    if volumes and stays_with_data(service.spec.labels) and len(set(nodes.values())) > 1:
+        names = " and ".join(sorted(map(view.node_name, set(nodes.values()))))
+        problem = service_problem(
+            "two-writers",
+            service,
+            f"The replicas of {name} write to different copies of volume {volumes[0].source}, on {names}",
+            "it was deployed with one replica, and each node has its own volume",
+            f"docker service scale {name}=1. If separate copies are right, put the count into the file",
+            part="copies",
+        )
+        yield as_warning(problem)
 
 
 def _keeps_writing(service: Service) -> bool:

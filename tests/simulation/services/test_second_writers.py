@@ -89,6 +89,18 @@ def test_scaling_a_service_with_a_directory_is_a_warning_and_a_fault(swarm):
     assert (faults(swarm), swarm.control.warnings(swarm.service("web").spec)) == ([], [])
 
 
+def test_replicas_that_scaling_puts_on_other_copies_of_a_volume_are_reported(swarm):
+    locate(swarm, "n2", LOCAL.source, shared=False)
+    swarm.create(spec_of(STACK | {LOCATION_LABEL: LOCAL.source, "shoal.volumes": "stay"}, mount=LOCAL))
+    record_deployment(swarm, "web")
+    assert not reported(swarm)
+    swarm.update(with_replicas, 2)
+    assert "a replica on another node starts empty" in swarm.control.warnings(swarm.service("web").spec)[0]
+    assert "write to different copies" in reported(swarm)[0].what
+    record_deployment(swarm, "web")
+    assert not reported(swarm)
+
+
 def test_the_workers_of_a_web_application_share_its_directory(swarm):
     swarm.create(spec_of(STACK, mount=DIRECTORY, constraint=ON_N1))
     record_deployment(swarm, "web")
