@@ -24,7 +24,6 @@ from api.types.container import (
     Health,
     MountPoint,
 )
-from api.wire.taskerrors import LOST
 from base.ids import hex_id
 from worker.engine.runtime.fence import REASON as FENCED
 
@@ -145,7 +144,8 @@ class Containers:
 
     def lose_power(self):
         for container in self.running():
-            container.status, container.exit_code, container.error = "exited", 255, LOST
+            container.status, container.exit_code = "exited", 255
+            container.error = "the container ended while the daemon was away"
 
     # --- what the daemon asks ---------------------------------------------------------------------------------------
 

@@ -56,6 +56,7 @@ async def lose_all_hosts(user, rng):
     running, passwords = _running(world), user.accepted_passwords()
     specs = await _specs(world)
     with_backup = _databases_with_backup(world, specs)
+    incomplete = _with_a_replica_without_backup(world)
 
     await replace_hosts(user, rng)
     for container, last_row in with_backup.items():
@@ -64,7 +65,7 @@ async def lose_all_hosts(user, rng):
     await _restore(user, rng)
     for container in with_backup:
         text = f"{container.service} has a backup of its data, and does not run after the restore"
-        user.require(world.containers(container.service), GUARANTEE, text)
+        user.require(container.service in incomplete or world.containers(container.service), GUARANTEE, text)
 
     # Only now does the user give up the data without a backup.
     restored = {container.env["DATASET"] for container in with_backup}
@@ -107,6 +108,13 @@ def _databases_with_backup(world, specs):
                     for row in snapshot.files[container.data_volume].get(ROWS, "").splitlines()[-1:]:
                         last_rows[container] = row
     return last_rows
+
+
+def _with_a_replica_without_backup(world):
+    """The services that were scaled since their last backup. A restore starts them only with the user's consent."""
+    saved = {snapshot.hostname for snapshot in world.repository.snapshots}
+    further = [container for container in world.containers() if container.slot != "1"]
+    return {container.service for container in further if f"{container.service}.{container.slot}" not in saved}
 
 
 async def replace_hosts(user, rng, workers=None):
