@@ -13,7 +13,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 
 from tests.simulation.system.loop import current_process
-from worker.volumes.indexes import Changes, Summary
+from worker.volumes import indexes
 
 COPY_S = 0.3
 RESTIC_S = 1.0
@@ -55,12 +55,12 @@ class Index:
         pass
 
     async def prepare(self, stream, received, original):
-        return Changes(b"", 0)
+        return indexes.Changes(b"", 0)
 
     async def check(self, progress, *, compare=False, reread=False):
         files = files_in(self._tree)
         digest = hashlib.sha256(json.dumps(files).encode()).hexdigest()
-        return Summary(len(files), sum(map(len, files.values())), digest, [], [], [])
+        return indexes.Summary(len(files), sum(map(len, files.values())), digest, [], [], [])
 
 
 @dataclass

@@ -120,6 +120,8 @@ def release_0_3_1(tmp_path_factory):
     unpack(V0_3_1, tree)
     shutil.copytree(ROOT / "tests/simulation/system", tree / "tests/simulation/system")
     (tree / "tests/__init__.py").touch()
+    for file in (tree / "tests/simulation/system").glob("*.py"):  # that module has moved since
+        file.write_text(file.read_text().replace("cli.swarm.common.compose", "cli.swarm.deploy.compose"))
     with closing(ForkServer(tree)) as server:
         yield server
 
