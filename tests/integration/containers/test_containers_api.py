@@ -101,8 +101,8 @@ def test_a_terminal_has_its_size_from_the_start(api: Api) -> None:
     assert api.output("stty", "size", Tty=True, host=size).strip() == "33 44"
     assert "33 44" not in api.at("1.41").output("stty", "size", Tty=True, host=size)
     container = api.run("")
-    # crun sets the size of an exec's terminal while the command starts; until then, `stty` fails.
-    shown = ["sh", "-c", "until stty size 2>/dev/null; do sleep 0.01; done"]
+    # crun sets the size of an exec's terminal while the command starts; until then, `stty` prints nothing.
+    shown = ["sh", "-c", "until stty size 2>/dev/null | grep .; do sleep 0.01; done"]
     assert api.exec(container, *shown, Tty=True, **size)[1].strip() == "33 44"
     made = api.ok("POST", f"/containers/{container}/exec",
                   {"Cmd": shown, "Tty": True, "AttachStdout": True, **size})["Id"]  # fmt: skip
