@@ -65,7 +65,7 @@ def _of_divided_data(view: View, service: Service) -> Iterator[Problem]:
             service,
             f"The replicas of {name} write to different copies of volume {volumes[0].source}, on {names}",
             "it was deployed with one replica, and each node has its own volume",
-            f"docker service scale {name}=1. If separate copies are right, put the count into the file",
+            f"docker service scale {name}=1. If separate copies are right, put a count above 1 into the file",
             part="copies",
         )
         yield as_warning(problem)

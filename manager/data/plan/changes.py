@@ -39,7 +39,7 @@ def check(plan: Plan) -> None:
         for mount in records.mounts_of(service.spec):
             earlier = _earlier(plan, service, mount, in_use)
             if earlier is not None:
-                _compare(plan, service, mount, _newest_data(plan, mount, earlier))
+                _compare(plan, service, mount, _newest_data(plan, service, mount, earlier))
                 continued.append(earlier.mount)
             accepted.append(_accepted(plan, service, mount, earlier))
             has_changed = earlier is not None and earlier.mount.place in accepted[-1].left
@@ -143,17 +143,21 @@ def _guess_of_rename(plan: Plan, service: Planned, mount: RecordedMount, in_use:
     return min(candidates, key=lambda earlier: not earlier.is_certain, default=None)
 
 
-def _newest_data(plan: Plan, mount: RecordedMount, earlier: _Earlier) -> _Earlier:
-    """For a return to a place that was left: the newest one since then that is not known to be empty."""
+def _newest_data(plan: Plan, service: Planned, mount: RecordedMount, earlier: _Earlier) -> _Earlier:
+    """For a return to a place that was left: the newest one since then that may have data."""
     left = earlier.mount.left
     if mount.place not in left:
         return earlier
-    # A lost volume that was created again is empty too.
-    lost = {name for volume_set in plan.view.all(VolumeSet) for name in volume_set.missing}
+    later: list[str] = []
     for place in (earlier.mount.place, *left[: left.index(mount.place)]):
-        if place in lost or plan.has_data(place) or not plan.copies(place):
+        names = {of_slot(place, slot) for slot in slots_of(service.replicas)}
+        if any(plan.has_data(name) or copies.silent_nodes(plan, name) for name in names):
             return earlier._replace(mount=replace(earlier.mount, place=place))
-    plan.result.harmless.append(mount.place)
+        later += names
+    # Only volumes that were seen count as empty. A lost one that was created again does not.
+    lost = {name for volume_set in plan.view.all(VolumeSet) for name in volume_set.missing}
+    if lost.isdisjoint(later) and all(map(plan.copies, later)):
+        plan.result.harmless.append(of_slot(mount.place, 1))
     return earlier
 
 

@@ -254,5 +254,6 @@ def test_a_return_is_harmless_only_if_all_later_volumes_are_known_to_be_empty():
     assert (corrected.harmless, corrected.refusals, older.harmless) == (["v2"], [], [])
     assert "its data is in volume v2, but it would mount volume v1" in older.refusals[0].text
     assert return_to("v2", *filled).harmless == []
+    assert return_to("v1", *filled).refusals
     swarm.put(VolumeSet(id="set", node_id="w1", members=[], volumes=["typo"], missing={"typo": "is another one"}))
     assert return_to("v2", *filled, empty).harmless == []
