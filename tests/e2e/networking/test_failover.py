@@ -299,3 +299,20 @@ def test_overlays_follow_the_path_mtu() -> None:
         assert len(get(lab, "m1", container, "http://web/large")) == 1_000_000
         doctor = lab.run("m1", sys.executable, "-m", "daemon.main", "doctor").stdout
         assert f"path MTU 1400 to {lab.host('w1').address}" in doctor
+
+
+def test_a_rebooted_node_ignores_probes_until_the_managers_know_of_its_ended_tasks(lab: Lab) -> None:
+    def ignores() -> set[str]:
+        show = "for n in /run/shoal/overlay/*; do nsenter --net=$n cat /proc/sys/net/ipv4/icmp_echo_ignore_all; done"
+        return set(lab.run("w1", "sh", "-c", show).stdout.split())
+
+    cli(lab).ok("service", "create", "--name=web", "--mode=global", "--network=net", "-p", "8080:80", *SLEEPER)
+    wait_running(lab, "web", len(NODES))
+    until(lambda: len(resolve(lab, "w1", client(lab, "w1", "web"), "tasks.web")) == len(NODES), what="w1's state")
+    lab.stop("m1")
+    lab.shut_down("w1")
+    lab.start("w1")
+    assert until(lambda: ignores() or None, what="the ingress network") == {"1"}
+    lab.start("m1")
+    until(lambda: ignores() == {"0"}, what="w1 to answer probes")
+    wait_state(lab, "w2", "w1", "responds")

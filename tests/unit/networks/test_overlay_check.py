@@ -76,7 +76,7 @@ async def test_a_change_of_the_managers_waits_for_no_namespace(
     """The kernel takes seconds for them on a busy host, and all tasks of the node come with such changes."""
     begun, go_on = threading.Event(), threading.Event()
 
-    def wait(*_: object) -> bool:
+    def wait(*_: object, **options: object) -> bool:
         begun.set()
         return go_on.wait(60)
 
@@ -148,7 +148,7 @@ async def test_a_removed_network_goes_in_the_background_but_before_the_next_of_i
         go_on.wait(60)
         order.append(f"no {path.name}")
 
-    def ensure(path: Path, _: Overlay) -> bool:
+    def ensure(path: Path, _: Overlay, **options: object) -> bool:
         order.append(path.name)
         return True
 

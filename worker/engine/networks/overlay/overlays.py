@@ -118,6 +118,10 @@ class Overlays:
         """By network: the links of containers that have just left."""
         self._learning: dict[str, socket.socket] = {}
         """The networks whose VXLAN link learns, with the result of `learning.begin`."""
+        self._ended: set[str] = set()
+        """The names of the tasks that have ended while no daemon ran, as in a reboot, until the managers know that."""
+        self._silent: set[str] = set()
+        """The networks that were set up meanwhile. They ignore probes, so that those tasks get no traffic."""
 
     @property
     def lag(self) -> int:
@@ -181,6 +185,7 @@ class Overlays:
                 complete &= await self._tried(writing, f"peers of network {network_id}")
             complete &= await self._vips.write(vips)
             await self._abort_connections(effect)
+        complete &= await self._tried(self._end_silence(), "responses to probes")
         self._removals = {vni: task for vni, task in self._removals.items() if not task.done()}
         for network in effect.removed.values():
             removal = self._tried(self._drop_if_unused(network.id), f"removal of network {network.id}")
@@ -229,6 +234,16 @@ class Overlays:
                     found = await self._pool.run(vxlan.differences, self.path(network_id), wanted)
                     await self._pool.run(vxlan.change, self.path(network_id), found.missing, found.surplus)
                     self._peers[network_id] = wanted
+
+    async def _end_silence(self) -> None:
+        if self._ended:
+            self._ended &= self.state.local_tasks()
+        if self._ended:
+            return
+        for network_id in list(self._silent):
+            with suppress(FileNotFoundError):  # the namespace is gone
+                await self._pool.run(vxlan.answer_probes, self.path(network_id), on=True)
+            self._silent.discard(network_id)
 
     async def ignore_probes(self) -> None:
         """Make the other nodes take this host for dead, until the next daemon starts."""
@@ -351,7 +366,11 @@ class Overlays:
         if network.encrypted:
             async with self._lock:
                 await self.esp.guard()
-        made = await self._pool.run(vxlan.ensure, self.path(network_id), network)
+        is_silent = bool(self._ended)
+        made = await self._pool.run(vxlan.ensure, self.path(network_id), network, is_silent=is_silent)
+        if is_silent:
+            self._silent.add(network_id)
+            await self._end_silence()  # the managers' state may have changed meanwhile
         if made or network_id not in self.generations:
             if not made:
                 await self._pool.run(vxlan.take_over, self.path(network_id))
@@ -433,6 +452,7 @@ class Overlays:
         Unless `full`, a container's table is read only if another program has used nftables in its namespace."""
         repairs: list[str] = []
         failures: list[str] = []
+        await self._tried(self._end_silence(), "responses to probes")
         async with self._lock:
             await self._checked(self._check_encryption(), "encryption", repairs, failures)
         for network in list(self.state.networks.values()):
@@ -514,6 +534,7 @@ class Overlays:
 
     async def take_up(self) -> None:
         """After a restart of the daemon, repair the networks and tables of containers that ran on."""
+        self._ended = self.state.local_tasks() - {sandbox.container_name for sandbox in self._sandboxes()}
         for sandbox in list(self._sandboxes()):
             for made in sandbox.endpoints:
                 if made.overlay and made.network_id in self.state.networks:

@@ -196,6 +196,16 @@ class OverlayState:
                     return task
         return None
 
+    def local_tasks(self) -> set[str]:
+        """The names of this host's tasks that run, as far as the managers know."""
+        return {
+            task.name
+            for network in self.networks.values()
+            for service in self.assigned_on(network.id)
+            for task in service.tasks
+            if task.node == network.local and (task.serving or task.node_down) and not service.standalone
+        }
+
     def is_cut_off(self, ingress: Overlay) -> bool:
         """Whether the swarm has other nodes, and the probes have lost all of them."""
         others = ingress.ingress_endpoints

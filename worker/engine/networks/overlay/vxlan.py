@@ -49,8 +49,9 @@ def mac(address: str) -> str:
     return mac_of(ip_address(address))
 
 
-def ensure(path: Path, overlay: Overlay) -> bool:
-    """Make the network's namespace unless it exists; returns whether it was made. A failure leaves nothing behind."""
+def ensure(path: Path, overlay: Overlay, *, is_silent: bool = False) -> bool:
+    """Make the network's namespace unless it exists; returns whether it was made. A failure leaves nothing behind.
+    `is_silent`: a new one ignores probes."""
     if netns.is_namespace(path) and netns.call(path, lambda: index_of(VXLAN) is not None):
         return False
     if netns.is_namespace(path) and any(link.kind == "veth" and link.master for link in netns.call(path, all_links)):
@@ -58,6 +59,8 @@ def ensure(path: Path, overlay: Overlay) -> bool:
     remove(path)
     make_sandbox(path)
     try:
+        if is_silent:
+            answer_probes(path, on=False)
         _add_vxlan(path, overlay)
         netns.call(path, lambda: _arrange(overlay))
     except BaseException:

@@ -31,8 +31,8 @@ PLAN_S = 1.0
 LOST_MAX = 8
 """A node is silent after this many lost probes in a row."""
 RECOVERY_S = 3.0
-"""A silent node that still has its backends must respond for this long. After a reboot it has reported their end by
-then."""
+"""A silent node that still has its backends must respond for this long. A rebooted node of release 0.4.0 responds
+before it has reported their end."""
 ROUND_TRIP_MAX_S = 2.0
 
 assert PER_SECOND + IDLE_PER_SECOND_MAX < PER_TICK_MAX / TICK_S
