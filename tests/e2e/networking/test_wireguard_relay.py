@@ -10,6 +10,7 @@ from tests.e2e.client import Today
 from tests.e2e.conftest import RUN
 from tests.e2e.network_load import Load
 from tests.support.laptop import SHOAL
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.heartbeat("5s")
 
@@ -35,3 +36,19 @@ def test_reboots_of_the_relay_fail_no_request_whether_or_not_it_leads():
             failed += [(leads, each) for each in result["bad"]]
             led.add(leads)
         assert not failed, failed
+
+
+def test_a_rebooted_node_reaches_a_worker_behind_nat_before_that_has_contacted_it():
+    with running(f"{RUN}-nat", managers=1, workers=1, behind_nat=["w1"]) as lab:
+        swarm.form(lab)
+        for host in ("m1", "w1"):
+            lab.provide_wireguard(host)
+        lab.run("m1", SHOAL, "wireguard", "on", timeout_s=300).check_returncode()
+        nodes = json.loads(lab.run("m1", SHOAL, "wireguard", "--json").stdout)["Nodes"]
+        (address,) = (node["Address"] for node in nodes if node["Node"] == "w1")
+        # A handshake begins with a message of type 1. Otherwise the worker would send one after 15 s.
+        rule = "chain out { type filter hook output priority 0; meta l4proto udp @th,64,32 0x01000000 drop; }"
+        lab.run("w1", "nft", f"table inet test {{ {rule}; }}").check_returncode()
+        lab.shut_down("m1")
+        lab.start("m1")
+        until(lambda: not lab.run("m1", "busybox", "ping", "-c1", "-W1", address).returncode, what="w1's reply")

@@ -154,3 +154,9 @@ def mtu_towards(endpoints: Iterable[str]) -> int:
             probe.connect((str(IPv4Interface(endpoint).ip), 1))
             found.append(probe.getsockopt(socket.IPPROTO_IP, _IP_MTU) - OVERHEAD_BYTES)
     return min(found)
+
+
+def endpoints() -> dict[str, str]:
+    """By public key, for the peers that have one."""
+    pairs = (line.partition("\t") for line in wg("show", LINK, "endpoints").splitlines())
+    return {key: endpoint for key, _, endpoint in pairs if endpoint != "(none)"}

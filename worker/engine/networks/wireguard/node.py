@@ -43,6 +43,7 @@ class WireGuard:
         self.announce: Callable[[], None] = lambda: None
         """Called when `report` has changed."""
         self._plan_file, self._key_file = data_root / "wireguard.plan", data_root / "wireguard.key"
+        self._endpoints_file = data_root / "wireguard.endpoints"
         self._host_rules, self._peer_port = host_rules, peer_port
         self._plan = WireGuardPlan()
         self._keys = ("", "")
@@ -79,12 +80,30 @@ class WireGuard:
             elif self._plan.phase > Phase.PREPARED:  # a client that connects during a boot must not stop the overlays
                 self._taken_subnet = IPv4Interface(self._plan.address).network
             await self._check(new=True)
+            await self._pool.run(self._restore_endpoints)
         self._owner.supervise(self._keep, name="reconciler", on_failure=OnFailure.RESTART)
 
     async def close(self) -> None:
         await self._owner.close()
+        if self._private_peers():
+            await self._pool.run(self._save_endpoints)
         await self._nft.close()
         self._pool.close()
+
+    def _private_peers(self) -> set[str]:
+        return {peer.public_key for peer in self._plan.peers if not peer.endpoint}
+
+    def _save_endpoints(self) -> None:
+        """Only the kernel knows those of peers behind NAT. After a reboot, new tasks could not reach such a peer until
+        its next handshake. That is also all that a failure here costs."""
+        with contextlib.suppress(ShoalError, OSError):
+            write_durably(self._endpoints_file, msgspec.json.encode(link.endpoints()))
+
+    def _restore_endpoints(self) -> None:
+        with contextlib.suppress(ShoalError, OSError, msgspec.DecodeError):
+            saved = msgspec.json.decode(self._endpoints_file.read_bytes(), type=dict[str, str])
+            for key in (saved.keys() & self._private_peers()) - link.endpoints().keys():
+                link.wg("set", LINK, "peer", key, "endpoint", saved[key])
 
     async def apply(self, plan: WireGuardPlan) -> None:
         """Before the overlays get the same message. A failure is reported, and retried."""
@@ -246,7 +265,7 @@ class WireGuard:
         await self._pool.run(link.remove)
         await self._host_rules.set_relayed_links([])
         await self._nft.run(config.REMOVE_RULES)
-        for path in (self._key_file, self._plan_file):
+        for path in (self._key_file, self._plan_file, self._endpoints_file):
             path.unlink(missing_ok=True)
         self._keys, self._written, self.mtu = ("", ""), {}, 0
         self._taken_subnet, self._cut_off = None, {}
