@@ -23,9 +23,12 @@ class Reporter:
         self._number = 0
         self._bytes = 0
         self._notified = 0.0
+        self.name = ""
+        """The present object."""
 
     def begin(self, kind: Kind, name: str) -> None:
         self._number += 1
+        self.name = name
         self._bytes, self._notified = 0, self._clock()
         self._line(f"[{self._number}/{self._total}] {kind} {name}")
 

@@ -6,6 +6,8 @@ import json
 import sys
 from typing import Any
 
+import pytest
+
 from lab.lab import Lab
 from lab.paths import ROOT
 from tests.e2e.client import Today, fetch
@@ -147,6 +149,7 @@ def test_a_published_port_moves_with_its_address_and_answers_by_ipv6(swarm_lab: 
             swarm_lab.run(host, "ip", "address", "del", f"{address}/64", "dev", "eth0")
 
 
+@pytest.mark.heartbeat("2s")  # heartbeats carry the usage
 def test_busy_tasks_get_company_while_the_leader_is_killed(swarm_lab: Lab) -> None:
     first, other = leader_and_other(swarm_lab)
     today = Today(swarm_lab.socket(other))
