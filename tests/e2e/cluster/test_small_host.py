@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import re
+
 import pytest
 
 from lab import swarm
@@ -71,8 +73,15 @@ def test_the_scheduler_offers_only_what_the_reserve_leaves(host):
 
 
 def test_a_fork_bomb_stops_at_its_own_limit_and_is_named(host):
-    host.create("bomb", FORK_BOMB, "--replicas=3")
-    host.wait_for_problem("pids", "bomb has used up its process IDs", why="the largest users are bomb (7")
+    """Each task gets a third of the containers' 1,200 process IDs, so two of them leave some to the database."""
+
+    def are_both_at_their_limit():
+        problem = host.wait_for_problem("pids", "bomb has used up its process IDs")
+        used = re.match(r"the largest users are bomb \((\d+)\)", problem["Why"])
+        return 790 <= int(used[1]) <= 800
+
+    host.create("bomb", FORK_BOMB, "--replicas=2")
+    until(are_both_at_their_limit, what="both tasks to reach their limit", interval_s=1)
 
 
 def test_health_checks_that_cannot_start_give_no_verdict(host):
