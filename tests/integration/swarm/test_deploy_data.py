@@ -71,7 +71,7 @@ def test_a_mistyped_volume_can_be_corrected_until_it_has_data(api, project):
     def deploy(volume, status=0):
         write_file(project, db={"volumes": ["data:/data"]})
         project.replace("compose.yaml", '"data": {}', f'"data": {{"name": "{volume}"}}')
-        return project.deploy("typo", status=status)
+        return project.deploy("corrected", status=status)
 
     def is_recorded(volume):
         return any(row["Name"] == volume and row["Current"] for row in api.ok("GET", "/swarm/volumes")["Volumes"])
@@ -79,7 +79,7 @@ def test_a_mistyped_volume_can_be_corrected_until_it_has_data(api, project):
     for volume in ("right", "wrong", "right"):
         deploy(volume)
         until(lambda volume=volume: is_recorded(volume), what=f"the record of {volume}")
-    project.run("typo_db", "--", "touch", "/data/row")
+    project.run("corrected_db", "--", "touch", "/data/row")
     assert "lacks what was written since" in deploy("wrong", status=1)
 
 
