@@ -113,12 +113,14 @@ async def sent(request: web.Request) -> bytes:
 
 async def read_body(request: web.Request) -> bytes:
     """The body of a JSON request. Raises InvalidArgument for a body that is too long."""
-    data = await request.content.read(JSON_BODY_BYTES_MAX + 1)
-    while len(data) <= JSON_BODY_BYTES_MAX and (more := await request.content.read(JSON_BODY_BYTES_MAX)):
+    data = bytearray()
+    # A read with a size would enlarge aiohttp's own buffer to twice that size.
+    while more := await request.content.readany():
         data += more
-    if len(data) > JSON_BODY_BYTES_MAX:
-        raise InvalidArgument(f"request body is larger than {JSON_BODY_BYTES_MAX} bytes")
-    return data
+        if len(data) > JSON_BODY_BYTES_MAX:
+            data.clear()  # the error's traceback refers to it
+            raise InvalidArgument(f"request body is larger than {JSON_BODY_BYTES_MAX} bytes")
+    return bytes(data)
 
 
 def to_json(request: web.Request, value: Any) -> bytes:
