@@ -144,6 +144,15 @@ class Terminal:
 
         termios.tcsetwinsize(self._master, (rows, columns))
 
+    def resize_until_shown(self, rows: int, columns: int) -> None:
+        """The docker CLI handles SIGWINCH only after its first resize request, so it can miss an early change."""
+        deadline = time.monotonic() + DEADLINE_S
+        while f"{rows} {columns}" not in self.seen:
+            assert time.monotonic() < deadline, f"never saw the new size, only {self.seen!r}"
+            self.resize(24, 80)  # only a change sends the signal
+            self.resize(rows, columns)
+            self._read(1)
+
     def type(self, text: str) -> None:
         os.write(self._master, text.encode())
 

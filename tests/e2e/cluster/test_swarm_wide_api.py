@@ -80,9 +80,8 @@ def test_standalone_containers_streams_and_terminals(swarm_lab: Lab, tmp_path: P
         assert len(docker.ok("ps", "-qn", "1").split()) == 1
         with docker.terminal("exec", "-it", "db", "sh") as terminal:
             terminal.expect("# ")
-            terminal.resize(31, 97)
             terminal.type("until stty size | grep 97; do sleep 0.1; done; exit 7\n")
-            terminal.expect("31 97")
+            terminal.resize_until_shown(31, 97)
             assert terminal.wait() == 7
         with docker.start("logs", "-f", "db") as follow:
             assert follow.stdout is not None
