@@ -17,7 +17,7 @@ from api.types.dispatch import RaftJoinResponse
 from api.types.httpproxy import HttpSettingsChange
 from api.types.secret import DependencySpec, Kind
 from api.types.site import SiteBackup, SiteRestore, SiteSettings
-from api.types.stacks import Result
+from api.types.stacks import Failure, Result, SetVariable
 from api.types.swarm import NetworkSpec, NodeSpec, ServiceSpec, SwarmSpec
 from api.types.tunnel import TunnelRequest
 from api.types.usage import NodeUsage
@@ -198,6 +198,7 @@ class BeginRevision(Operation, frozen=True, kw_only=True):
     services: list[ServiceSpec] = []
     removed: list[str] = []
     data: DataRequest | None = None
+    allow_closed_ports: bool = False
 
 
 class FinishRevision(Operation, frozen=True, kw_only=True):
@@ -205,6 +206,9 @@ class FinishRevision(Operation, frozen=True, kw_only=True):
     token: str
     result: Result
     warnings: list[str] | None = None
+    variables: list[SetVariable] | None = None
+    addresses: dict[str, str] = {}
+    failure: Failure | None = None
 
 
 class ClearHistory(Operation, frozen=True, kw_only=True):

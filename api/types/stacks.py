@@ -52,10 +52,33 @@ class StackLock(Record, frozen=True, kw_only=True):
     """By name, the records of the services that this revision creates."""
     accepting: list[str] = []
     """The services whose data this revision changes."""
+    allows_closed_ports: bool = False
+    """A new task need not open the routed ports that its predecessor has open."""
 
     def is_live(self, now: int) -> bool:
         """An expiry too far ahead was set by a wrong clock, and must not block the stack."""
         return now < self.expires_at <= now + 10 * LOCK_S * NS
+
+
+class SetVariable(Api, frozen=True, kw_only=True):
+    """A variable that had a value when a Compose file was read. The value is not stored."""
+
+    name: str
+    file: str = ""
+    """The env file that has set it, relative to the project's directory. Empty: the client's environment has."""
+    service: str = ""
+    """The service whose `env_file` that is. Empty: the Compose file itself refers to the variable."""
+
+
+class Failure(Api, frozen=True, kw_only=True):
+    """Why a deployment has failed."""
+
+    reason: list[str] = []
+    """The lines of the command's error."""
+    log: list[str] = []
+    """The last output of the tasks that have failed."""
+    not_deployed: list[str] = []
+    """The services that it would have changed next."""
 
 
 class StackRevision(Record, frozen=True, kw_only=True):
@@ -80,6 +103,13 @@ class StackRevision(Record, frozen=True, kw_only=True):
     """By service: the one whose data it has continued since this revision."""
     warnings: list[str] | None = None
     """A digest of each warning that applied to its file. None if no file was read, as for a rollback."""
+    variables: list[SetVariable] | None = None
+    """None if no file was read, or a release before 0.6.0 has made it."""
+    addresses: dict[str, str] = {}
+    """Its URLs and published ports, each with the state in which the deployment has left it."""
+    planned: list[str] = []
+    """The services that it was to create, update or remove."""
+    failure: Failure | None = None
 
 
 class LockBody(Api, kw_only=True):
@@ -98,13 +128,17 @@ class RevisionBody(Api, kw_only=True):
     removed: list[str] = []
     data: DataRequest | None = None
     """As sent for the plan. Clients before 0.5.0 send none."""
+    allow_closed_ports: bool = False
 
 
 class ResultBody(Api, kw_only=True):
     token: str = ""
     result: str = ""
     warnings: list[str] | None = None
-    """As `StackRevision.warnings`."""
+    """This and the following are as in `StackRevision`."""
+    variables: list[SetVariable] | None = None
+    addresses: dict[str, str] = {}
+    failure: Failure | None = None
 
 
 class RevisionNumber(Api, kw_only=True):
@@ -131,6 +165,10 @@ class RevisionView(Api, kw_only=True):
     """The services whose spec in this revision has run only as a canary."""
     services: list[ServiceSpec] = []
     """Only on request."""
+    planned: list[str] = []
+    """This and the following are as in `StackRevision`."""
+    addresses: dict[str, str] = {}
+    failure: Failure | None = None
 
 
 class StackHistory(Api, kw_only=True):
@@ -143,3 +181,5 @@ class StackHistory(Api, kw_only=True):
     """As `present`, for the services whose canary waits: the specs of their other tasks."""
     warnings: list[str] = []
     """The latest `StackRevision.warnings`."""
+    variables: list[SetVariable] | None = None
+    """The latest `StackRevision.variables`."""

@@ -16,7 +16,7 @@ from api.wire.references import KEYED, fingerprint
 from base.clock import rfc3339nano
 from manager import operations as ops
 from manager.controlapi.control import Leader
-from manager.stacks import history, locks
+from manager.stacks import history, locks, outcome
 from manager.store.store import Store
 
 TEXT_MAX: Final = 200
@@ -54,6 +54,7 @@ class StackApi:
             services=history.with_services(history.new(stack, 0, 0, Result.RUNNING), body.services).services,
             removed=body.removed,
             data=body.data,
+            allow_closed_ports=body.allow_closed_ports,
         )
         return int(await self._execute(stack, operation))
 
@@ -61,7 +62,15 @@ class StackApi:
         if body.result not in _REPORTED:
             raise InvalidArgument(f"Result: must be one of {', '.join(_REPORTED)}")
         warnings = body.warnings and [digest[:DIGEST_MAX] for digest in body.warnings[:WARNINGS_MAX]]
-        operation = ops.FinishRevision(stack=stack, token=body.token, result=Result(body.result), warnings=warnings)
+        operation = ops.FinishRevision(
+            stack=stack,
+            token=body.token,
+            result=Result(body.result),
+            warnings=warnings,
+            variables=None if body.variables is None else outcome.limit_variables(body.variables),
+            addresses=outcome.limit_addresses(body.addresses),
+            failure=None if body.failure is None else outcome.limit_failure(body.failure),
+        )
         return int(await self._execute(stack, operation))
 
     async def clear(self, stack: str) -> None:
@@ -100,6 +109,7 @@ class StackApi:
         for revision in history.of_stack(view, stack):
             # A deployment that no longer holds the lock will never report its result.
             left = revision.result is Result.RUNNING and (lock is None or lock.revision != revision.number)
+            not_deployed = revision.failure.not_deployed if revision.failure is not None else []
             found.revisions.append(
                 RevisionView(
                     number=revision.number,
@@ -108,13 +118,18 @@ class StackApi:
                     commit=revision.commit,
                     rollback_to=revision.rollback_to,
                     result=Result.INTERRUPTED if left else revision.result,
-                    changed=history.changed(before, revision.services),
+                    changed=[name for name in history.changed(before, revision.services) if name not in not_deployed],
                     unpromoted=unpromoted[revision.number],
                     services=revision.services if specs else [],
+                    planned=revision.planned,
+                    addresses=revision.addresses,
+                    failure=revision.failure,
                 )
             )
             if revision.warnings is not None:
                 found.warnings = revision.warnings
+            if revision.variables is not None:
+                found.variables = revision.variables
             # Changes are shown against the last good revision.
             if revision.result.is_good:
                 before = revision.services

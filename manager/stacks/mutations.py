@@ -81,6 +81,8 @@ def _begin(operation: ops.BeginRevision, batch: Batch) -> int:
     revision = history.with_services(history.new(stack, number, now, Result.RUNNING), list(planned.values()))
     admission = _admission(operation, batch)
     revision = replace(revision, declared=admission.declared, replaces=admission.plan.replaces)
+    touched = {*(spec.name for spec in operation.services), *operation.removed}
+    revision = replace(revision, planned=sorted(touched & {*planned, *(spec.name for spec in present)}))
     added.append(replace(revision, user=lock.holder, commit=operation.commit, rollback_to=operation.rollback_to))
     # After this deployment, the services no longer show which earlier canaries were promoted. A revision that does not
     # fit into the transaction stays marked, so a rollback goes back too far rather than to a version that nobody chose.
@@ -91,6 +93,7 @@ def _begin(operation: ops.BeginRevision, batch: Batch) -> int:
             added.append(replace(earlier, unpromoted=unpromoted[earlier.number]))
             room -= earlier.size
     accepting = [name for name, record in admission.records.items() if record.accepted is not None]
+    lock = replace(lock, allows_closed_ports=operation.allow_closed_ports)
     batch.put(replace(lock, revision=number, records=_store_records(batch, admission), accepting=accepting))
     _store(batch, added)
     return number
@@ -128,7 +131,7 @@ def _finish(operation: ops.FinishRevision, batch: Batch) -> int:
     if not revisions or revisions[-1].number != lock.revision:
         return 0  # a repeated request, after the first one has deleted the revision below
     *earlier, revision = revisions
-    revision = replace(revision, result=operation.result)
+    revision = replace(revision, result=operation.result, addresses=operation.addresses, failure=operation.failure)
     for service in history.services_of(batch.view, operation.stack):
         # At once, because the next deployment may begin before the volumes' loop looks.
         has_run = operation.result is Result.SUCCEEDED and service.spec.name in lock.accepting
@@ -143,14 +146,23 @@ def _finish(operation: ops.FinishRevision, batch: Batch) -> int:
     if revision.result.is_good:
         revision = history.with_services(revision, history.present(batch.view, operation.stack))
         unpromoted = history.waiting_canaries(batch.view, operation.stack)
-        revision = replace(revision, unpromoted=unpromoted, warnings=operation.warnings)
+        revision = replace(revision, unpromoted=unpromoted, warnings=operation.warnings, variables=operation.variables)
         if earlier and earlier[-1].result.is_good and history.is_same_release(earlier[-1].services, revision.services):
             batch.delete(revision)  # the deployment has changed nothing
-            if operation.warnings not in (None, earlier[-1].warnings):
-                batch.put(replace(earlier[-1], warnings=operation.warnings))
+            if (updated := _with_facts_of_file(earlier[-1], revision)) != earlier[-1]:
+                batch.put(updated)
             return 0
     _store(batch, [revision])
     return revision.number
+
+
+def _with_facts_of_file(kept: StackRevision, repeated: StackRevision) -> StackRevision:
+    """Returns the kept revision with what a deployment that has changed nothing has learned about the file."""
+    if repeated.warnings is not None:
+        kept = replace(kept, warnings=repeated.warnings)
+    if repeated.variables is not None:
+        kept = replace(kept, variables=repeated.variables)
+    return kept
 
 
 def _store(batch: Batch, revisions: list[StackRevision]) -> None:

@@ -222,9 +222,13 @@ FIELDS: Final[dict[str, Fields]] = {
     ),
     "servicestatus.VolumesReport": Fields("Policy Homes"),
     "servicestatus.WaitReport": Fields("TaskID Slot Node Since Deadline", Reason=error, Hint=own_text, Cause=error),
+    # Readers get the logs of all tasks. A reason may quote the output of a health check, which they do not get.
+    "stacks.Failure": Fields("NotDeployed", Reason=error, Log=own_text),
     "stacks.LockView": Fields("Holder Since ExpiresAt"),
-    "stacks.RevisionView": Fields("Number Time User Commit RollbackTo Result Changed Unpromoted Services"),
-    "stacks.StackHistory": Fields("Lock Revisions Present Promoted", Warnings=no_entries),
+    "stacks.RevisionView": Fields(
+        "Number Time User Commit RollbackTo Result Changed Unpromoted Services Planned Failure", Addresses=options
+    ),
+    "stacks.StackHistory": Fields("Lock Revisions Present Promoted", Warnings=no_entries, Variables=hidden),
     "swarm.AppArmorOptions": Fields("Mode"),
     "swarm.BindOptions": Fields(
         "Propagation NonRecursive CreateMountpoint ReadOnlyNonRecursive ReadOnlyForceRecursive"

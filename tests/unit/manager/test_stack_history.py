@@ -12,11 +12,21 @@ from msgspec.structs import replace
 from api.errors import Conflict, InvalidArgument
 from api.types.imagetransfer import NeededImagesRequest
 from api.types.labels import STACK_LABEL
-from api.types.stacks import LOCK_S, LockBody, Result, ResultBody, RevisionBody, StackLock, StackRevision
+from api.types.stacks import (
+    LOCK_S,
+    Failure,
+    LockBody,
+    Result,
+    ResultBody,
+    RevisionBody,
+    SetVariable,
+    StackLock,
+    StackRevision,
+)
 from api.types.swarm import PinnedImage, ServiceSpec
 from base.clock import NS
 from manager.images import pins, placement
-from manager.stacks import history, locks
+from manager.stacks import history, locks, outcome
 from manager.stacks.api import StackApi
 from manager.store.store import Batch
 from manager.store.transitions import Component
@@ -180,3 +190,34 @@ async def test_the_version_key_comes_back_if_dropped_and_outlives_the_root(swarm
     assert (len(key), (await api.version_key("", is_admin=True)).key) == (32, key)
     await change(root_ca=replace(store.view().cluster().root_ca, key_pem=b""))
     assert (await api.version_key("", is_admin=True)).key == key
+
+
+async def finish_with(swarm: Swarm, version: int, **result: object) -> None:
+    api = stacks(swarm.first)
+    await api.lock("shop", LockBody(token="t", holder="ann"))
+    await api.begin("shop", RevisionBody(token="t", services=[web(version)]))
+    await api.finish("shop", ResultBody(token="t", **result))
+    await api.unlock("shop", "t")
+
+
+async def test_a_failed_revision_keeps_its_reason_and_the_end_of_its_log(swarm: Swarm) -> None:
+    await deploy(swarm, 1)
+    log = [f"line {number} {'é' * 1000}" for number in range(100)]
+    failure = Failure(reason=["shop_web: failed"], log=log, not_deployed=["shop_web"])
+    await finish_with(swarm, 2, result="failed", failure=failure)
+    failed = (await stacks(swarm.first).history("shop", specs=False)).revisions[-1]
+    assert failed.failure.reason == ["shop_web: failed"]
+    assert failed.failure.log[-1].startswith("line 99 ")
+    assert len("".join(failed.failure.log).encode()) <= outcome.LINES_MAX * outcome.LINE_BYTES_MAX
+    assert failed.planned == ["shop_web"]
+    assert failed.changed == [], "a service that was not deployed has not changed"
+
+
+async def test_the_variables_of_the_last_file_outlast_a_rollback_and_a_failure(swarm: Swarm) -> None:
+    await deploy(swarm, 1)
+    assert (await stacks(swarm.first).history("shop", specs=False)).variables is None
+    variables = [SetVariable(name="PASSWORD", file=".env")]
+    await finish_with(swarm, 1, result="succeeded", variables=variables)  # it changes nothing
+    await deploy(swarm, 2)
+    await finish_with(swarm, 3, result="failed", variables=[])
+    assert (await stacks(swarm.first).history("shop", specs=False)).variables == variables
