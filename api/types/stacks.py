@@ -60,7 +60,7 @@ class StackLock(Record, frozen=True, kw_only=True):
         return now < self.expires_at <= now + 10 * LOCK_S * NS
 
 
-class SetVariable(Api, frozen=True, kw_only=True):
+class SetVariable(Api, kw_only=True):
     """A variable that had a value when a Compose file was read. The value is not stored."""
 
     name: str
@@ -70,7 +70,7 @@ class SetVariable(Api, frozen=True, kw_only=True):
     """The service whose `env_file` that is. Empty: the Compose file itself refers to the variable."""
 
 
-class Failure(Api, frozen=True, kw_only=True):
+class Failure(Api, kw_only=True):
     """Why a deployment has failed."""
 
     reason: list[str] = []
