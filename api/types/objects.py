@@ -336,6 +336,10 @@ class TaskStatus(Record, frozen=True, kw_only=True):
     """How many health checks had failed before the program listened."""
     check_output: str = ""
     """The beginning of the last output of a health check that fails."""
+    early_ns: int = 0
+    """An early health check has made the task healthy so long before the next regular one."""
+    closed_ports: list[int] = []
+    """Of a running task with several routed ports: those that refused a connection when its node last tried."""
 
 
 class EvictionCause(enum.StrEnum):
@@ -399,8 +403,12 @@ class Task(Record, frozen=True, kw_only=True):
     """The task must not run beside an earlier task of its slot. False for the order `start-first`, for jobs, and for
     tasks that a release before 0.2.0 created."""
     requires_ports: bool = False
-    """The task is of a version that has not run yet, so it does not run until the ports of its routes accept
-    connections. Any other task waits for them only for a while (`worker.exec.readiness`)."""
+    """The task is of a version that has not run yet, so it does not run until a port of its routes accepts
+    connections. Any other task waits for that only for a while (`worker.exec.readiness`)."""
+    awaited_ports: list[int] = []
+    """It also waits for these routed ports, because its predecessor serves them."""
+    yields_to: str = ""
+    """The ID of its successor. It gets no traffic while that one runs, and is kept in case that one fails."""
     start_checks: StartChecks = StartChecks.ALWAYS
     replaces_running: bool = False
     """For services of `shoal deploy`: it replaces a running task, and so has the first claim to that task's room. An

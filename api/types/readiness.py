@@ -71,3 +71,7 @@ class UrlResponse(Api, kw_only=True):
     status: int = 0
     error: str = ""
     """Why there is no status."""
+    served_by: str = ""
+    """The other service that gets this URL's requests."""
+    is_maintenance: bool = False
+    """The proxy responds with the maintenance page."""

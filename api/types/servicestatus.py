@@ -20,6 +20,8 @@ class RolloutReport(Api, kw_only=True):
     """Running tasks with the current spec."""
     last_failure: str = ""
     """After a rollback or a pause: the error of the service's last failed task."""
+    extra_watch_s: int = 0
+    """How much longer than its `monitor` time the update watches tasks that an early health check has let run."""
 
 
 class CanaryReport(Api, kw_only=True):
@@ -115,6 +117,8 @@ class ServiceReport(Api, kw_only=True):
     """A task of its present version has run for its update's monitoring period, now or earlier."""
     awaited_nodes: dict[int, str] = {}
     """By slot: the down or drained node without which the slot's task cannot run."""
+    listens: bool = False
+    """It has running tasks, and each is known to have opened a TCP port."""
 
 
 class PlannedChange(Api, kw_only=True):

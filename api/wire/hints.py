@@ -154,6 +154,7 @@ _HINTS: Final[tuple[tuple[str, Callable[[Task], str]], ...]] = (
     ("no port is left", _always("choose the published ports yourself, or remove services with automatic ports")),
     ("no ingress network", _always("docker network create --driver overlay --ingress ingress")),
     # from nodes
+    ("Check the label shoal.http.", _always(f"to run it with that port closed, set the label {PORT_CHECK}=false")),
     ("listens on no port yet", _always(f"if other tasks must reach it first, set the label {PORT_CHECK}=false")),
     ("No such image", _image),
     ("no address here for", _always("add a constraint for nodes with that address or interface")),

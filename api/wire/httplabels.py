@@ -106,6 +106,13 @@ def routes(labels: Mapping[str, str]) -> tuple[HttpLabels, ...]:
         return ()
 
 
+def backend_ports(labels: Mapping[str, str]) -> list[int]:
+    """Returns the ports of a task that get requests, that of the main route first. The proxy itself responds to a
+    redirect and during maintenance, so such a route needs no port."""
+    proxied = [route for route in routes(labels) if not route.policy.redirect and not route.policy.maintenance]
+    return list(dict.fromkeys(route.backend.port for route in proxied))
+
+
 def of(labels: Mapping[str, str]) -> HttpLabels | None:
     """The main route."""
     return next(iter(routes(labels)), None)

@@ -17,6 +17,7 @@ T = TypeVar("T")
 OFF: Final = "off"
 ALLOW: Final = "allow"
 BASIC_AUTH: Final = "basic-auth"
+REDIRECT: Final = "redirect"
 FORWARD_AUTH: Final = "forward-auth"
 FORWARD_AUTH_HEADERS: Final = "forward-auth-headers"
 MAINTENANCE_PAGE: Final = "maintenance-page"
@@ -148,7 +149,7 @@ _FIELDS: Final[dict[str, tuple[str, Callable[[str], Any]]]] = {
     FORWARD_AUTH: ("forward_auth", _forward_auth),
     FORWARD_AUTH_HEADERS: ("identity_headers", _header_names),
     "preflight": ("preflight", boolean),
-    "redirect": ("redirect", _host),
+    REDIRECT: ("redirect", _host),
     "strip-prefix": ("strip_prefix", _strips),
     "compress": ("compress", boolean),
     "maintenance": ("maintenance", boolean),

@@ -7,17 +7,19 @@ from __future__ import annotations
 
 import ipaddress
 import re
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Final
 
 from api.errors import InvalidArgument
-from api.types.swarm import ServiceSpec
+from api.types.labels import MESH
+from api.types.swarm import PortConfig, ServiceSpec
 from base.text import whole
 
 PREFIX: Final = "shoal.publish."
 TAKE_PORTS: Final = "shoal.take-ports"
 """The published ports that may take the connections of a host's own program, with commas."""
 OF_NODE: Final = "node.labels."
+TRIED_PORTS_MAX: Final = 10
 _INTERFACE: Final = re.compile(r"[^\s/:,]{1,15}")
 _RIGHT: Final = f"10.0.0.5, eth1 or {OF_NODE}NAME"
 
@@ -114,3 +116,13 @@ def addresses(value: str, of_interface: Callable[[str], Sequence[str]]) -> tuple
     """The addresses of a host. `of_interface`: those of an interface; none if there is no such interface."""
     found = [each for word in words(value) for each in ([word] if is_address(word) else of_interface(word))]
     return tuple(dict.fromkeys(str(ipaddress.ip_address(each)) for each in found))
+
+
+def choose_ports_to_try(labels: Mapping[str, str], ports: Iterable[PortConfig]) -> list[int]:
+    """Returns the published ports that a deployment tries. A manager connects to its own address, so those that open
+    only on some addresses or nodes are left out."""
+    if MESH in labels:
+        return []
+    on_addresses = wanted(labels)
+    on_mesh = [port.published_port for port in ports if port.protocol == "tcp" and not port.on_host]
+    return [port for port in on_mesh if port not in on_addresses][:TRIED_PORTS_MAX]

@@ -263,6 +263,8 @@ def _as_seen(task: Task) -> object:
         task.node_id,
         on_node(task),
         _serving(task),
+        _lacks_only_port(task),
+        task.yields_to,
         max(task.desired_state, TaskState.RUNNING),
         task.networks,
         task.status.container_id,
@@ -285,6 +287,24 @@ def _ingress_endpoints_of(node: Node | None) -> list[tuple[str, NetworkAttachmen
 
 def _serving(task: Task) -> bool:
     return task.status.state is TaskState.RUNNING and task.desired_state <= TaskState.RUNNING
+
+
+def _lacks_only_port(task: Task) -> bool:
+    """Whether the task would run, if the port of its route were open."""
+    return task.status.state is TaskState.STARTING and bool(task.status.port_check) and task.wanted
+
+
+def _choose_serving(view: View, tasks: Sequence[Task], network_id: str) -> set[str]:
+    """Returns the IDs of the tasks that get new connections. `tasks`: those on nodes that are up."""
+    running = {task.id for task in tasks if _serving(task)}
+    if running:
+        return {task.id for task in tasks if task.id in running and task.yields_to not in running}
+    # Some programs open their routed port only after they have found their peers. No request is lost to such a task,
+    # because no other one could take it.
+    network = view.get(SwarmNetwork, network_id)
+    if network is None or network.spec.ingress:
+        return set()
+    return {task.id for task in tasks if _lacks_only_port(task)}
 
 
 def entries_of(view: View, service_id: str) -> dict[str, OverlayService]:
@@ -384,7 +404,7 @@ def _tasks(view: View, tasks: Sequence[Task], network_id: str, *, gone: bool) ->
     nodes = {each: node for each in {task.node_id for task in tasks} if (node := view.get(Node, each)) is not None}
     addresses = {node_id: underlay(node) for node_id, node in nodes.items()}
     up = {node_id for node_id, node in nodes.items() if node.status.state is not NodeState.DOWN and not gone}
-    serving = {task.id for task in tasks if task.node_id in up and _serving(task)}
+    serving = _choose_serving(view, [task for task in tasks if task.node_id in up], network_id)
     served = {task.slot for task in tasks if task.slot and task.id in serving}
     for task in tasks:
         node = nodes.get(task.node_id)

@@ -36,6 +36,7 @@ from manager.orchestrator.slots import (
     SlotPlan,
     end,
     eviction_cause,
+    find_awaited_ports,
     fits,
     given_up,
     is_dirty,
@@ -282,10 +283,12 @@ def _held(context: Context, puts: list[Task], rest: Slot, task: Task, *, beside:
     """The changes of the rest of the slot, with no successor released before it may run beside the task."""
     known = {each.id: each for each in rest.tasks}
     home = task.node_id if volume_policy(context.service.spec.labels) else ""
+    is_reachable = _cause(context, task) is not EvictionCause.NODE_DOWN
     held = []
     for put in puts:
         if put.id not in known:
-            held.append(replace(put, desired_state=TaskState.READY, home=home))
+            awaited_ports = find_awaited_ports(context, task) if beside and is_reachable else []
+            held.append(replace(put, desired_state=TaskState.READY, home=home, awaited_ports=awaited_ports))
         elif put.desired_state is not TaskState.RUNNING or (
             beside and _has_node(context, put) and _may_overlap(put, task)
         ):

@@ -100,7 +100,8 @@ class Orchestrator:
         start_wait = explain_wait_of_next_task(batch.view, service, batch.now)
         lock = batch.view.get(StackLock, service.spec.labels.get(STACK_LABEL, ""))
         has_client = lock is not None and lock.is_live(batch.now)
-        context = Context(service, nodes, batch.now, swarm_id, start_wait, has_client)
+        allows_closed_ports = has_client and lock is not None and lock.allows_closed_ports
+        context = Context(service, nodes, batch.now, swarm_id, start_wait, has_client, allows_closed_ports)
         steady = self._steady[service_id] = steady_slots(context, tasks, before)
         return plan_service(context, tasks, steady.running)
 

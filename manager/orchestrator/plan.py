@@ -175,7 +175,8 @@ def _plan_replicated(context: Context, slots: dict[str, Slot], steady: Collectio
     present = dict(sorted(slots.items(), key=lambda item: item[1].number))
     free = homes.free_numbers(context.service, {*steady, *(slot.number for slot in slots.values())})
     wanted = present | {str(number): Slot(number, "", []) for number in islice(free, max(-surplus, 0))}
-    targets = targets_of(context, wanted)
+    first_slot = min((slot.number for slot in present.values()), default=0)
+    targets = targets_of(replace(context, first_slot=first_slot), wanted)
     update = plan_update(targets, present)
     _finish(context.service, plan, update)
     if update.roll_back:

@@ -39,7 +39,7 @@ from manager.orchestrator.restart import FAILURES, SELF_ENDED, lost_with_node, r
 from manager.spec import served
 from manager.spec.logins import login_for
 from manager.spec.specequal import specs_equal
-from manager.spec.updatestatus import PAUSES, proof_ns, starts_first
+from manager.spec.updatestatus import PAUSES, extra_watch_ns, proof_ns, starts_first
 from manager.startup.versions import is_from_compose
 
 STEADY_NS: Final = 30 * NS
@@ -58,6 +58,10 @@ class Context(msgspec.Struct, frozen=True):
     """Why a new task would be held back for another service. No running task is stopped for it meanwhile."""
     has_client: bool = False
     """A deployment of the service's stack is running, and applies its own time limit."""
+    allows_closed_ports: bool = False
+    """As in the lock of that deployment."""
+    first_slot: int = 0
+    """The number of the slot that an update replaces first. All slots of a global service have the number 0."""
 
 
 class SlotPlan(msgspec.Struct):
@@ -247,12 +251,22 @@ def make_task(context: Context, whole_slot: Slot, serving: Task | None = None) -
         hostname=hostnames.of_next_task(service, slot.number, whole_slot.tasks),
         stop_first=service.job is None and not starts_first(service),
         requires_ports=served.is_unproven(service, whole_slot.tasks),
+        awaited_ports=find_awaited_ports(context, serving) if starts_first(service) else [],
         replaces_running=_replaces_running(context, whole_slot),
     )
     if slot.newest is not None and not _ended_with_host(context, slot.newest):
         task = _after_crashes(_after_failures(task, slot.newest), slot.newest)
     held = release_time(task, slot.tasks, context.nodes) != 0
     return msgspec.structs.replace(task, desired_state=TaskState.READY if held else TaskState.RUNNING)
+
+
+def find_awaited_ports(context: Context, serving: Task | None) -> list[int]:
+    """Returns `Task.awaited_ports` for the successor of a task that serves until then."""
+    ports = httplabels.backend_ports(context.service.spec.labels)
+    if serving is None or len(ports) < 2 or context.allows_closed_ports:
+        return []
+    open_ports = set(httplabels.backend_ports(serving.labels)) - set(serving.status.closed_ports)
+    return [port for port in ports if port in open_ports]
 
 
 def has_running_task(context: Context, slot: Slot) -> bool:
@@ -407,7 +421,24 @@ def _serving(context: Context, slot: Slot, task: Task | None, plan: SlotPlan) ->
     while len(running) > 1 and (proven_at := running[-1].meta.updated_at + proof) > context.now:
         plan.wake_at = proven_at
         running.pop()
+    if len(running) > 1 and _keep_until_verdict(context, slot, running[-2], running[-1], plan):
+        return running[-2]
     return running[-1] if running else None
+
+
+def _keep_until_verdict(context: Context, slot: Slot, old: Task, new: Task, plan: SlotPlan) -> bool:
+    """Keeps the old task without traffic while the update still watches the new one, so that a late crash causes no
+    outage. One slot is enough for that, and more would need room for all tasks twice. Returns whether it is kept."""
+    service = context.service
+    if slot.number != context.first_slot or is_dirty(new, service):
+        return False
+    kept_until = new.meta.updated_at + proof_ns(service) + extra_watch_ns(service, new)
+    if kept_until <= context.now:
+        return False
+    plan.wake_at = kept_until
+    if old.yields_to != new.id:
+        plan.puts.append(msgspec.structs.replace(old, yields_to=new.id))
+    return True
 
 
 def settled(slot: Slot) -> bool:

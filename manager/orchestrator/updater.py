@@ -1,8 +1,9 @@
 """The updater: the slots that may change to the new spec now, and the text of `UpdateStatus`. Pure.
 
 A slot is busy from its replacement until its new task runs or has failed, and the delay has passed. A failure counts if
-it comes within `Monitor` after the task began to run. An update with too many failures pauses, goes on, or goes back to
-the spec before. Source: v1.24 section 3.9, UpdateConfig, and its later additions.
+it comes within `Monitor` after the task began to run, or after its regular health check if an early one has let it run.
+An update with too many failures pauses, goes on, or goes back to the spec before.
+Source: v1.24 section 3.9, UpdateConfig, and its later additions.
 """
 
 from __future__ import annotations
@@ -60,7 +61,7 @@ def plan_update(targets: Targets, slots: dict[str, Slot]) -> UpdatePlan:
     config = updatestatus.rules(service)
     if config.failure_action != "continue":
         ended = [(slot, task) for slot in slots.values() if (task := _ended(context, slot, status)) is not None]
-        failures = [task for slot, task in ended if _counts(task, config.monitor) and not _runs_once(slot, task)]
+        failures = [task for slot, task in ended if _counts(context, task, config) and not _runs_once(slot, task)]
         changed = len(dirty) + sum(
             any(_made_now(context, task, status) for task in slot.tasks) for slot in slots.values()
         )
@@ -158,12 +159,15 @@ def _advance(
     for key, slot in slots.items():
         if targets.is_held(key) and not (held_up and _has_node(slot)):
             continue  # the canary does not wait for tasks that were added or restarted meanwhile
-        until = _busy_until(targets.of(key), slot, status, config.delay if dirty else watched)
+        # The next slot does not wait for the longer watch, so an update pays for it only once.
+        delay = config.delay if dirty else watched + _extra_watch_ns(context, slot)
+        until = _busy_until(targets.of(key), slot, status, delay)
         if until is None or until > context.now:
             busy += 1
             wake_at = until if wake_at is None or (until is not None and until < wake_at) else wake_at
-    if not dirty and not busy and not _is_untried(context, slots, status):
-        back = status.state == updatestatus.ROLLING_BACK
+    back = status.state == updatestatus.ROLLING_BACK
+    is_starting = back and any(_will_start(standing(context, slot)) for slot in slots.values())
+    if not dirty and not busy and not is_starting and not _is_untried(context, slots, status):
         done = UpdateStatus(
             state=updatestatus.ROLLED_BACK if back else updatestatus.COMPLETED,
             started_at=status.started_at,
@@ -178,6 +182,19 @@ def _advance(
     if context.start_wait and not updatestatus.starts_first(context.service):
         order = [key for key in order if not has_running_task(context, slots[key])]
     return UpdatePlan(frozenset(order[:remaining]), _explain_wait(context, status, dirty), wake_at)
+
+
+def _extra_watch_ns(context: Context, slot: Slot) -> int:
+    task = standing(context, slot)
+    return 0 if task is None else updatestatus.extra_watch_ns(context.service, task)
+
+
+def _will_start(task: Task | None) -> bool:
+    """Whether the task does not run yet, and nothing holds it back. It may be older than the rollback that waits for
+    it. One without a node or behind another service could keep the rollback open for ever."""
+    if task is None or task.status.state >= TaskState.RUNNING or task.failures:
+        return False
+    return task.status.state >= TaskState.ASSIGNED or not task.status.err
 
 
 def _is_untried(context: Context, slots: dict[str, Slot], status: UpdateStatus) -> bool:
@@ -238,10 +255,11 @@ def _made_now(context: Context, task: Task, status: UpdateStatus) -> bool:
     return task.meta.created_at >= status.started_at and canary.has_template(task, context.service)
 
 
-def _counts(ended: Task, monitor: int) -> bool:
+def _counts(context: Context, ended: Task, config: UpdateConfig) -> bool:
     """Whether a task's end speaks against the update: it came before the task ran, or while it was monitored."""
     status = ended.status
-    return not status.ran_at or status.timestamp - status.ran_at <= monitor
+    watched_ns = config.monitor + updatestatus.extra_watch_ns(context.service, ended)
+    return not status.ran_at or status.timestamp - status.ran_at <= watched_ns
 
 
 def _runs_once(slot: Slot, ended: Task) -> bool:

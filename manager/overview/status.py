@@ -5,6 +5,7 @@ A feature adds its section here, to `ServiceReport`, and to `SECTIONS` in `cli/s
 
 from __future__ import annotations
 
+import math
 from collections.abc import Sequence
 
 from api.types.labels import SCHEDULE, VOLUMES
@@ -20,6 +21,7 @@ from api.types.servicestatus import (
     VolumesReport,
     WaitReport,
 )
+from base.clock import NS
 from manager import canary
 from manager.autoscaler import decide as autoscaling
 from manager.controlapi.counts import count_tasks
@@ -31,7 +33,7 @@ from manager.labels.canary import count_of
 from manager.problems.rules import of_service, unprocessable
 from manager.site.report import time_text
 from manager.spec import updatestatus
-from manager.startup.serving import find_awaited_nodes
+from manager.startup.serving import find_awaited_nodes, is_serving
 from manager.startup.versions import has_version_served
 from manager.store.view import View
 
@@ -63,6 +65,7 @@ def _report(view: View, stored: Service, now: int) -> ServiceReport:
     service = homes.recorded(stored, tasks, now, view.all(Node))
     counts = count_tasks(service, tasks)
     awaited = find_awaited_nodes(tasks, view.by_id(Node))
+    serving = [task for task in tasks if is_serving(task)]
     return ServiceReport(
         id=service.id,
         name=service.spec.name,
@@ -80,6 +83,7 @@ def _report(view: View, stored: Service, now: int) -> ServiceReport:
         problems=list(of_service(view, service, now)),
         has_served=has_version_served(service, tasks, now),
         awaited_nodes={slot: node.shown_name for slot, node in awaited.items()},
+        listens=bool(serving) and all(task.status.listens for task in serving),
     )
 
 
@@ -92,7 +96,10 @@ def _rollout(service: Service, tasks: Sequence[Task]) -> RolloutReport | None:
     status = service.update_status
     if status is None:
         return None
+    new_tasks = [task for task in tasks if is_serving(task) and task.meta.created_at >= status.started_at]
+    extra_watch_ns = max((updatestatus.extra_watch_ns(service, task) for task in new_tasks), default=0)
     return RolloutReport(
+        extra_watch_s=math.ceil(extra_watch_ns / NS),
         state=status.state,
         message=status.message,
         started_at=time_text(status.started_at),

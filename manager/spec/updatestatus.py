@@ -6,7 +6,7 @@ from typing import Final
 
 import msgspec
 
-from api.types.objects import Service
+from api.types.objects import Service, Task
 from api.types.swarm import MONITOR_NS, UpdateConfig
 from base.clock import NS
 
@@ -20,6 +20,7 @@ IN_PROGRESS: Final = "update in progress"
 
 PROOF_MIN_NS: Final = NS
 PROOF_MAX_NS: Final = 60 * NS
+EARLY_MAX_NS: Final = 60 * NS
 UNDER_WAY: Final = frozenset({UPDATING, ROLLING_BACK})
 PAUSES: Final = frozenset({PAUSED, ROLLBACK_PAUSED})
 OVER: Final = frozenset({COMPLETED, ROLLED_BACK})
@@ -54,3 +55,12 @@ def proof_ns(service: Service) -> int:
     """With `start-first`, the time that a new task must have run before the old task stops: for as long as a failure
     counts against the update, but not for hours."""
     return max(PROOF_MIN_NS, min(rules(service).monitor, PROOF_MAX_NS))
+
+
+def extra_watch_ns(service: Service, task: Task) -> int:
+    """Returns how much longer than `Monitor` an update watches the task. An early health check only brings traffic
+    forward, so the period counts from the regular check. A check that runs once an hour must not hold an update for so
+    long, and a rollback returns to a version that is known to work."""
+    if service.update_status is None or service.update_status.state != UPDATING:
+        return 0
+    return min(task.status.early_ns, EARLY_MAX_NS)

@@ -128,7 +128,8 @@ class StackApi:
             )
             if revision.warnings is not None:
                 found.warnings = revision.warnings
-            if revision.variables is not None:
+            # A file that an earlier client has deployed may have had other variables than the last record says.
+            if revision.variables is not None or revision.warnings is not None:
                 found.variables = revision.variables
             # Changes are shown against the last good revision.
             if revision.result.is_good:

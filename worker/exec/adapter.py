@@ -23,6 +23,7 @@ from pathlib import Path
 from typing import Protocol
 
 from msgspec import UNSET
+from msgspec.structs import replace
 
 from api.errors import Conflict, InvalidArgument, NotFound, NotModified
 from api.types.container import (
@@ -58,7 +59,7 @@ from worker.exec.dependencies import DependencyStore, filled, target_path, used
 from worker.exec.images import ImageApi, TaskImages
 from worker.exec.logs import ContainerLogs, read
 from worker.exec.slowstart import FailedChecks
-from worker.exec.step import Observation, Phase
+from worker.exec.step import HEALTHY, Observation, Phase
 
 log = logging.getLogger(__name__)
 
@@ -100,6 +101,8 @@ class ContainerApi(ContainerLogs, Protocol):
     async def wait(self, ref: str) -> int: ...
 
     async def wait_for_health_change(self, ref: str, known: str) -> None: ...
+
+    def get_early_health_ns(self, ref: str) -> int: ...
 
     async def inspect(self, ref: str) -> ContainerInspect: ...
 
@@ -229,6 +232,9 @@ class EngineAdapter:
         seen = await self._observe(task)
         if seen.container_id:
             self._health[seen.container_id] = seen.health
+        if seen.health == HEALTHY:
+            with contextlib.suppress(NotFound):  # the next observation finds it absent
+                seen = replace(seen, early_ns=self._containers.get_early_health_ns(seen.container_id))
         if seen.container_id and task.spec.container_spec.has_dependencies:
             self._with_secrets[seen.container_id] = task
         if seen.container_id and task.spec.container_spec.wait_for_attach:

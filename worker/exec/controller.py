@@ -25,7 +25,7 @@ from api.types.usage import CounterSample, NetworkUsage, ProxyUsage
 from api.wire.logins import without_logins
 from base import diskerrors
 from base.clock import Clock
-from worker.exec import readiness, slowstart
+from worker.exec import readiness
 from worker.exec.barrier import StartBarrier
 from worker.exec.dependencies import DependencyStore
 from worker.exec.lease import Lease
@@ -34,11 +34,12 @@ from worker.exec.step import (
     Observation,
     Phase,
     about_to_start,
-    awaits_ports,
     failure,
     needs_listeners,
+    needs_ports,
     step,
     stop_grace_ns,
+    watch_s,
 )
 
 log = logging.getLogger(__name__)
@@ -209,8 +210,9 @@ class Controller:
 
     async def _observe(self) -> Observation:
         seen = await self._engine.observe(self.task)
-        if awaits_ports(self.task, self.status, seen) and (ports := readiness.ports(self.task)):
-            seen = replace(seen, closed=await self._engine.closed_port(seen.container_id, ports))
+        if needs_ports(self.task, self.status, seen):
+            results = [await self._engine.closed_port(seen.container_id, [port]) for port in readiness.ports(self.task)]
+            seen = replace(seen, closed=tuple(closed for closed in results if closed is not None))
         if needs_listeners(self.task, self.status, seen):
             seen = replace(seen, listens=await self._engine.listens(seen.container_id))
         return seen
@@ -272,8 +274,9 @@ class Controller:
             case Action.START:
                 await self._engine.start(seen.container_id)
             case Action.WAIT | Action.WATCH:
+                pause_s = OBSERVE_S if action is Action.WAIT else watch_s(self.status, self._clock.now_ns())
                 with contextlib.suppress(TimeoutError):
-                    async with asyncio.timeout(OBSERVE_S if action is Action.WAIT else slowstart.LOOK_S):
+                    async with asyncio.timeout(min(pause_s, OBSERVE_S)):
                         await self._engine.wait(seen.container_id)
             case Action.PAUSE:
                 await asyncio.sleep(readiness.pause_s(self.status, self._clock.now_ns()))

@@ -2,10 +2,14 @@
 
 A health check runs inside the container, so it also passes for a program that listens on 127.0.0.1, or on another port
 than its route names. Only a connection from the proxy's side shows that the task can serve.
+
+One open port is enough, because a route's port may be closed on purpose, as that of a debugger is. Only the ports that
+the task's predecessor serves are awaited too.
 """
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Final
 
 from msgspec.structs import replace
@@ -24,20 +28,25 @@ LISTENERS_MAX: Final = 5
 
 
 def ports(task: Task) -> list[int]:
-    """The proxy itself responds to a redirect and during maintenance, so such a route needs no port."""
+    """Returns the routed ports that are checked."""
     if task.job_iteration is not None or task.labels.get(PORT_CHECK) == "false":
         return []
-    routes = httplabels.routes(task.labels)
-    return sorted(
-        {route.backend.port for route in routes if not route.policy.redirect and not route.policy.maintenance}
-    )
+    return httplabels.backend_ports(task.labels)
+
+
+def find_awaited(task: Task, closed: Sequence[ClosedPort]) -> ClosedPort | None:
+    """Returns the closed port that keeps the task from running."""
+    for closed_port in closed:
+        if closed_port.port in task.awaited_ports:
+            return closed_port
+    return closed[0] if closed and len(closed) == len(ports(task)) else None
 
 
 def while_closed(
     task: Task, status: TaskStatus, closed: ClosedPort, now_ns: int, *, healthy: bool
 ) -> TaskStatus | None:
     """The status of a task whose port refuses; None if it counts as running all the same."""
-    waited_ns, text = now_ns - status.timestamp, _text(closed)
+    waited_ns, text = now_ns - status.timestamp, _text(task, closed)
     if not status.port_check:
         if waited_ns < QUIET_NS:
             return status
@@ -61,12 +70,14 @@ def pause_s(status: TaskStatus, now_ns: int) -> float:
     return min(max((now_ns - status.timestamp) / NS / 5, 0.02), 0.5)
 
 
-def _text(closed: ClosedPort) -> str:
+def _text(task: Task, closed: ClosedPort) -> str:
     text = f"port {closed.port} refuses the HTTP proxy's connections"
     if same := [listener for listener in closed.listeners if listener.port == closed.port]:
         return f"{text}: the program listens on {_listed(same)}. Let it listen on 0.0.0.0:{closed.port}"
     if closed.listeners:
-        return f"{text}: the program listens on {_listed(closed.listeners)}. Check the label {httplabels.PORT}"
+        names = [route.name for route in httplabels.routes(task.labels) if route.backend.port == closed.port]
+        label = f"{httplabels.prefix_of(names[0])}port" if names else httplabels.PORT
+        return f"{text}: the program listens on {_listed(closed.listeners)}. Check the label {label}"
     return f"{text}: the program listens on no port yet"
 
 

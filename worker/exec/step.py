@@ -17,11 +17,14 @@ from api.types.objects import Task, TaskState, TaskStatus
 from api.types.readiness import ClosedPort, PortCheck, StartChecks
 from api.types.swarm import STOP_GRACE_NS, PortConfig
 from api.wire.taskerrors import UNHEALTHY_CONTAINER, non_zero_exit
+from base.clock import NS
 from worker.exec import readiness, slowstart
 from worker.exec.slowstart import FailedChecks
 
 STARTING, HEALTHY, UNHEALTHY = "starting", "healthy", "unhealthy"
 """The results of a health check (v1.24 section 3.1, `Health.Status`)."""
+
+WATCH_MIN_S = 0.5
 
 
 class Phase(enum.Enum):
@@ -51,8 +54,10 @@ class Observation(msgspec.Struct, frozen=True):
     """Whether it has a listening TCP socket. Checked only if `needs_listeners`."""
     ports: tuple[PortConfig, ...] = ()
     """Ports of the host in use by the running container."""
-    closed: ClosedPort | None = None
-    """A route's port that refuses connections. Checked only if `awaits_ports`."""
+    closed: tuple[ClosedPort, ...] = ()
+    """The routed ports that refuse connections. Checked only if `needs_ports`."""
+    early_ns: int = 0
+    """As in `TaskStatus`."""
     anonymous_volumes: tuple[str, ...] = ()
     """As in `TaskStatus`."""
 
@@ -68,7 +73,7 @@ class Action(enum.Enum):
     WAIT = "wait"
     """Until the container has ended or its health has changed."""
     WATCH = "watch"
-    """As `WAIT`, but only until the next look at a slow start."""
+    """As `WAIT`, but only until the next look at the program's ports."""
     PAUSE = "pause"
     """Until the next check of the routes' ports."""
     STOP = "stop"
@@ -122,22 +127,40 @@ def about_to_start(task: Task, status: TaskStatus, seen: Observation) -> bool:
     return prepared and task.desired_state is TaskState.RUNNING and seen.phase is Phase.CREATED
 
 
-def awaits_ports(task: Task, status: TaskStatus, seen: Observation) -> bool:
-    """Whether the task would run now, if the ports of its routes accept connections."""
+def needs_ports(task: Task, status: TaskStatus, seen: Observation) -> bool:
+    """Whether the routed ports must be tried: to let the task run, or for its successor to know which are open."""
     has_started = seen.phase is Phase.RUNNING and seen.health not in (STARTING, UNHEALTHY)
-    return has_started and status.state is TaskState.STARTING and task.desired_state is TaskState.RUNNING
+    if not has_started or task.desired_state is not TaskState.RUNNING:
+        return False
+    if status.state is TaskState.RUNNING:
+        return len(readiness.ports(task)) > 1
+    return status.state is TaskState.STARTING
 
 
 def needs_listeners(task: Task, status: TaskStatus, seen: Observation) -> bool:
-    """Whether a rule asks if the program listens: for this start, or for that of the service's next version."""
+    """Whether a rule asks if the program listens: for this start, for the verdict of its deployment, or for the start
+    of the service's next version."""
     # Any stack may be the next one of `shoal deploy`, or one that an earlier release has deployed.
     if seen.phase is not Phase.RUNNING or STACK_LABEL not in task.labels or status.listens:
         return False
     if status.state is TaskState.RUNNING:  # a check can pass before the port opens
-        return seen.health == HEALTHY and (status.listens is None or DEPLOYED_BY in task.labels)
-    # Without a health check a task runs before its program has had the time to listen, so a look would tell nothing.
-    is_spared = bool(seen.health) and _may_start_slowly(task, seen)
-    return status.state is TaskState.STARTING and (is_spared or seen.health == HEALTHY or seen.closed is not None)
+        return _is_deployed_server(task) or (seen.health == HEALTHY and status.listens is None)
+    if status.state is not TaskState.STARTING:
+        return False
+    if seen.health:
+        return seen.health == HEALTHY or _may_start_slowly(task, seen)
+    return bool(readiness.ports(task))
+
+
+def watch_s(status: TaskStatus, now_ns: int) -> float:
+    """Returns the pause of `Action.WATCH`. A running task may never open its port, so its pauses grow."""
+    if status.state is not TaskState.RUNNING:
+        return slowstart.LOOK_S
+    return max((now_ns - status.timestamp) / NS / 4, WATCH_MIN_S)
+
+
+def _is_deployed_server(task: Task) -> bool:
+    return DEPLOYED_BY in task.labels and task.job_iteration is None
 
 
 def _may_start_slowly(task: Task, seen: Observation) -> bool:
@@ -209,7 +232,8 @@ def _starting(task: Task, status: TaskStatus, seen: Observation, now_ns: int) ->
         if (waiting := _closed(task, status, seen, now_ns)) is not None:
             return waiting
         # That the program had no port earlier in its start says nothing about the version.
-        return _reach(TaskState.RUNNING, replace(status, listens=status.listens or None), seen, now_ns)
+        started = replace(status, listens=status.listens or None, early_ns=seen.early_ns)
+        return _reach(TaskState.RUNNING, replace(started, closed_ports=_closed_ports(task, seen)), seen, now_ns)
     return _over(status, seen, now_ns)
 
 
@@ -233,9 +257,13 @@ def _running(task: Task, status: TaskStatus, seen: Observation, now_ns: int) -> 
         # A task that release 0.4.0 has started lacks its anonymous volumes, and may keep its state for months.
         if list(seen.anonymous_volumes) != status.anonymous_volumes:
             return Step(status=replace(status, anonymous_volumes=list(seen.anonymous_volumes)))
-        if seen.listens is not None and seen.listens != status.listens:
-            return Step(status=replace(status, listens=seen.listens))
-        return _unhealthy(status, seen, now_ns) if seen.health == UNHEALTHY else Step(action=Action.WAIT)
+        if seen.health == UNHEALTHY:
+            return _unhealthy(status, seen, now_ns)
+        observed = replace(status, listens=_listens(status, seen), closed_ports=_closed_ports(task, seen))
+        if observed != status:
+            return Step(status=observed)
+        may_open_port = bool(status.closed_ports) or (_is_deployed_server(task) and not status.listens)
+        return Step(action=Action.WATCH if may_open_port else Action.WAIT)
     return _over(status, seen, now_ns)
 
 
@@ -270,18 +298,27 @@ def _unhealthy(status: TaskStatus, seen: Observation, now_ns: int) -> Step:
 
 def _closed(task: Task, status: TaskStatus, seen: Observation, now_ns: int) -> Step | None:
     """The task is not stopped: a program that sets up its data may refuse connections for a long time."""
-    if seen.closed is None:
+    closed = readiness.find_awaited(task, seen.closed)
+    if closed is None:
         return None
-    waiting = readiness.while_closed(task, status, seen.closed, now_ns, healthy=seen.health == HEALTHY)
+    waiting = readiness.while_closed(task, status, closed, now_ns, healthy=seen.health == HEALTHY)
     if waiting is None:
         return None
     if waiting == status:
         return Step(action=Action.PAUSE)
-    return Step(status=replace(waiting, container_id=seen.container_id, listens=_listens(status, seen)))
+    return Step(status=replace(waiting, container_id=seen.container_id, listens=status.listens or seen.listens))
+
+
+def _closed_ports(task: Task, seen: Observation) -> list[int]:
+    """A task's only routed port is awaited in any case, so no record of it is needed."""
+    return [closed.port for closed in seen.closed] if len(readiness.ports(task)) > 1 else []
 
 
 def _listens(status: TaskStatus, seen: Observation) -> bool | None:
-    return status.listens if seen.listens is None else seen.listens
+    """Without a health check, a task runs before its program has had the time to listen. So only a healthy one is known
+    to do without a port."""
+    is_known = seen.listens or (seen.listens is not None and seen.health == HEALTHY)
+    return seen.listens if is_known else status.listens
 
 
 def _vanished(status: TaskStatus, now_ns: int) -> Step:
@@ -301,6 +338,8 @@ def _reach(state: TaskState, status: TaskStatus, seen: Observation, now_ns: int)
             ports=list(seen.ports),
             anonymous_volumes=list(seen.anonymous_volumes) or status.anonymous_volumes,
             listens=_listens(status, seen),
+            early_ns=status.early_ns,
+            closed_ports=[] if state.terminal else status.closed_ports,
             ran_at=status.ran_at or (now_ns if state is TaskState.RUNNING else 0),
         )
     )

@@ -212,13 +212,15 @@ FIELDS: Final[dict[str, Fields]] = {
     ),
     "servicestatus.CanaryReport": Fields("Waiting Count RunningTasks Image PromotedImage"),
     "servicestatus.HomeReport": Fields("Slot NodeID Node NodeState ScaledAway"),
-    "servicestatus.RolloutReport": Fields("State StartedAt UpdatedTasks", Message=own_text, LastFailure=error),
+    "servicestatus.RolloutReport": Fields(
+        "State StartedAt UpdatedTasks ExtraWatchS", Message=own_text, LastFailure=error
+    ),
     "servicestatus.RunReport": Fields("ScheduledAt StartedAt FinishedAt CompletedTasks FailedTasks"),
     "servicestatus.ScalingReport": Fields("Min Max Targets Paused LastChange LastReason"),
     "servicestatus.ScheduleReport": Fields("Times Zone Overlap NextRun LastRun Queued LastSkipped Note"),
     "servicestatus.ServiceReport": Fields(
         "ID Name Mode RunningTasks DesiredTasks Rollout Canary Schedule Scaling Volumes Waiting Leaving "
-        "CompletedTasks Problems Http HasServed AwaitedNodes"
+        "CompletedTasks Problems Http HasServed AwaitedNodes Listens"
     ),
     "servicestatus.VolumesReport": Fields("Policy Homes"),
     "servicestatus.WaitReport": Fields("TaskID Slot Node Since Deadline", Reason=error, Hint=own_text, Cause=error),

@@ -8,7 +8,6 @@ import ssl
 from typing import TYPE_CHECKING, Final
 from urllib.parse import urlsplit
 
-from api.types.labels import MESH
 from api.types.objects import Node, NodeState, Service
 from api.types.readiness import UrlResponse
 from api.wire import httplabels, publishing
@@ -18,36 +17,43 @@ if TYPE_CHECKING:
 
 RESPONSE_S: Final = 5.0
 CONNECT_S: Final = 1.5
-PORTS_MAX: Final = 10
 USER_AGENT: Final = "shoal-deploy"
 _STATUS_LINE: Final = re.compile(rb"HTTP/1\.[01] (\d{3})")
 
 
 async def of_service(swarm: Swarm, service: Service) -> list[UrlResponse]:
     """One for each host name of each route, with its first path. The names need not resolve yet."""
-    from manager.httpproxy.routes import config_of, listeners_of  # a host without a swarm does not load the manager
+    # A host without a swarm does not load the manager.
+    from manager.httpproxy.routes import config_of, listeners_of
+    from manager.overview import destinations
 
     view, own_id = swarm.manager().store.view(), swarm.info().node_id
     ready = [node for node in view.all(Node) if node.status.state is NodeState.READY]
     proxies = [node for node in ready if listeners_of(view, node) is not None]
     proxy = min(proxies, key=lambda node: (node.id != own_id, node.spec.availability != "active"), default=None)
-    urls = [
-        config_of(view).listeners.origin(host, tls=route.tls != httplabels.OFF) + route.paths[0].rstrip("/")
-        for route in httplabels.routes(service.spec.labels)
-        for host in route.hosts
-    ]
     address = "" if proxy is None else proxy.status.addr
-    return list(await asyncio.gather(*(_response(address, url) for url in urls)))
+    responses = []
+    for route in httplabels.routes(service.spec.labels):
+        for host in route.hosts:
+            origin = config_of(view).listeners.origin(host, tls=route.tls != httplabels.OFF)
+            response = UrlResponse(url=origin + route.paths[0].rstrip("/"), host=host)
+            receiver, receiving_route = destinations.find_receiver(view, host, route.paths[0]) or (service, route)
+            response.served_by = "" if receiver.id == service.id else receiver.spec.name
+            response.is_maintenance = bool(receiving_route.policy.maintenance)
+            # A request would make the proxy report the service as refusing, although no visitor uses that route.
+            if destinations.is_port_closed(view, receiver, receiving_route):
+                response.error = f"port {receiving_route.backend.port} is closed"
+            responses.append(response)
+    await asyncio.gather(*(_request(address, response) for response in responses if not response.error))
+    return responses
 
 
 async def closed_ports(swarm: Swarm, service: Service) -> list[int]:
-    """The published TCP ports of the mesh that accept no connection. Each is tried on this node, so those that open
-    only on some addresses or nodes are left out."""
-    if service.endpoint is None or MESH in service.spec.labels:
+    """The published ports that accept no connection, among those that can be tried."""
+    if service.endpoint is None:
         return []
-    address, on_addresses = swarm.info().node_addr, publishing.wanted(service.spec.labels)
-    ports = [port.published_port for port in service.endpoint.ports if port.protocol == "tcp" and not port.on_host]
-    ports = [port for port in ports if port not in on_addresses][:PORTS_MAX]
+    address = swarm.info().node_addr
+    ports = publishing.choose_ports_to_try(service.spec.labels, service.endpoint.ports)
     accepted = await asyncio.gather(*(_accepts(address, port) for port in ports))
     return [port for port, accepts in zip(ports, accepted, strict=True) if not accepts]
 
@@ -62,8 +68,8 @@ async def _accepts(address: str, port: int) -> bool:
     return True
 
 
-async def _response(address: str, url: str) -> UrlResponse:
-    response = UrlResponse(url=url, host=urlsplit(url).hostname or "")
+async def _request(address: str, response: UrlResponse) -> None:
+    """Fills in the status or the error."""
     if not address:
         response.error = "no node that is up runs the HTTP proxy"
     elif response.host.startswith("*"):
@@ -71,12 +77,11 @@ async def _response(address: str, url: str) -> UrlResponse:
     else:
         try:
             async with asyncio.timeout(RESPONSE_S):
-                response.status = await _status(address, url)
+                response.status = await _status(address, response.url)
         except TimeoutError:
             response.error = f"no response within {RESPONSE_S:g} s"
         except (OSError, ValueError) as error:
             response.error = f"no response from the proxy at {address}: {error}"
-    return response
 
 
 async def _status(address: str, url: str) -> int:

@@ -26,8 +26,9 @@ from api.types.container import (
     HealthResult,
     MountPoint,
 )
+from base.clock import NS
 from base.ids import hex_id
-from tests.simulation.system import behaviors
+from tests.simulation.system import behaviors, visitors
 from worker.engine.runtime.fence import REASON as FENCED
 
 SERVICE_LABEL = "com.docker.swarm.service.name"
@@ -227,6 +228,13 @@ class Containers:
         if not container.running:
             await self.wait(ref)
 
+    def get_early_health_ns(self, ref):
+        """The check of an ordinary program passes after a second, whatever its interval is."""
+        container = self.get(ref)
+        if container.env.get("STARTS"):
+            return 0
+        return max(container.health_check.interval - int(HEALTHY_S * NS), 0)
+
     async def remove(self, ref, *, force=False, volumes=False):
         container = self.get(ref)
         self.end(container, 137)
@@ -305,6 +313,9 @@ class Containers:
             if container.health:
                 container.health = "healthy"
                 container.notify()
+            if container.env.get("FAILS") == visitors.AFTER_12_S:
+                await asyncio.sleep(visitors.CRASH_S)
+                self.end(container, 1)
             if container.env.get("LISTENS") == "late":
                 await asyncio.sleep(LATE_S)
                 container.has_waited = container.has_port = True

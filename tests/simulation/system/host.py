@@ -43,6 +43,7 @@ from daemon.swarm.executor import remove_task_containers, task_engine
 from daemon.swarm.images import SwarmImages
 from daemon.swarm.swarm import Swarm
 from daemon.swarm.tunnelapi import TunnelApi
+from tests.simulation.system import visitors
 from tests.simulation.system.containers import Containers, blank
 from tests.simulation.system.disk import Disk
 from tests.simulation.system.loop import Computer, Process, current_process
@@ -95,6 +96,7 @@ def _unless_disk_is_full(host, put, data):
 class Host(Computer):
     def __init__(self, name, address, directory, world):
         super().__init__(name, address)
+        self._world = world
         self.network = world.network
         self._directory = directory
         self.config = Config(data_root=directory / "data", exec_root=directory / "run")
@@ -203,6 +205,7 @@ class Host(Computer):
             *alerts.routes(lambda: cluster.manager().alerts),
             *overview.routes(cluster),
             *plan.routes(cluster, networks, images),
+            *visitors.routes(self._world, cluster),
             *wireguard.routes(cluster),
             *httpproxy.routes(cluster, SimpleNamespace()),
             *node.routes(cluster),

@@ -8,6 +8,7 @@ from collections import Counter
 from api.errors import NotFound
 from api.types import usage
 from api.types.wireguard import WireGuardReport
+from tests.simulation.system import visitors
 
 HANGS = "hangs"
 
@@ -101,8 +102,10 @@ class Networks:
         from api.types.readiness import ClosedPort, Listener  # the simulation also runs release 0.3.1
 
         container = self._host.containers.get(container_id)
-        if container.accepts:
+        if visitors.accepts_at(container, ports[0]):
             return None
+        if container.accepts:
+            return ClosedPort(ports[0], [Listener(protocol="tcp", address="0.0.0.0", port=80)])
         is_local = container.env.get("LISTENS") == "loopback"
         own = [Listener(protocol="tcp", address="127.0.0.1", port=80)] if is_local else []
         return ClosedPort(ports[0], own)

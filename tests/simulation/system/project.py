@@ -11,6 +11,7 @@ from tests.simulation.system.containers import DATA_PATH, JOB_S, LATE_S, ROWS, S
 
 STACK = "shop"
 SITE = "shop.example.com"
+DEBUG_PORT = 9229
 BACKUP_SECRET = "backup"
 REPOSITORY = "s3:s3.example.com/backups"
 PERIOD_S = 60
@@ -94,6 +95,16 @@ class Service:
     """The label `shoal.after`, as the user has written it."""
     max_per_node: int = 0
     restart: str = ""
+    fails: str = ""
+    """How its program fails after a good start (`visitors.py`). A lab cannot replay this and the next three."""
+    calls: str = ""
+    """The service that responds for it."""
+    debug_port: str = ""
+    """`open` or `closed`: it has a second route."""
+    check_interval: str = "1s"
+    """Of the site's check. Empty: it has none."""
+    host: str = SITE
+    in_maintenance: bool = False
 
     @property
     def full_name(self):
@@ -106,12 +117,18 @@ class Service:
         values = {"ROLE": self.role, "SETTING": self.setting, "DATASET": self.dataset}
         values |= {"ADMIN": int(self.has_admin), "HANG": int(self.hangs), "LISTENS": self.listens}
         values |= {"STARTS": self.starts, "NEEDS": self.needs and f"{STACK}_{self.needs}"}
+        values |= {"FAILS": self.fails, "CALLS": self.calls and f"{STACK}_{self.calls}"}
+        values["CLOSED"] = DEBUG_PORT if self.debug_port == "closed" else ""
         return {name: str(value) for name, value in values.items() if value}
 
     def labels(self):
         labels = {"note": str(self.note)}
-        if self.role == "web":
-            labels |= {"shoal.http.host": SITE, "shoal.http.port": "80", "shoal.http.tls": "off"}
+        if self.role == "web" and self.host:
+            labels |= {"shoal.http.host": self.host, "shoal.http.port": "80", "shoal.http.tls": "off"}
+        if self.debug_port:
+            labels |= {"shoal.http.route.debug.path": "/debug", "shoal.http.route.debug.port": str(DEBUG_PORT)}
+        if self.in_maintenance:
+            labels["shoal.http.maintenance"] = "true"
         if self.has_admin:
             labels["shoal.http.route.admin.path"] = "/admin"
             labels["shoal.http.route.admin.basic-auth"] = f"secret:{STACK}_admins"
@@ -150,8 +167,8 @@ class Service:
             deploy |= {"update_config": update, "rollback_config": update}
         if self.role == "job":
             deploy["mode"] = "replicated-job"
-        if self.role == "web":
-            entry["healthcheck"] = {"test": ["CMD", "pidof", "httpd"], "interval": "1s"}
+        if self.role == "web" and self.check_interval:
+            entry["healthcheck"] = {"test": ["CMD", "pidof", "httpd"], "interval": self.check_interval}
         if self.starts and self.has_check:
             entry["healthcheck"] = {"test": ["CMD", "check"], "interval": f"{CHECK_INTERVAL_S}s"}
         if dependencies := [other for other in services if other.name in self.depends_on]:

@@ -79,6 +79,14 @@ async def test_only_regular_checks_follow_a_pass(program: Program, bench: Bench)
     assert bench.actions().count("health_status: healthy") == 1
 
 
+@pytest.mark.parametrize(("ready", "early_s"), [(0, 29.9), (29.5, 0)])
+async def test_the_time_until_the_regular_check_is_known(program: Program, ready: float, early_s: float) -> None:
+    program.passes = lambda age: age >= ready
+    await program.start()
+    await program.becomes(HEALTHY)
+    assert program.bench.containers.get_early_health_ns(NAME) / NS == pytest.approx(early_s, abs=0.05)
+
+
 async def test_a_plain_container_keeps_dockers_timing(program: Program) -> None:
     await program.start(task="the.task.that.its.image.was.committed.from")
     assert await program.becomes(HEALTHY) == 30

@@ -11,7 +11,7 @@ from api.types.swarm import ContainerSpec, HealthCheck, TaskSpec
 from api.wire.descriptions import description
 from base.clock import NS
 from worker.exec import readiness
-from worker.exec.step import HEALTHY, Observation, Phase, step
+from worker.exec.step import HEALTHY, Action, Observation, Phase, step
 
 ROUTE = {"shoal.http.host": "shop.test", "shoal.http.port": "8000"}
 NEW_VERSION = Task(id="t1", labels=ROUTE, requires_ports=True)
@@ -27,7 +27,7 @@ def status_after(seconds, task, closed, health="", status=None):
     status = status or TaskStatus(state=TaskState.STARTING)
     start_ns = status.timestamp
     for second in range(seconds + 1):
-        seen = Observation(Phase.RUNNING, "c1", health=health, closed=closed)
+        seen = Observation(Phase.RUNNING, "c1", health=health, closed=(closed,) if closed else ())
         status = step(task, status, seen, start_ns + second * NS).status or status
     return status
 
@@ -73,10 +73,38 @@ def test_a_version_that_has_run_before_serves_its_other_ports_after_a_while():
     [
         ({}, []),
         (ROUTE | {"shoal.port-check": "false"}, []),
-        (ROUTE | {"shoal.http.route.a.path": "/a", "shoal.http.route.a.port": "81"}, [81, 8000]),
+        (ROUTE | {"shoal.http.route.a.path": "/a", "shoal.http.route.a.port": "81"}, [8000, 81]),
         (ROUTE | {"shoal.http.redirect": "https://other.test"}, []),
         (ROUTE | {"shoal.http.maintenance": "true"}, []),
     ],
 )
 def test_only_a_route_that_reaches_the_task_needs_its_port(labels, ports):
     assert readiness.ports(Task(id="t1", labels=labels)) == ports
+
+
+TWO_ROUTES = replace(NEW_VERSION, labels=ROUTE | {"shoal.http.route.a.path": "/a", "shoal.http.route.a.port": "81"})
+CLOSED_81 = ClosedPort(81, [Listener(protocol="tcp", address="0.0.0.0", port=8000)])
+
+
+def test_one_open_port_is_enough_and_the_closed_one_is_recorded():
+    status = status_after(0, TWO_ROUTES, CLOSED_81)
+    assert status.state is TaskState.RUNNING
+    assert status.closed_ports == [81]
+    still_closed = Observation(Phase.RUNNING, "c1", closed=(CLOSED_81,))
+    assert step(TWO_ROUTES, status, still_closed, NS).action is Action.WATCH
+    assert status_after(0, TWO_ROUTES, None, status=status).closed_ports == []
+
+
+def test_a_port_that_the_predecessor_serves_is_awaited():
+    status = status_after(40, replace(TWO_ROUTES, awaited_ports=[8000, 81]), CLOSED_81, HEALTHY)
+    assert status.port_check is PortCheck.FAILED
+    assert status.err.endswith("Check the label shoal.http.route.a.port")
+    assert description(status.err) == status.err
+
+
+def test_the_time_that_an_early_check_has_saved_outlasts_the_task():
+    healthy = Observation(Phase.RUNNING, "c1", health=HEALTHY, early_ns=29 * NS)
+    running = step(NEW_VERSION, TaskStatus(state=TaskState.STARTING), healthy, NS).status
+    for exit_code in (0, 1):
+        ended = step(NEW_VERSION, running, Observation(Phase.EXITED, "c1", exit_code=exit_code), 13 * NS).status
+        assert ended.early_ns == 29 * NS

@@ -356,3 +356,28 @@ def test_a_failure_counts_after_the_template_was_sent_again_in_another_form() ->
     failed = make.task(service, 1, state=S.FAILED, created=50, at=51)
     back = plan(msgspec.structs.replace(service, spec_version=3), [tasks[1], failed]).service
     assert back.update_status.state == "rollback_started"
+
+
+@pytest.mark.parametrize(
+    ("state", "early_s", "lived_s", "result"),
+    [
+        ("updating", 29, 12, "paused"),
+        ("updating", 29, 35, "updating"),
+        ("updating", 3600, 70, "updating"),
+        ("rollback_started", 29, 12, "rollback_started"),
+    ],
+)
+def test_an_early_health_check_does_not_shorten_the_watch(state: str, early_s: int, lived_s: int, result: str) -> None:
+    status = UpdateStatus(state=state, started_at=1 * NS)
+    service, tasks = updated(2, UpdateConfig(parallelism=1, monitor=5 * NS), update_status=status)
+    ended = TaskStatus(state=S.FAILED, timestamp=(100 + lived_s) * NS, ran_at=100 * NS, early_ns=early_s * NS)
+    failed = msgspec.structs.replace(make.task(service, 1, state=S.FAILED, created=90), status=ended)
+    assert (plan(service, [failed, tasks[1]]).service or service).update_status.state == result
+
+
+@pytest.mark.parametrize(("error", "result"), [("", "rollback_started"), ("no suitable node", "rollback_completed")])
+def test_a_rollback_waits_for_an_earlier_task_that_is_about_to_start(error: str, result: str) -> None:
+    service = make.service(1, update_status=UpdateStatus(state="rollback_started", started_at=100 * NS))
+    pending = make.task(service, 1, state=S.PENDING, created=90)
+    pending = msgspec.structs.replace(pending, status=msgspec.structs.replace(pending.status, err=error))
+    assert (plan(service, [pending]).service or service).update_status.state == result

@@ -69,6 +69,7 @@ class Containers:
         self.execs = Execs(deps)
         health = HealthChecks(deps, self.execs)
         self.health_checks, self.wait_for_health_change = health.checks, health.wait_for_change
+        self.get_early_health_ns = health.get_early_ns
 
         def began(container: Container) -> None:
             health.begin(container)

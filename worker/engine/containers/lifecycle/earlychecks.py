@@ -1,7 +1,8 @@
 """When a starting task gets health checks in addition to the regular ones. Pure.
 
 A task takes no connections until it is healthy, so the wait for a regular check is an outage or a slow rollout. An
-early check can only make a task healthy sooner: the regular checks keep their times, and they alone can fail it.
+early check can only make a task healthy sooner: the regular checks keep their times, and they alone can fail it. An
+update watches the task for as long as it would have without the early check (`TaskStatus.early_ns`).
 """
 
 from __future__ import annotations

@@ -69,6 +69,8 @@ class Watch(msgspec.Struct):
     """By the regular checks alone. An early pass does not end the start period, which the program may still need."""
     last_took_ns: int = 0
     """The duration of the last check, early or regular."""
+    early_ns: int = 0
+    """How long before the next regular check an early one has passed."""
     streak: int = 0
     """Failures in a row."""
     log: deque[Probe] = msgspec.field(default_factory=lambda: deque(maxlen=PROBES_KEPT))
@@ -140,6 +142,11 @@ class HealthChecks:
                 for each in waits:
                     each.cancel()
 
+    def get_early_ns(self, ref: str) -> int:
+        """Returns `Watch.early_ns` of the present run. Raises NotFound."""
+        watch: Watch | None = self._deps.store.get(ref).health
+        return 0 if watch is None else watch.early_ns
+
     async def _watch(
         self, container: Container, watch: Watch, config: HealthConfig, line: list[str], ended: asyncio.Event
     ) -> None:
@@ -185,6 +192,7 @@ class HealthChecks:
                 if not await new_data.has_appeared() and not ended.is_set() and container.running:
                     self._record(watch, Probe(begun, now, code, output))
                     watch.streak = 0
+                    watch.early_ns = max(int((due - clock.monotonic()) * NS), 0)
                     self._set_status(container, watch, HEALTHY)
                 return
 
