@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import os
+import re
 import sys
 import threading
 import time
@@ -14,6 +15,8 @@ from cli import output
 
 TICK_S: Final = 0.15
 SPINNER: Final = "|/-\\"
+_ELAPSED: Final = re.compile(r"(?<= times) in \d+ (?:s|min)\b")
+"""As in "3 times in 36 s". It changes each second, which is no news for a log."""
 
 
 class Progress:
@@ -42,7 +45,7 @@ class Progress:
         """Replace the line of `key`."""
         line = output.printable(line)
         with self._lock:
-            changed = line != self._lines.get(key, ("",))[0]
+            changed = _ELAPSED.sub("", line) != _ELAPSED.sub("", self._lines.get(key, ("",))[0])
             self._lines[key] = (line, done)
         if changed and line and not self._live:
             output.write(self._stream, f"{line}\n")

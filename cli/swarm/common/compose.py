@@ -8,7 +8,7 @@ import os
 import re
 import subprocess
 import tempfile
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from functools import cached_property
 from pathlib import Path
 from typing import Any, Final
@@ -48,6 +48,7 @@ class Project:
         if "-" in files:
             raise InvalidArgument("cannot read the Compose file from standard input: give the path of a file")
         self._environment, self._has_profiles = environment, bool(profiles)
+        self._env_files = list(env_files)
         self._files = [os.path.abspath(file) for file in files]
         self._warnings: dict[str, None] = {}
         """Those of Compose that have been shown."""
@@ -171,13 +172,44 @@ class Project:
         return dict(json.loads(done.stdout.replace("$$", "$")))  # Compose escapes its output for a second reading
 
     def _show_warnings(self, printed: str) -> None:
-        """Compose repeats a warning for each use of a variable."""
+        """Compose repeats a warning for each use of a variable, and a file may leave dozens unset on purpose."""
+        unset = []
         for line in printed.splitlines():
             found = _MESSAGE.search(line)
             text = re.sub(r"\\(.)", r"\1", found[1]) if found else line
-            if text not in self._warnings:
-                self._warnings[text] = None
+            if text in self._warnings:
+                continue
+            self._warnings[text] = None
+            if variable := _UNSET.match(text):
+                unset.append(variable[1])
+            else:
                 output.warn(text)
+        if unset:
+            output.warn(f"these variables are not set, and count as empty: {', '.join(sorted(unset))}")
+
+    def read_templates(self) -> list[Any]:
+        """Returns the file before interpolation, as one or more documents."""
+        done = self._run("config", "--format=json", "--no-interpolate")
+        if not done.returncode:
+            return [json.loads(done.stdout)]
+        # Without interpolation Compose rejects many valid files. This way misses the files that they include.
+        import yaml  # late: most deployments do without
+
+        documents: list[Any] = []
+        for path in self._paths():
+            with contextlib.suppress(OSError, yaml.YAMLError):  # Compose has read it a moment ago
+                documents += yaml.load_all(Path(path).read_bytes(), yaml.BaseLoader)
+        return documents
+
+    def env_files(self) -> list[Path]:
+        """Returns the files from which Compose takes the variables for the Compose file. Later ones win."""
+        named = self._env_files or list(filter(None, self._environment.get("COMPOSE_ENV_FILES", "").split(",")))
+        if named:
+            return [Path(os.path.abspath(file)) for file in named]
+        return [self.directory / ".env"]
+
+    def is_in_environment(self, name: str) -> bool:
+        return name in self._environment
 
     def with_marks(self, mark: Callable[[str], str]) -> list[dict[str, Any]]:
         """The file, read with `mark(NAME)` as the value of each variable that Compose has found unset."""
@@ -249,17 +281,21 @@ class Project:
 
     def variable(self, name: str) -> str | None:
         """From the environment or from the `.env` file."""
-        if name in self._environment:
-            return self._environment[name]
-        if not re.fullmatch(r"[A-Za-z_][A-Za-z0-9_]*", name):
-            return None
-        # Compose before 2.29 reveals the file's variables only by interpolation.
-        labels = {"is-set": f"${{{name}+yes}}", "value": f"${{{name}-}}"}
+        return self.variables([name]).get(name)
+
+    def variables(self, names: Collection[str]) -> dict[str, str]:
+        """Returns the values of those that are set."""
+        values = {name: self._environment[name] for name in names if name in self._environment}
+        others = [name for name in names if name not in values and re.fullmatch(r"[A-Za-z_][A-Za-z0-9_]*", name)]
+        if not others:
+            return values
+        # Compose before 2.29 reveals the file's variables only by interpolation. The + marks one that is set.
+        labels = {name: f"${{{name}++}}${{{name}-}}" for name in others}
         text = json.dumps({"name": "variables", "services": {_EXTRA_SERVICE: {"image": "none", "labels": labels}}})
         done = self._run("--file=-", "config", "--format=json", directory=self.directory, text=text)
         services = {} if done.returncode else json.loads(done.stdout.replace("$$", "$")).get("services", {})
-        values = services.get(_EXTRA_SERVICE, {}).get("labels", {})
-        return str(values.get("value", "")) if values.get("is-set") else None
+        marked = services.get(_EXTRA_SERVICE, {}).get("labels", {})
+        return values | {name: str(marked[name])[1:] for name in others if marked.get(name)}
 
     def is_project_path(self, source: str) -> bool:
         """Whether the path is in the project's directory, or the file gives it relative to that or to `~`."""

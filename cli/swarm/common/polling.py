@@ -20,6 +20,7 @@ class Poll:
         self._timeout_s, self._interval_s = timeout_s, interval_s
         self._began = time.monotonic()
         self._last_note = ""
+        self._extension_s = 0.0
 
     @property
     def elapsed_s(self) -> float:
@@ -27,7 +28,11 @@ class Poll:
 
     @property
     def expired(self) -> bool:
-        return self.elapsed_s > self._timeout_s
+        return self.elapsed_s > self._timeout_s + self._extension_s
+
+    def extend(self, seconds: float) -> None:
+        """Allows so much more than the time limit. Extensions do not add up, so a loop may repeat this."""
+        self._extension_s = max(self._extension_s, seconds)
 
     def pause(self, seconds: float | None = None) -> None:
         """`seconds`: in place of the interval, for a wait that asks less often the longer it lasts."""

@@ -1,9 +1,9 @@
-"""The last lines of a deployment: each URL with its response and certificate, and the published ports."""
+"""The last lines of a deployment: the data's nodes, each URL with its response and certificate, and the ports."""
 
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterator, Sequence
 from http import HTTPStatus
 from typing import Final
 
@@ -11,14 +11,17 @@ from api.client.client import Client
 from api.errors import InvalidArgument, NotFound, NotSupported, ShoalError
 from api.types.httpproxy import CertificateReport, RouteReport
 from api.types.labels import PORT_CHECK
+from api.types.mountsharing import has_writable_data
 from api.types.readiness import UrlResponse
 from api.types.servicestatus import ServiceReport
-from api.types.swarm_views import ServiceView
+from api.types.swarm_views import NodeView, ServiceView
 from api.wire import httplabels, publishing
+from api.wire.httppolicy import REDIRECT
 from cli import output
 from cli.swarm.common.connection import service_path
 from cli.swarm.common.polling import Poll
-from cli.swarm.deploy.model import Stack
+from cli.swarm.common.services import tasks_of
+from cli.swarm.deploy.model import Stack, mounts_of
 from cli.swarm.deploy.swarm import replicas_of
 
 WAIT_S: Final = 15.0
@@ -26,6 +29,7 @@ WAIT_S: Final = 15.0
 _FAILED: Final = (HTTPStatus.BAD_GATEWAY, HTTPStatus.SERVICE_UNAVAILABLE)
 REASON_MAX: Final = 100
 PORTS_MAX: Final = 10
+NODES_MAX: Final = 5
 _REASONS: Final = {
     "dns": "the name does not resolve",
     "connection": "the CA cannot connect to port 80 of the name's address",
@@ -36,15 +40,20 @@ _REASONS: Final = {
 """By the type of ACME's error (RFC 8555 section 6.7), with which a report's error begins."""
 
 
-def report(client: Client, stack: Stack, changed: Collection[str]) -> list[str]:
-    """Raises InvalidArgument if no task of a changed service accepts connections. That is known only now if the tasks
-    have stayed, as when maintenance ends. Any other error only shortens the report."""
+def report(client: Client, stack: Stack, changed: Collection[str], *, allows_refusals: bool) -> list[tuple[str, str]]:
+    """Returns subjects, each with its state. Raises InvalidArgument if no task of a changed service accepts
+    connections. That is known only now if the tasks have stayed, as when maintenance ends. Any other error only
+    shortens the report."""
     urls: list[tuple[str, str]] = []
     ports: list[tuple[str, str]] = []
+    data: list[tuple[str, str]] = []
     poll = Poll(WAIT_S)
     for service in stack.services:
-        spec, route = service.spec, None
+        spec = service.spec
+        refusal = ""
         with contextlib.suppress(ShoalError):
+            if has_writable_data(mounts_of(spec)) and not spec.mode.is_job:
+                data += _data_nodes(client, spec.name)
             if spec.endpoint_spec is not None and spec.endpoint_spec.ports:
                 ports += _ports(client.get(service_path(spec.name), ServiceView))
                 if spec.name in changed and replicas_of(spec, None) and not spec.mode.is_job:
@@ -52,13 +61,40 @@ def report(client: Client, stack: Stack, changed: Collection[str]) -> list[str]:
             if httplabels.routes(spec.labels):
                 responses, route = _responses(client, spec.name, poll)
                 urls += [(response.url, state(response, route)) for response in responses if route is not None]
-                route = route if any(response.status in _FAILED for response in responses) else None
+                if route is not None and route.refuses and _has_no_working_route(responses, route):
+                    refusal = route.unavailable
         # One broken site must not fail, and so undo, the changes of other services.
         is_concerned = spec.name in changed or not changed
-        if route is not None and route.refuses and is_concerned and spec.labels.get(PORT_CHECK) != "false":
-            raise InvalidArgument(f"the deployment of {stack.name} failed\n{spec.name}: {route.unavailable}")
-    width = max((len(subject) for subject, _ in (*urls, *ports)), default=0)
-    return [f"{subject:<{width}}  {text}" for subject, text in (*urls, *ports)]
+        if refusal and is_concerned and not allows_refusals and spec.labels.get(PORT_CHECK) != "false":
+            raise InvalidArgument(f"the deployment of {stack.name} failed\n{spec.name}: {refusal}")
+    return [*data, *urls, *ports]
+
+
+def format_report(rows: Sequence[tuple[str, str]]) -> list[str]:
+    width = max((len(subject) for subject, _ in rows), default=0)
+    return [f"{subject:<{width}}  {text}" for subject, text in rows]
+
+
+def _has_no_working_route(responses: Sequence[UrlResponse], route: RouteReport) -> bool:
+    """One open port is enough. The proxy itself gives a redirect, so that says nothing about the tasks."""
+    if not any(response.status in _FAILED for response in responses):
+        return False
+    if not route.named_routes:
+        return True
+    redirects = {url for named in route.named_routes if REDIRECT in named.options for url in named.urls}
+    proxied = [response for response in responses if response.url not in redirects]
+    return all(response.status in _FAILED or not response.status for response in proxied)
+
+
+def _data_nodes(client: Client, service: str) -> Iterator[tuple[str, str]]:
+    """The data stays where the first task has run, and the service's connections come from that node's address."""
+    tasks = tasks_of(client, client.get(service_path(service), ServiceView).id)
+    node_ids = {task.node_id for task in tasks if task.node_id and task.status.state == "running"}
+    if len(node_ids) > NODES_MAX:
+        yield service, f"has its data on {len(node_ids)} nodes"
+    elif node_ids:
+        names = sorted(client.get(f"/nodes/{node_id}", NodeView).shown_name for node_id in node_ids)
+        yield service, f"has its data on {', '.join(names)}"
 
 
 def _responses(client: Client, service: str, poll: Poll) -> tuple[list[UrlResponse], RouteReport | None]:
@@ -80,13 +116,15 @@ def state(response: UrlResponse, route: RouteReport) -> str:
     certificate = next(certificates, None) if response.url.startswith("https:") else None
     if certificate is not None and certificate.state == "missing" and not response.status:
         return _certificate(certificate)  # the proxy refuses the handshake
-    text = response.error or _status(response.status)
-    if response.status == HTTPStatus.SERVICE_UNAVAILABLE and route.unavailable:
+    text = response.error or describe_status(response.status)
+    if response.served_by:
+        text += f" (from {response.served_by}, which has the same route)"
+    elif response.status == HTTPStatus.SERVICE_UNAVAILABLE and route.unavailable:
         text += f" ({route.unavailable})"
     return text if certificate is None else f"{text}, {_certificate(certificate)}"
 
 
-def _status(code: int) -> str:
+def describe_status(code: int) -> str:
     try:
         return f"{code} {HTTPStatus(code).phrase}"
     except ValueError:
@@ -117,7 +155,7 @@ def _ports(view: ServiceView) -> Iterator[tuple[str, str]]:
 
 
 def _closed_ports(client: Client, service: str) -> Iterator[tuple[str, str]]:
-    """That is no failure: many files publish ports that only some settings of their program open."""
+    """Unless it was open before, that is no failure: many files publish ports that only some settings open."""
     with contextlib.suppress(NotFound, NotSupported):  # a manager of release 0.4.0
         for port in client.post(f"{service_path(service)}/closed-ports", list[int], None):
             yield service, f"port {port}/tcp refuses connections: the program is starting, or listens elsewhere"

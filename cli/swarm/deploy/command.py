@@ -31,7 +31,6 @@ from cli.swarm.deploy import (
     pruning,
     references,
     selection,
-    unset,
     usedports,
 )
 from cli.swarm.deploy.builds import built
@@ -43,6 +42,8 @@ from cli.swarm.deploy.model import IMAGE_ID, Stack, Workstation, service_name
 from cli.swarm.deploy.mounts import NOT_ON_NODES
 from cli.swarm.deploy.stack import translate
 from cli.swarm.deploy.swarm import Deployed, Json, services_of
+from cli.swarm.deploy.variablecheck import check_variables
+from cli.swarm.deploy.variables import ALLOW_UNSET
 from cli.swarm.deploy.versions import versioning_of
 
 RESTARTED = (
@@ -71,6 +72,7 @@ def _parser() -> Parser:
     add("--no-deps", action="store_true", help="leave out the dependencies of the named services")
     add("-f", "--file", action="append", default=[], help="a Compose file (default: compose.yaml); repeatable")
     add("--env-file", action="append", default=[], help="variables for the Compose file (default: .env); repeatable")
+    add(ALLOW_UNSET, action="append", default=[], metavar="NAME", help="go on without this variable; repeatable")
     add("--profile", action="append", default=[], help="also deploy the services of this profile; repeatable")
     add("--no-build", action="store_true", help="use the images that the manager has")
     add("--build-arg", action="append", default=[], metavar="NAME=VALUE", help="a variable for builds; repeatable")
@@ -118,7 +120,12 @@ def _deploy(client: Client, given: argparse.Namespace) -> str:
         stack = _read(name, config, workstation, deployment.standing_notes, given)
         chosen = {service.spec.name for service in stack.services}
         to_build = {key: entry for key, entry in config["services"].items() if service_name(name, key) in chosen}
-        _refuse_mistakes(client, project, config, stack)
+        history = retried(lambda: client.get(f"{stack_path(name)}/revisions", StackHistory))
+        deployment.variables, notes = check_variables(
+            project, config, stack, services_of(client, name), history.variables, given.allow_unset
+        )
+        deployment.notes += notes
+        _refuse_used_ports(client, stack)
         options = [flag for flag, is_given in (("--pull", given.pull), ("--no-cache", given.no_cache)) if is_given]
         options += [f"--build-arg={argument}" for argument in given.build_arg]
         with built(client, project, name, {} if given.no_build else to_build, options, dry_run=given.dry_run) as builds:
@@ -150,7 +157,7 @@ def _deploy(client: Client, given: argparse.Namespace) -> str:
             ]
             removals = pruning.order(stack, current, orphans if given.prune else [], detach=given.detach)
             deployment.notes += removals.notes
-            deployment.known_warnings = _known_warnings(client, name) if current else set()
+            deployment.known_warnings = set(history.warnings) if current else set()
             if not current:
                 output.note(differences.GENERAL)
             if stack.unselected:  # their warnings are not found again
@@ -183,15 +190,9 @@ def _refuse_second_copy(client: Client, given: argparse.Namespace, config: Json)
         output.warn(f"this creates a stack named {given.name}. To deploy only that service, use --service {given.name}")
 
 
-def _refuse_mistakes(client: Client, project: Project, config: Json, stack: Stack) -> None:
+def _refuse_used_ports(client: Client, stack: Stack) -> None:
     """Before the build, which may take long."""
     current = services_of(client, stack.name)
-    updated = {
-        service.spec.name: current[service.spec.name] for service in stack.services if service.spec.name in current
-    }
-    if updated and (emptied := unset.refusals(stack.name, config, project.with_marks(unset.mark), updated)):
-        advice = "Set each variable, or pass --env-file. To empty one on purpose, set it to an empty value"
-        raise refusal(", because running services would lose values", emptied, advice)
     if used := usedports.refusals(client, stack, current):
         advice = (
             "A published port opens on every node. Publish another port, or one with mode: host. To take the "
@@ -243,10 +244,6 @@ def _check_references(
     if refused:
         raise refusal("", refused, "To share a secret or config, declare it as external")
     return notes
-
-
-def _known_warnings(client: Client, stack: str) -> set[str]:
-    return set(retried(lambda: client.get(f"{stack_path(stack)}/revisions", StackHistory)).warnings)
 
 
 def _last_specs(client: Client, stack: str) -> dict[str, ServiceSpec]:

@@ -15,22 +15,23 @@ from api.client.client import Client
 from api.errors import Cancelled, Conflict, InvalidArgument, NotInSwarm, ShoalError
 from api.types.dataplan import DataPlan, DataRequest, DataService, RefusalCode
 from api.types.labels import CANARY
-from api.types.stacks import Result, RevisionBody, StackHistory
+from api.types.stacks import Result, ResultBody, RevisionBody, SetVariable, StackHistory
 from api.types.swarm import PinnedImage, ServiceSpec
 from api.types.swarm_views import TaskView
 from api.types.system import SystemInfo
 from api.types.volumelocations import Location, Locations
 from api.types.volumeviews import Images
 from api.wire import confirmedplan
-from cli import output
+from cli import output, prompt
 from cli.parser import Parser
 from cli.progress import Progress
 from cli.swarm.common.polling import Poll
 from cli.swarm.common.retry import retried
 from cli.swarm.common.services import tasks_of
-from cli.swarm.deploy import addresses, dataplan, images, replacement
+from cli.swarm.deploy import addresses, dataplan, images, leftstate, replacement, withdrawals
 from cli.swarm.deploy.changes import Changes, remove_old_versions
 from cli.swarm.deploy.handover import has_started
+from cli.swarm.deploy.interruptions import has_left_data, undo_interrupted
 from cli.swarm.deploy.lock import Lock, history_of
 from cli.swarm.deploy.model import IMAGE_ID, Stack, StackService
 from cli.swarm.deploy.notes import digest, grouped
@@ -38,7 +39,10 @@ from cli.swarm.deploy.readback import changes_by_others
 from cli.swarm.deploy.revert import Present, Revert, before_deployment, is_migration, with_present_protection
 from cli.swarm.deploy.rollout import CONTINUES, Rollout
 from cli.swarm.deploy.selection import with_dependencies
+from cli.swarm.deploy.sitecheck import SiteBroken, SiteCheck
 from cli.swarm.deploy.swarm import Deployed, services_of
+from cli.swarm.deploy.verdict import ALLOW_BROKEN
+from cli.swarm.deploy.withdrawals import Withdrawal
 
 ALLOW_EMPTY: Final = "--allow-empty-volumes"
 TIMEOUT_S: Final = 600
@@ -54,6 +58,8 @@ def add_arguments(parser: Parser) -> None:
     add("--with-registry-auth", action="store_true", help="store your registry logins in the swarm, for nodes to pull")
     text = f"only warn if a service might start without its data; {ALLOW_EMPTY}=NAME for one volume or path"
     add(ALLOW_EMPTY, action="store_true", help=text)
+    add(ALLOW_BROKEN, action="store_true", help="do not fail if a URL or port that worked gives an error or is closed")
+    add("-y", "--yes", action="store_true", help="do not ask before a host name or port that works is taken away")
     add("-d", "--detach", action="store_true", help="do not wait, except before a service takes over data")
     add(
         "--timeout",
@@ -108,6 +114,9 @@ class Deployment:
         """The digests of those of the last deployment. None: no file is deployed."""
         self.warnings: list[str] | None = None
         """The digests to store with this one."""
+        self.variables: list[SetVariable] | None = None
+        """Likewise. None: no file is deployed."""
+        self._withdrawals: list[Withdrawal] = []
         self._locations: list[Location] = []
         """Those to which the services of the last plan refer."""
         self._successions: dict[str, replacement.Succession] = {}
@@ -148,6 +157,9 @@ class Deployment:
                 changes.taken_over[service.spec.name] = set(data.gained.get(service.spec.name, ()))
                 changes.givers[service.spec.name] = dataplan.givers(data, stack, service.spec.name)
             if not is_restore:
+                present = {name: service.spec for name, service in current.items()}
+                self._withdrawals = withdrawals.find(present, changes.changed_specs(), changes.removed_names)
+                changes.lines += [withdrawal.plan_line for withdrawal in self._withdrawals]
                 self._require_successor_images(current)
                 self._note_outages(stack, current, set(orphans) - set(changes.removed_names))
                 self.notes += replacement.skipped_canaries(stack, current, sorted(changes.removed_names))
@@ -370,26 +382,68 @@ class Deployment:
             return last_line if confirmed is None else f"{last_line}\n{confirmedplan.digest(plan)}"
         if confirmed is not None:
             confirmedplan.require(confirmed, plan, self._name)
-        before = history_of(self._client, self._name) if atomic or self._successions else None
         self._wait_for_jobs(changes)
+        site = SiteCheck(self._client, changes)
+        has_verdict = site.has_verdict and not self._given.detach and not self._given.allow_broken_addresses
+        asks = bool(self._withdrawals) and not self._given.yes and prompt.is_interactive()
+        if has_verdict or asks:
+            site.try_before()
+        if asks:
+            self._confirm_withdrawals(changes, site)
+        before = history_of(self._client, self._name) if atomic or self._successions or has_verdict else None
         revision.services, revision.removed = changes.changed_specs(), changes.removed_names
         revision.rollback_to, revision.data = self.rollback_to, self._data_request
+        revision.allow_closed_ports = self._given.allow_broken_addresses
         self._lock.begin(revision)
         try:
+            rows = self._apply(changes, site if has_verdict else None, before, atomic=atomic)
+        except KeyboardInterrupt:
+            raise Cancelled(leftstate.describe_interruption(self._client, changes)) from None
+        return self._conclude(changes, rows)
+
+    def _confirm_withdrawals(self, changes: Changes, site: SiteCheck) -> None:
+        """Two projects in directories of the same name are one stack, and a mistyped label removes a route. A service
+        that `--prune` removes needs no second consent."""
+        subjects = [
+            withdrawal.subject
+            for withdrawal in self._withdrawals
+            if withdrawal.works(site.working.values()) and withdrawal.service not in changes.removed_names
+        ]
+        if subjects and not prompt.confirm(f"This takes away {', '.join(subjects)}, where {self._name} serves now."):
+            raise Cancelled("nothing was deployed")
+
+    def _apply(
+        self, changes: Changes, site: SiteCheck | None, before: StackHistory | None, *, atomic: bool
+    ) -> list[tuple[str, str]]:
+        """Rolls out, and waits for the verdict. Returns `addresses.report`."""
+        try:
             self._roll_out(changes, atomic=atomic)
-            report = [] if self._given.detach else addresses.report(self._client, changes.stack, changes.changed)
+            if self._given.detach:
+                return []
+            if site is not None:
+                site.await_verdict(self._given.timeout)
+            allows_refusals = self._given.allow_broken_addresses
+            return addresses.report(self._client, changes.stack, changes.changed, allows_refusals=allows_refusals)
         except Cancelled:
             raise
         except ShoalError as error:
             raise self._failed(error, changes, before, atomic=atomic) from None
-        self._lock.finish(Result.SUBMITTED if self._given.detach else Result.SUCCEEDED, self.warnings)
+
+    def _conclude(self, changes: Changes, rows: list[tuple[str, str]]) -> str:
+        """Records a success, and prints the last lines but one. Returns that one."""
+        rows = [*rows, *((withdrawal.subject, f"is no longer {withdrawal.what}") for withdrawal in self._withdrawals)]
+        states: dict[str, str] = {}
+        for subject, text in rows:
+            states[subject] = f"{states[subject]}; {text}" if subject in states else text
+        result = Result.SUBMITTED if self._given.detach else Result.SUCCEEDED
+        self._lock.finish(ResultBody(result=result, warnings=self.warnings, variables=self.variables, addresses=states))
         self._clean_up()
+        for line in addresses.format_report(rows):
+            output.say(line)
         if self._given.detach:
             return f"{self._name} is submitted; {output.program} status {self._name} shows its rollout"
-        for line in report:
-            output.say(line)
-        if revision.rollback_to:
-            return f"{self._name} is {'back' if changes.lines else 'already'} at revision {revision.rollback_to}"
+        if self.rollback_to:
+            return f"{self._name} is {'back' if changes.lines else 'already'} at revision {self.rollback_to}"
         return f"{self._name} is deployed"
 
     def _roll_out(self, changes: Changes, *, atomic: bool = False) -> None:
@@ -409,53 +463,92 @@ class Deployment:
             changes.remove(changes.removed_last)
 
     def _failed(self, error: ShoalError, failed: Changes, before: StackHistory | None, *, atomic: bool) -> ShoalError:
-        """Restores all of `before` if `atomic`, or else its removed services, and records the result. Returns the error
-        for the user."""
-        result, message = Result.FAILED, error.message
+        """Restores what has to return, and records the result. Returns the error for the user."""
+        result = Result.FAILED
+        lines = [error.message]
+        if before is not None and atomic:
+            result, report = self._restore_all(failed, before)
+            lines = [error.message.replace(CONTINUES, ""), *report]
+        elif before is not None and isinstance(error, SiteBroken):
+            lines += self._restore_some(failed, before, error.returning)
+        else:
+            lines += self._settle_removals(failed, before)
+        if not atomic:
+            lines += leftstate.describe_kept(self._client, failed)
+        message = "\n".join(lines)
+        broken = error.addresses if isinstance(error, SiteBroken) else {}
+        self._lock.finish(ResultBody(result=result, addresses=broken, failure=leftstate.to_failure(message, failed)))
+        self._clean_up()
+        return InvalidArgument(message)
+
+    def _settle_removals(self, failed: Changes, before: StackHistory | None) -> list[str]:
+        """After a failed rollout: decides on the services that it has removed or was to remove. Returns a report."""
         report = []
-        if before is not None and not atomic:
+        if before is not None and self._successions:
             try:
                 report = self._undo_handovers(failed, before)
             except ShoalError as again:
                 report = [f"failed to restore the removed services of {self._name}: {again.message}"]
-        if not atomic:
-            # The old web service may call a service that has returned, and the new one its missing successor.
-            replaced = set() if report else self._remove_replaced(failed)
-            if staying := [name for name in failed.removed_last if name not in replaced]:
-                message += f"\nnot removed: {', '.join(staying)}"
-        message = "\n".join([message, *report])
-        if before is not None and atomic:
-            message = message.replace(CONTINUES, "")
-            output.note(f"the deployment failed: restoring {self._name}")
-            try:
-                if left := self._restore(failed, before):
-                    lines = [*left, f"the rest of {self._name} was restored, apart from jobs and data"]
-                    message = "\n".join([message, *map(output.printable, lines)])
-                else:
-                    result, message = Result.REVERTED, f"{message}\n{self._name} was restored, apart from jobs and data"
-            except ShoalError as again:
-                message += f"\nfailed to restore {self._name}: {again.message}"
-        self._lock.finish(result)
-        self._clean_up()
-        return InvalidArgument(message)
+        # The old web service may call a service that has returned, and the new one its missing successor.
+        replaced = set() if report else self._remove_replaced(failed)
+        if staying := [name for name in failed.removed_last if name not in replaced]:
+            return [f"not removed: {', '.join(staying)}", *report]
+        return report
 
-    def _restore(self, failed: Changes, before: StackHistory) -> list[str]:
+    def _restore_some(self, failed: Changes, before: StackHistory, returning: set[str]) -> list[str]:
+        """After a broken address: rolls back as the managers do after a failed update. Returns a report."""
+        if not returning:
+            return []
+        listed = ", ".join(sorted(returning))
+        output.note(f"the deployment failed: restoring {listed}")
+        try:
+            kept = self._restore(failed, before, untouched={*failed.current, *failed.changed} - returning)
+        except ShoalError as again:
+            return [f"failed to restore {listed}: {again.message}"]
+        restored = sorted(returning - kept.keys())
+        report = [line for lines in kept.values() for line in lines]
+        return [*(f"{name}: rolled back" for name in restored), *map(output.printable, report)]
+
+    def _restore_all(self, failed: Changes, before: StackHistory) -> tuple[Result, list[str]]:
+        """For `--atomic`. Also returns a report."""
+        output.note(f"the deployment failed: restoring {self._name}")
+        earlier, report = undo_interrupted(before)
+        if earlier.present != before.present:
+            output.note("that includes the changes of the interrupted deployment before it")
+        try:
+            kept = self._restore(failed, earlier)
+        except ShoalError as again:
+            return Result.FAILED, [f"failed to restore {self._name}: {again.message}"]
+        report += [line for lines in kept.values() for line in lines]
+        if report:
+            lines = [*report, f"the rest of {self._name} was restored, apart from jobs and data"]
+            return Result.FAILED, list(map(output.printable, lines))
+        return Result.REVERTED, [f"{self._name} was restored, apart from jobs and data"]
+
+    def _restore(self, failed: Changes, before: StackHistory, untouched: Collection[str] = ()) -> dict[str, list[str]]:
         """Undoes only the deployment's own changes. A service that another command has changed too stays as it is,
-        because its earlier spec could remove a protection. Returns a report on those that keep the new version."""
+        because its earlier spec could remove a protection. Returns a report on each one that keeps the new version."""
         self._lock.confirm()
         current = services_of(self._client, self._name)
-        exempt, scaled, report = set(), set(), []
+        exempt = set(untouched)
+        scaled = set()
+        report: dict[str, list[str]] = {}
         for name, service in current.items():
+            if name in untouched:
+                continue
             planned_from, submitted = failed.current.get(name), failed.submitted.get(name)
             changes = changes_by_others(service, planned_from, submitted)
             created_by_others = planned_from is None and name not in failed.changed
             if changes or created_by_others:
                 exempt.add(name)
             if changes and submitted is not None:
-                report += [f"{name}: was not restored, because another command has changed it", *changes]
+                report[name] = [f"{name}: was not restored, because another command has changed it", *changes]
             elif name in failed.left_starting and submitted is not None:
                 exempt.add(name)
-                report.append(f"{name}: was not restored, because it is still starting")
+                report[name] = [f"{name}: was not restored, because it is still starting"]
+            elif planned_from is not None and name in failed.steady and has_left_data(planned_from.spec, service.spec):
+                exempt.add(name)
+                report[name] = [f"{name}: was not restored, because its earlier data lacks what it has written since"]
             known = [planned_from.spec if planned_from is not None else None, submitted]
             if service.spec.mode not in [spec.mode for spec in known if spec is not None]:
                 scaled.add(name)
@@ -463,7 +556,7 @@ class Deployment:
         needed = with_dependencies(failed.stack, exempt & failed.submitted.keys())
         for name in sorted((needed & current.keys()) - failed.current.keys() - exempt):
             exempt.add(name)
-            report.append(f"{name}: was not removed, because a service that was not restored depends on it")
+            report[name] = [f"{name}: was not removed, because a service that was not restored depends on it"]
         specs = self._specs_of(before, failed.current.keys() - exempt)
         restore = self._plan_return(specs, current, scaled, exempt, is_restore=True)
         self._wait_for_jobs(restore)

@@ -15,6 +15,7 @@ from api.wire.stdcopy import Deframer
 from cli.swarm.deploy.progress import reason
 
 LOG_LINES: Final = 20
+LOG_PREFIX: Final = "| "
 
 
 def explain_task(client: Client, task: TaskView) -> Iterator[str]:
@@ -33,8 +34,15 @@ def explain_task(client: Client, task: TaskView) -> Iterator[str]:
         if state.health:
             for check in state.health.log[-1:]:
                 yield f"last health check: exit {check.exit_code}: {check.output.strip()}"
-    with contextlib.suppress(ShoalError, ValueError):
+    yield from read_log(client, task)
+
+
+def read_log(client: Client, task: TaskView) -> list[str]:
+    """Returns the end of the task's output, or nothing if its node is unreachable."""
+    try:
         data = client.request("GET", f"/tasks/{task.id}/logs", stdout=1, stderr=1, tail=LOG_LINES)
         if not task.spec["ContainerSpec"].get("TTY"):
             data = b"".join(piece for _, piece in Deframer().receive_data(data))
-        yield from (f"| {line}" for line in data.decode(errors="replace").splitlines())
+    except (ShoalError, ValueError):
+        return []
+    return [f"{LOG_PREFIX}{line}" for line in data.decode(errors="replace").splitlines()]

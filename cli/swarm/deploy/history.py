@@ -16,7 +16,9 @@ from cli import output
 from cli.parser import STACK, Parser
 from cli.swarm.common import project
 from cli.swarm.common.connection import connect
+from cli.swarm.deploy.addresses import format_report
 from cli.swarm.deploy.changes import remove_old_versions
+from cli.swarm.deploy.explain import LOG_PREFIX
 from cli.swarm.deploy.lock import history_of, stack_path
 from cli.swarm.deploy.revert import target_of
 
@@ -29,7 +31,13 @@ def main(words: Sequence[str]) -> str:
     )
     add = parser.add_argument
     add("name", nargs="?", metavar=STACK, help="default: the stack of this directory's Compose file")
-    add("numbers", nargs="*", type=int, metavar="REVISION", help="one to see what it changed, or two to compare them")
+    add(
+        "numbers",
+        nargs="*",
+        type=int,
+        metavar="REVISION",
+        help="one to see its changes and result, or two to compare",
+    )
     add("--show-values", action="store_true", help="also print the values of variables and arguments")
     add("--json", action="store_true", help="print JSON, with one object per revision or changed service")
     add("--clear", action="store_true", help="remove all revisions, previous specs, and old secrets and configs")
@@ -56,7 +64,20 @@ def main(words: Sequence[str]) -> str:
     lines = [f"from revision {earlier[-1].number} to {last.number}" if earlier else f"revision {last.number}"]
     for change in changes:
         lines += [f"{change.verb} service {change.service}", *(f"    {line}" for line in change.differences)]
-    return "\n".join(map(output.printable, lines if changes else [*lines, "no differences"]))
+    if not changes:
+        lines.append("no differences")
+    if not first:
+        lines += _describe_result(last)
+    return "\n".join(map(output.printable, lines))
+
+
+def _describe_result(revision: RevisionView) -> list[str]:
+    lines = format_report(list(revision.addresses.items()))
+    if revision.failure is not None:
+        lines += revision.failure.reason
+        if revision.failure.log:
+            lines += ["the end of the log:", *(f"  {LOG_PREFIX}{line}" for line in revision.failure.log)]
+    return lines
 
 
 def _clear(client: Client, stack: str) -> str:

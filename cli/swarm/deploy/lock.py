@@ -16,7 +16,7 @@ import msgspec
 
 from api.client.client import Client, segment
 from api.errors import Conflict, InvalidArgument, NotSupported, ShoalError
-from api.types.stacks import LOCK_S, LockBody, Result, ResultBody, RevisionBody, RevisionNumber, StackHistory
+from api.types.stacks import LOCK_S, LockBody, ResultBody, RevisionBody, RevisionNumber, StackHistory
 from cli import output
 from cli.swarm.common.polling import Poll
 from cli.swarm.common.retry import retried
@@ -82,9 +82,9 @@ class Lock:
             except InvalidArgument as error:
                 output.warn(f"this deployment is not recorded: {error.message}")
 
-    def finish(self, result: Result, warnings: list[str] | None = None) -> None:
+    def finish(self, body: ResultBody) -> None:
         """A failure here does not change the deployment's result."""
-        body = ResultBody(token=self._token, result=result, warnings=warnings)
+        body.token = self._token
         if self._begun:
             try:
                 retried(lambda: self._client.post(f"{self._path}/result", RevisionNumber, body))

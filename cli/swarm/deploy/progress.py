@@ -125,6 +125,12 @@ def judge(
     return Progress(phase, f"{text}, {error or ('restarting' if last else _word(waiting))}", explaining)
 
 
+def extra_watch_s(report: ServiceReport) -> int:
+    """Returns how much longer than `monitor` the managers watch the update. That time belongs to no wait of a command:
+    the new version already serves, and an old task that is kept for so long may have the room of a new one."""
+    return report.rollout.extra_watch_s if report.rollout is not None else 0
+
+
 def _ready(
     report: ServiceReport,
     wanted: int,

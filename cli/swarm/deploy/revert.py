@@ -417,6 +417,12 @@ def _template(spec: ServiceSpec) -> object:
     return replace(normal_task(spec.task_template), force_update=0)
 
 
+def has_same_tasks(one: ServiceSpec, other: ServiceSpec) -> bool:
+    """A pin also has the time at which it was made. A label of the containers names the build."""
+    unpinned = [replace(spec, task_template=replace(spec.task_template, pinned_image=None)) for spec in (one, other)]
+    return _task_version(unpinned[0]) == _task_version(unpinned[1])
+
+
 def _task_version(spec: ServiceSpec) -> object:
     """The history keeps the secret variables of the tasks only as labels."""
     return _template(spec), {name: value for name, value in spec.labels.items() if name.startswith(secretenv.PREFIX)}

@@ -13,7 +13,7 @@ import msgspec
 from msgspec.structs import replace
 
 from api.client.client import Client, Unreachable
-from api.errors import Cancelled, Conflict, Internal, InvalidArgument, NotFound, OutOfSequence, ShoalError, Unavailable
+from api.errors import Conflict, Internal, InvalidArgument, NotFound, OutOfSequence, ShoalError, Unavailable
 from api.types.labels import CANARY, SCHEDULE
 from api.types.mountsharing import has_writable_data
 from api.types.servicestatus import PlannedChange, PlannedResult, PlanRequest, ServiceReport
@@ -41,7 +41,7 @@ from cli.swarm.deploy.excuses import (
 from cli.swarm.deploy.explain import explain_task
 from cli.swarm.deploy.handover import removed_writer, unfinished_giver, wait_for_givers, wait_for_removed_writers
 from cli.swarm.deploy.model import IMAGE_ID, StackService, mounts_of
-from cli.swarm.deploy.progress import Phase, Progress, find_starting, judge, reason, same_template
+from cli.swarm.deploy.progress import Phase, Progress, extra_watch_s, find_starting, judge, reason, same_template
 from cli.swarm.deploy.readback import changes_by_others, deviations, with_changes_since
 from cli.swarm.deploy.replacement import is_periodic_or_job
 from cli.swarm.deploy.swarm import Json, deployed, services_of
@@ -85,6 +85,7 @@ class _Watch(msgspec.Struct):
     starting: list[TaskView] = []
     """Its tasks of the deployed version that have a container, and do not run yet."""
     warning: str = ""
+    extra_watch_s: int = 0
 
     @property
     def is_writing_at_start(self) -> bool:
@@ -120,6 +121,7 @@ class Rollout:
         self._watches: dict[str, _Watch] = {}
         self._width = max((len(service.spec.name) for service in self._waiting), default=0)
         self._timeout_s = 0.0
+        self._watch_s = 0.0
 
     @property
     def warnings(self) -> list[str]:
@@ -128,7 +130,7 @@ class Rollout:
 
     def run(self, timeout_s: float, *, detach: bool, atomic: bool = False) -> None:
         """With `detach` it does not wait for new tasks, and only the label `shoal.after` orders their starts. `atomic`:
-        a failure will be followed by a restoration. Raises as `_follow`, or Cancelled after Ctrl-C."""
+        a failure will be followed by a restoration. Raises as `_follow`."""
         self._timeout_s = timeout_s
         try:
             if not detach:
@@ -144,9 +146,6 @@ class Rollout:
                 wait_for_removed_writers(self._client, self._data_for(self._waiting[0]), timeout_s)
                 self._submit(self._waiting[0])
                 del self._waiting[0]
-        except KeyboardInterrupt:
-            lines = ["interrupted. Updates that have started continue; run the command again to complete the rest"]
-            raise Cancelled("\n".join([*lines, *self._skipped()])) from None
         except Unreachable as error:
             advice = "Updates that have started continue without it. Run the command again through another manager"
             raise Unavailable("\n".join([error.message, advice, *self._skipped()])) from None
@@ -167,6 +166,8 @@ class Rollout:
         while True:
             self._step()
             active = [watch for watch in self._watches.values() if not watch.finished]
+            poll.extend(max((watch.extra_watch_s for watch in active), default=0))
+            self._show_live(active)
             failed = self._in(Phase.FAILED)
             # The restoration would stop a task in the middle of its migration.
             is_migrating = atomic and not poll.expired and bool(self._find_writing_at_start())
@@ -183,6 +184,16 @@ class Rollout:
                 late = [name for name, watch in self._watches.items() if not watch.finished]
                 raise self._failure([*failed, *late], f"is not ready after {timeout_s:g} s{CONTINUES}")
             poll.pause(min(max(POLL_S, poll.elapsed_s / 50), POLL_MAX_S))
+
+    def _show_live(self, active: list[_Watch]) -> None:
+        """Explains the wait after all tasks run."""
+        line = ""
+        is_live = not self._waiting and all(watch.progress.phase in (Phase.READY, Phase.DONE) for watch in active)
+        watched = [watch.monitor_s + watch.extra_watch_s for watch in active if watch.progress.fresh]
+        if is_live and watched:
+            self._watch_s = max(self._watch_s, *watched)
+            line = f"the new version is live; watching it for about {max(self._watch_s, 1):.0f} s"
+        self._display.show(line)
 
     def _roll_back_closed(self) -> bool:
         """At the time limit. The managers cannot tell a program that never opens its port from a slow one, and its
@@ -402,6 +413,7 @@ class Rollout:
         tasks = _of_iteration(all_tasks, watch.iteration)
         excused = find_excused_slots(watch.baseline, report, tasks) if watch.is_awaited else {}
         watch.warning = describe_missing(name, report, excused) if excused or not watch.is_awaited else ""
+        watch.extra_watch_s = max(watch.extra_watch_s, extra_watch_s(report))
         watch.starting = find_starting(tasks, watch.template)
         is_patient = self._may_await_database(watch)
         return judge(report, tasks, watch.template, watch.old, sent=watch.sent, excused=excused, is_patient=is_patient)
@@ -446,7 +458,7 @@ class Rollout:
         stuck = progress.phase is Phase.UNSCHEDULABLE
         if progress.fresh != before.fresh or stuck != (before.phase is Phase.UNSCHEDULABLE):
             watch.since = now
-        if stuck and now - watch.since > UNSCHEDULABLE_S:
+        if stuck and now - watch.since > UNSCHEDULABLE_S + watch.extra_watch_s:
             progress = replace(progress, phase=Phase.FAILED, text="failed, no node fits")
         if progress.phase in (Phase.WORKING, Phase.UNSCHEDULABLE) and self._is_superseded(watch):
             progress = Progress(Phase.FAILED, "failed, another command has changed it")

@@ -1,4 +1,8 @@
-"""Finds values of running services that an unset variable would empty, as in a checkout without its `.env`. Pure."""
+"""Finds values of running services that an unset variable would empty. Pure.
+
+This is for a stack whose variables are not recorded (`variables.py`): a client or manager before release 0.6.0 has
+made its last deployment. It cannot see a variable that has a default.
+"""
 
 from __future__ import annotations
 
@@ -18,20 +22,30 @@ def mark(variable: str) -> str:
     return f"unset0variable0{variable}0end0"
 
 
-def refusals(stack: str, config: Json, marked: Iterable[Json], current: Mapping[str, Deployed]) -> list[str]:
-    """`marked`: the file, read with marks for the unset variables. `current`: the services to be updated."""
-    found = []
-    for with_marks in (config, *marked):
+def find_emptied(
+    stack: str, config: Json, marked: Iterable[Json], current: Mapping[str, Deployed]
+) -> list[tuple[str, str]]:
+    """Returns the name of each such variable, with a text.
+
+    Args:
+        marked: the file, read with marks for the unset variables.
+        current: the services to be updated.
+    """
+    emptied = []
+    for with_marks in marked:
         for key, service in with_marks["services"].items():
-            if (before := current.get(service_name(stack, key))) is None:
+            before = current.get(service_name(stack, key))
+            if before is None:
                 continue
-            deployed, running = _values(config["services"][key]), _running_values(before.spec)
+            deployed = _values(config["services"][key])
+            running = _running_values(before.spec)
             for what, value in _values(service).items():
-                if (present := running.get(what)) and present != deployed.get(what):
-                    # A variable that is listed without a value passes the caller's on, and Compose does not warn.
-                    names = [what] if value is None else _emptied(value, deployed.get(what) or "", present)
-                    found += [f"{before.spec.name}: {name} is not set, which would empty {what}" for name in names]
-    return list(dict.fromkeys(found))
+                present = running.get(what)
+                if not value or not present or present == deployed.get(what):
+                    continue
+                for name in _find_in_value(value, deployed.get(what) or "", present):
+                    emptied.append((name, f"{before.spec.name}: {name} is not set, which would empty {what}"))
+    return list(dict.fromkeys(emptied))
 
 
 def _values(service: Json) -> dict[str, str | None]:
@@ -51,9 +65,10 @@ def _running_values(spec: ServiceSpec) -> dict[str, str | None]:
     )
 
 
-def _emptied(marked: str, deployed: str, running: str) -> Iterator[str]:
+def _find_in_value(marked: str, deployed: str, running: str) -> Iterator[str]:
     """The variables that stand for something in the running value, and for nothing in the deployed one. Only the text
-    next to each counts, because the file may have changed the rest."""
+    next to each counts, because the file may have changed the rest. For `pg://u:MARK@db`, that is `:` and `@`: the
+    running `pg://u:x@db` has something between them, and the deployed `pg://u:@db` has not."""
     parts = _MARK.split(marked)
     for index in range(1, len(parts), 2):
         before = re.search(r"(?:\w+(?=\n\Z)|\w+\Z|[^\n]\Z)", parts[index - 1])

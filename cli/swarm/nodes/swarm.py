@@ -13,7 +13,7 @@ from api.types.labels import SSH
 from api.types.servicestatus import ServiceReport
 from api.types.swarm_views import NodeView, ServiceView, SwarmView, TaskView
 from api.wire import pools
-from cli import output
+from cli import output, prompt
 from cli.swarm.common.polling import Poll
 from cli.swarm.common.retry import retried
 from cli.swarm.nodes import firewall
@@ -82,8 +82,7 @@ def confirm(plan: Iterable[str], given: argparse.Namespace) -> bool:
         return not given.dry_run
     if not sys.stdin.isatty():
         raise InvalidArgument("nothing was changed: without a terminal, pass --yes")
-    output.write(sys.stderr, "Continue? [y/N] ")
-    if sys.stdin.readline().strip().lower() not in ("y", "yes"):
+    if not prompt.confirm():
         raise Cancelled("nothing was changed")
     return True
 

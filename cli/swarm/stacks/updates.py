@@ -26,7 +26,7 @@ from cli.swarm.common.polling import Poll
 from cli.swarm.common.retry import retried
 from cli.swarm.common.services import service_named, services_named, tasks_of
 from cli.swarm.deploy.model import ONE_OFF
-from cli.swarm.deploy.progress import Phase, Progress, judge, same_template
+from cli.swarm.deploy.progress import Phase, Progress, extra_watch_s, judge, same_template
 from cli.swarm.deploy.rollout import UNSCHEDULABLE_S
 
 TIMEOUT_S: Final = 600
@@ -187,11 +187,13 @@ def _finish(client: Client, sent: Mapping[str, _Sent], given: argparse.Namespace
         while True:
             waiting, failed = [], []
             for name, update in sent.items():
-                state, now = retried(partial(_progress, client, update)), poll.elapsed_s
+                state, watch_s = retried(partial(_observe, client, update))
+                now = poll.elapsed_s
+                poll.extend(watch_s)
                 if (state.phase, state.fresh) != (states[name].phase, states[name].fresh):
                     since[name] = now
                 states[name] = state
-                is_stuck = state.phase is Phase.UNSCHEDULABLE and now - since[name] > UNSCHEDULABLE_S
+                is_stuck = state.phase is Phase.UNSCHEDULABLE and now - since[name] > UNSCHEDULABLE_S + watch_s
                 # A new task that crashes at once must not count as running.
                 is_done = state.phase is Phase.DONE and (not state.fresh or now - since[name] >= _monitor_s(update))
                 if state.phase is Phase.FAILED or is_stuck:
@@ -208,8 +210,13 @@ def _finish(client: Client, sent: Mapping[str, _Sent], given: argparse.Namespace
     return f"{verb} {', '.join(sent)}"
 
 
-def _progress(client: Client, update: _Sent) -> Progress:
+def _observe(client: Client, update: _Sent) -> tuple[Progress, int]:
+    """Also returns `extra_watch_s`."""
     (report,) = client.get("/swarm/status", list[ServiceReport], service=update.id)
+    return _progress(client, update, report), extra_watch_s(report)
+
+
+def _progress(client: Client, update: _Sent, report: ServiceReport) -> Progress:
     tasks = tasks_of(client, update.id)
     stored = client.get(service_path(update.id), ServiceView).spec
     # A count holds whatever tasks a deployment brings meanwhile. A restart is over once another spec has replaced it.

@@ -22,6 +22,29 @@ services:
       update_config: {monitor: 300ms}
       labels: {shoal.http.host: shop.test, shoal.http.port: "80", shoal.http.path: /, shoal.http.tls: internal}
 """
+LATE_FAILURES = """
+services:
+  web:
+    image: busybox
+    init: true
+    restart: always
+    command:
+      - sh
+      - -c
+      - |
+        nc -ll -p 80 -e sh -c 'read request; echo "HTTP/1.0 ${STATUS:-200} X"; echo; sleep 0.1' &
+        sleep ${LIFE:-1000}
+        exit 1
+    healthcheck: {test: [CMD, pidof, nc], interval: 6s}
+    deploy:
+      update_config: {monitor: 300ms}
+      labels:
+        shoal.http.host: shop.test
+        shoal.http.port: "80"
+        shoal.http.tls: "off"
+        shoal.http.route.debug.host: debug.shop.test
+        shoal.http.route.debug.port: "9229"
+"""
 
 
 def running(project):
@@ -63,8 +86,9 @@ def test_mistakes_that_the_file_and_the_host_show(project):
 
     (project.directory / ".env").unlink()
     printed = project.deploy("s", status=1)
-    assert printed.count('The "PASSWORD" variable is not set') == 1
-    assert "s_app: PASSWORD is not set, which would empty URL" in printed
+    assert "these variables are not set, and count as empty: PASSWORD, UNSET" in printed
+    assert "PASSWORD came from .env, which is now missing or empty" in printed
+    assert "Env.URL: changed" in project.deploy("s", "--dry-run", "--allow-unset=PASSWORD")
     project.environment["PASSWORD"] = ""
     assert "Env.URL: changed" in project.deploy("s", "--dry-run")
 
@@ -75,3 +99,31 @@ def test_mistakes_that_the_file_and_the_host_show(project):
     printed = project.deploy("s", "--dry-run", status=1)
     assert [f"listens on port {port}/tcp" in printed for port in (8096, 8097, 8095)] == [True, True, False]
     project.docker("rm", "-f", *(container.strip() for container in containers))
+
+
+@pytest.mark.parametrize("count", ["1", "${COUNT:-1}"], ids=["plain", "a file that is invalid without interpolation"])
+def test_defaults_do_not_replace_the_values_of_a_lost_env_file(project, count):
+    variables = "    environment: ['ADMIN=${PASSWORD:-admin}', MAINTENANCE]\n    env_file: [app.env]\n"
+    compose = SLEEPER + variables + f"    cpu_count: {count}\n"
+    project.write({"compose.yaml": compose, ".env": "PASSWORD=long\n", "app.env": "KEY=k\n"})
+    project.environment["MAINTENANCE"] = "1"
+    project.deploy("s", "--detach", "--ignore-unsupported")
+    del project.environment["MAINTENANCE"]
+    assert "the variable MAINTENANCE is no longer set" in project.deploy("s", "--dry-run", "--ignore-unsupported")
+    project.write({".env": "\n", "app.env": "\n"})
+    printed = project.deploy("s", "--ignore-unsupported", status=1)
+    assert "PASSWORD came from .env" in printed
+    assert "KEY came from app.env" in printed
+
+
+def test_a_site_that_gives_500_or_crashes_late_is_rolled_back(project):
+    project.write({"compose.yaml": LATE_FAILURES})
+    project.deploy("s")
+    project.environment["STATUS"] = "500"
+    printed = project.deploy("s", "--timeout=8", status=1)
+    assert "http://shop.test worked before it" in printed
+    assert "s_web: rolled back" in printed
+    serving = running(project)
+    project.environment |= {"STATUS": "200", "LIFE": "3"}
+    assert "s_web: failed, rolled back" in project.deploy("s", status=1)
+    assert set(serving) & set(running(project)), "the old task was kept"

@@ -17,6 +17,7 @@ from tests.simulation.system import (  # noqa: F401 - they add steps
     kernel,
     lastingfaults,
     portsteps,
+    verdictsteps,
 )
 from tests.simulation.system.faults import FAULTS
 from tests.simulation.system.observer import INTERNAL_ERROR

@@ -19,14 +19,14 @@ def emptied(running, file, default=""):
     stack, _ = stack_of({"a": running})
     marked = {"services": {"a": file}}
     config = json.loads(json.dumps(marked).replace(PASSWORD, default))
-    return unset.refusals("s", config, [marked], {"s_a": Deployed("id", 1, stack.services[0].spec)})
+    current = {"s_a": Deployed("id", 1, stack.services[0].spec)}
+    return [text for _, text in unset.find_emptied("s", config, [marked], current)]
 
 
 @pytest.mark.parametrize(
     ("running", "file"),
     [
         ({"environment": {"PASSWORD": "x"}}, {"environment": {"PASSWORD": PASSWORD}}),
-        ({"environment": {"PASSWORD": "x"}}, {"environment": {"PASSWORD": None}}),
         ({"environment": {"URL": "pg://u:x@db"}}, {"environment": {"URL": f"pg://u:{PASSWORD}@db"}}),
         ({"command": ["redis", "--requirepass", "x"]}, {"command": ["redis", "--requirepass", PASSWORD]}),
         ({"environment": {"URL": "pg://u:x@db"}}, {"environment": {"URL": f"pg://other:{PASSWORD}@db2"}}),
@@ -45,6 +45,7 @@ def test_an_unset_variable_does_not_empty_a_value(running, file):
         ({}, {"PASSWORD": PASSWORD}),
         ({"PASSWORD": ""}, {"PASSWORD": PASSWORD}),
         ({"PASSWORD": "x"}, {"PASSWORD": ""}),
+        ({"MAINTENANCE": "1"}, {"MAINTENANCE": None}),
         ({"URL": "pg://u:@db"}, {"URL": f"pg://u:{PASSWORD}@db"}),
         ({"URL": "pg://u:@db"}, {"URL": f"pg://u:{PASSWORD}@db2"}),
     ],

@@ -1,0 +1,81 @@
+"""What an interrupted deployment has left, so that the next `--atomic` does not restore that mixture. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from datetime import datetime, timedelta
+from typing import Final
+
+from msgspec.structs import replace
+
+from api.types.stacks import Result, RevisionView, StackHistory
+from api.types.swarm import ServiceSpec
+from cli.swarm.deploy.model import written
+from cli.swarm.deploy.revert import has_same_tasks
+
+RECENT: Final = timedelta(hours=1)
+"""A version that has served for longer is what users know as the site, however its deployment has ended."""
+
+
+def undo_interrupted(history: StackHistory) -> tuple[StackHistory, list[str]]:
+    """Returns the history with the services as they were before the deployments that have just been interrupted, and a
+    report on those that are left as they are."""
+    interrupted = _find_interrupted(history)
+    earlier = history.revisions[: len(history.revisions) - len(interrupted)]
+    good = next((revision for revision in reversed(earlier) if revision.result.is_good), None)
+    if not interrupted or good is None:
+        return history, []
+    names = {name for revision in interrupted for name in revision.planned}
+    for revision in earlier:
+        # What a failed deployment has left of a service is not recorded, so there is nothing to return to.
+        if revision.number > good.number and revision.result is not Result.REVERTED:
+            names -= set(revision.planned)
+    specs = {spec.name: spec for spec in history.present}
+    report = []
+    for name in sorted(names):
+        present = specs.get(name)
+        planned = [_find_spec(revision, name) for revision in interrupted if name in revision.planned]
+        source = [spec for spec in planned if _is_same(spec, present)]
+        if not source:
+            continue  # it was never sent, or another command has changed it since
+        old = _find_spec(good, name)
+        if old is None:
+            specs.pop(name, None)
+        elif present is None:
+            specs[name] = old
+        elif has_left_data(old, present):
+            report.append(f"{name}: keeps the version of the interrupted deployment, which has served on other data")
+        else:
+            is_scaled_since = all(spec is not None and spec.mode != present.mode for spec in source)
+            specs[name] = replace(old, mode=present.mode) if is_scaled_since else old
+    return replace(history, present=list(specs.values())), report
+
+
+def has_left_data(old: ServiceSpec, new: ServiceSpec) -> bool:
+    """Whether a return to `old` would give a service data that lacks what `new` has written."""
+    old_data = set(written(old).values())
+    new_data = set(written(new).values())
+    return bool(old_data - new_data) and bool(new_data - old_data)
+
+
+def _find_interrupted(history: StackHistory) -> Sequence[RevisionView]:
+    """Returns those at the end of the history. Both times are from the managers' clock."""
+    if history.lock is None:
+        return []
+    now = datetime.fromisoformat(history.lock.since)
+    interrupted = []
+    for revision in reversed(history.revisions):
+        if revision.result is not Result.INTERRUPTED or now - datetime.fromisoformat(revision.time) > RECENT:
+            break
+        interrupted.append(revision)
+    return interrupted
+
+
+def _find_spec(revision: RevisionView, name: str) -> ServiceSpec | None:
+    return next((spec for spec in revision.services if spec.name == name), None)
+
+
+def _is_same(planned: ServiceSpec | None, present: ServiceSpec | None) -> bool:
+    if planned is None or present is None:
+        return planned is present
+    return has_same_tasks(planned, present) and planned.labels == present.labels

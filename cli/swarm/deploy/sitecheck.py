@@ -1,0 +1,199 @@
+"""Tries a stack's addresses before and after a rollout. `verdict.py` has the rules."""
+
+from __future__ import annotations
+
+import contextlib
+from collections import Counter
+from collections.abc import Collection, Iterator, Mapping
+from functools import partial
+from http import HTTPStatus
+from typing import Final
+
+import msgspec
+
+from api.client.client import Client
+from api.errors import InvalidArgument, NotFound, NotSupported
+from api.types.mountsharing import has_writable_data
+from api.types.readiness import UrlResponse
+from api.types.servicestatus import ServiceReport
+from api.types.swarm import PortConfig
+from api.types.swarm_views import ServiceView
+from api.wire import httplabels, publishing
+from cli import output
+from cli.swarm.common.connection import service_path
+from cli.swarm.common.polling import Poll
+from cli.swarm.common.retry import retried
+from cli.swarm.common.services import tasks_of
+from cli.swarm.deploy import verdict
+from cli.swarm.deploy.addresses import describe_status
+from cli.swarm.deploy.changes import Changes
+from cli.swarm.deploy.explain import read_log
+from cli.swarm.deploy.model import mounts_of
+from cli.swarm.deploy.swarm import Deployed, replicas_of, services_of
+from cli.swarm.deploy.verdict import ALLOW_BROKEN, Address
+
+PASSES: Final = 3
+"""In a row. A single good response may come from an old task that is just leaving the proxies."""
+PASS_PAUSE_S: Final = 0.15
+RETRY_S: Final = 1.0
+
+
+class SiteBroken(InvalidArgument):
+    """An address that worked before the rollout does not work after it."""
+
+    def __init__(self, message: str, returning: set[str], addresses: Mapping[str, str]) -> None:
+        super().__init__(message)
+        self.returning = returning
+        """As `verdict.choose_returning`."""
+        self.addresses = dict(addresses)
+        """The states of the broken ones."""
+
+
+class SiteCheck:
+    def __init__(self, client: Client, changes: Changes) -> None:
+        self._client = client
+        self._changes = changes
+        self._suspects = verdict.find_suspects(changes.changed_specs(), changes.current, changes.replaced)
+        self._has_listened: set[str] = set()
+        self.working: dict[str, Address] = {}
+        """By name, the addresses that worked before the rollout."""
+
+    @property
+    def has_verdict(self) -> bool:
+        """Whether the deployment changes anything that can break an address."""
+        return bool(self._suspects and self._changes.current)
+
+    def try_before(self) -> None:
+        addresses = self._try_services(self._changes.current.values())
+        self.working = {name: address for name, address in addresses.items() if address.works}
+        if self.working:
+            existing = self._suspects.keys() & self._changes.current.keys()
+            self._has_listened = {name for name in existing if self._listens(name)}
+
+    def await_verdict(self, timeout_s: float) -> None:
+        """Returns once each address that worked works again, or has left the stack. Raises SiteBroken."""
+        if not self.has_verdict or not self.working:
+            return
+        poll = Poll(timeout_s)
+        services = retried(partial(services_of, self._client, self._changes.stack.name))
+        passes: Counter[str] = Counter()
+        pending = self._find_pending(self._try_services(services.values()), self.working)
+        while pending:
+            broken = [address for address in pending if not address.works]
+            for address in pending:
+                passes[address.name] = passes[address.name] + 1 if address.works else 0
+            for address in broken:
+                self._judge(address, broken, poll)
+            unsure = [address for address in pending if passes[address.name] < PASSES]
+            if not unsure:
+                return
+            if broken:
+                poll.note("waiting for " + ", ".join(f"{address.name} ({address.state})" for address in broken))
+            poll.pause(RETRY_S if broken else PASS_PAUSE_S)
+            owners = {address.service for address in unsure}
+            # A service of another stack may have taken an address.
+            tried = [services[name] for name in owners] if owners <= services.keys() else services.values()
+            pending = self._find_pending(self._try_services(tried), {address.name for address in unsure})
+
+    def _find_pending(self, addresses: Mapping[str, Address], names: Collection[str]) -> list[Address]:
+        return [address for name, address in addresses.items() if name in names and not address.is_off_on_purpose]
+
+    def _judge(self, address: Address, broken: list[Address], poll: Poll) -> None:
+        """Raises SiteBroken if the address has had its time."""
+        if not poll.expired and poll.elapsed_s < verdict.patience_s(address, self._suspects.values()):
+            return
+        # Without a health check a task runs from its first moment, but its program may migrate for minutes.
+        starting = [name for name in self._suspects if self._may_be_starting(name, address)]
+        if poll.expired or not starting:
+            raise self._describe_failure(broken, starting, poll.elapsed_s)
+
+    def _may_be_starting(self, name: str, address: Address) -> bool:
+        is_new = name not in self._changes.current
+        is_server = verdict.may_explain(address, name, is_new=is_new, has_listened=name in self._has_listened)
+        # A program that responds has opened its port, also if a node of release 0.5.0 does not say so.
+        has_responded = name == address.service and address.is_program_error
+        return is_server and not has_responded and not self._listens(name)
+
+    def _describe_failure(self, broken: list[Address], starting: list[str], waited_s: float) -> SiteBroken:
+        changes = self._changes
+        lines = [f"the deployment of {changes.stack.name} failed"]
+        for address in broken:
+            lines.append(f"{address.name} worked before it, and {waited_s:.0f} s after it: {address.state}")
+        for name in sorted({address.service for address in broken}):
+            if log := self._read_log(name):
+                lines += [f"{name}: its last output", *(f"  {line}" for line in log)]
+        lines.append(f"If that is intended, pass {ALLOW_BROKEN}")
+        for name in starting:
+            if has_writable_data(mounts_of(self._suspects[name])) and name in changes.current:
+                changes.left_starting.add(name)
+                lines.append(f"{name}: is left running, because it may be changing its data")
+        owners = {name for address in broken for name in (address.service, self.working[address.name].service)}
+        returning = verdict.choose_returning(
+            owners, self._suspects, changes.stack, changes.current.keys(), changes.removed_names
+        )
+        states = {address.name: address.state for address in broken}
+        return SiteBroken("\n".join(map(output.printable, lines)), returning - changes.left_starting, states)
+
+    def _read_log(self, name: str) -> list[str]:
+        service = retried(partial(services_of, self._client, self._changes.stack.name)).get(name)
+        tasks = retried(partial(tasks_of, self._client, service.id)) if service is not None else []
+        running = [task for task in tasks if task.status.state == "running"]
+        return read_log(self._client, running[-1]) if running else []
+
+    def _listens(self, name: str) -> bool:
+        return self._read_report(name).listens
+
+    def _read_report(self, name: str) -> ServiceReport:
+        return retried(lambda: self._client.get("/swarm/status", list[ServiceReport], service=name))[0]
+
+    def _try_services(self, services: Collection[Deployed]) -> dict[str, Address]:
+        addresses = {}
+        for service in services:
+            with contextlib.suppress(NotFound, NotSupported):  # another command has removed it, or an old manager
+                for address in retried(partial(self._try_service, service)):
+                    addresses[address.name] = address
+        return addresses
+
+    def _try_service(self, service: Deployed) -> list[Address]:
+        spec = service.spec
+        if spec.mode.is_job:
+            return []
+        addresses = [*self._try_urls(service), *self._try_ports(service)]
+        if all(address.works for address in addresses):
+            return addresses
+        canary = self._read_report(spec.name).canary
+        if replicas_of(spec, None) and not (canary is not None and canary.waiting):
+            return addresses
+        return [msgspec.structs.replace(address, is_off_on_purpose=True) for address in addresses]
+
+    def _try_urls(self, service: Deployed) -> Iterator[Address]:
+        routes = httplabels.routes(service.spec.labels)
+        if not routes:
+            return
+        responses = self._client.post(f"{service_path(service.id)}/responses", list[UrlResponse], None)
+        # A manager of release 0.5.0 does not say which routes are in maintenance.
+        in_maintenance = {host for route in routes if route.policy.maintenance for host in route.hosts}
+        for response in responses:
+            is_unavailable = response.status == HTTPStatus.SERVICE_UNAVAILABLE
+            yield Address(
+                name=response.url,
+                service=response.served_by or service.spec.name,
+                works=0 < response.status < HTTPStatus.INTERNAL_SERVER_ERROR,
+                state=response.error or describe_status(response.status),
+                host=response.host,
+                status=response.status,
+                is_off_on_purpose=response.is_maintenance or (is_unavailable and response.host in in_maintenance),
+            )
+
+    def _try_ports(self, service: Deployed) -> Iterator[Address]:
+        if not service.spec.on_mesh:
+            return
+        # The endpoint has the numbers that the swarm has chosen.
+        view = self._client.get(service_path(service.id), ServiceView)
+        ports = msgspec.convert(view.endpoint.ports or [], list[PortConfig])
+        closed = self._client.post(f"{service_path(service.id)}/closed-ports", list[int], None)
+        for port in publishing.choose_ports_to_try(service.spec.labels, ports):
+            state = "refuses connections" if port in closed else "accepts connections"
+            yield Address(
+                name=verdict.name_port(port), service=service.spec.name, works=port not in closed, state=state
+            )

@@ -1,0 +1,124 @@
+"""Whether a deployment has broken an address that worked before it, and which services then return. Pure.
+
+Healthy tasks do not show that a site works: a health check can pass while every page gives an error. So a deployment
+tries the stack's addresses before and after its rollout (`sitecheck.py`).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Mapping
+from http import HTTPStatus
+from typing import Final
+
+import msgspec
+
+from api.types.mountsharing import has_writable_data
+from api.types.swarm import ServiceSpec
+from api.wire import httplabels
+from base.clock import NS
+from cli.swarm.deploy.model import Stack, mounts_of
+from cli.swarm.deploy.replacement import is_periodic_or_job
+from cli.swarm.deploy.selection import with_dependencies
+from cli.swarm.deploy.swarm import Deployed, replicas_of
+
+ALLOW_BROKEN: Final = "--allow-broken-addresses"
+ERROR_S: Final = 20.0
+"""How long a program may respond with an error of its own, as it may until it has reconnected to its database."""
+NO_CONNECTION_S: Final = 60.0
+"""How long an address may give no connection. A program may open its ports one after another."""
+_FROM_A_PROXY: Final = (HTTPStatus.BAD_GATEWAY, HTTPStatus.SERVICE_UNAVAILABLE, HTTPStatus.GATEWAY_TIMEOUT)
+
+
+class Address(msgspec.Struct, frozen=True, kw_only=True):
+    """A URL or a published port, as it was when it was tried."""
+
+    name: str
+    """Such as `https://shop.test/api` or `port 8080/tcp`."""
+    service: str
+    """The one that gets its requests."""
+    works: bool
+    """It accepts connections, and a URL gives no status of 500 or above. A login page or a 404 works."""
+    state: str = ""
+    host: str = ""
+    """Empty for a port."""
+    status: int = 0
+    is_off_on_purpose: bool = False
+    """The maintenance page is on, the service has no replicas, or only a canary has the new version."""
+
+    @property
+    def is_program_error(self) -> bool:
+        return self.status >= HTTPStatus.INTERNAL_SERVER_ERROR and self.status not in _FROM_A_PROXY
+
+
+def name_port(number: int, protocol: str = "tcp") -> str:
+    return f"port {number}/{protocol}"
+
+
+def find_suspects(
+    specs: Iterable[ServiceSpec], current: Mapping[str, Deployed], replaced: Collection[str]
+) -> dict[str, ServiceSpec]:
+    """Returns the changed services whose change can break an address: they get other tasks or other routes.
+
+    A deployment that stops a service has none, because the user expects whatever needs that service to fail.
+    """
+    suspects = {}
+    for spec in specs:
+        if is_periodic_or_job(spec):
+            continue
+        before = current.get(spec.name)
+        if not replicas_of(spec, before):
+            if before is not None and replicas_of(before.spec, None):
+                return {}
+            continue
+        routes_before = httplabels.routes(before.spec.labels) if before is not None else ()
+        has_other_routes = routes_before != httplabels.routes(spec.labels)
+        if spec.name in replaced or has_other_routes:
+            suspects[spec.name] = spec
+    return suspects
+
+
+def patience_s(address: Address, suspects: Iterable[ServiceSpec]) -> float:
+    """Returns for how long after the rollout the address may be broken."""
+    checks = (spec.task_template.container_spec.healthcheck for spec in suspects)
+    start_period_s = max((check.start_period / NS for check in checks if check is not None), default=0.0)
+    return max(ERROR_S if address.is_program_error else NO_CONNECTION_S, start_period_s)
+
+
+def may_explain(address: Address, name: str, *, is_new: bool, has_listened: bool) -> bool:
+    """Whether a changed service that has opened no port yet may still be starting, and so explain the broken address.
+    Otherwise it is a worker, which never opens one."""
+    if has_listened or name == address.service:
+        return True
+    return is_new and not address.is_program_error
+
+
+def choose_returning(
+    owners: Collection[str],
+    suspects: Mapping[str, ServiceSpec],
+    stack: Stack,
+    current: Collection[str],
+    removed: Collection[str],
+) -> set[str]:
+    """Returns the services that go back to their earlier state without `--atomic`.
+
+    Args:
+        owners: the services that had or have the broken addresses.
+        current: the services from before the deployment.
+    """
+    # The old versions may call a service that has been removed or renamed, so they cannot return without it.
+    if removed:
+        return {*suspects, *removed} if any(map(_rolls_back, suspects.values())) else set()
+    in_file = {service.spec.name for service in stack.services}
+    related = with_dependencies(stack, in_file & set(owners)) & suspects.keys()
+    returning = set()
+    for name in related or suspects:
+        spec = suspects[name]
+        # A database may have upgraded its files, and nothing shows that it is the cause.
+        is_spared = name not in current or has_writable_data(mounts_of(spec))
+        if _rolls_back(spec) and (name in owners or not is_spared):
+            returning.add(name)
+    return returning
+
+
+def _rolls_back(spec: ServiceSpec) -> bool:
+    return spec.update_config is not None and spec.update_config.failure_action == "rollback"

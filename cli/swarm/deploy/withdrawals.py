@@ -1,0 +1,65 @@
+"""What a deployment takes away: host names, published ports and backup schedules. Pure.
+
+No alert follows such a change, because nothing is left to be checked. So the deployment itself has to say it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Mapping
+
+import msgspec
+
+from api.types.labels import BACKUP
+from api.types.swarm import ServiceSpec
+from api.wire import httplabels
+from cli.swarm.deploy.model import written
+from cli.swarm.deploy.verdict import Address, name_port
+
+
+class Withdrawal(msgspec.Struct, frozen=True, kw_only=True):
+    subject: str
+    """A host name, a port as `verdict.name_port` has it, or the name of a service that loses its backups."""
+    service: str
+    what: str
+    """Completes "is no longer"."""
+
+    @property
+    def plan_line(self) -> str:
+        return f"{self.subject} will no longer be {self.what}"
+
+    def works(self, working: Iterable[Address]) -> bool:
+        return any(self.subject in (address.host, address.name) for address in working)
+
+
+def find(
+    present: Mapping[str, ServiceSpec], changed: Iterable[ServiceSpec], removed: Collection[str]
+) -> list[Withdrawal]:
+    """Compares whole stacks, so what only moves to another service, as in a rename, is not listed."""
+    planned = {name: spec for name, spec in present.items() if name not in removed}
+    planned |= {spec.name: spec for spec in changed}
+    hosts = {host for spec in planned.values() for host in _hosts_of(spec)}
+    ports = {port for spec in planned.values() for port in _ports_of(spec)}
+    backed_up = {data for spec in planned.values() if BACKUP in spec.labels for data in written(spec).values()}
+    withdrawals: dict[str, Withdrawal] = {}
+    for name, spec in sorted(present.items()):
+        for host in _hosts_of(spec):
+            if host not in hosts and f"*.{host.partition('.')[2]}" not in hosts:
+                withdrawals[host] = Withdrawal(subject=host, service=name, what="served")
+        for port in _ports_of(spec):
+            if port not in ports:
+                withdrawals[port] = Withdrawal(subject=port, service=name, what="published")
+        keeps_schedule = name in planned and BACKUP in planned[name].labels
+        has_successor = bool(written(spec)) and backed_up.issuperset(written(spec).values())
+        if BACKUP in spec.labels and not keeps_schedule and not has_successor:
+            withdrawals[name] = Withdrawal(subject=name, service=name, what="backed up")
+    return list(withdrawals.values())
+
+
+def _hosts_of(spec: ServiceSpec) -> list[str]:
+    return [host for route in httplabels.routes(spec.labels) for host in route.hosts]
+
+
+def _ports_of(spec: ServiceSpec) -> list[str]:
+    """Nobody can rely on a number that the swarm has chosen."""
+    ports = spec.endpoint_spec.ports if spec.endpoint_spec is not None else []
+    return [name_port(port.published_port, port.protocol) for port in ports if port.published_port]

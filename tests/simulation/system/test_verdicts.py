@@ -1,0 +1,21 @@
+"""A deployment that breaks the site fails and is undone, and one that only looks like it passes."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.simulation.system import verdicts
+from tests.simulation.system.processes import play, simulate
+
+
+@pytest.mark.parametrize("case", verdicts.CASES)
+def test_a_case(case):
+    done = play(verdicts, case)
+    assert done.returncode == 0, done.stdout + done.stderr
+
+
+@pytest.mark.parametrize("seed", ["17001", "17002"])
+def test_a_sequence_with_late_failures_keeps_every_guarantee(seed):
+    steps = ["version_with_a_closed_route:1", "version_that_fails_late:1", "version_that_fails_late:5"]
+    done = simulate("--seed", seed, "--steps", *steps, "--output")
+    assert done.returncode == 0, done.stdout + done.stderr

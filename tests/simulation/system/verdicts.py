@@ -1,0 +1,320 @@
+"""Fixed cases for the verdict of a deployment. `python -m tests.simulation.system.verdicts CASE` plays one, in a
+process of its own."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import sys
+from dataclasses import replace
+
+from tests.simulation.system import behaviors, lastingfaults, visitors
+from tests.simulation.system.cases import play_case
+from tests.simulation.system.degraded import SEED_WITH_A_WORKER, deploy, kill, serving_settings, start_with
+from tests.simulation.system.project import SITE, STACK, Project, Service
+
+URL = f"http://{SITE}"
+WEB = Service("web", "web", check_interval="30s", setting=1)
+WEB_WITH_DATA = replace(WEB, volume="uploads")
+PUBLISHED = replace(WEB, host="", port=8080)
+API = Service("api", "web", host="", check_interval="", setting=1)
+WORKER = Service("worker", "worker", setting=1)
+ALLOW = "--allow-broken-addresses"
+CASES = {}
+
+
+def case(function):
+    CASES[function.__name__] = function
+    return function
+
+
+def request(world, path=""):
+    return visitors.request(world, world.hosts["m1"], URL + path)
+
+
+@contextlib.asynccontextmanager
+async def record_failures(world, path=""):
+    """Yields a list with the status of each failed request. Visitors send four a second."""
+    statuses = []
+
+    async def visit():
+        while True:
+            if (status := request(world, path)) != 200:
+                statuses.append(status)
+            await asyncio.sleep(0.25)
+
+    visitor = world.user.spawn(visit())
+    yield statuses
+    visitor.cancel()
+
+
+async def last_revision(world):
+    return (await world.inspect(f"/swarm/stacks/{STACK}/revisions"))["Revisions"][-1]
+
+
+# --- late crashes -----------------------------------------------------------------------------------------------------
+
+
+@case
+async def a_crash_after_12_s_is_rolled_back_without_an_outage(user):
+    world = user.world
+    await start_with(user, WEB)
+    (old,) = world.containers(WEB.full_name)
+    async with record_failures(world) as failures:
+        output = await deploy(user, replace(WEB, setting=2, fails=visitors.AFTER_12_S), status=1)
+        await world.sleep(10)
+    assert "the new version is live" in output, output
+    assert "shop_web: failed, rolled back" in output, output
+    assert world.containers(WEB.full_name) == [old]
+    assert len(failures) <= 2, failures
+
+
+@case
+async def a_crash_after_12_s_is_rolled_back_with_data(user):
+    await start_with(user, WEB_WITH_DATA)
+    await deploy(user, replace(WEB_WITH_DATA, setting=2, fails=visitors.AFTER_12_S), status=1)
+    assert serving_settings(user.world, WEB) == {"1"}
+
+
+@case
+async def a_good_version_gets_the_traffic_early_and_is_watched_once(user):
+    world, web = user.world, replace(WEB, replicas=3)
+    began_s = world.now_s
+    await start_with(user, web)
+    assert world.now_s - began_s < 45, "a new service needs no longer watch"
+
+    async def find_routed_settings():
+        await asyncio.sleep(22)
+        (service,) = world.hosts["m1"].networks.routed()
+        names = {task.name for task in service.tasks if task.serving}
+        return [found.env["SETTING"] for found in world.containers() if found.name in names]
+
+    routed = world.user.spawn(find_routed_settings())
+    began_s = world.now_s
+    async with record_failures(world) as failures:
+        await deploy(user, replace(web, setting=2), options=["--timeout=25"])
+    assert await routed == ["2", "2", "2"]
+    assert 34 < world.now_s - began_s < 60, world.now_s - began_s
+    assert failures == []
+
+
+@case
+async def the_kept_task_does_not_fail_an_update_with_room_for_one_more(user):
+    web = replace(WEB, replicas=2, node="m2", memory=1200 << 20)
+    await start_with(user, web)
+    await deploy(user, replace(web, setting=2))
+
+
+# --- addresses --------------------------------------------------------------------------------------------------------
+
+
+@case
+async def a_site_that_gives_500_is_rolled_back(user):
+    world = user.world
+    await start_with(user, WEB, WORKER)
+    broken = replace(WEB, setting=2, fails=visitors.WITH_500)
+    output = await deploy(user, broken, replace(WORKER, setting=2), status=1)
+    assert f"{URL} worked before it" in output, output
+    assert "have the new version: shop_worker" in output, output
+    assert request(world) == 200
+    assert serving_settings(world, WEB) == {"1"}
+    assert serving_settings(world, WORKER) == {"2"}
+    revision = await last_revision(world)
+    assert revision["Result"] == "failed"
+    assert revision["Addresses"] == {URL: "500 Internal Server Error"}
+    history = await world.shoal("history", STACK, str(revision["Number"]))
+    assert f"{URL} worked before it" in history.output, history.output
+
+
+@case
+async def a_site_that_gives_500_is_restored_while_a_host_stays_down(user):
+    world, web = user.world, replace(WEB, node="m2")
+    cache = replace(lastingfaults.CACHE, node="w1")
+    await start_with(user, web, WORKER, cache)
+    lastingfaults.lose_host_of_cache(user)
+    await world.sleep(lastingfaults.NOTICED_S)
+    broken = replace(web, setting=2, fails=visitors.WITH_500)
+    await deploy(user, broken, replace(WORKER, setting=2), cache, options=["--atomic"], status=1)
+    assert request(world) == 200
+    assert serving_settings(world, WORKER) == {"1"}
+    assert (await last_revision(world))["Result"] == "reverted"
+    await deploy(user, replace(web, setting=3), WORKER, cache, options=["--atomic"])
+
+
+@case
+async def a_changed_backend_that_breaks_an_unchanged_site_is_rolled_back(user):
+    web = replace(WEB, calls="api", depends_on=("api",))
+    await start_with(user, web, API)
+    output = await deploy(user, web, replace(API, setting=2, fails=visitors.WITH_500), status=1)
+    assert "shop_api: rolled back" in output, output
+    assert request(user.world) == 200
+
+
+@case
+async def a_backend_without_a_check_may_migrate_for_three_minutes(user):
+    web, api = replace(WEB, calls="api"), replace(API, starts=behaviors.QUICKLY, has_check=False)
+    await start_with(user, web, api)
+    await deploy(user, web, replace(api, starts=behaviors.MIGRATES))
+    assert request(user.world) == 200
+
+
+@case
+async def a_migration_on_data_outlasts_the_time_limit_of_the_verdict(user):
+    world = user.world
+    store = Service("store", "db", volume="data", dataset="store", port=5432, starts=behaviors.QUICKLY, has_check=False)
+    await start_with(user, WEB, store)
+    options = ["--atomic", "--timeout=70"]
+    output = await deploy(user, WEB, replace(store, starts=behaviors.MIGRATES), options=options, status=1)
+    assert "shop_store: is left running" in output, output
+    assert [found.env["STARTS"] for found in world.containers(store.full_name)] == [behaviors.MIGRATES]
+
+
+@case
+async def a_published_port_that_refuses_is_rolled_back(user):
+    await start_with(user, PUBLISHED)
+    output = await deploy(user, replace(PUBLISHED, setting=2, listens="loopback"), status=1)
+    assert "port 8080/tcp worked before it" in output, output
+    assert serving_settings(user.world, WEB) == {"1"}
+    await deploy(user, replace(PUBLISHED, setting=2, listens="loopback"), options=[ALLOW])
+    await deploy(user, replace(PUBLISHED, setting=3, listens="loopback"))  # it was closed before
+
+
+@case
+async def what_is_broken_on_purpose_or_was_broken_before_passes(user):
+    web = replace(WEB, calls="api", check_interval="1s")
+    await start_with(user, web, API)
+    await deploy(user, replace(web, setting=2, in_maintenance=True), API)
+    await deploy(user, web, API)
+    await deploy(user, replace(web, setting=3), replace(API, replicas=0))
+    await deploy(user, replace(web, setting=4), replace(API, replicas=1))
+    await deploy(user, replace(web, fails=visitors.WITH_500), API, options=[ALLOW])
+    await deploy(user, replace(web, setting=5, fails=visitors.WITH_500), API)
+
+
+@case
+async def a_rename_that_breaks_the_site_is_undone(user):
+    await start_with(user, WEB)
+    await deploy(user, replace(WEB, name="site", fails=visitors.WITH_500), status=1)
+    assert request(user.world) == 200
+    assert {found.service for found in user.world.containers() if not found.stopping} == {WEB.full_name}
+
+
+@case
+async def the_last_lines_name_what_goes_away_and_the_nodes_with_data(user):
+    web = replace(WEB_WITH_DATA, port=8080, node="m2", check_interval="1s")
+    await start_with(user, web)
+    output = " ".join((await deploy(user, replace(web, host="other.example.com", port=0))).split())
+    for text in (f"{SITE} will no longer be served", f"{SITE} is no longer served", "8080/tcp is no longer published"):
+        assert text in output, output
+    assert "shop_web has its data on m2" in output, output
+
+
+# --- ports of routes --------------------------------------------------------------------------------------------------
+
+
+@case
+async def a_closed_route_holds_no_update_and_no_restart_back(user):
+    world, web = user.world, replace(WEB_WITH_DATA, debug_port="closed", check_interval="1s")
+    await start_with(user, web)
+    async with record_failures(world) as failures:
+        output = await deploy(user, replace(web, setting=2))
+        kill(world, web)
+        await world.sleep(20)
+    assert len(failures) / 4 < 12, failures
+    assert "port 9229 is closed" in output, output
+    await start_with(user, replace(web, volume=""))
+    await deploy(user, replace(web, volume="", setting=2))
+
+
+@case
+async def a_successor_waits_for_the_ports_that_the_old_task_serves(user):
+    world, web = user.world, replace(WEB, debug_port="open", check_interval="1s")
+    await start_with(user, web)
+    async with record_failures(world, "/debug") as failures:
+        output = await deploy(user, replace(web, debug_port="closed"), status=1)
+    assert failures == []
+    assert "Check the label shoal.http.route.debug.port" in output, output
+    await deploy(user, replace(web, debug_port="closed"), options=[ALLOW])
+    assert request(world) == 200
+
+
+@case
+async def replicas_find_each_other_before_their_route_opens(user):
+    world, web = user.world, replace(WEB, replicas=2, listens="late", check_interval="1s")
+    await world.shoal("rm", STACK, "--yes", "--volumes")
+    await deploy(user, web, options=["--detach"])
+    await world.sleep(10)
+    entries = [entry for entry in world.hosts["m1"].networks.services.values() if entry.name == web.full_name]
+    assert [task.serving for entry in entries if entry.http is not None for task in entry.tasks] == [False, False]
+    host = world.containers(web.full_name)[0].host
+    entries = [entry for entry in host.networks.services.values() if entry.aliases == ["web"]]
+    assert [task.serving for entry in entries for task in entry.tasks] == [True, True]
+
+
+# --- interruptions ----------------------------------------------------------------------------------------------------
+
+
+async def interrupt_deployment(user, *services):
+    """Ctrl-C while the first service is being updated."""
+    updates = []
+
+    def press_ctrl_c(command, request):
+        if len(updates) == 1 and "/swarm/status" in request:
+            updates.append(request)
+            raise KeyboardInterrupt
+        if "/update" in request:
+            updates.append(request)
+
+    user.world.project = Project(services)
+    options = ["--atomic", "--allow-empty-volumes"]
+    command = await user.world.shoal("deploy", *options, host=user.world.hosts["m1"], accident=press_ctrl_c)
+    assert command.status == 1, command.output
+    await user.world.sleep(20)
+    return command.output
+
+
+@case
+async def atomic_restores_what_an_interrupted_deployment_has_changed(user):
+    world, web = user.world, replace(WEB, depends_on=("api",), check_interval="1s")
+    await start_with(user, web, API, WORKER)
+    await world.docker("service", "update", "--detach", "--label-add", "by=hand", WORKER.full_name)
+    api = replace(API, setting=2)
+    output = await interrupt_deployment(user, replace(web, setting=2), api)
+    for text in ("have the new version: shop_api", "not deployed: shop_web", "To go back, run shoal rollback shop"):
+        assert text in output, output
+    world.project = Project((replace(web, build=2, broken=True), api))
+    command = await world.shoal("deploy", "--atomic", host=world.hosts["m1"])
+    assert "shop was restored" in command.output, command.output
+    assert serving_settings(world, API) == {"1"}
+    assert (await world.inspect(f"/services/{WORKER.full_name}"))["Spec"]["Labels"]["by"] == "hand"
+
+
+@case
+async def atomic_keeps_an_interrupted_version_that_has_served_for_hours(user):
+    world, web = user.world, replace(WEB, depends_on=("api",), check_interval="1s")
+    await start_with(user, web, API)
+    api = replace(API, setting=2)
+    await interrupt_deployment(user, replace(web, setting=2), api)
+    for host in world.hosts.values():
+        host.clock_error_s += 2 * 3600
+    await world.sleep(60)
+    await deploy(user, replace(web, build=2, broken=True), api, options=["--atomic"], status=1)
+    assert serving_settings(world, API) == {"2"}
+
+
+@case
+async def atomic_does_not_return_to_data_that_a_serving_version_has_left(user):
+    world, web = user.world, replace(WEB, depends_on=("api",), check_interval="1s")
+    api = replace(API, volume="old")
+    await start_with(user, web, api)
+    broken = replace(web, build=2, broken=True)
+    await interrupt_deployment(user, broken, replace(api, volume="new"))
+    output = await deploy(user, broken, replace(api, volume="new"), options=["--atomic"], status=1)
+    assert "has served on other data" in output, output
+    output = await deploy(user, broken, replace(api, volume="newer"), options=["--atomic"], status=1)
+    assert "shop_api: was not restored" in output, output
+    assert [found.data_volume for found in world.containers(api.full_name)] == ["shop_newer"]
+
+
+if __name__ == "__main__":
+    sys.exit(play_case(CASES[sys.argv[1]], SEED_WITH_A_WORKER))

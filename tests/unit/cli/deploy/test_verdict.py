@@ -1,0 +1,94 @@
+"""What a deployment takes away, and which services return after it has broken an address."""
+
+from __future__ import annotations
+
+import io
+
+import pytest
+
+from cli.progress import Progress
+from cli.swarm.deploy import verdict, withdrawals
+from cli.swarm.deploy.swarm import Deployed
+from cli.swarm.deploy.verdict import Address
+from tests.unit.cli.deploy.test_translation import stack_of
+
+DATA = {"volumes": [{"type": "bind", "source": "/srv/data", "target": "/data"}]}
+PORT = {"ports": [{"target": 80, "published": "8080"}]}
+BACKUP = DATA | {
+    "labels": {
+        "shoal.backup": "@daily",
+        "shoal.backup.binds": "/data",
+        "shoal.backup.repository": "/backups",
+        "shoal.backup.secret": "backup",
+    }
+}
+
+
+def routed(host):
+    return {"labels": {"shoal.http.host": host, "shoal.http.port": "80", "shoal.http.tls": "off"}}
+
+
+def specs_of(services):
+    return {service.spec.name: service.spec for service in stack_of(services)[0].services}
+
+
+def taken_away(before, after):
+    present, planned = specs_of(before), specs_of(after)
+    found = withdrawals.find(present, planned.values(), present.keys() - planned.keys())
+    return [withdrawal.plan_line for withdrawal in found]
+
+
+@pytest.mark.parametrize(
+    ("before", "after", "line"),
+    [
+        (routed("a.test,b.test"), routed("b.test"), "a.test will no longer be served"),
+        (PORT, {}, "port 8080/tcp will no longer be published"),
+        (BACKUP, DATA, "s_a will no longer be backed up"),
+    ],
+)
+def test_what_goes_away_is_named_unless_another_service_gets_it(before, after, line):
+    assert taken_away({"a": before}, {"a": after}) == [line]
+    assert taken_away({"a": before}, {"renamed": before}) == []
+    assert taken_away({"a": after}, {"a": before}) == []
+
+
+def test_a_host_name_that_a_wildcard_covers_stays():
+    assert taken_away({"a": routed("a.shop.test")}, {"a": routed("*.shop.test")}) == []
+
+
+def test_only_an_address_that_works_is_worth_a_question():
+    (withdrawal,) = withdrawals.find(specs_of({"a": routed("a.test")}), specs_of({"a": {}}).values(), [])
+    assert withdrawal.works([Address(name="https://a.test/shop", host="a.test", service="s_a", works=True)])
+    assert not withdrawal.works([Address(name="https://b.test", host="b.test", service="s_a", works=True)])
+
+
+def returning(services, changed):
+    stack, _ = stack_of(services)
+    specs = specs_of(services)
+    current = {name: Deployed("id", 1, spec) for name, spec in specs.items()}
+    suspects = verdict.find_suspects([specs[name] for name in changed], current, changed)
+    return verdict.choose_returning({"s_web"}, suspects, stack, current, [])
+
+
+def test_the_site_and_its_dependencies_return_but_no_database_and_no_other_site():
+    needs = {"depends_on": {name: {"condition": "service_started"} for name in ("api", "db")}}
+    services = {"web": PORT | needs, "api": {}, "db": DATA, "blog": routed("blog.test")}
+    assert returning(services, ["s_web", "s_api", "s_db", "s_blog"]) == {"s_web", "s_api"}
+    assert returning(services, ["s_db"]) == set()
+
+
+def test_without_a_declared_dependency_each_changed_service_may_be_the_cause():
+    assert returning({"web": PORT, "api": {}}, ["s_api"]) == {"s_api"}
+
+
+def test_a_service_that_asks_for_no_rollback_gets_none():
+    pauses = {"deploy": {"update_config": {"failure_action": "pause"}}}
+    assert returning({"web": PORT | pauses}, ["s_web"]) == set()
+
+
+def test_a_log_gets_no_line_for_the_passing_of_time():
+    stream = io.StringIO()
+    with Progress(stream) as progress:
+        for line in ("2 times in 36 s", "2 times in 37 s", "3 times in 38 s"):
+            progress.show(line)
+    assert stream.getvalue().splitlines() == ["2 times in 36 s", "3 times in 38 s"]
