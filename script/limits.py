@@ -63,6 +63,9 @@ SECTIONS: dict[str, list[Limit]] = {
         Limit(
             "the time that a new task is watched (`update_config.monitor`)", "api.types.swarm.MONITOR_NS", nanoseconds
         ),
+        Limit("what an early health check adds to that time", "manager.spec.updatestatus.EARLY_MAX_NS", nanoseconds),
+        Limit("a program's 5xx after the rollout, at a URL that worked", "cli.swarm.deploy.verdict.ERROR_S", seconds),
+        Limit("no connection, 502, 503 or 504 after the rollout", "cli.swarm.deploy.verdict.NO_CONNECTION_S", seconds),
         Limit("the stack's lock after its client was killed", "api.types.stacks.LOCK_S", seconds),
         Limit("revisions that a stack keeps", "manager.stacks.history.KEPT", count),
         Limit("the specs of one revision", "manager.stacks.history.REVISION_BYTES_MAX", size),
