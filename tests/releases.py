@@ -51,7 +51,7 @@ def require_clone() -> None:
 def require(release: Release) -> None:
     """Skips the test if this checkout lacks the release, as a shallow clone and a source archive do."""
     if not git(ROOT, "rev-parse", "--verify", "--quiet", f"{release.commit}^{{commit}}"):
-        pytest.skip(f"needs release {release.version} (commit {release.commit}), which only a full clone has")
+        pytest.skip(f"needs release {release.version} (commit {release.commit}), which git fetch --unshallow gets")
 
 
 def unpack(release: Release, tree: Path) -> list[str]:
