@@ -188,7 +188,7 @@ class Rollout:
     def _show_live(self, active: list[_Watch]) -> None:
         """Explains the wait after all tasks run."""
         line = ""
-        is_live = not self._waiting and all(watch.progress.phase in (Phase.READY, Phase.DONE) for watch in active)
+        is_live = not self._waiting and len(self._in(Phase.READY, Phase.DONE)) == len(self._watches)
         watched = [watch.monitor_s + watch.extra_watch_s for watch in active if watch.progress.fresh]
         if is_live and watched:
             self._watch_s = max(self._watch_s, *watched)

@@ -313,6 +313,7 @@ async def atomic_does_not_return_to_data_that_a_serving_version_has_left(user):
     assert "has served on other data" in output, output
     output = await deploy(user, broken, replace(api, volume="newer"), options=["--atomic"], status=1)
     assert "shop_api: was not restored" in output, output
+    assert "is live" not in output, output
     assert [found.data_volume for found in world.containers(api.full_name)] == ["shop_newer"]
 
 
