@@ -59,6 +59,8 @@ class Changes:
         """The services whose tasks ran as planned when the rollout last looked."""
         self.steady: set[str] = set()
         """Those of them that had also passed their monitoring period."""
+        self.serving: set[str] = set()
+        """The services of which a new task ran then, also if the managers were still watching their update."""
         self.lines: list[str] = []
         """After `check`: the plan."""
         self.changed: set[str] = set()

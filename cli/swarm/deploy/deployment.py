@@ -546,7 +546,7 @@ class Deployment:
             elif name in failed.left_starting and submitted is not None:
                 exempt.add(name)
                 report[name] = [f"{name}: was not restored, because it is still starting"]
-            elif planned_from is not None and name in failed.ready and has_left_data(planned_from.spec, service.spec):
+            elif planned_from is not None and name in failed.serving and has_left_data(planned_from.spec, service.spec):
                 exempt.add(name)
                 report[name] = [f"{name}: was not restored, because its earlier data lacks what it has written since"]
             known = [planned_from.spec if planned_from is not None else None, submitted]

@@ -469,6 +469,10 @@ class Rollout:
             self._changes.ready.add(name)
         else:
             self._changes.ready.discard(name)
+        if progress.fresh:
+            self._changes.serving.add(name)
+        else:
+            self._changes.serving.discard(name)
         if progress.phase is Phase.DONE and watch.finished:
             self._changes.steady.add(name)
         else:
