@@ -170,8 +170,19 @@ def effect(view: View, before: Service, after: Service) -> str:
         return "its canary would go back to the promoted spec"
     same_tasks = same_tasks or _only_placement_differs(view, before, after)
     same_tasks &= not httplabels.replaces_task(before.spec.labels, after.spec)
+    same_tasks = same_tasks and not _gets_ingress(view, before, after)
     same_tasks = same_tasks and is_exclusive(before.spec.labels) == is_exclusive(after.spec.labels)
     return "" if same_tasks and before.spec.host_ports == after.spec.host_ports else "its tasks would be replaced"
+
+
+def _gets_ingress(view: View, before: Service, after: Service) -> bool:
+    """Whether a first port or route needs the ingress network, and a task is not on it. A task that has had a port
+    earlier still is."""
+    ingress = view.ingress()
+    if ingress is None or httplabels.on_ingress(before.spec) or not httplabels.on_ingress(after.spec):
+        return False
+    tasks = (task for task in view.tasks_of_service(before.id) if task.wanted)
+    return any(all(attachment.network_id != ingress.id for attachment in task.networks) for task in tasks)
 
 
 def _only_placement_differs(view: View, before: Service, after: Service) -> bool:
