@@ -12,7 +12,8 @@ from typing import Any, Final
 import msgspec
 
 from api.types.base import fields_of
-from api.types.swarm import DIRECTORY, Mount, NodeSpec, PinnedImage, ServiceSpec, SwarmSpec
+from api.types.labels import BUILD_KEY
+from api.types.swarm import DIRECTORY, IMAGE_ID_LABEL, Mount, NodeSpec, PinnedImage, ServiceSpec, SwarmSpec
 from api.wire.logins import HIDDEN, origin, variable_name
 from api.wire.specform import normal_service
 
@@ -20,6 +21,9 @@ Spec = ServiceSpec | NodeSpec | SwarmSpec
 SHOWN_MAX: Final = 100
 """Characters of a value."""
 _CONTAINER: Final = "TaskTemplate.ContainerSpec."
+_BUILD: Final = frozenset({"PinnedImage", f"ContainerLabels.{IMAGE_ID_LABEL}"})
+"""The entries that have the ID of a service's build."""
+_DIGEST: Final = re.compile(r"(?<=@)sha256:([0-9a-f]{12})[0-9a-f]{52}$")
 _ZERO_COUNTS: Final = frozenset({"replicas", "delay", "stop_grace_period"})
 """The fields in which 0 has another effect than no value."""
 _HIDDEN: Final = re.compile(
@@ -35,11 +39,30 @@ _URL_LOGIN: Final = re.compile(r"(?<=://)[^/\s]*(?=@)|(?<=sftp:)[^/\s:@]+:(?:\S*
 
 def differences(before: Spec, after: Spec, *, show_values: bool = False) -> Iterator[str]:
     """An indented line for each field, label, variable, mount, secret and config that differs."""
-    for name, _, change in _differences(before, after, show_values=show_values):
-        if name == "Mounts" and isinstance(before, ServiceSpec) and isinstance(after, ServiceSpec):
+    changes = {name: change for name, _, change in _differences(before, after, show_values=show_values)}
+    if not (isinstance(before, ServiceSpec) and isinstance(after, ServiceSpec)):
+        yield from (f"    {name}: {change}" for name, change in changes.items())
+        return
+    if not show_values and ("Image" in changes or not _BUILD.isdisjoint(changes)):
+        # These entries change together, and their digests tell a reader nothing.
+        changes["Image"] = _image_change(before, after, has_other_name="Image" in changes)
+        for name in (*_BUILD, f"Labels.{BUILD_KEY}"):
+            changes.pop(name, None)
+    for name, change in sorted(changes.items()):
+        if name == "Mounts":
             yield from (f"    {line}" for line in _mount_differences(before, after, show_values))
         else:
             yield f"    {name}: {change}"
+
+
+def _image_change(before: ServiceSpec, after: ServiceSpec, *, has_other_name: bool) -> str:
+    images = [_text(spec.task_template.container_spec.image, show_values=False) for spec in (before, after)]
+    if not has_other_name:
+        return f"another build of {images[1][:SHOWN_MAX]}"
+    names = [image.partition("@")[0] for image in images]
+    shortened = [_DIGEST.sub(r"\1", image) for image in images]
+    # The shortest form in which they differ.
+    return _change(*next((texts for texts in (names, shortened) if texts[0] != texts[1]), images))
 
 
 def _mount_differences(before: ServiceSpec, after: ServiceSpec, show_values: bool) -> Iterator[str]:
