@@ -6,7 +6,7 @@ import posixpath
 from collections.abc import Iterable, Mapping
 from pathlib import PurePosixPath
 
-from api.types.labels import ANONYMOUS_LABEL
+from api.types.labels import ANONYMOUS_LABEL, STACK_LABEL
 from api.types.swarm import Mount, ServiceSpec, TaskSpec
 
 TIME_ZONE_FILES = ("/etc/localtime", "/etc/timezone")
@@ -133,14 +133,18 @@ def shared_mount(first: Iterable[Mount], second: Iterable[Mount]) -> Mount | Non
 def start_first_warning(spec: ServiceSpec) -> str:
     """The warning for a service whose old and new task can write to one local volume at once; empty for others."""
     volumes = writable_local_volumes(spec.task_template.container_spec.mounts)
-    configs = {"--update-order": spec.update_config, "--rollback-order": spec.rollback_config}
-    flags = [flag for flag, config in configs.items() if config is not None and config.order == "start-first"]
-    if not volumes or not flags:
+    configs = {"update": spec.update_config, "rollback": spec.rollback_config}
+    kinds = [kind for kind, config in configs.items() if config is not None and config.order == "start-first"]
+    if not volumes or not kinds:
         return ""
+    if STACK_LABEL in spec.labels:  # its next deployment would undo what a flag has changed
+        settings = " and ".join(f"deploy.{kind}_config.order: stop-first" for kind in kinds)
+    else:
+        settings = " ".join(f"--{kind}-order stop-first" for kind in kinds)
     return (
         f"the order start-first is used with the writable local volume {volumes[0]}: the old and the new task "
         "will write to it at the same time, which corrupts a database. "
-        f"Use {' '.join(f'{flag} stop-first' for flag in flags)} unless the program supports concurrent writers."
+        f"Use {settings} unless the program supports concurrent writers."
     )
 
 

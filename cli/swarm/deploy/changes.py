@@ -16,14 +16,15 @@ from api.types.labels import PORT_CHECK, SCHEDULE
 from api.types.network import Network, NetworkCreate
 from api.types.servicestatus import PlannedChange, PlannedResult, PlanRequest
 from api.types.swarm import ServiceSpec
-from api.types.swarm_views import ServiceView, SpecView
+from api.types.swarm_views import NodeView, ServiceView, SpecView
 from api.wire import publishing, runoptions, templates
 from api.wire.origin import inherit_origin
 from api.wire.references import files_of
 from api.wire.specdiff import differences
 from api.wire.specform import normal_task
 from cli.swarm.common.retry import once, retried
-from cli.swarm.deploy.differences import unchanged_jobs
+from cli.swarm.deploy import plantext
+from cli.swarm.deploy.differences import notes_on_placement, unchanged_jobs
 from cli.swarm.deploy.model import SOURCE, STACK, File, Stack, StackService
 from cli.swarm.deploy.swarm import Deployed, replicas_of
 
@@ -169,7 +170,7 @@ class Changes:
                 continue
             if change.kind == "services" and change.verb != "remove":
                 self.changed.add(result.name)
-                # A first published port replaces the tasks, because they lack the ingress network.
+                # Managers of 0.5.0 do not say that a first published port replaces the tasks.
                 if not before or not after or result.effect or before.endpoint_spec != after.endpoint_spec:
                     self.replaced.add(result.name)
                 refusals += self._without_node(result)
@@ -178,16 +179,37 @@ class Changes:
                 + (f": {_effect(result, is_rollback=self.stack.is_rollback)}" if change.verb == "update" else "")
             )
             lines += changed
+            if change.kind == "services" and change.verb != "remove":
+                lines += self._details(result)
         if not self.stack.is_rollback:
             self.notes += unchanged_jobs(self.stack, self.changed)
+            self.notes += notes_on_placement(self.stack, self.current)
         return refusals
+
+    def _details(self, result: PlannedResult) -> list[str]:
+        """The lines about a created or updated service, apart from its differences."""
+        service = self._service(result.name)
+        if result.before is None:
+            return list(plantext.describe_new_service(service, self._nodes()))
+        if not result.effect:
+            return []
+        nodes = self._nodes() if service.spec.mode.on_each_node else []
+        outage = plantext.describe_outage(result.before, service, nodes, advises=not self.stack.is_rollback)
+        return [outage] if outage else []
+
+    def _service(self, name: str) -> StackService:
+        return next(service for service in self.stack.services if service.spec.name == name)
+
+    def _nodes(self) -> list[NodeView]:
+        if not self.stack.nodes:  # a rollback has not needed them so far
+            self.stack.nodes = retried(lambda: self._client.get("/nodes", list[NodeView]))
+        return self.stack.nodes
 
     def _without_node(self, result: PlannedResult) -> list[str]:
         """The rollout would fail, after it has changed other services. A service that needs no task now can wait."""
         if not result.no_node:
             return []
-        (service,) = (service for service in self.stack.services if service.spec.name == result.name)
-        spec = self.spec(service)
+        spec = self.spec(self._service(result.name))
         is_idle = spec.mode.global_ is not None or SCHEDULE in spec.labels or not replicas_of(spec, None)
         if is_idle or not self.stack.is_awaited:
             self.notes.append(f"{result.name}: {result.no_node}")

@@ -212,6 +212,8 @@ def _fit_to_nodes(lookups: ImageLookups, stack: Stack, current: Mapping[str, Dep
     if refusals:
         raise refusal("", refusals)
     nodes = client.get("/nodes", list[NodeView])
+    stack.nodes = nodes
+    stack.this_node = this_node
     availability = {node.id: node.spec["Availability"] for node in nodes}
     hostnetworks.constrain_to_manager(client, stack, current, this_node, availability)
     return [*notes, *differences.notes(stack, current, len(nodes), images.health_checks(lookups, stack, current))]

@@ -38,6 +38,8 @@ def apply_placements(data: DataPlan, stack: Stack) -> None:
             continue
         labels = {name: value for name, value in service.spec.labels.items() if name != LOCATION_LABEL}
         service.spec = replace(service.spec, labels=labels | placement.labels)
+        name = placement.labels.get(LOCATION_LABEL)
+        service.location = next((location for location in data.locations if location.name == name), None)
         if placement.constraints != constraints_of(service.spec):
             service.spec = with_constraints(service.spec, placement.constraints)
 

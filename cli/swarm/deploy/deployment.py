@@ -28,7 +28,7 @@ from cli.progress import Progress
 from cli.swarm.common.polling import Poll
 from cli.swarm.common.retry import retried
 from cli.swarm.common.services import tasks_of
-from cli.swarm.deploy import addresses, dataplan, images, leftstate, replacement, withdrawals
+from cli.swarm.deploy import addresses, dataplan, images, leftstate, plantext, replacement, withdrawals
 from cli.swarm.deploy.changes import Changes, remove_old_versions
 from cli.swarm.deploy.handover import has_started
 from cli.swarm.deploy.interruptions import has_left_data, undo_interrupted
@@ -152,7 +152,8 @@ class Deployment:
                     last = [name for name in last if name not in early]
                     changes, refusals = self._checked_changes(stack, current, [*first, *early], last)
             if changes.lines:
-                changes.lines += [*(line for service in stack.services for line in service.plan_lines), *data.lines]
+                changes.lines += [line for service in stack.services for line in service.plan_lines]
+                changes.lines += plantext.merge_node_lines(data.lines)
             for service in stack.services:
                 changes.taken_over[service.spec.name] = set(data.gained.get(service.spec.name, ()))
                 changes.givers[service.spec.name] = dataplan.givers(data, stack, service.spec.name)

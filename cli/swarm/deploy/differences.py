@@ -11,17 +11,19 @@ from collections.abc import Collection, Iterator, Mapping
 from typing import Final
 
 from api.types.labels import MESH, VOLUMES
-from api.types.swarm import DIRECTORY, HOST_NETWORK, HealthCheck, ServiceSpec
+from api.types.swarm import DIRECTORY, HOST_NETWORK, HealthCheck, PortConfig, ServiceSpec
 from api.wire import httplabels, publishing
 from api.wire.httplabels import on_ingress
 from api.wire.specparts import constraints_of
 from base.clock import NS
 from cli.swarm.deploy.model import STACK, Stack, pinned_image
+from cli.swarm.deploy.nodes import possible_nodes
 from cli.swarm.deploy.swarm import Deployed
 
 COPIED: Final = (
     "gets copies of the project's :ro files, so it does not see an edit, unlike under Compose. Deploy again after one"
 )
+PATHS_MAX: Final = 3
 LISTEN: Final = (
     "is set to listen on its service name, which is a virtual address, unlike under Compose. Let it listen on 0.0.0.0"
 )
@@ -42,6 +44,10 @@ CLIENT_ADDRESS: Final = (
     "sees a private address in place of its client's, unless the request enters on the task's node. "
     "The label shoal.mesh keeps the address"
 )
+MAIL_ADDRESS: Final = (
+    "may run on any of several nodes, and sends mail from the address of that node, unlike under Compose. Constrain it "
+    "to the node that your SPF and reverse DNS records name"
+)
 LOOPBACK: Final = "a port on a loopback address opens on every node, and not only on this one"
 NOT_INTERNAL: Final = (
     "has only internal networks, but its port or route is served, and gives it outbound access, unlike under Compose"
@@ -55,6 +61,7 @@ UDP_OVER_IPV4: Final = "its UDP ports get nothing over IPv6, unlike under Compos
 GENERAL: Final = 'A swarm differs from Compose in a few general ways: see "Compose files" in the manual.'
 _CLIENT_PORTS: Final = frozenset({25, 80, 443, 465, 587, 993})
 """Web and mail servers log their clients' addresses, or decide by them."""
+_MAIL_PORTS: Final = frozenset({25, 465, 587})
 _TRUST: Final = re.compile(r"TRUST|ALLOW|REAL_IP|WHITELIST")
 _NO_ADDRESSES: Final = re.compile(r"HOST|DOMAIN|ORIGIN|URL")
 """Such a list has the names in requests, which are not resolved."""
@@ -76,8 +83,10 @@ def notes(
         known = {*_of_spec(before.spec, nodes, image_checks), *_of_names(before.spec, specs)} if before else set()
         found = [text for text in (*_of_spec(spec, nodes, image_checks), *_of_names(spec, specs)) if text not in known]
         targets = {attachment.target for attachment in spec.task_template.networks}
-        if set(service.copied_files) - (_files(before.spec) if before is not None else set()):
-            found.append(COPIED)
+        if copied := sorted(set(service.copied_files) - (_files(before.spec) if before is not None else set())):
+            # The paths are part of the subject, so that the stack's services still share one line.
+            more = f" and {len(copied) - PATHS_MAX} more" if len(copied) > PATHS_MAX else ""
+            yield f"{spec.name} ({', '.join(copied[:PATHS_MAX])}{more}): {COPIED}"
         is_in_pool = bool(targets - with_subnet - {HOST_NETWORK})
         if is_in_pool and _names_docker_range(spec) and not (before and _names_docker_range(before.spec)):
             found.append(DOCKER_RANGE)
@@ -88,6 +97,38 @@ def notes(
         if nodes > 1 and is_new and _is_proxied(spec) and not _share_a_node(spec, readers):
             found.append(UNSEEN)
         yield from (f"{spec.name}: {text}" for text in found)
+
+
+def notes_on_placement(stack: Stack, current: Mapping[str, Deployed]) -> Iterator[str]:
+    """After the plan for the data, which may keep a service on this manager. It then has the addresses that it would
+    have under Compose."""
+    if len(stack.nodes) < 2:
+        return
+    for service in stack.services:
+        before = current.get(service.spec.name)
+        known = _of_ports(before.spec) if before is not None else []
+        texts = [text for text in _of_ports(service.spec) if text not in known]
+        node_ids = [node.id for node in possible_nodes(service, stack.nodes)] if texts else []
+        if CLIENT_ADDRESS in texts and node_ids != [stack.this_node]:
+            yield f"{service.spec.name}: {CLIENT_ADDRESS}"
+        if MAIL_ADDRESS in texts and len(node_ids) > 1:
+            yield f"{service.spec.name}: {MAIL_ADDRESS}"
+
+
+def _of_ports(spec: ServiceSpec) -> list[str]:
+    """The warnings that apply unless the service's node is known."""
+    ports = spec.endpoint_spec.ports if spec.endpoint_spec is not None else []
+    public = [port for port in ports if not _is_on_loopback(spec, port)]
+    texts = []
+    if MESH not in spec.labels and any(not port.on_host and port.published_port in _CLIENT_PORTS for port in public):
+        texts.append(CLIENT_ADDRESS)
+    if not spec.mode.on_each_node and any(port.published_port in _MAIL_PORTS for port in public):
+        texts.append(MAIL_ADDRESS)
+    return texts
+
+
+def _is_on_loopback(spec: ServiceSpec, port: PortConfig) -> bool:
+    return publishing.is_loopback(publishing.wanted(spec.labels).get(port.published_port, "0.0.0.0"))
 
 
 def unchanged_jobs(stack: Stack, changed: Collection[str]) -> Iterator[str]:
@@ -120,13 +161,8 @@ def _of_spec(spec: ServiceSpec, nodes: int, image_checks: Mapping[str, HealthChe
         return
     if _reads_socket(spec) and not spec.mode.on_each_node:
         yield SOCKET
-    for port in ports:
-        if port.on_host:
-            continue
-        if publishing.is_loopback(addresses.get(port.published_port, "0.0.0.0")):
-            yield LOOPBACK
-        elif MESH not in spec.labels and port.published_port in _CLIENT_PORTS:
-            yield CLIENT_ADDRESS
+    if any(not port.on_host and _is_on_loopback(spec, port) for port in ports):
+        yield LOOPBACK
     is_anywhere = not spec.mode.on_each_node and not constraints_of(spec)
     if uses_host_network(spec) and is_anywhere and VOLUMES not in spec.labels:
         yield ANY_NODE

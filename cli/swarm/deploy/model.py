@@ -15,6 +15,8 @@ from api.types.network import NetworkCreate
 from api.types.secret import DependencySpec, Kind
 from api.types.stacks import ONE_OFF_LABEL
 from api.types.swarm import IMAGE_ID_LABEL, Mount, ServiceSpec
+from api.types.swarm_views import NodeView
+from api.types.volumelocations import Location
 from api.wire import templates
 from api.wire.references import VERSION_OF
 
@@ -104,6 +106,8 @@ class StackService(msgspec.Struct, kw_only=True):
     directories: list[str] = []
     """The other paths of a node in which it keeps data."""
     external_volumes: list[str] = []
+    location: Location | None = None
+    """After the plan for the data: the node to which that binds it."""
     plan_lines: list[str] = []
     """What the deployment has decided for it, beyond its file."""
     risks: list[str] = []
@@ -124,6 +128,10 @@ class Stack(msgspec.Struct, kw_only=True):
     """For a rollback: the services that have a running task now."""
     is_awaited: bool = False
     """The deployment waits for the tasks, so one that no node can run fails it."""
+    nodes: list[NodeView] = []
+    """Those of the swarm, once they have been read."""
+    this_node: str = ""
+    """The ID of the manager that receives the file. Compose would run everything there."""
 
 
 def service_name(stack: str, key: str) -> str:

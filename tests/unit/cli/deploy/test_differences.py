@@ -31,7 +31,6 @@ def notes(services: dict, nodes: int = 3, **top) -> list[str]:
 @pytest.mark.parametrize(
     ("keys", "text"),
     [
-        ({"ports": [PORT | {"published": "443"}]}, differences.CLIENT_ADDRESS),
         ({"ports": [PORT | {"host_ip": "127.0.0.1"}]}, differences.LOOPBACK),
         ({"volumes": [SOCKET]}, differences.SOCKET),
         ({"network_mode": "host"}, differences.ANY_NODE),
@@ -94,7 +93,8 @@ def test_a_late_first_health_check_is_named_with_its_time() -> None:
 
 def test_a_common_warning_is_one_line_for_the_stack() -> None:
     keys = {"volumes": [bind("/p/public", read_only=True)]}
-    assert grouped(notes({"a": keys, "b": keys})) == [f"s_a, s_b: {differences.COPIED}"]
+    target = keys["volumes"][0]["target"]
+    assert grouped(notes({"a": keys, "b": keys})) == [f"s_a ({target}), s_b ({target}): {differences.COPIED}"]
 
 
 @pytest.mark.parametrize(

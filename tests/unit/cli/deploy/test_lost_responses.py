@@ -31,7 +31,7 @@ from tests.unit.manager.swarm import Swarm, service_spec
 
 class Direct(Client):
     def request(self, method: str, path: str, *arguments: Any, **query: object) -> bytes:
-        return b"[]" if path == "/networks" else super().request(method, path, *arguments, **query)
+        return b"[]" if path in ("/networks", "/nodes") else super().request(method, path, *arguments, **query)
 
 
 class Lossy(Direct):

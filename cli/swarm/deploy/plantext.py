@@ -1,0 +1,146 @@
+"""The lines of a plan that no comparison of specs gives: what a new service is, and which update is an outage. Pure."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Iterator, Sequence
+from typing import Final
+
+from api.types.labels import CANARY, SCHEDULE, VOLUMES
+from api.types.lease import is_exclusive
+from api.types.mountsharing import has_writable_data
+from api.types.swarm import Mount, PortConfig, ServiceSpec, UpdateConfig
+from api.types.swarm_views import NodeView
+from api.wire import httplabels, publishing
+from base.text import whole
+from cli.swarm.deploy.model import IMAGE, StackService, mounts_of
+from cli.swarm.deploy.nodes import possible_nodes
+from cli.swarm.deploy.swarm import replicas_of
+
+NAMES_MAX: Final = 5
+START_FIRST: Final = "set deploy.update_config.order: start-first"
+_NODE_LINE: Final = re.compile(r"run (?P<service>\S+) on (?P<node>[^,]+), for (?P<reason>.*)", re.DOTALL)
+_BIND_MOUNT: Final = "its bind mount"
+
+
+def describe_new_service(service: StackService, nodes: Sequence[NodeView]) -> Iterator[str]:
+    """The indented lines below `create service`. They have no variables or arguments, which may hold passwords."""
+    spec = service.spec
+    image = spec.labels.get(IMAGE, spec.task_template.container_spec.image)
+    values = {
+        "image": [f"a build of {image}" if service.build else image],
+        "host names": _host_names(spec),
+        "ports": [_port_text(spec, port) for port in _ports(spec)],
+        "volumes": [_mount_text(mount) for mount in mounts_of(spec) if mount.type != "tmpfs"],
+        "node": [_node_text(service, nodes)],
+    }
+    for title, entries in values.items():
+        if entries:
+            yield f"    {title}: {', '.join(entries)}"
+
+
+def describe_outage(before: ServiceSpec, service: StackService, nodes: Sequence[NodeView], *, advises: bool) -> str:
+    """For an update that replaces the tasks: an indented line that names the addresses which no task serves meanwhile.
+    Empty if there are none. `advises`: the line also says which key of the file avoids that."""
+    after = service.spec
+    config = after.update_config or UpdateConfig()
+    if after.mode.is_job or SCHEDULE in after.labels:
+        return ""
+    if after.mode.on_each_node:
+        tasks = len(possible_nodes(service, nodes))
+    else:
+        replicas_before = replicas_of(before, None)
+        tasks = min(replicas_before, _replicas_or(after, replicas_before))
+    at_once = min(config.parallelism or tasks, whole(after.labels.get(CANARY, "")) or tasks)
+    if config.order == "start-first" or not 0 < tasks <= at_once:
+        return ""
+    addresses = [address for address in _addresses(after) if address in _addresses(before)]
+    if not addresses:
+        return ""
+    subject = f"{_shortened(addresses)} {'is' if len(addresses) == 1 else 'are'}"
+    if tasks > 1:
+        line = f"    {subject} down meanwhile, because all tasks stop at once"
+        advice = "To avoid that, set deploy.update_config.parallelism: 1"
+    else:
+        line = f"    {subject} down meanwhile, because the old task stops first"
+        advice = _advice_for_one_task(after)
+    return f"{line}. {advice}" if advises else line
+
+
+def merge_node_lines(lines: Iterable[str]) -> list[str]:
+    """Gives the services that run on one node for the same reason a single line, `run A, B on NODE, each for ...`."""
+    groups: dict[tuple[str, str], list[re.Match[str]]] = {}
+    merged = []
+    for line in lines:
+        match = _NODE_LINE.fullmatch(line)
+        if match is None:
+            merged.append(line)
+            continue
+        # Only a new service gets a node for a bind mount, and the plan lists its paths.
+        reason = _BIND_MOUNT if match["reason"].startswith(_BIND_MOUNT) else match["reason"]
+        groups.setdefault((match["node"], reason), []).append(match)
+    for (node, reason), matches in groups.items():
+        services = ", ".join(match["service"] for match in matches)
+        merged.append(matches[0][0] if len(matches) == 1 else f"run {services} on {node}, each for {reason}")
+    return merged
+
+
+def _advice_for_one_task(spec: ServiceSpec) -> str:
+    if is_exclusive(spec.labels):
+        return "shoal.exclusive allows no second task"
+    if spec.host_ports:
+        return "A port with mode: host allows no second task on its node"
+    if has_writable_data(mounts_of(spec)):
+        return f"If two tasks may write to its data at once, as with uploads but never with a database, {START_FIRST}"
+    return f"If two of its tasks may run at once, {START_FIRST}"
+
+
+def _replicas_or(spec: ServiceSpec, default: int) -> int:
+    replicated = spec.mode.replicated
+    return default if replicated is None or replicated.replicas is None else replicated.replicas
+
+
+def _addresses(spec: ServiceSpec) -> list[str]:
+    ports = [f"port {port.published_port}{_protocol_suffix(port)}" for port in _ports(spec) if port.published_port]
+    return [*_host_names(spec), *dict.fromkeys(ports)]
+
+
+def _host_names(spec: ServiceSpec) -> list[str]:
+    return list(dict.fromkeys(host for route in httplabels.routes(spec.labels) for host in route.hosts))
+
+
+def _ports(spec: ServiceSpec) -> Sequence[PortConfig]:
+    return spec.endpoint_spec.ports if spec.endpoint_spec is not None else ()
+
+
+def _protocol_suffix(port: PortConfig) -> str:
+    return "" if port.protocol in ("", "tcp") else f"/{port.protocol}"
+
+
+def _port_text(spec: ServiceSpec, port: PortConfig) -> str:
+    text = f"{port.published_port or 'auto'}:{port.target_port}{_protocol_suffix(port)}"
+    if addresses := publishing.wanted(spec.labels).get(port.published_port):
+        text += f" on {addresses}"
+    return f"{text} (mode: host)" if port.on_host else text
+
+
+def _mount_text(mount: Mount) -> str:
+    text = f"{mount.source}:{mount.target}" if mount.source else mount.target
+    return f"{text}:ro" if mount.read_only else text
+
+
+def _node_text(service: StackService, nodes: Sequence[NodeView]) -> str:
+    spec = service.spec
+    names = sorted(node.shown_name for node in possible_nodes(service, nodes))
+    if len(names) < 2:
+        return names[0] if names else "none at present"
+    is_unconstrained = len(names) == len(nodes)
+    if spec.mode.on_each_node:
+        return "all" if is_unconstrained else f"each of {_shortened(names)}"
+    text = "any" if is_unconstrained else f"any of {_shortened(names)}"
+    return f"{text}, and then the one that has its data" if spec.labels.get(VOLUMES, "prefer") != "prefer" else text
+
+
+def _shortened(names: Sequence[str]) -> str:
+    more = f" and {len(names) - NAMES_MAX} more" if len(names) > NAMES_MAX else ""
+    return ", ".join(names[:NAMES_MAX]) + more

@@ -1,0 +1,188 @@
+"""The plan says what a new service is, where it runs, and which update takes a site down."""
+
+from __future__ import annotations
+
+import msgspec
+import pytest
+from msgspec.structs import replace
+
+from api.types.labels import BUILD_KEY
+from api.types.mountsharing import start_first_warning
+from api.types.swarm import IMAGE_ID_LABEL, PinnedImage
+from api.types.swarm_views import NodeView
+from api.types.volumelocations import Location
+from api.wire import revisiondiff, specdiff
+from api.wire.specparts import with_container
+from cli.swarm.deploy import differences, plantext
+from cli.swarm.deploy.swarm import Deployed
+from tests.unit.cli.deploy.test_translation import stack_of
+
+PORT = {"target": 80, "published": "8080"}
+UPLOADS = {"volumes": [{"type": "volume", "source": "uploads", "target": "/uploads"}]}
+ROUTE = {"labels": {"shoal.http.host": "notes.test", "shoal.http.port": "80"}}
+
+
+def node(name, role):
+    view = {"ID": f"id-{name}", "Version": {"Index": 1}, "CreatedAt": "", "UpdatedAt": "", "Status": {}}
+    return msgspec.convert(view | {"Spec": {"Role": role}, "Description": {"Hostname": name}}, NodeView)
+
+
+NODES = [node("m1", "manager"), node("w1", "worker"), node("w2", "worker")]
+
+
+def stack_with(keys):
+    stack, _ = stack_of({"a": keys}, volumes={"uploads": {"name": "s_uploads"}})
+    return stack
+
+
+def service_with(keys):
+    return stack_with(keys).services[0]
+
+
+def constrained(text):
+    return {"deploy": {"placement": {"constraints": [text]}}}
+
+
+def test_a_new_service_is_shown_without_its_variables():
+    ports = [PORT | {"host_ip": "127.0.0.1"}, {"target": 53, "published": "53", "protocol": "udp", "mode": "host"}]
+    service = service_with(UPLOADS | ROUTE | {"ports": ports, "build": {}, "environment": {"PASSWORD": "x"}})
+    assert list(plantext.describe_new_service(service, NODES)) == [
+        "    image: a build of app",
+        "    host names: notes.test",
+        "    ports: 8080:80 on 127.0.0.1, 53:53/udp (mode: host)",
+        "    volumes: s_uploads:/uploads",
+        "    node: any, and then the one that has its data",
+    ]
+    assert list(plantext.describe_new_service(service_with({}), NODES[:1])) == ["    image: app", "    node: m1"]
+
+
+@pytest.mark.parametrize(
+    ("keys", "location", "text"),
+    [
+        ({}, None, "any"),
+        ({"deploy": {"mode": "global"}}, None, "all"),
+        (constrained("node.role==worker"), None, "any of w1, w2"),
+        (constrained("node.role==manager"), None, "m1"),
+        (constrained("node.labels.gpu==yes"), None, "none at present"),
+        (UPLOADS, Location(name="s_uploads", node_id="id-w2"), "w2"),
+        (UPLOADS | {"scale": 2}, Location(name="s_uploads", node_id="id-w2", shared=True), "w2"),
+    ],
+)
+def test_the_node_of_a_new_service(keys, location, text):
+    service = replace(service_with(keys), location=location)
+    assert list(plantext.describe_new_service(service, NODES))[-1] == f"    node: {text}"
+
+
+def outage(keys, before=None, nodes=NODES):
+    return plantext.describe_outage(service_with(before or keys).spec, service_with(keys), nodes, advises=True)
+
+
+def updated_with(replicas=1, **config):
+    return {"deploy": {"replicas": replicas, "update_config": config}}
+
+
+@pytest.mark.parametrize(
+    ("keys", "subject", "advice"),
+    [
+        (UPLOADS | ROUTE, "notes.test is", "never with a database, set deploy.update_config.order: start-first"),
+        (UPLOADS | ROUTE | {"ports": [PORT]}, "notes.test, port 8080 are", "order: start-first"),
+        (ROUTE | updated_with(order="stop-first"), "notes.test is", "order: start-first"),
+        (ROUTE | updated_with(3, order="stop-first", parallelism=0), "notes.test is", "parallelism: 1"),
+        ({"ports": [PORT | {"mode": "host"}]}, "port 8080 is", "allows no second task on its node"),
+    ],
+)
+def test_an_update_that_stops_all_tasks_first_names_the_outage(keys, subject, advice):
+    assert outage(keys).startswith(f"    {subject} down meanwhile")
+    assert outage(keys).endswith(advice)
+
+
+@pytest.mark.parametrize(
+    "keys",
+    [
+        ROUTE,
+        UPLOADS,
+        UPLOADS | ROUTE | updated_with(order="start-first"),
+        UPLOADS | ROUTE | updated_with(2),
+        UPLOADS | ROUTE | updated_with(0),
+        UPLOADS | ROUTE | {"deploy": {"mode": "global"}},
+    ],
+)
+def test_an_update_that_keeps_a_task_or_has_no_address_names_none(keys):
+    assert outage(keys) == ""
+
+
+def test_the_outage_depends_on_what_runs_now():
+    assert outage(UPLOADS | ROUTE, before=UPLOADS) == ""
+    assert outage(UPLOADS | ROUTE, before=UPLOADS | ROUTE | updated_with(2)) == ""
+    assert "is down" in outage(UPLOADS | ROUTE | {"deploy": {"mode": "global"}}, nodes=NODES[:1])
+
+
+def test_the_warning_for_start_first_names_the_keys_of_a_file():
+    spec = service_with(UPLOADS | updated_with(order="start-first")).spec
+    assert "deploy.update_config.order: stop-first" in start_first_warning(spec)
+    assert "--update-order" not in start_first_warning(spec)
+    assert "--update-order stop-first" in start_first_warning(replace(spec, labels={}))
+
+
+def test_services_on_one_node_share_a_line():
+    shared = [f"run {name} on m1, for the data that it shares" for name in "abc"]
+    bound = [f"run {name} on m1, for its bind mount /{name}" for name in "de"]
+    single = "run f on w1, for its bind mount /f"
+    assert plantext.merge_node_lines([*shared, "another line", *bound, single]) == [
+        "another line",
+        "run a, b, c on m1, each for the data that it shares",
+        "run d, e on m1, each for its bind mount",
+        single,
+    ]
+
+
+def build(digit):
+    spec = service_with({}).spec
+    image = f"sha256:{digit * 64}"
+    spec = with_container(spec, replace(spec.task_template.container_spec, labels={IMAGE_ID_LABEL: image}))
+    template = replace(spec.task_template, pinned_image=PinnedImage(id=image))
+    return replace(spec, task_template=template, labels={BUILD_KEY: digit * 64})
+
+
+def test_another_build_is_one_line_without_digests():
+    (change,) = revisiondiff.changes([build("a")], [build("b")], show_values=False)
+    assert change.differences == ["Image: another build of app"]
+    assert any("b" * 64 in line for line in specdiff.differences(build("a"), build("b"), show_values=True))
+    assert any("b" * 64 in line for line in specdiff.logged_differences(build("a"), build("b")))
+    assert list(specdiff.differences(build("a"), build("a"))) == []
+
+
+@pytest.mark.parametrize(
+    ("tag", "text"), [("17", "pg:16 -> pg:17"), ("16", "pg:16@aaaaaaaaaaaa -> pg:16@bbbbbbbbbbbb")]
+)
+def test_a_digest_is_shown_only_if_the_name_stays(tag, text):
+    before = service_with({"image": f"pg:16@sha256:{'a' * 64}"}).spec
+    after = replace(service_with({"image": f"pg:{tag}@sha256:{'b' * 64}"}).spec, labels=before.labels)
+    assert list(specdiff.differences(before, after)) == [f"    Image: {text}"]
+
+
+ON_MANAGER = Location(name="/srv", node_id="id-m1")
+WEB = {"ports": [PORT | {"published": "443"}]}
+MAIL = {"ports": [PORT | {"published": "25", "mode": "host"}]}
+
+
+@pytest.mark.parametrize(
+    ("keys", "location", "texts"),
+    [
+        (WEB, None, [differences.CLIENT_ADDRESS]),
+        (WEB | constrained("node.hostname==w1"), None, [differences.CLIENT_ADDRESS]),
+        (WEB | constrained("node.role==manager"), None, []),
+        (WEB, ON_MANAGER, []),
+        (MAIL | UPLOADS, None, [differences.MAIL_ADDRESS]),
+        (MAIL | constrained("node.hostname==w1"), None, []),
+        (MAIL, ON_MANAGER, []),
+        ({"ports": [PORT]}, None, []),
+    ],
+)
+def test_warnings_about_addresses_depend_on_the_node(keys, location, texts):
+    stack = replace(stack_with(keys), nodes=NODES, this_node="id-m1")
+    (service,) = stack.services
+    service.location = location
+    assert list(differences.notes_on_placement(stack, {})) == [f"s_a: {text}" for text in texts]
+    assert list(differences.notes_on_placement(stack, {"s_a": Deployed("id", 1, service.spec)})) == []
+    assert list(differences.notes_on_placement(replace(stack, nodes=NODES[:1]), {})) == []
