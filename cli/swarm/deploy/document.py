@@ -126,6 +126,10 @@ class Section:
         self._read.add(key)
         (self.findings.data_loss if has_data else self.findings.unsupported).append(f"{self._path(key)}: {reason}")
 
+    def ignore_rest(self) -> None:
+        """No key of this mapping counts as unread."""
+        self._read.update(self._values)
+
     def unread(self) -> Iterator[str]:
         """The paths of keys that nobody has read, here and below. Extensions (`x-`) are the user's own."""
         for key, value in self._values.items():

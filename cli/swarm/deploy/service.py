@@ -204,8 +204,12 @@ def _restart_policy(service: Section, *, is_job: bool) -> RestartPolicy:
     if word not in ("", *conditions) or (attempts and not attempts.isdecimal()):
         raise service.invalid("restart", 'it must be "no", always, unless-stopped, on-failure or on-failure:COUNT')
     policy = service.section("deploy").section("restart_policy")
+    condition = policy.text("condition", conditions.get(word, "none" if is_job and not policy else "any"))
+    condition = conditions.get(condition, condition)  # Compose accepts the words of `restart` here too
+    if condition not in ("", "none", "on-failure", "any"):
+        raise policy.invalid("condition", "it must be none, on-failure or any")
     return RestartPolicy(
-        condition=policy.text("condition", conditions.get(word, "none" if is_job and not policy else "any")),
+        condition=condition,
         delay=policy.duration("delay"),
         max_attempts=policy.integer("max_attempts", int(attempts or 0)),
         window=policy.duration("window"),

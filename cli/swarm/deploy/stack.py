@@ -39,6 +39,7 @@ def translate(name: str, config: Mapping[str, Any], workstation: Workstation) ->
         if (network := (declared or {}).get("name", key)) in used - NODE_NETWORKS:
             section = document.section_of("networks", key)
             if section.get("external"):
+                section.ignore_rest()  # it exists already, so its other keys have no effect, under Compose either
                 stack.external_networks.append(network)
             else:
                 stack.networks.append(_network(name, network, section))

@@ -260,3 +260,25 @@ def test_a_tmpfs_has_a_numeric_owner() -> None:
     owned = spec_of(tmpfs=["/run:uid=1000,gid=7"])
     assert owned.task_template.container_spec.mounts[0].tmpfs_options.options == [["uid", "1000"], ["gid", "7"]]
     assert stack_of({"a": {"tmpfs": ["/run:uid=www"]}})[1].unsupported
+
+
+@pytest.mark.parametrize(
+    ("word", "condition"), [("always", "any"), ("unless-stopped", "any"), ("no", "none"), ("on-failure", "on-failure")]
+)
+def test_a_restart_condition_may_have_the_words_of_restart(word, condition):
+    spec = spec_of(deploy={"restart_policy": {"condition": word}})
+    assert spec.task_template.restart_policy.condition == condition
+
+
+def test_an_unknown_restart_condition_is_named_with_its_key():
+    with pytest.raises(InvalidArgument, match=r"services\.a\.deploy\.restart_policy\.condition: .* or any"):
+        spec_of(deploy={"restart_policy": {"condition": "sometimes"}})
+
+
+def test_the_settings_of_an_external_network_are_ignored():
+    services = {"a": {"networks": {"proxy": None}}}
+    stack, findings = stack_of(services, networks={"proxy": {"external": True, "driver": "bridge"}})
+    assert findings.unsupported == []
+    assert stack.external_networks == ["proxy"]
+    _, findings = stack_of(services, networks={"proxy": {"external": False, "unknown": 1}})
+    assert findings.unsupported == ["networks.proxy.unknown: a swarm has no such setting"]
