@@ -8,6 +8,8 @@ from __future__ import annotations
 
 import re
 from collections.abc import Collection, Iterator, Mapping
+from contextlib import suppress
+from ipaddress import IPv4Network
 from typing import Final
 
 from api.types.labels import MESH, VOLUMES
@@ -65,7 +67,12 @@ _MAIL_PORTS: Final = frozenset({25, 465, 587})
 _TRUST: Final = re.compile(r"TRUST|ALLOW|REAL_IP|WHITELIST")
 _NO_ADDRESSES: Final = re.compile(r"HOST|DOMAIN|ORIGIN|URL")
 """Such a list has the names in requests, which are not resolved."""
-_DOCKER_RANGE: Final = re.compile(r"(?<![\d.])172\.(1[6-9]|2\d|3[01])\.(\d+\.\d+/\d|\*|0\.\*)")
+_PEERS: Final = re.compile(rf"{_TRUST.pattern}|PROXIES|FORWARDED|PROXY_(IP|ADDR)", re.IGNORECASE)
+"""In the name of a setting that lists the peers which a program accepts."""
+_ADDRESSES: Final = re.compile(r"(?<![\d.])(?:\d{1,3}\.){1,3}(?:\*|\d{1,3}(?:/\d{1,2})?)")
+_COMPOSE_SUBNETS: Final = IPv4Network("172.16.0.0/12")
+_SWARM_SUBNETS: Final = IPv4Network("10.0.0.0/16")
+"""The first 256 of the default pool."""
 _PROXY_LABEL: Final = re.compile(r"traefik\.(enable|http\.|tcp\.|udp\.|frontend\.)|caddy(_\d+)?(\.|$)")
 
 
@@ -184,7 +191,7 @@ def _of_names(spec: ServiceSpec, specs: Collection[ServiceSpec]) -> Iterator[str
     for other in specs:
         names = _aliases(other) - own_names
         for name in sorted(names):
-            if name in test and re.search(rf"(//|@|-h ?|--host[= ]){re.escape(name)}(?![\w.@-])", test):
+            if name in test and _connects_to(name, test):
                 yield (
                     f"its health check connects to {name}. A task takes no connections until it is healthy, and is "
                     "replaced whenever it is unhealthy, unlike under Compose. Let it test only the service itself"
@@ -197,6 +204,14 @@ def _of_names(spec: ServiceSpec, specs: Collection[ServiceSpec]) -> Iterator[str
                     f"{variable} names {name}, which is a virtual address, and not the one from which that service "
                     f"connects, unlike under Compose. Write tasks.{name}, or give it deploy.endpoint_mode: dnsrr"
                 )
+
+
+def _connects_to(name: str, command: str) -> bool:
+    """The name alone does not show that: `pg_isready -U app -d app` names a user and a database."""
+    host = rf"{re.escape(name)}(?![\w.@-])"
+    after_prefix = rf"(//|@|/dev/tcp/|-h ?|--host[= ]|\b(curl|wget|nc|ping)( -\S+)* ){host}"
+    before_port = rf"(?<![\w./-]){host}[: ]\d{{2,5}}(?![\w.@>])"
+    return re.search(f"{after_prefix}|{before_port}", command) is not None
 
 
 def _aliases(spec: ServiceSpec) -> set[str]:
@@ -216,8 +231,28 @@ def _settings(spec: ServiceSpec) -> list[str]:
 
 
 def _names_docker_range(spec: ServiceSpec) -> bool:
-    texts = [*_settings(spec), *spec.task_template.container_spec.labels.values()]
-    return any(_DOCKER_RANGE.search(text) and "10.0.0.0/8" not in text for text in texts)
+    labels = spec.task_template.container_spec.labels
+    for text in (*_settings(spec), *(f"{name}={value}" for name, value in labels.items())):
+        networks = _networks_in(text)
+        # Elsewhere a single address is that of a server, for example in a private cloud network.
+        lists_peers = _PEERS.search(text.partition("=")[0]) is not None
+        relevant = [network for network in networks if lists_peers or network.num_addresses > 1]
+        has_compose = any(network.overlaps(_COMPOSE_SUBNETS) for network in relevant)
+        if has_compose and not any(network.supernet_of(_SWARM_SUBNETS) for network in networks):
+            return True
+    return False
+
+
+def _networks_in(text: str) -> list[IPv4Network]:
+    """Written as `172.18.0.1`, `172.16.0.0/12` or `172.18.*`."""
+    networks = []
+    for word in _ADDRESSES.findall(text):
+        *numbers, last = word.split(".")
+        if last == "*":
+            word = f"{'.'.join([*numbers, '0', '0', '0'][:4])}/{8 * len(numbers)}"
+        with suppress(ValueError):  # such as a version number
+            networks.append(IPv4Network(word, strict=False))
+    return networks
 
 
 def _listens_on_own_name(spec: ServiceSpec) -> bool:
@@ -226,7 +261,7 @@ def _listens_on_own_name(spec: ServiceSpec) -> bool:
     # A container's host name is its own address, as under Compose.
     names = _aliases(spec) - {spec.task_template.container_spec.hostname}
     return any(
-        re.search(rf"(?i)(listen|bind)\S*?[= ](\S*[/,])?{re.escape(name)}(?![\w.-])", text)
+        re.search(rf"(?i)(listen|bind)[\w.-]*[= ](?!-)(\S*(//|,))?{re.escape(name)}(?![\w.-])", text)
         for name in names
         for text in _settings(spec)
         if "advertise" not in text.partition("=")[0].lower()

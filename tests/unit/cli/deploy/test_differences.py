@@ -71,6 +71,14 @@ def test_an_ordinary_file_gets_no_warning() -> None:
     [
         ({"healthcheck": {"test": ["CMD", "curl", "http://proxy:80/"]}}, "its health check connects to proxy"),
         ({"healthcheck": {"test": ["CMD", "curl", "http://localhost/proxy"]}}, ""),
+        *(
+            ({"healthcheck": {"test": ["CMD-SHELL", command]}}, "its health check connects to proxy")
+            for command in ("wait-for-it proxy:6379", "nc -z proxy 6379", "curl proxy:6379", "curl -f proxy")
+        ),
+        *(
+            ({"healthcheck": {"test": ["CMD-SHELL", command]}}, "")
+            for command in ("pg_isready -U proxy -d proxy", "proxy-cli ping", "pidof proxy 2>&1", "ls /run/proxy")
+        ),
         ({"environment": {"TRUSTED_PROXY_ADDRESSES": "proxy"}}, "Write tasks.proxy"),
         ({"environment": {"ALLOWED_HOSTS": "proxy", "UPSTREAM": "proxy"}}, ""),
     ],
@@ -102,6 +110,11 @@ def test_a_common_warning_is_one_line_for_the_stack() -> None:
     [
         ({"TRUSTED_PROXY": "172.16.0.1/12 192.168.0.1/16"}, differences.DOCKER_RANGE),
         ({"TRUSTED_PROXY": "172.16.0.0/12,10.0.0.0/8"}, ""),
+        ({"TRUSTED_PROXIES": "172.0.0.0/8"}, differences.DOCKER_RANGE),
+        ({"TRUSTED_PROXIES": "172.18.0.1"}, differences.DOCKER_RANGE),
+        ({"NETWORKS": "172.18.*"}, differences.DOCKER_RANGE),
+        ({"TRUSTED_PROXIES": "0.0.0.0/0", "DB_HOST": "172.31.4.5", "VERSION": "172.18.1"}, ""),
+        ({"TRUSTED_PROXIES": "172.64.0.0/13"}, ""),
         ({"KAFKA_LISTENERS": "PLAINTEXT://a:9092"}, differences.LISTEN),
         ({"KAFKA_ADVERTISED_LISTENERS": "PLAINTEXT://a:9092", "BIND": "all"}, ""),
     ],
@@ -205,3 +218,17 @@ def test_the_health_check_of_an_image_is_named_once_with_its_delay():
     assert notes_for("new", "old") == []
     assert notes_for("new", healthcheck={"disable": True}) == []
     assert notes_for("new", healthcheck={"start_period": "1m"}) == []
+
+
+@pytest.mark.parametrize(
+    ("command", "warns"),
+    [
+        (["--web.listen-address=:9090", "--storage.tsdb.path=/a"], False),
+        (["--listen", "/run/a"], False),
+        (["--web.listen-address=a:9090"], True),
+        (["--bind", "a"], True),
+    ],
+)
+def test_only_the_value_of_a_listening_option_counts(command, warns):
+    found = notes({"a": {"command": command, "networks": {"n": None}}}, networks={"n": {}})
+    assert found == ([f"s_a: {differences.LISTEN}"] if warns else [])
