@@ -125,6 +125,10 @@ class ControlBackend(Protocol):
         """Empty if a node could run the tasks of this valid spec."""
         ...
 
+    def misspelled_labels(self, spec: ServiceSpec) -> dict[str, str]:
+        """For each label that is a near miss of one of Shoal's, that one."""
+        ...
+
     async def remove_service(self, ref: str) -> None: ...
 
     def addresses_on(self, network_id: str) -> list[str]:

@@ -154,3 +154,5 @@ class PlannedResult(Api, kw_only=True):
     """For an update of a secret or config."""
     no_node: str = ""
     """Why no node could run the service's tasks. The request would still be accepted."""
+    misspelled_labels: dict[str, str] = {}
+    """For each label that is a near miss of one of Shoal's, that one. The request would still be accepted."""

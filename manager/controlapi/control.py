@@ -41,6 +41,7 @@ from manager.labels import follow
 from manager.labels import names as label_names
 from manager.labels.validate import needed, warnings
 from manager.spec import runnable
+from manager.labels.misspellings import find_misspellings
 from manager.store.store import Store
 from manager.store.view import View
 from manager.wireguard.plans import status_of as wireguard_status_of
@@ -266,6 +267,10 @@ class Control:
     def why_no_node(self, spec: ServiceSpec) -> str:
         """As `manager.spec.runnable.why_no_node`."""
         return runnable.why_no_node(self._store.view().all(Node), spec)
+
+    def misspelled_labels(self, spec: ServiceSpec) -> dict[str, str]:
+        """As `manager.labels.misspellings.find_misspellings`."""
+        return find_misspellings(spec)
 
     def _check_level(self, needed: Need) -> None:
         """Raises NotSupported for a need above the level of any manager. Checked before the call to the leader, whose

@@ -42,7 +42,7 @@ SET_BY_SHOAL: Final = frozenset(
     }
 )
 """The labels that Shoal itself gives to other objects."""
-_FAMILIES: Final = (publishing.PREFIX, runoptions.PREFIX, secretenv.PREFIX, *httplabels.FAMILIES)
+FAMILIES: Final = (publishing.PREFIX, runoptions.PREFIX, secretenv.PREFIX, *httplabels.FAMILIES)
 """Their own checks refuse unknown names."""
 _ALIASES: Final = ((cron.ZONE, cron.TIMEZONE), (volumelabels.TIMEZONE, volumelabels.ZONE))
 WARNINGS_MAX: Final = 10
@@ -50,7 +50,7 @@ _NAME_CHARACTERS: Final = 80
 
 
 def is_service_label(name: str) -> bool:
-    return name in NAMES or name.startswith(_FAMILIES)
+    return name in NAMES or name.startswith(FAMILIES)
 
 
 def warnings(spec: ServiceSpec) -> list[str]:

@@ -91,6 +91,7 @@ class _Planner:
             result.before, result.after, result.effect = before.spec, after.spec, sandbox.effect(before, after)
             result.is_canary = after.canary is not None and after.canary.promoted_spec is not None
         result.no_node = sandbox.why_no_node(spec)
+        result.misspelled_labels = sandbox.misspelled_labels(spec)
         result.warnings = await warnings_of(sandbox, spec, warnings) or []
 
     async def _dependency(self, kind: Kind, change: PlannedChange, result: PlannedResult) -> None:

@@ -29,6 +29,7 @@ from cli.swarm.deploy.model import SOURCE, STACK, File, Stack, StackService
 from cli.swarm.deploy.swarm import Deployed, replicas_of
 
 UPDATE_TRIES: Final = 5
+ALLOW_UNKNOWN_LABELS: Final = "--allow-unknown-labels"
 
 
 class Changes:
@@ -174,6 +175,7 @@ class Changes:
                 if not before or not after or result.effect or before.endpoint_spec != after.endpoint_spec:
                     self.replaced.add(result.name)
                 refusals += self._without_node(result)
+                refusals += self._misspelled_labels(result)
             lines.append(
                 f"{change.verb} {what}"
                 + (f": {_effect(result, is_rollback=self.stack.is_rollback)}" if change.verb == "update" else "")
@@ -215,6 +217,22 @@ class Changes:
             self.notes.append(f"{result.name}: {result.no_node}")
             return []
         return [f"cannot run service {result.name}: {result.no_node}"]
+
+    def _misspelled_labels(self, result: PlannedResult) -> list[str]:
+        """Such a label has no effect, so the service would lack a route or its backups. Only a new one is refused: what
+        has run must keep deploying."""
+        if self.stack.is_rollback or self.stack.allows_unknown_labels or not result.misspelled_labels:
+            return []
+        others = {spec.name for spec in (*(service.spec for service in self.stack.services), *self.stack.unselected)}
+        others.discard(result.name)
+        # A service that has left the file may be this one under its earlier name.
+        earlier = [service.spec for name, service in self.current.items() if name not in others]
+        running = {label for spec in earlier for label in (*spec.labels, *spec.task_template.container_spec.labels)}
+        return [
+            f"{result.name}: unknown label {label}: did you mean {intended}? If not, pass {ALLOW_UNKNOWN_LABELS}"
+            for label, intended in result.misspelled_labels.items()
+            if label not in running
+        ]
 
     def _restart_dependents(self, results: Sequence[PlannedResult]) -> bool:
         """For `restart: true` in `depends_on`. Returns whether the plan has changed."""

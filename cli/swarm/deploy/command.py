@@ -17,7 +17,6 @@ from api.types.swarm import ServiceSpec
 from api.types.swarm_views import NodeView, ServiceView
 from api.types.system import SystemInfo
 from api.wire import accesscontrol
-from api.wire.publishing import TAKE_PORTS
 from cli import output
 from cli.parser import STACK, Parser
 from cli.swarm.common.compose import Project, references_in
@@ -34,6 +33,7 @@ from cli.swarm.deploy import (
     usedports,
 )
 from cli.swarm.deploy.builds import built
+from cli.swarm.deploy.changes import ALLOW_UNKNOWN_LABELS
 from cli.swarm.deploy.copies import copy_of
 from cli.swarm.deploy.deployment import Deployment, add_arguments, manager_info, parse, refusal
 from cli.swarm.deploy.lock import history_of, locked, stack_path
@@ -82,6 +82,8 @@ def _parser() -> Parser:
     add("--prune", action="store_true", help="remove services that are not in the file")
     add("--atomic", action="store_true", help="if one service fails, restore all of them")
     add("--ignore-unsupported", action="store_true", help="only warn about keys that a swarm cannot apply")
+    add(ALLOW_UNKNOWN_LABELS, action="store_true", help="deploy a new label that looks like a misspelled shoal.* label")
+    add(usedports.ALLOW, action="store_true", help="only warn if a new port takes the connections of a host's program")
     add("--no-project-mounts", action="store_true", help="copy or refuse the project's paths, as from another machine")
     add("--copy-project-mounts", action="store_true", help="copy the project's paths as if they were mounted with :ro")
     add_arguments(parser)
@@ -125,7 +127,7 @@ def _deploy(client: Client, given: argparse.Namespace) -> str:
             project, config, stack, services_of(client, name), history.variables, given.allow_unset
         )
         deployment.notes += notes
-        _refuse_used_ports(client, stack)
+        deployment.notes += usedports.check(client, stack, is_allowed=given.allow_used_ports)
         options = [flag for flag, is_given in (("--pull", given.pull), ("--no-cache", given.no_cache)) if is_given]
         options += [f"--build-arg={argument}" for argument in given.build_arg]
         with built(client, project, name, {} if given.no_build else to_build, options, dry_run=given.dry_run) as builds:
@@ -188,17 +190,6 @@ def _refuse_second_copy(client: Client, given: argparse.Namespace, config: Json)
             )
     if given.name in keys:
         output.warn(f"this creates a stack named {given.name}. To deploy only that service, use --service {given.name}")
-
-
-def _refuse_used_ports(client: Client, stack: Stack) -> None:
-    """Before the build, which may take long."""
-    current = services_of(client, stack.name)
-    if used := usedports.refusals(client, stack, current):
-        advice = (
-            "A published port opens on every node. Publish another port, or one with mode: host. To take the "
-            f"program's connections on purpose, list the port in the label {TAKE_PORTS}"
-        )
-        raise refusal(", because these ports are in use", used, advice)
 
 
 def _build_of(spec: ServiceSpec) -> str:
@@ -304,6 +295,7 @@ def _read(name: str, config: Json, workstation: Workstation, notes: list[str], g
         raise refusal(", because a swarm cannot apply these keys", findings.unsupported, advice)
     notes += [*findings.notes, *(f"{finding} (ignored)" for finding in findings.unsupported)]
     stack.is_awaited = not given.detach
+    stack.allows_unknown_labels = given.allow_unknown_labels
     stack.unselected = [service.spec for service in stack.services if service.spec.name not in chosen]
     return selection.only(stack, chosen)
 

@@ -128,6 +128,8 @@ class Stack(msgspec.Struct, kw_only=True):
     """For a rollback: the services that have a running task now."""
     is_awaited: bool = False
     """The deployment waits for the tasks, so one that no node can run fails it."""
+    allows_unknown_labels: bool = False
+    """A new label that is a near miss of one of Shoal's is no reason for a refusal."""
     nodes: list[NodeView] = []
     """Those of the swarm, once they have been read."""
     this_node: str = ""

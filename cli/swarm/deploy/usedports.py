@@ -11,11 +11,25 @@ from api.types.readiness import Listener, NodeListeners
 from api.types.swarm import PortConfig, ServiceSpec
 from api.wire import publishing
 from cli.swarm.common.retry import retried
+from cli.swarm.deploy.deployment import refusal
 from cli.swarm.deploy.differences import uses_host_network
 from cli.swarm.deploy.model import Stack
-from cli.swarm.deploy.swarm import Deployed
+from cli.swarm.deploy.swarm import Deployed, services_of
 
 NODES_MAX = 3
+ALLOW = "--allow-used-ports"
+
+
+def check(client: Client, stack: Stack, *, is_allowed: bool) -> list[str]:
+    """Raises InvalidArgument for such a port, unless it `is_allowed`. Returns the warnings in that case."""
+    used = refusals(client, stack, services_of(client, stack.name))
+    if used and not is_allowed:
+        advice = (
+            "A published port opens on every node. Publish another port, or one with mode: host. To take the "
+            f"program's connections on purpose, pass {ALLOW}, or list the port in the label {publishing.TAKE_PORTS}"
+        )
+        raise refusal(", because these ports are in use", used, advice)
+    return [f"{text}. That is reported as a fault until the label {publishing.TAKE_PORTS} lists it" for text in used]
 
 
 def refusals(client: Client, stack: Stack, current: Mapping[str, Deployed]) -> list[str]:

@@ -158,7 +158,7 @@ def test_every_field_of_a_spec_has_a_class_and_each_rule_a_violation():
 
 
 def test_every_label_is_free_or_has_a_violation():
-    known = {*names.NAMES, names.FOLLOW, *names._FAMILIES, *(runoptions.PREFIX + name for name in runoptions._OPTIONS)}
+    known = {*names.NAMES, names.FOLLOW, *names.FAMILIES, *(runoptions.PREFIX + name for name in runoptions._OPTIONS)}
     known -= {runoptions.PREFIX, httplabels.ROUTE}
     restricted = set(map(labels.key_of, LABELS))
     assert sorted(map(labels.key_of, known)) == sorted([*labels.FREE, *restricted]), "see manager/scope/labels.py"

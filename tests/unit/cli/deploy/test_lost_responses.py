@@ -198,3 +198,27 @@ def test_managers_before_release_0_4_0_are_refused_before_any_change() -> None:
     ):
         pass
     assert methods == ["GET"]
+
+
+async def test_only_a_new_misspelled_label_is_refused(tmp_path: Path) -> None:
+    typo = {"shoal.bakup": "@daily"}
+
+    def refusals(*specs, **options):
+        stack = Stack(name="s", services=[StackService(spec=spec, after=[]) for spec in specs], **options)
+        with Direct(target) as client:
+            return Changes(client, stack, services_of(client, "s"), []).check(show_values=False)
+
+    def run():
+        (refusal,) = refusals(spec_of("s_db", "one", **typo))
+        assert refusal.startswith("s_db: unknown label shoal.bakup: did you mean shoal.backup? ")
+        assert refusals(spec_of("s_db", "one", **typo), allows_unknown_labels=True) == []
+        assert refusals(spec_of("s_db", "one", **typo), is_rollback=True) == []
+        with Direct(target) as client:
+            client.request("POST", "/services/create", spec_of("s_db", "one", **typo))
+        assert refusals(spec_of("s_db", "two", **typo)) == []
+        assert refusals(spec_of("s_renamed", "two", **typo)) == []
+        (refusal,) = refusals(spec_of("s_db", "two", **typo), spec_of("s_other", "two", **typo))
+        assert refusal.startswith("s_other: ")
+
+    async with served(tmp_path) as (_, target):
+        await asyncio.to_thread(run)

@@ -6,6 +6,7 @@ import json
 
 import pytest
 
+from api.errors import InvalidArgument
 from api.types.httpproxy import CertificateReport, RouteReport
 from api.types.readiness import Listener, NodeListeners, UrlResponse
 from cli.swarm.deploy import addresses, unset, usedports
@@ -63,7 +64,9 @@ class Manager:
     def __init__(self, *listeners):
         self._listeners = [Listener(protocol=protocol, address=address, port=22) for protocol, address in listeners]
 
-    def get(self, path, kind):
+    def get(self, path, kind, **query):
+        if path == "/services":
+            return []
         return [NodeListeners(node="m1"), NodeListeners(node="w1", listeners=self._listeners)]
 
 
@@ -83,6 +86,16 @@ def test_a_port_that_a_program_of_any_node_listens_on(port, listener, is_refused
     stack, _ = stack_of({"a": {"ports": [{"target": 22, "published": "22"} | port]}})
     expected = [f"s_a: a program listens on port 22/{listener[0]} on w1"]
     assert usedports.refusals(Manager(listener), stack, {}) == (expected if is_refused else [])
+
+
+def test_a_flag_allows_a_used_port():
+    manager = Manager(("tcp", "0.0.0.0"))
+    stack, _ = stack_of({"a": {"ports": [{"target": 22, "published": "22"}]}})
+    with pytest.raises(InvalidArgument, match="pass --allow-used-ports"):
+        usedports.check(manager, stack, is_allowed=False)
+    (warning,) = usedports.check(manager, stack, is_allowed=True)
+    assert warning.startswith("s_a: a program listens on port 22/tcp on w1")
+    assert usedports.check(Manager(), stack, is_allowed=False) == []
 
 
 def test_a_port_that_is_published_already_or_taken_on_purpose_passes():
