@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
+from api.errors import InvalidArgument
+from api.types.auth import decode_auth
 from api.types.objects import Service
 from api.types.swarm import ContainerSpec, TaskSpec
 
@@ -27,7 +29,21 @@ def login_for(service: Service, template: TaskSpec) -> str:
     """Never that of another registry, as after a rollback, because a node would send the password there."""
     if not service.logins:
         return service.registry_auth
-    return service.logins.get(registry_of(template.container_spec), "")
+    registry = registry_of(template.container_spec)
+    # Release 0.4.0 did not record the registry, so its login is stored under that of the image at that time.
+    given_for_it = (auth for auth in reversed(service.logins.values()) if _server_of(auth) == registry)
+    return service.logins.get(registry) or next(given_for_it, "")
+
+
+def _server_of(auth: str) -> str:
+    """The registry that the login itself names; empty if it names none."""
+    try:
+        login = decode_auth(auth)
+    except InvalidArgument:
+        return ""
+    address = login.serveraddress if login is not None else ""
+    host = address.removeprefix("https://").removeprefix("http://").partition("/")[0]
+    return _DOCKER_HUB[0] if host in _DOCKER_HUB else host
 
 
 def registry_of(container: ContainerSpec) -> str:
