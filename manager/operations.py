@@ -250,6 +250,10 @@ class RevokeClient(Operation, frozen=True, kw_only=True):
     name: str
 
 
+class ResumeClient(Operation, frozen=True, kw_only=True):
+    name: str
+
+
 class ChangeGrants(Operation, frozen=True, kw_only=True):
     name: str
     body: GrantsBody
@@ -370,6 +374,7 @@ _TABLE: Final[dict[str, tuple[type[Operation], Any]]] = {
     "RemoveSilence": (RemoveSilence, None),
     "AddClient": (AddClient, IssuedCertificate),
     "RevokeClient": (RevokeClient, None),
+    "ResumeClient": (ResumeClient, None),
     "ChangeGrants": (ChangeGrants, None),
     "Scoped": (Scoped, bytes),
     "SetSiteBackup": (SetSiteBackup, None),

@@ -6,7 +6,9 @@ from typing import Final
 
 from api.types.base import Api, Record
 from api.types.ca import RootCA
+from api.types.network import NetworkCreate
 from api.types.objects import Meta
+from api.types.swarm import ServiceSpec
 
 ACCESS_PORT: Final = 2378
 """On managers, for those clients. 2376 stays free for the users' own CAs."""
@@ -63,6 +65,9 @@ class ApiClient(Record, frozen=True, kw_only=True):
     stack: str = ""
     """For the role `STACK`, as `api.wire.grants.Scope.stacks`."""
     grants: list[str] = []
+    suspended_expiry: int = 0
+    """After a restore, until an administrator resumes the certificate: the `expires_at` that it then gets back. That
+    field is 0 meanwhile, so earlier releases refuse the certificate too."""
 
 
 class ClientBody(Api, kw_only=True):
@@ -92,6 +97,25 @@ class StackNeeds(Api, kw_only=True):
     """What equals root, or cannot be granted."""
 
 
+class PlannedBuild(Api, kw_only=True):
+    tags: list[str] = []
+    dockerfile: str = ""
+    """Its text; empty if the client does not have it."""
+    target: str = ""
+    arguments: dict[str, str] = {}
+    contexts: list[str] = []
+    """The names of further contexts, which replace the images of those names."""
+    network: str = ""
+
+
+class GrantCheck(Api, kw_only=True):
+    """The body of `POST /swarm/stacks/{name}/grant-check`: a deployment before its build."""
+
+    services: list[ServiceSpec] = []
+    networks: list[NetworkCreate] = []
+    builds: list[PlannedBuild] = []
+
+
 class IssuedCertificate(Api, kw_only=True):
     certificate: str
     ca_certificate: str
@@ -105,5 +129,7 @@ class ClientView(Api, kw_only=True):
     created_at: str
     expires_at: str
     expired: bool
+    suspended: bool = False
+    """It is refused since a restore, because the backup lacks later revocations."""
     stack: str = ""
     grants: list[str] = []

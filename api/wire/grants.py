@@ -5,7 +5,7 @@ from __future__ import annotations
 import posixpath
 import re
 import shlex
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator, Sequence
 from typing import Final, NamedTuple
 
 from api.errors import Forbidden, InvalidArgument
@@ -46,6 +46,8 @@ class Need(NamedTuple):
     text: str
     """The grant, or else what is refused."""
     is_grantable: bool = True
+    is_unused: bool = False
+    """No other stack is known to use what it names."""
 
 
 def never(what: str) -> Need:
@@ -81,11 +83,10 @@ class Scope(NamedTuple):
             if not need.is_grantable:
                 raise self.refusal(f"{subject} with {need.text}")
         if missing:
-            grants = [need.text for need in missing]
-            risk = ", which equals root on the nodes" if any(map(equals_root, grants)) else ""
-            if foreign := list(filter(is_foreign, grants)):
-                risk += f". Check the file first: {', '.join(foreign)} may belong to another stack"
-            raise Forbidden(f"access denied: {subject} needs a grant{risk}. {self.remedy(grants)}")
+            grants = list(dict.fromkeys(need.text for need in missing))
+            count = "a grant" if len(grants) == 1 else f"{len(grants)} grants"
+            sentences = [f"access denied: {subject} needs {count}", *_risks(missing), self.remedy(grants)]
+            raise Forbidden(". ".join(sentences))
 
     def remedy(self, grants: Iterable[str]) -> str:
         return f"An administrator can run: shoal access allow {shlex.join([self.client, *grants])}"
@@ -95,6 +96,22 @@ class Scope(NamedTuple):
             f"access denied: the certificate {self.client} is for the stack {self.stacks}, and no grant allows "
             f"{what[:GRANT_MAX]}"
         )
+
+
+def _risks(needs: Sequence[Need]) -> Iterator[str]:
+    """What an administrator must know before granting them."""
+    if as_root := [need.text for need in needs if equals_root(need.text)]:
+        yield f"{'The grant' if len(as_root) == 1 else 'Each of'} {', '.join(as_root)} equals root on the nodes"
+    foreign = [need.text for need in needs if is_foreign(need.text) and not need.is_unused]
+    hosts = [grant for grant in foreign if grant.startswith("shared-host:") and "*" not in grant]
+    if hosts:
+        names = ", ".join(grant.partition(":")[2] for grant in hosts)
+        yield (
+            f"Another stack has {names}. Unless both should serve it, give this stack its own host name instead of the "
+            "grant, and check for a missing variable"
+        )
+    if others := [grant for grant in foreign if grant not in hosts]:
+        yield f"Check the file first: {', '.join(others)} may belong to another stack"
 
 
 def _matches(pattern: str, wildcard: str, text: str) -> bool:

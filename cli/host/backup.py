@@ -45,7 +45,7 @@ from daemon.swarm.splitbrain import STILL_LED, live_leader
 from daemon.swarm.state import NodeState, is_member, read_state, write_state
 from manager.cluster.logfiles import CERTIFICATES, LOG_FILE
 from manager.cluster.raftkeys import FILE as KEYS_FILE
-from manager.cluster.recovery import addresses, check_log, force_new_cluster, revoke_clients
+from manager.cluster.recovery import addresses, check_log, force_new_cluster, suspend_clients
 
 MAGIC = b"SHOALBK1"
 SECRET_BYTES_MIN = 8
@@ -297,10 +297,10 @@ def _put_in_place(
             _refuse_live_swarm(fresh, old, sealer)
         write_state(fresh, state)
         force_new_cluster(fresh, state.advertise_addr, SystemClock(), sealer)
-        if not keep_clients and (names := revoke_clients(fresh, SystemClock(), sealer)):
+        if not keep_clients and (names := suspend_clients(fresh, SystemClock(), sealer)):
             output.warn(
-                f"the certificates of {', '.join(names)} are not restored, because the backup lacks later revocations. "
-                "Issue new ones with shoal access add, or restore again with --keep-clients"
+                f"the certificates of {', '.join(names)} are suspended, because the backup lacks later revocations. "
+                "For each that should still work, run shoal access resume NAME"
             )
         for path in [*fresh.rglob("*"), fresh]:
             _sync(path)

@@ -34,6 +34,7 @@ over sooner. With `LOOK_S`, it keeps the promise of five seconds."""
 HOLD_S: Final = 20.0
 """Then it ends them, and refuses new ones. It counts from when the daemon notices, so its own stall ends none."""
 REVOKED: Final = "the client certificate has been revoked"
+SUSPENDED: Final = "the client certificate is suspended, because the swarm was restored from a backup"
 EXPIRED: Final = "the client certificate has expired"
 
 
@@ -92,6 +93,8 @@ class AccessPort:
         client = self._clients.get(chain[0]) if chain else None
         if client is None:
             return REVOKED
+        if client.suspended_expiry:
+            return f"{SUSPENDED}. An administrator can run: shoal access resume {client.id}"
         if client.expires_at <= time.time_ns():
             return EXPIRED
         return NO_LEADER if self._is_cut_off else ""

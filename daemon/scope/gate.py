@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Awaitable, Callable
 from functools import partial
+from typing import Final
 
 import msgspec
 from aiohttp import web
@@ -16,6 +18,7 @@ from api.types.auth import decode_auth
 from api.types.labels import BUILD_KEY
 from api.types.objects import Service, SwarmNetwork
 from api.types.secret import Config, Secret
+from api.types.stacks import ONE_OFF_LABEL
 from api.types.swarm import IMAGE_ID_LABEL, ServiceSpec
 from api.types.volumeviews import SwarmVolume
 from api.wire.grants import Need, Scope, check_stacks, equals_root
@@ -31,11 +34,19 @@ from manager.scope.fields import needs_of
 from manager.scope.ownership import Ownership, client_of, image_of, mounts_of, stack_of
 from manager.scope.references import new_name
 from manager.scope.specs import is_unchanged, specs_of_tasks
-from manager.scope.volumes import for_mount, needs_of_existing
+from manager.scope.volumes import needs_of_mounts
 from worker.distribution.local import parsed
 from worker.engine.builder.cache import build_key
 from worker.engine.images.model import Index
 from worker.engine.registry.registries import Registries
+
+_COMMANDS: Final = "commands in containers (shoal exec, shoal run)"
+_FEATURES: Final = {
+    r"\b(exec|attach)\b": _COMMANDS,
+    r"/swarm/http/logs": "the HTTP proxy's access log, which has the requests of all stacks",
+    r"/swarm/http\b": "the HTTP proxy's routes and settings, which all stacks share",
+}
+"""By a part of the path: refused requests that users make with ordinary commands."""
 
 
 class ScopeGate:
@@ -66,7 +77,7 @@ class ScopeGate:
         owner = Ownership.of_client(await self._manager().current_view(), client)
         name = f"{route.method} {route.path}"
         if name not in RULES:
-            raise owner.scope.refusal(f"{request.method} {request.path[:200]}")
+            raise owner.scope.refusal(_describe(request, route))
         with scoping(partial(self._scoped, client)):
             return await RULES[name](Call(request, name, work, owner, self.images(client), self._volumes))
 
@@ -83,6 +94,9 @@ class ScopeGate:
             specs = [canary.promoted_spec(service) or service.previous_spec or service.spec]
         elif isinstance(operation, ops.CreateService | ops.UpdateService):
             owner, spec = self._owner(client), operation.spec
+            if ONE_OFF_LABEL in spec.labels and spec.task_template.container_spec.wait_for_attach:
+                # `shoal run` would be refused only when it attaches, after it has created this service.
+                raise owner.scope.refusal(_COMMANDS)
             if isinstance(operation, ops.UpdateService) and not spec.name:
                 # Mounts can depend on the name, which the leader would fill in only after these checks.
                 spec = msgspec.structs.replace(spec, name=find_service(owner.view, operation.ref).spec.name)
@@ -129,12 +143,7 @@ class ScopeGate:
         mounts = [mount for user in specs for mount in mounts_of(user) if mount.source and mount.type != "bind"]
         if not mounts:
             return []
-        rows = await self._volumes()
-        needs: list[Need] = []
-        for mount in mounts:
-            for need in needs_of_existing(owner, mount.source, rows):
-                needs += for_mount(owner, need, mount)
-        return needs
+        return list(needs_of_mounts(owner, mounts, await self._volumes()))
 
     async def needs(self, stacks: str) -> StackNeeds:
         """What the running stacks have beyond a scope without grants."""
@@ -165,6 +174,11 @@ class ScopeGate:
             elif needs:
                 found.grants[stored.spec.name] = sorted(need.text for need in needs)
         return found
+
+
+def _describe(request: web.Request, route: Route) -> str:
+    features = (text for pattern, text in _FEATURES.items() if re.search(pattern, route.path))
+    return next(features, f"{request.method} {request.path[:200]}")
 
 
 def _without_needless_pin(owner: Ownership, spec: ServiceSpec) -> ServiceSpec:

@@ -71,7 +71,9 @@ class ScopedImages:
             if parsed(image_of(spec).name) == name:
                 needs.append(Need(f"security:image-of={spec.name}"))
         if not self._owns_name(owner, name):
-            needs.append(Need(f"tag:{name.familiar_name}"))
+            is_used = any(_has_repository(spec, name) for spec in owner.other_specs)
+            is_present = any(not self.may_use(image) for image in self.index.images_of(str(name)))
+            needs.append(Need(f"tag:{name.familiar_name}", is_unused=not is_used and not is_present))
         return needs + registry_needs(name.domain)
 
     def _owns_name(self, owner: Ownership, name: Reference) -> bool:

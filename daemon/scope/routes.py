@@ -15,6 +15,7 @@ from api.server.access.redact import redacted
 from api.server.access.routes import READERS, Json
 from api.server.http import read_json, reply, text
 from api.server.requestkeys import WHOLE
+from api.types.access import GrantCheck
 from api.types.auth import AuthConfig
 from api.types.container import ContainerBrief
 from api.types.dataplan import DataRequest
@@ -24,6 +25,7 @@ from api.types.servicestatus import PlanRequest
 from api.types.swarm import BUILD_REPOSITORY
 from api.types.volumeviews import RemovalBody, SwarmVolume
 from api.wire.grants import Need, registry_needs
+from daemon.scope.beforebuild import find_needs
 from daemon.scope.images import ScopedImages
 from manager.controlapi.lookup import find_service, find_task
 from manager.controlapi.networks import find_network
@@ -95,6 +97,12 @@ def _service_labels(owner: Ownership, service_id: str) -> Mapping[str, str]:
     return service.spec.labels if service is not None else {}
 
 
+def _name_of(owner: Ownership, ref: str) -> str:
+    """For a refusal: the user has not typed the service's ID."""
+    service = owner.view.get(Service, ref)
+    return service.spec.name if service is not None else ref
+
+
 async def _compose_containers(call: Call) -> web.StreamResponse:
     """A deployment looks for the data that Compose has left."""
     _, rows = await _views(call)
@@ -148,7 +156,8 @@ async def _own_logs(call: Call) -> web.StreamResponse:
     if task:
         owner.require_stack(stack_of(find_task(owner.view, task).labels))
     if services:
-        specs.check_names(owner, [ref for ref in services.split(",") if not owner.owns(_service_labels(owner, ref))])
+        foreign = [ref for ref in services.split(",") if not owner.owns(_service_labels(owner, ref))]
+        specs.check_names(owner, [_name_of(owner, ref) for ref in foreign])
     return await call.work()
 
 
@@ -176,6 +185,15 @@ async def _plan(call: Call) -> web.StreamResponse:
 
 async def _data_plan(call: Call) -> web.StreamResponse:
     specs.check_data_request(call.owner, call.request.match_info["name"], await read_json(call.request, DataRequest))
+    return await call.work()
+
+
+async def _grant_check(call: Call) -> web.StreamResponse:
+    owner, stack = call.owner, call.request.match_info["name"]
+    owner.require_stack(stack)
+    planned = await read_json(call.request, GrantCheck)
+    needs = await find_needs(owner, call.images, planned, call.volumes)
+    owner.scope.require(f"stack {stack}", needs)
     return await call.work()
 
 
@@ -273,6 +291,7 @@ RULES: Final[dict[str, Rule]] = {
     "GET /swarm/volumes/locations": _own_stack,
     "POST /swarm/version-key": _own_stack,
     "POST /swarm/stacks/{name}/data-plan": _data_plan,
+    "POST /swarm/stacks/{name}/grant-check": _grant_check,
     "POST /swarm/volumes/remove": _remove_volume,
     "POST /networks/create": _create_network,
     "DELETE /networks/{name}": _remove_network,

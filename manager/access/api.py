@@ -27,6 +27,9 @@ class AccessApi:
     async def change_grants(self, name: str, body: GrantsBody) -> None:
         await self._leader.execute(ops.ChangeGrants(name=name, body=body))
 
+    async def resume(self, name: str) -> None:
+        await self._leader.execute(ops.ResumeClient(name=name))
+
     async def revoke(self, name: str) -> None:
         await self._leader.execute(ops.RevokeClient(name=name))
 
@@ -39,8 +42,9 @@ class AccessApi:
                 role=client.role,
                 address=client.address,
                 created_at=_time(client.meta.created_at),
-                expires_at=_time(client.expires_at),
-                expired=client.expires_at <= now,
+                expires_at=_time(client.suspended_expiry or client.expires_at),
+                expired=(client.suspended_expiry or client.expires_at) <= now,
+                suspended=bool(client.suspended_expiry),
                 stack=client.stack,
                 grants=client.grants,
             )

@@ -16,7 +16,7 @@ NOTICE_NS: Final = 30 * 24 * 3600 * NS
 
 def expiry_problems(view: View, now: int) -> Iterator[Problem]:
     for client in view.all(ApiClient):
-        if client.expires_at - now > NOTICE_NS:
+        if client.suspended_expiry or client.expires_at - now > NOTICE_NS:
             continue
         verb = "expired" if client.expires_at <= now else "expires"
         problem = swarm_problem(

@@ -22,6 +22,7 @@ from api.types.access import (
     ClientBody,
     IssuedCertificate,
 )
+from api.types.objects import Meta
 from api.wire.grants import check_grant, check_stacks
 from ca.certificates import DAY_NS, create_client_root, issue_for_client
 from manager import operations as ops
@@ -44,6 +45,7 @@ def handlers(store: Store) -> ops.Handlers:
     return {
         ops.AddClient: partial(run, _add),
         ops.RevokeClient: partial(run, _revoke),
+        ops.ResumeClient: partial(run, _resume),
         ops.ChangeGrants: partial(run, _change_grants),
     }
 
@@ -89,7 +91,8 @@ def _checked(grants: Iterable[str]) -> list[str]:
 def _add(operation: ops.AddClient, batch: Batch) -> IssuedCertificate:
     _check(operation)
     name, body = operation.name, operation.body
-    if batch.view.get(ApiClient, name) is not None:
+    present = batch.view.get(ApiClient, name)
+    if present is not None and not present.suspended_expiry:  # a new certificate replaces a suspended one
         raise Conflict(f"{name} already has a certificate: choose another name, or run shoal access revoke {name}")
     check_access_port(batch.view)
     stored = next(iter(batch.view.all(ClientAuthority)), None)
@@ -105,6 +108,7 @@ def _add(operation: ops.AddClient, batch: Batch) -> IssuedCertificate:
     batch.put(
         ApiClient(
             id=name,
+            meta=present.meta if present is not None else Meta(),
             role=body.role,
             certificate_pem=certificate,
             expires_at=batch.now + life_ns,
@@ -130,6 +134,13 @@ def _change_grants(operation: ops.ChangeGrants, batch: Batch) -> None:
     if unknown := set(body.deny) - set(client.grants):
         raise InvalidArgument(f"{client.id} has no grant {min(unknown)[:80]!r}: shoal access ls lists its grants")
     batch.put(replace(client, grants=_checked({*client.grants, *body.allow} - set(body.deny))))
+
+
+def _resume(operation: ops.ResumeClient, batch: Batch) -> None:
+    """Any other certificate stays as it is, so the request can be repeated."""
+    client = _find(batch, operation.name)
+    if client.suspended_expiry:
+        batch.put(replace(client, expires_at=client.suspended_expiry, suspended_expiry=0))
 
 
 def _revoke(operation: ops.RevokeClient, batch: Batch) -> None:

@@ -12,7 +12,7 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from api.errors import Internal, NotFound, ShoalError, Unauthorized, Unavailable
-from api.types.access import ApiClient, ClientAuthority
+from api.types.access import ApiClient
 from base.clock import Clock
 from ca.autolock import KeySealer
 from manager.cluster import logarchive, raftkeys
@@ -104,9 +104,9 @@ def force_new_cluster(state_dir: Path, addr: str, clock: Clock, sealer: KeySeale
         storage.close()
 
 
-def revoke_clients(state_dir: Path, clock: Clock, sealer: KeySealer | None = None) -> list[str]:
-    """Remove the certificates of `shoal access` from the log, after `force_new_cluster`. Returns their names. It is
-    done here, so that the manager never listens with them."""
+def suspend_clients(state_dir: Path, clock: Clock, sealer: KeySealer | None = None) -> list[str]:
+    """Suspend the certificates of `shoal access` in the log, after `force_new_cluster`. Returns their names. It is
+    done here, so that the manager never accepts them."""
     from manager.store.store import Batch, Store, encoded  # late: a worker does not load the store
     from manager.store.transitions import Component
 
@@ -120,9 +120,8 @@ def revoke_clients(state_dir: Path, clock: Clock, sealer: KeySealer | None = Non
                 store.apply(entry.index, entry.data)
         batch = Batch(store.view(), clock.now_ns())
         for client in batch.view.all(ApiClient):
-            batch.delete(client)
-        for authority in batch.view.all(ClientAuthority):
-            batch.delete(authority)
+            if not client.suspended_expiry:
+                batch.put(replace(client, expires_at=0, suspended_expiry=client.expires_at))
         if batch.actions:
             last = stored.entries[-1]
             entry = Entry(last.index + 1, last.term, EntryKind.DATA, encoded(Component.CONTROL_API, batch))

@@ -39,9 +39,9 @@ from manager.httpproxy import dnssettings, legoprogram
 from manager.httpproxy.checks import warnings as route_warnings
 from manager.labels import follow
 from manager.labels import names as label_names
+from manager.labels.misspellings import find_misspellings
 from manager.labels.validate import needed, warnings
 from manager.spec import runnable
-from manager.labels.misspellings import find_misspellings
 from manager.store.store import Store
 from manager.store.view import View
 from manager.wireguard.plans import status_of as wireguard_status_of

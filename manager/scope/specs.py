@@ -129,18 +129,24 @@ def check_data_request(owner: Ownership, stack: str, request: DataRequest) -> No
     and include unchanged services, so only what they add counts."""
     owner.require_stack(stack)
     check_names(owner, [*request.leaving, *request.removed])
+    needs = added_needs(owner, [*(service.spec for service in request.services), *request.unselected])
+    for service in request.services:
+        if set(service.project_paths) - {mount.source for mount in service.spec.task_template.container_spec.mounts}:
+            needs.add(never("a path that its service does not mount"))
+    owner.scope.require(f"stack {stack}", needs)
+
+
+def added_needs(owner: Ownership, specs: Iterable[ServiceSpec]) -> set[Need]:
+    """What the specs need, and their present services do not. Raises Forbidden for a service of another stack."""
     needs: set[Need] = set()
-    for spec in (*(service.spec for service in request.services), *request.unselected):
+    for spec in specs:
         owner.require_stack(stack_of(spec.labels))
         check_names(owner, [spec.name])
         added = set(needs_of(owner, spec))
         if (present := owner.view.service_named(spec.name)) is not None:
             added -= set(needs_of(owner, present.spec))
         needs |= added
-    for service in request.services:
-        if set(service.project_paths) - {mount.source for mount in service.spec.task_template.container_spec.mounts}:
-            needs.add(never("a path that its service does not mount"))
-    owner.scope.require(f"stack {stack}", needs)
+    return needs
 
 
 def check_names(owner: Ownership, services: Iterable[str]) -> None:

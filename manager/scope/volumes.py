@@ -4,7 +4,7 @@ existing volume whatever its own options say. Pure."""
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 
 from api.types.swarm import Mount
 from api.types.volumeviews import SwarmVolume
@@ -38,3 +38,10 @@ def for_mount(owner: Ownership, need: Need, mount: Mount) -> Iterator[Need]:
     # A node fills an empty volume or subpath with the image's files, also for a read-only mount.
     if mount.type != "bind" and not (mount.volume_options and mount.volume_options.no_copy):
         yield Need(f"fill:{mount.source}")
+
+
+def needs_of_mounts(owner: Ownership, mounts: Iterable[Mount], rows: Sequence[SwarmVolume]) -> Iterator[Need]:
+    """For the volumes that exist already. `rows`: those of all nodes."""
+    for mount in mounts:
+        for need in needs_of_existing(owner, mount.source, rows):
+            yield from for_mount(owner, need, mount)

@@ -18,6 +18,8 @@ class AccessBackend(Protocol):
 
     async def change_grants(self, name: str, body: GrantsBody) -> None: ...
 
+    async def resume(self, name: str) -> None: ...
+
     async def revoke(self, name: str) -> None: ...
 
 
@@ -42,6 +44,11 @@ def routes(
         await apply()
         return empty()
 
+    async def resume(request: web.Request) -> web.StreamResponse:
+        await backend().resume(request.match_info["name"])
+        await apply()
+        return empty()
+
     async def change_grants(request: web.Request) -> web.StreamResponse:
         await backend().change_grants(request.match_info["name"], await read_json(request, GrantsBody))
         return empty()
@@ -52,6 +59,7 @@ def routes(
     return [
         Route("GET", "/swarm/stacks/{name}/grants", needed_grants),
         Route("POST", "/swarm/access/{name}/grants", change_grants),
+        Route("POST", "/swarm/access/{name}/resume", resume),
         Route("GET", "/swarm/access", clients),
         Route("POST", "/swarm/access/{name}", add),
         Route("DELETE", "/swarm/access/{name}", revoke),

@@ -70,7 +70,13 @@ def routes(backend: Callable[[], StackBackend], images: ImagePinner) -> list[Rou
     async def version_key(request: web.Request) -> web.StreamResponse:
         return reply(request, await backend().version_key(text(request, "stack"), is_admin=is_admin(request)))
 
+    async def grant_check(request: web.Request) -> web.StreamResponse:
+        """Only a stack's certificate needs grants, and `daemon.scope` has refused it if one is missing."""
+        backend()
+        return empty()
+
     return [
+        Route("POST", "/swarm/stacks/{name}/grant-check", grant_check),
         Route("POST", "/swarm/version-key", version_key),
         Route("POST", "/swarm/stacks/{name}/lock", lock),
         Route("DELETE", "/swarm/stacks/{name}/lock", unlock),

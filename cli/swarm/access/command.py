@@ -29,7 +29,7 @@ from api.wire.grants import check_grant, check_stacks, equals_root, is_foreign
 from cli import output
 from cli.output import printable
 from cli.parser import Parser
-from cli.swarm.access import context
+from cli.swarm.access import context, gitexclude
 from cli.swarm.common.connection import connect
 from cli.swarm.nodes.swarm import confirm
 
@@ -81,6 +81,14 @@ def _parser() -> Parser:
     )
     revoke.add_argument("name", help="as given to add")
 
+    resume = commands.add_parser(
+        "resume",
+        help="accept a certificate again after a restore",
+        description="Accept a certificate that shoal restore has suspended. Leave out those revoked since the backup.",
+        examples=["ci"],
+    )
+    resume.add_argument("name", help="as given to add")
+
     allow = commands.add_parser(
         "allow",
         help="add grants to a stack's certificate",
@@ -96,7 +104,8 @@ def _parser() -> Parser:
     for command in (allow, deny):
         command.add_argument("name", help="as given to add")
         command.add_argument("grants", nargs="+", metavar="GRANT", help="KIND:VALUE")
-    for command, run in ((add, _add), (allow, _allow), (deny, _deny), (ls, _list), (revoke, _revoke)):
+    runs = ((add, _add), (allow, _allow), (deny, _deny), (ls, _list), (resume, _resume), (revoke, _revoke))
+    for command, run in runs:
         command.add_target(nested=True)
         command.set_defaults(run=run)
     return parser
@@ -115,6 +124,8 @@ def _list(client: Client, given: argparse.Namespace) -> str:
     rows = [["NAME", "ROLE", "ADDRESS", "CREATED", "EXPIRES", "STACK", "GRANTS"]]
     for view in decode(body, list[ClientView]):
         expires = "expired" if view.expired else output.moment(view.expires_at)
+        if view.suspended and not view.expired:
+            expires = "suspended"
         rows.append(
             [
                 view.name,
@@ -153,6 +164,8 @@ def _add(client: Client, given: argparse.Namespace) -> str:
                 client.request("DELETE", path)
             raise
     output.warn(*issued.warnings)
+    if gitexclude.exclude(target):
+        output.note(f"{target} is in a git repository, and is now in its info/exclude. Move it away before a build")
     _warn_of_risks(given.name, grants)
     rights = {
         ADMIN: "an administrator, with root access to every node",
@@ -162,7 +175,7 @@ def _add(client: Client, given: argparse.Namespace) -> str:
     return (
         f"{given.name} is {rights}, at {context.host_url(address)}.\n"
         f"{printable(str(target))} has the private key, so pass it on privately. On the client, run:\n"
-        f"  docker context import swarm {shlex.quote(printable(target.name))} && docker context use swarm"
+        f"  docker context import prod {shlex.quote(printable(target.name))} && docker context use prod"
     )
 
 
@@ -226,6 +239,13 @@ def _new_file(path: Path) -> Iterator[BinaryIO]:
         if isinstance(error, OSError):
             raise InvalidArgument(f"cannot write {path}: {error.strerror}") from None
         raise
+
+
+def _resume(client: Client, given: argparse.Namespace) -> str:
+    client.request("POST", f"{_path_of(given.name)}/resume")
+    if any(view.name == given.name and view.expired for view in client.get(PATH, list[ClientView])):
+        raise InvalidArgument(f"the certificate of {given.name} has expired: revoke it, and add a new one")
+    return f"the certificate of {given.name} is accepted"
 
 
 def _revoke(client: Client, given: argparse.Namespace) -> str:

@@ -25,6 +25,7 @@ from cli.swarm.common.retry import retried
 from cli.swarm.deploy import (
     differences,
     earlierdefaults,
+    grants,
     hostnetworks,
     images,
     pruning,
@@ -127,6 +128,7 @@ def _deploy(client: Client, given: argparse.Namespace) -> str:
             project, config, stack, services_of(client, name), history.variables, given.allow_unset
         )
         deployment.notes += notes
+        grants.require(client, info, stack, {} if given.no_build else to_build, given.build_arg)
         deployment.notes += usedports.check(client, stack, is_allowed=given.allow_used_ports)
         options = [flag for flag, is_given in (("--pull", given.pull), ("--no-cache", given.no_cache)) if is_given]
         options += [f"--build-arg={argument}" for argument in given.build_arg]

@@ -86,7 +86,7 @@ def pin(
     pull = pull or service.pull
     if local is not None and current is not None and not pull and _was_pulled_for(current, name, local):
         _set(service, name, {IMAGE_ID: current.spec.task_template.container_spec.labels[IMAGE_ID]})
-        return f"{service.spec.name}: keeps its local image, although {name} was pulled since. --pull deploys that one"
+        return ""  # as for any tag of a registry, only --pull changes the service
     known = _pinned(current.spec, name) if current is not None else ""
     known = known or (digest and f"{name}@{digest}")
     if known and not pull:

@@ -4,17 +4,20 @@ from __future__ import annotations
 
 import asyncio
 import fcntl
+import ssl
 from pathlib import Path
 
 import pytest
 from aiohttp import web
 
 from api import errors
-from api.types.access import ClientBody
+from api.types.access import ApiClient, ClientBody
 from ca.identity import IdentityStore
 from cli.host.backup import catch_up, read, restore, run_backup, run_restore, take
 from cli.swarm.access.context import new_key
+from daemon.access.port import AccessPort
 from daemon.swarm.state import NodeState, read_state, write_state
+from manager.access.expiry import expiry_problems
 from tests.unit.manager.swarm import Swarm, service_spec
 
 SECRET = b"correct horse battery"
@@ -42,7 +45,8 @@ async def test_a_live_manager_is_backed_up_and_begins_again_elsewhere(
         await host.control().create_service(service_spec(replicas=2))
         second = await swarm.add_manager("m2")
         cluster = await host.control().get_cluster()
-        await host.manager.access.add("eve", ClientBody(role="admin", request=new_key()[1], address="m1"))
+        for name in ("ann", "eve"):
+            await host.manager.access.add(name, ClientBody(role="admin", request=new_key()[1], address="m1"))
         made = take(root, target, SECRET)
         assert target.stat().st_mode & 0o777 == 0o600
         assert cluster.join_tokens.worker.encode() not in target.read_bytes()
@@ -62,12 +66,31 @@ async def test_a_live_manager_is_backed_up_and_begins_again_elsewhere(
         assert len(host.control_raft().status().members) == 1
         with pytest.raises(errors.Conflict, match="already"):
             restore(new, target, SECRET)
-        assert await host.manager.access.clients() == []
+        await check_suspension(host.manager)
         await host.kill()
         restore(tmp_path / "kept", target, SECRET, force=True, keep_clients=True)
         host.directory = tmp_path / "kept/swarm"
         await host.start_manager()
-        assert [client.name for client in await host.manager.access.clients()] == ["eve"]
+        assert [client.name for client in await host.manager.access.clients() if not client.suspended] == ["ann", "eve"]
+
+
+async def check_suspension(manager) -> None:
+    def refusal(certificate_pem: bytes) -> str:
+        port = AccessPort()
+        port._read_clients(manager.store.view())
+        return port._refusal([ssl.PEM_cert_to_DER_cert(certificate_pem.decode())])
+
+    ann, eve = (manager.store.view().get(ApiClient, name) for name in ("ann", "eve"))
+    assert [client.suspended for client in await manager.access.clients()] == [True, True]
+    assert refusal(ann.certificate_pem).endswith("shoal access resume ann")
+    assert ann.expires_at == 0, "release 0.5.0 reads only this field"
+    assert list(expiry_problems(manager.store.view(), manager.store.clock.now_ns())) == []
+    await manager.access.resume("ann")
+    assert refusal(ann.certificate_pem) == ""
+    assert "suspended" in refusal(eve.certificate_pem)
+    issued = await manager.access.add("eve", ClientBody(role="admin", request=new_key()[1], address="m1"))
+    assert refusal(issued.certificate.encode()) == ""
+    assert "revoked" in refusal(eve.certificate_pem)
 
 
 async def test_what_can_not_be_trusted_is_refused(tmp_path: Path) -> None:

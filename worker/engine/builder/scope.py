@@ -63,10 +63,14 @@ def require(limits: BuildScope | None, grant: str) -> None:
 
 
 def check_download(limits: BuildScope | None, address: str) -> None:
-    """The daemon downloads from the host's network, which has more than containers reach. An unusual address needs a
-    grant as a whole, because parsers disagree on its host."""
+    """The daemon downloads from the host's network, which has more than containers reach."""
+    require(limits, download_grant(address))
+
+
+def download_grant(address: str) -> str:
+    """An unusual address needs a grant as a whole, because parsers disagree on its host."""
     plain = re.match(r"(?:[a-z]+://(?:[\w.:%~-]+@)?([\w.:-]+)/|git@([\w.-]+):)", address, re.ASCII)
-    require(limits, f"download:{plain[1] or plain[2]}" if plain else f"download:{address}")
+    return f"download:{plain[1] or plain[2]}" if plain else f"download:{address}"
 
 
 def mark(scope: Scope) -> str:
