@@ -23,6 +23,7 @@ from cli.swarm.common.compose import Project, references_in
 from cli.swarm.common.connection import connect
 from cli.swarm.common.retry import retried
 from cli.swarm.deploy import (
+    counts,
     differences,
     earlierdefaults,
     grants,
@@ -161,6 +162,7 @@ def _deploy(client: Client, given: argparse.Namespace) -> str:
             ]
             removals = pruning.order(stack, current, orphans if given.prune else [], detach=given.detach)
             deployment.notes += removals.notes
+            deployment.notes += counts.inherit(stack, current, [*removals.first, *removals.last])
             deployment.known_warnings = set(history.warnings) if current else set()
             if not current:
                 output.note(differences.GENERAL)
