@@ -13,7 +13,7 @@ from api.types.volumelocations import DataLocation
 from api.wire.grants import Need
 from manager import canary
 from manager import operations as ops
-from manager.controlapi import networks, secrets, validate
+from manager.controlapi import networks, secrets
 from manager.controlapi.lookup import find_service
 from manager.scope import sizes, specs
 from manager.scope.fields import needs_of
@@ -91,8 +91,6 @@ def _check_revision(owner: Ownership, operation: ops.BeginRevision, images: Coll
     for spec in operation.services:
         present = owner.view.service_named(spec.name)
         specs.check_service(owner, spec, present, images)
-        # An invalid spec in the history would stop a restore of the whole site.
-        validate.service_spec(spec, present.spec if present is not None else None)
     if operation.data is not None:
         specs.check_data_request(owner, operation.stack, operation.data)
 

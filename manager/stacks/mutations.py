@@ -11,9 +11,11 @@ from msgspec.structs import replace
 from api.errors import Conflict
 from api.types.dataplan import DataRequest, DataService
 from api.types.datarecords import DataRecord
+from api.types.objects import Service
 from api.types.stacks import Result, StackLock, StackRevision
 from manager import canary
 from manager import operations as ops
+from manager.controlapi import validate
 from manager.data import records
 from manager.data.plan import admit
 from manager.spec import updatestatus
@@ -70,6 +72,7 @@ def _begin(operation: ops.BeginRevision, batch: Batch) -> int:
     lock = locks.renewed(batch.view, stack, operation.token, now)
     if lock.revision:
         return lock.revision  # a repeated request
+    _validate(operation, batch)
     revisions, present = history.of_stack(batch.view, stack), history.present(batch.view, stack)
     number = revisions[-1].number + 1 if revisions else 1
     added = []
@@ -94,9 +97,35 @@ def _begin(operation: ops.BeginRevision, batch: Batch) -> int:
             room -= earlier.size
     accepting = [name for name, record in admission.records.items() if record.accepted is not None]
     lock = replace(lock, allows_closed_ports=operation.allow_closed_ports)
-    batch.put(replace(lock, revision=number, records=_store_records(batch, admission), accepting=accepting))
+    new_records = _store_records(batch, admission, _find_undone_failures(operation, batch))
+    batch.put(replace(lock, revision=number, records=new_records, accepting=accepting))
     _store(batch, added)
     return number
+
+
+def _validate(operation: ops.BeginRevision, batch: Batch) -> None:
+    """Raises InvalidArgument. An invalid spec in the history would stop a restore of the whole site."""
+    for spec in operation.services:
+        present = batch.view.service_named(spec.name)
+        validate.service_spec(spec, present.spec if present is not None else None)
+
+
+def _find_undone_failures(operation: ops.BeginRevision, batch: Batch) -> list[Service]:
+    """The services whose failed update was rolled back, and that the user now wants just as they run. No update will
+    end the report of that failure, because nothing changes."""
+    services = history.services_of(batch.view, operation.stack)
+    if not operation.rollback_to:  # a deployment says nothing about the services that it has not selected
+        selected = {service.spec.name for service in operation.data.services} if operation.data is not None else set()
+        services = [service for service in services if service.spec.name in selected]
+    touched = {*(spec.name for spec in operation.services), *operation.removed}
+    return [
+        service
+        for service in services
+        if (status := service.update_status) is not None
+        and status.state == updatestatus.ROLLED_BACK
+        and status.failure
+        and service.spec.name not in touched
+    ]
 
 
 def _admission(operation: ops.BeginRevision, batch: Batch) -> admit.Admission:
@@ -110,16 +139,25 @@ def _admission(operation: ops.BeginRevision, batch: Batch) -> admit.Admission:
     return admit.begin(batch.view, operation.stack, request, has_file=operation.data is not None)
 
 
-def _store_records(batch: Batch, admission: admit.Admission) -> dict[str, DataRecord]:
-    """Returns those of the services that do not exist yet."""
+def _store_records(batch: Batch, admission: admit.Admission, undone: list[Service]) -> dict[str, DataRecord]:
+    """Returns those of the services that do not exist yet. Also removes the failure from the `undone` services, because
+    a transaction writes a service only once."""
     new = {}
+    changed = {service.id: _without_failure(service) for service in undone}
     for name, record in admission.records.items():
         service = batch.view.service_named(name)
         if service is None:
             new[name] = record
         elif service.data != record:
-            batch.put_state(replace(service, data=record))
+            changed[service.id] = replace(changed.get(service.id, service), data=record)
+    for service in changed.values():
+        batch.put_state(service)
     return new
+
+
+def _without_failure(service: Service) -> Service:
+    assert service.update_status is not None
+    return replace(service, update_status=replace(service.update_status, failure=""))
 
 
 def _finish(operation: ops.FinishRevision, batch: Batch) -> int:

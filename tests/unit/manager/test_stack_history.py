@@ -10,8 +10,10 @@ import pytest_asyncio
 from msgspec.structs import replace
 
 from api.errors import Conflict, InvalidArgument
+from api.types.dataplan import DataRequest, DataService
 from api.types.imagetransfer import NeededImagesRequest
 from api.types.labels import STACK_LABEL
+from api.types.objects import UpdateStatus
 from api.types.stacks import (
     LOCK_S,
     Failure,
@@ -26,6 +28,7 @@ from api.types.stacks import (
 from api.types.swarm import PinnedImage, ServiceSpec
 from base.clock import NS
 from manager.images import pins, placement
+from manager.problems.rules import of_service
 from manager.stacks import history, locks, outcome
 from manager.stacks.api import StackApi
 from manager.store.store import Batch
@@ -221,3 +224,40 @@ async def test_the_variables_of_the_last_file_outlast_a_rollback_and_a_failure(s
     await deploy(swarm, 2)
     await finish_with(swarm, 3, result="failed", variables=[])
     assert (await stacks(swarm.first).history("shop", specs=False)).variables == variables
+
+
+async def test_a_revision_with_an_invalid_spec_is_refused_for_every_client(swarm: Swarm) -> None:
+    api = stacks(swarm.first)
+    await api.lock("shop", LockBody(token="t", holder="ann"))
+    invalid = replace(web(1), labels=web(1).labels | {"shoal.volumes": "sometimes"})
+    with pytest.raises(InvalidArgument, match="sometimes"):
+        await api.begin("shop", RevisionBody(token="t", services=[invalid]))
+    assert await api.begin("shop", RevisionBody(token="t", services=[web(1)])) == 1
+
+
+@pytest.mark.parametrize(
+    ("body", "is_reported"),
+    [
+        ({"data": DataRequest(services=[DataService(spec=web(1))])}, False),
+        ({"data": DataRequest(rollback_to=1), "rollback_to": 1}, False),
+        ({"data": DataRequest(unselected=[web(1)])}, True),
+    ],
+    ids=["the edit is undone", "a rollback", "another service is deployed"],
+)
+async def test_a_deployment_without_a_change_ends_the_report_of_a_failed_update(swarm: Swarm, body, is_reported):
+    store = swarm.control_store()
+
+    def fail(batch: Batch) -> None:
+        status = UpdateStatus(state="rollback_completed", started_at=batch.now, failure="task: non-zero exit (1)")
+        batch.put(replace(batch.view.service_named("shop_web"), update_status=status))
+
+    def problems() -> list[str]:
+        service = store.view().service_named("shop_web")
+        return [problem.what for problem in of_service(store.view(), service, store.clock.now_ns())]
+
+    await deploy(swarm, 1)
+    await store.update(Component.CONTROL_API, fail)
+    assert problems() == ["The update of shop_web failed, and was rolled back"]
+    await stacks(swarm.first).lock("shop", LockBody(token="t", holder="ann"))
+    await stacks(swarm.first).begin("shop", RevisionBody(token="t", **body))
+    assert bool(problems()) == is_reported
