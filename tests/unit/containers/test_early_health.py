@@ -176,7 +176,21 @@ async def test_a_task_that_sets_up_new_data_waits_for_the_regular_check(
     await asyncio.sleep(0.5)  # the first check has begun
     if writes:
         (data / "postmaster.pid").touch()
+        (data / "PG_VERSION").touch()
     assert await program.becomes(HEALTHY) == healthy_at
+
+
+@pytest.mark.parametrize("image_volumes", [{}, {"/run/app": {}}])
+async def test_a_volume_that_gets_only_a_pid_file_is_no_new_data(program: Program, bench: Bench, image_volumes) -> None:
+    bench.images.config["Volumes"] = image_volumes
+    data = bench.volumes.directory / "data"
+    data.mkdir(parents=True)
+    program.takes = lambda age: 1 if age < 1 else 0
+    await program.start(host={"binds": ["data:/run/app"]})
+    await asyncio.sleep(0.5)
+    (data / "pids").mkdir()
+    (data / "pids/server.pid").touch()
+    assert await program.becomes(HEALTHY) == 1.1
 
 
 @pytest.mark.parametrize(("target", "healthy_at"), [("/data", 30), ("/tmp", 0.1)])
