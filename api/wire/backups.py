@@ -12,8 +12,9 @@ from base.text import decoded, whole
 RETENTION_UNITS: Final = ("last", "hourly", "daily", "weekly", "monthly", "yearly")
 KNOWN_HOSTS: Final = "SSH_KNOWN_HOSTS"
 CA_CERTIFICATE: Final = "CERTIFICATE"
+PASSWORD: Final = "RESTIC_PASSWORD"
 VARIABLES: Final = (
-    "RESTIC_PASSWORD",
+    PASSWORD,
     "AWS_ACCESS_KEY_ID",
     "AWS_SECRET_ACCESS_KEY",
     "AWS_SESSION_TOKEN",
@@ -21,6 +22,7 @@ VARIABLES: Final = (
 )
 """Passed to restic. Others are refused, because some of them make it run programs."""
 
+_COMMENT = re.compile(r"[ \t]#")
 _SFTP = re.compile(r"sftp:(?P<login>\w[\w.-]*@\w[\w.-]*):(?P<path>.+)", re.ASCII)
 _SFTP_URL = re.compile(
     r"sftp://(?P<user>\w[\w.-]*)@(?P<host>\w[\w.-]*|\[[0-9a-fA-F:]+\])(:(?P<port>\d{1,5}))?/.+", re.ASCII
@@ -110,6 +112,29 @@ def earlier_reading(content: bytes) -> Credentials | None:
         return None
 
 
+def other_readings(content: bytes) -> list[Credentials]:
+    """For a repository that refuses the password of `parse_credentials`.
+
+    That password keeps a comment at the end of its line, because existing repositories have it so, and nodes of release
+    0.5.0 must open new ones. A repository that restic has created from the same file in a shell lacks the comment.
+    """
+    credentials = parse_credentials(content)
+    password = credentials.variables[PASSWORD]
+    readings = [earlier_reading(content)]
+    if (plain := _without_comment(password)) not in ("", password):
+        readings.append(credentials._replace(variables=credentials.variables | {PASSWORD: plain}))
+    return [reading for reading in readings if reading is not None]
+
+
+def _without_comment(value: str) -> str:
+    comment = _COMMENT.search(value)
+    return _unquoted(value[: comment.start()].rstrip()) if comment is not None else value
+
+
+def _unquoted(value: str) -> str:
+    return value[1:-1] if len(value) > 1 and value[0] == value[-1] and value[0] in "'\"" else value
+
+
 def _parse(text: str) -> Credentials:
     blocks = [(match[1], f"{match[0]}\n") for match in _PEM.finditer(text)]
     variables, hosts = {}, []
@@ -122,13 +147,14 @@ def _parse(text: str) -> Credentials:
                 f"line {number} of the backup credentials is not NAME=value with one of these names: "
                 f"{', '.join(VARIABLES)}, {KNOWN_HOSTS}"
             )
-        if len(value) > 1 and value[0] == value[-1] and value[0] in "'\"":
-            value = value[1:-1]
+        if name not in (PASSWORD, KNOWN_HOSTS):  # keys and regions have no spaces
+            value = _without_comment(value)
+        value = _unquoted(value)
         if name == KNOWN_HOSTS:
             hosts.append(f"{value}\n")
         else:
             variables[name] = value
-    if not variables.get("RESTIC_PASSWORD"):
+    if not variables.get(PASSWORD):
         raise InvalidArgument("the backup credentials have no line RESTIC_PASSWORD=...")
     return Credentials(
         variables,

@@ -105,7 +105,7 @@ class Restic:
         self._location = repository.location
         self._read_only = repository.read_only
         self._credentials = backups.parse_credentials(repository.credentials)
-        self._earlier_credentials = backups.earlier_reading(repository.credentials)
+        self._other_credentials = backups.other_readings(repository.credentials)
         self._cache = cache
         self._show = waiting
 
@@ -124,8 +124,8 @@ class Restic:
         if self._location.startswith("/") and not await pathcalls.run(self._location, Path(self._location).is_dir):
             raise InvalidArgument(f"backup directory {self._location} does not exist on node {socket.gethostname()}")
         code, data, errors = await self._briefly(["cat", "config", "--no-lock"])
-        if code and _WRONG_PASSWORD in errors and self._earlier_credentials is not None:
-            self._credentials, self._earlier_credentials = self._earlier_credentials, None
+        if code and _WRONG_PASSWORD in errors and self._other_credentials:
+            self._credentials = self._other_credentials.pop(0)
             return await self.find(expected=expected)
         reason, asks, _ = errors.partition(_MISSING)
         if code and (not asks or (expected and not _ABSENT.search(reason))):

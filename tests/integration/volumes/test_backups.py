@@ -327,6 +327,13 @@ async def test_cr_line_ends_are_no_part_of_the_password_and_repositories_of_0_2_
     assert await node.restores.snapshots(order(earlier, credentials).repository) == []
 
 
+@pytest.mark.parametrize("password", ["secret", "secret  # note"])
+async def test_a_repository_opens_whether_or_not_its_password_has_the_comment_of_its_line(node, tmp_path, password):
+    plain_restic(repository := tmp_path / "existing", "init", password=password)
+    credentials = b"RESTIC_PASSWORD=secret  # note\n"
+    assert await node.restores.snapshots(order(repository, credentials).repository) == []
+
+
 async def test_with_reflinks_the_local_copy_takes_no_space(location, tmp_path):
     """The volume fills more than half of the disk."""
     image = tmp_path / "disk"

@@ -3,7 +3,13 @@
 import pytest
 
 from api.errors import InvalidArgument
-from api.wire.backups import parse_credentials, refuse_misread_password, refuse_password, ssh_destination
+from api.wire.backups import (
+    other_readings,
+    parse_credentials,
+    refuse_misread_password,
+    refuse_password,
+    ssh_destination,
+)
 
 KEY = "-----BEGIN OPENSSH PRIVATE KEY-----\nAAAA=\n-----END OPENSSH PRIVATE KEY-----\n"
 TEXT = f"# shop\nexport RESTIC_PASSWORD='a b=c'\n\nSSH_KNOWN_HOSTS=nas ssh-ed25519 AAAA\n{KEY}"
@@ -58,3 +64,17 @@ def test_a_password_that_restic_ignores_is_refused_only_in_a_new_location():
 @pytest.mark.parametrize("host", ["host", "host:9000", "https://host", "https://host:9000", "http://[::1]:9000"])
 def test_an_at_sign_in_a_path_is_no_password(host):
     assert refuse_password(f"s3:{host}/bucket/ann@home") is None
+
+
+@pytest.mark.parametrize(
+    ("value", "key", "password", "other_passwords"),
+    [
+        ("abc  # note", "abc", "abc  # note", ["abc"]),
+        ('"abc" # note', "abc", '"abc" # note', ["abc"]),
+        ("abc#def", "abc#def", "abc#def", []),
+    ],
+)
+def test_a_comment_is_no_part_of_a_key_and_a_password_is_tried_both_ways(value, key, password, other_passwords):
+    content = f"RESTIC_PASSWORD={value}\nAWS_ACCESS_KEY_ID={value}\n".encode()
+    assert parse_credentials(content).variables == {"RESTIC_PASSWORD": password, "AWS_ACCESS_KEY_ID": key}
+    assert [reading.variables["RESTIC_PASSWORD"] for reading in other_readings(content)] == other_passwords
