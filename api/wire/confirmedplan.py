@@ -1,4 +1,4 @@
-"""Limits a deployment or rollback to the plan that a user of the web UI has confirmed. Pure."""
+"""Limits a deployment, rollback or removal to the plan that a user of the web UI has confirmed. Pure."""
 
 from __future__ import annotations
 
@@ -10,7 +10,8 @@ import msgspec
 from api.errors import Conflict
 
 VARIABLE: Final = "SHOAL_CONFIRMED_PLAN"
-"""If it is set, a dry run ends with the digest of its plan, and a real run requires the plan with this digest."""
+"""If it is set, a dry run ends with the digest of its plan, and a real run requires the plan with this digest. The
+plan of a removal is the sorted list of the stack's services."""
 
 
 def digest(plan: object) -> str:

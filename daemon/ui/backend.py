@@ -151,7 +151,7 @@ class UiBackend:
         else:
             log.info("page stack %s %s=%s", who, what.verb, name)
             if what.verb == "remove":
-                await stacks.remove(name, user)
+                await stacks.remove(name, user, what.services)
             elif lines := await stacks.deploy(name, StackFile(file=what.file), user, what.confirmed):
                 await _reply(line, msgspec.json.encode(lines))
                 return

@@ -55,6 +55,7 @@ class StackBody(Api):
     file: str = ""
     with_digest: bool = False
     confirmed: str | None = None
+    services: list[str] | None = None
 
 
 class RollbackBody(Api):
@@ -163,7 +164,7 @@ class UiServer:
         _check_header(request)
         wanted = await read_json(request, StackBody)
         name, verb = request.match_info["name"], request.match_info["verb"]
-        what = wire.ChangeStack(name, verb, wanted.file, wanted.with_digest, wanted.confirmed)
+        what = wire.ChangeStack(name, verb, wanted.file, wanted.with_digest, wanted.confirmed, wanted.services)
         return await self._response(request, what)
 
     async def _revision(self, request: web.Request) -> web.StreamResponse:

@@ -116,7 +116,9 @@ class Stacks:
         if revision is None:
             raise NotFound(f"{name} has no revision {number}")
         earlier = revisiondiff.good_before(revisions, revision.number)
-        return list(revisiondiff.changes(earlier[-1].services if earlier else [], revision.services, show_values=False))
+        changes = revisiondiff.changes(earlier[-1].services if earlier else [], revision.services, show_values=False)
+        not_deployed = revision.failure.not_deployed if revision.failure is not None else []
+        return [change for change in changes if change.service not in not_deployed]
 
     async def plan(self, name: str, wanted: StackFile) -> Plan:
         """Raises as `deploy`."""
@@ -177,12 +179,15 @@ class Stacks:
             if lock := (await self._history(name)).lock:
                 raise Conflict(f"nothing was {undone}: {lock.holder} is deploying {name}. Try again afterwards{advice}")
 
-    async def remove(self, name: str, author: str) -> None:
-        """Its volumes stay. An absent stack is no error. Raises as `roll_back`."""
+    async def remove(self, name: str, author: str, services: Sequence[str] | None = None) -> None:
+        """Its volumes stay. An absent stack is no error. `services`: those that the user has seen; nothing is removed
+        if the stack has others by now. Raises as `roll_back`."""
+        confirmed = None if services is None else confirmedplan.digest(sorted(services))
         await self._refuse_during_deployment(name, "removed")
         query = "filters=" + quote(msgspec.json.encode({"label": [f"{STACK_LABEL}={name}"]}))
         try:
-            await self._shoal(["rm", name, "--timeout=1"], author=author)  # a deployment may have begun just now
+            # The time limit is for a deployment that has begun just now.
+            await self._shoal(["rm", name, "--timeout=1"], author=author, plan=confirmed)
         except InvalidArgument:
             for kind in ("services", "secrets", "configs", "networks"):
                 if await self._api.call("GET", kind, list[object], query=query):

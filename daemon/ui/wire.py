@@ -42,13 +42,14 @@ class ReadStack(msgspec.Struct, tag="ReadStack"):
 
 class ChangeStack(msgspec.Struct, tag="ChangeStack"):
     """`verb`: plan, deploy or remove. `with_digest`: the response to plan is a `Plan`, not only its lines.
-    `confirmed`: for deploy, `Plan.digest`."""
+    `confirmed`: for deploy, `Plan.digest`. `services`: for remove, those that the user has seen."""
 
     name: str
     verb: str
     file: str
     with_digest: bool = False
     confirmed: str | None = None
+    services: list[str] | None = None
 
 
 class ReadRevision(msgspec.Struct, tag="ReadRevision"):

@@ -3,17 +3,19 @@
 from __future__ import annotations
 
 import argparse
+import os
 from collections.abc import Iterator, Sequence
 from functools import partial
 from typing import Final, NamedTuple
 
 from api.client.client import Client, segment
-from api.errors import Conflict, Forbidden, InvalidArgument, NotFound
+from api.errors import Cancelled, Conflict, Forbidden, InvalidArgument, NotFound, ShoalError
 from api.types.labels import STACK_LABEL
 from api.types.network import Network
 from api.types.servicestatus import PlannedChange, PlannedResult, PlanRequest
 from api.types.swarm_views import SpecView
 from api.types.volumeviews import RemovalBody, SwarmVolume, SwarmVolumes
+from api.wire import confirmedplan
 from base.text import human_size
 from cli import output
 from cli.parser import STACK, Parser
@@ -21,7 +23,6 @@ from cli.swarm.common.connection import connect
 from cli.swarm.common.retry import retried
 from cli.swarm.deploy.lock import Lock, history_of, locked, stack_path
 from cli.swarm.deploy.model import mounts_of
-from cli.swarm.deploy.swarm import services_of
 from cli.swarm.nodes.swarm import confirm, wait
 
 TIMEOUT_S: Final = 600
@@ -64,6 +65,7 @@ def _remove_stack(client: Client, lock: Lock, given: argparse.Namespace) -> str:
     if not objects and not volumes:
         hint = "--volumes removes the volumes that it has left" if own else f"{output.program} ls lists the names"
         raise NotFound(f"stack {name} not found: {hint}")
+    _require_confirmed(client, name)
     _check_removable(client, name, services)
     plan = [f"remove {found.kind} {found.name}" for found in objects] + [_deletion(row) for row in volumes]
     if given.volumes:
@@ -74,9 +76,7 @@ def _remove_stack(client: Client, lock: Lock, given: argparse.Namespace) -> str:
     if not confirm(plan, given):
         return "dry run: nothing was removed"
     lock.confirm()
-    left = [reason for found in objects if (reason := _remove_object(client, found))]
-    for row in volumes:
-        wait(partial(_remove_when_unused, client, row), given.timeout)
+    left = _remove_all(client, name, objects, volumes, given.timeout)
     if given.volumes and listing.warnings:
         left.append("any volumes on the nodes that did not respond")
     if left:
@@ -90,12 +90,56 @@ def _remove_stack(client: Client, lock: Lock, given: argparse.Namespace) -> str:
     return f"removed {name}"
 
 
+def _require_confirmed(client: Client, stack: str) -> None:
+    """A user of the web UI has agreed to the removal of the services in its dialog, and of no later ones."""
+    if (confirmed := os.environ.get(confirmedplan.VARIABLE)) is not None:
+        confirmedplan.require(confirmed, sorted(retried(lambda: _service_names(client, stack))), stack)
+
+
+def _remove_all(
+    client: Client, stack: str, objects: Sequence[_Object], volumes: Sequence[SwarmVolume], timeout_s: float
+) -> list[str]:
+    """Returns what stays, each with the reason. One object that stays does not keep the others."""
+    left = []
+    for position, found in enumerate(objects):
+        try:
+            left.append(_remove_object(client, found))
+        except (ShoalError, KeyboardInterrupt) as error:
+            rest = [f"{other.kind} {other.name}" for other in objects[position:]]
+            raise _stopped(stack, error, [*filter(None, left), *rest, *map(_volume_name, volumes)]) from None
+    for position, row in enumerate(volumes):
+        try:
+            wait(partial(_remove_when_unused, client, row), timeout_s)
+        except ShoalError as error:
+            left.append(f"{_volume_name(row)}: {error.message}")
+        except KeyboardInterrupt as error:
+            raise _stopped(stack, error, [*filter(None, left), *map(_volume_name, volumes[position:])]) from None
+    return list(filter(None, left))
+
+
+def _stopped(stack: str, error: BaseException, left: Sequence[str]) -> ShoalError:
+    heading = f"The removal of {stack} is not complete. Run the command again to remove:"
+    if isinstance(error, ShoalError):
+        return Conflict("\n  ".join([f"{error.message}\n{heading}", *left]))
+    return Cancelled("\n  ".join([f"interrupted. {heading}", *left]))
+
+
+def _volume_name(row: SwarmVolume) -> str:
+    return f"volume {row.name} on {row.node}"
+
+
+def _service_names(client: Client, stack: str) -> set[str]:
+    """Also those of `shoal run`."""
+    services = client.get("/services", list[SpecView], filters={"label": [f"{STACK_LABEL}={stack}"]})
+    return {service.spec["Name"] for service in services}
+
+
 def _check_removable(client: Client, stack: str, services: set[str]) -> None:
     """A stack's certificate may not remove a service beyond its grants, and must not leave half of the stack."""
     changes = [PlannedChange(kind="services", verb="remove", ref=name) for name in sorted(services)]
     results = retried(lambda: client.post("/swarm/plan", list[PlannedResult], PlanRequest(changes=changes)))
     # A service of `shoal run` may have gone meanwhile.
-    present = retried(lambda: services_of(client, stack))
+    present = retried(lambda: _service_names(client, stack))
     if errors := [result.error for result in results if result.error and result.name in present]:
         raise Conflict("\n  ".join(["nothing was removed:", *errors]))
 

@@ -87,7 +87,7 @@ function removal({ model }, stack) {
       ...Warnings.map((text) => el("p.note", null, text)),
     ];
     if (!await sure(`Remove ${stack}`, lines, "Remove")) return false;
-    await ask(stack, "remove");
+    await ask(stack, "remove", { Services: services.map((service) => service.Name) });
     location.hash = "#/";
     return true;
   }

@@ -194,6 +194,10 @@ async def test_only_the_confirmed_plan_is_carried_out(api: Api, stacks: Stacks) 
     with pytest.raises(InvalidArgument, match="no longer the one that you confirmed"):
         await stacks.deploy("blog", third, "ann", deployment.digest)
 
-    await stacks.remove("blog", "ann")
+    api.ok("POST", "/services/create", added | {"TaskTemplate": task})
+    with pytest.raises(InvalidArgument, match="no longer the one that you confirmed"):
+        await stacks.remove("blog", "ann", ["blog_web"])
+    assert variables() == ["RELEASE=fixed"]
+    await stacks.remove("blog", "ann", ["blog_web", "blog_added"])
     assert "blog_web" not in [service["Spec"]["Name"] for service in api.ok("GET", "/services")]
     await stacks.remove("blog", "ann")  # an absent stack is no error
