@@ -123,6 +123,8 @@ class ProblemEntry(msgspec.Struct, kw_only=True, frozen=True, rename=docker_name
     """When the managers first saw it, in RFC 3339."""
     level: str = ""
     """`DOWN` if something does not serve at all because of it, otherwise `DEGRADED`. Empty before release 0.5.0."""
+    revision: int = 0
+    """The last revision of the service's stack, if the problem began with that deployment."""
 
 
 class Problem(ProblemEntry, kw_only=True, frozen=True):

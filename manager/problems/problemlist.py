@@ -26,6 +26,7 @@ from manager import operations as ops
 from manager.leadership import without_leader_problems
 from manager.orchestrator.restart import FAILURES
 from manager.problems.causes import grouped
+from manager.problems.deployments import with_deployments
 from manager.problems.leaderless import Contacts
 from manager.problems.nodehealth import NodeHealth
 from manager.problems.outages import is_down
@@ -140,6 +141,7 @@ class ProblemList:
         self.start_times.follow_clock(now, self._monotonic_ns())
         problems = grouped(view, self.start_times.stamped(found, now), now)
         problems = self.start_times.backdated(problems, partial(self._find_first_failure, view, now), now)
+        problems = with_deployments(view, problems)
         self.start_times.count(problems, now)
         return problems
 

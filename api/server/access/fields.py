@@ -192,13 +192,16 @@ FIELDS: Final[dict[str, Fields]] = {
     "overview.TaskSummary": Fields("id service_id node_id slot state desired since", reason=error),
     "overview.UsageSummary": Fields("node_id cpu memory_bytes disk_bytes disk_size"),
     "overview.Problem": Fields(
-        "About Kind ID Name Key Severity Since Level Consequences Cause",
+        "About Kind ID Name Key Severity Since Level Revision Consequences Cause",
         What=own_text,
         Why=OfObject(problem_reason),
         Cure=own_text,
     ),
     "overview.ProblemEntry": Fields(
-        "About Kind ID Name Key Severity Since Level", What=own_text, Why=OfObject(problem_reason), Cure=own_text
+        "About Kind ID Name Key Severity Since Level Revision",
+        What=own_text,
+        Why=OfObject(problem_reason),
+        Cure=own_text,
     ),
     "secret.DependencySpec": Fields("Name Labels Templating", Data=hidden),
     "site.MissingData": Fields("Name Services Paths State Hint"),

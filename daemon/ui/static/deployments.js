@@ -22,6 +22,13 @@ export function rollBack(stack, revision = 0) {
   });
 }
 
+/** Why a revision has failed, and the end of its tasks' log. Nothing for one that has no such record. */
+export function failureOf({ Failure: failure }) {
+  const part = (title, lines) => lines?.length > 0 && [el("p.quiet", null, title), el("pre.plan", { tabindex: 0, "aria-label": title }, lines.join("\n"))];
+  return failure && [part("Reason", failure.Reason), part("End of the log", failure.Log),
+    failure.NotDeployed?.length > 0 && el("p.quiet", null, `Not deployed: ${failure.NotDeployed.join(", ")}`)];
+}
+
 export function deployments(context, stack) {
   const { model, readOnly, reader } = context;
   const [list, none] = [el("ol.revisions"), el("p.quiet", { hidden: true }, "No deployments are recorded. shoal deploy records them, and docker stack deploy does not.")];
@@ -43,19 +50,25 @@ export function deployments(context, stack) {
     const button = el("button", { type: "button", "aria-label": `Return to revision ${number}…`,
       click: () => doing(button, () => rollBack(stack, number)) }, "Return to this…");
     const details = el("details", { toggle: () => details.open && spot(changes, () => showChanges(changes, number)) }, summary, changes);
-    return { head, summary, button, element: el("li", null, el("div.row", null, head, !readOnly && button), details) };
+    const failure = el("details.failure", { hidden: true });
+    return { head, summary, button, failure, element: el("li", null, el("div.row", null, head, !readOnly && button), details, failure) };
   }
 
   function draw(revision, isNewest) {
     const key = `${revision.Number} ${revision.Time}`;
     if (!entries.has(key)) entries.set(key, entry(revision));
-    const { head, summary, button, element } = entries.get(key);
+    const { head, summary, button, failure, element } = entries.get(key);
     const { Result: result, Changed: changed } = revision;
     fill(head, el("b", null, `Revision ${revision.Number}`), el(`span.badge.${TONES[result] ?? "busy"}`, null, result),
       revision.RollbackTo > 0 && el("span", null, `rollback to ${revision.RollbackTo}`), timeOf(revision.Time),
       el("span", null, result === "found" ? "changed by other commands" : revision.User), revision.Commit && el("code", null, revision.Commit));
     const names = changed.slice(0, NAMES_MAX).map((name) => shortName(stack, name)).join(", ");
     fill(summary, `Changes: ${names || "none"}${changed.length > NAMES_MAX ? ` and ${changed.length - NAMES_MAX} more` : ""}`);
+    if (revision.Failure && failure.hidden) { // only once, so that it stays as the user has left it
+      fill(failure, el("summary", null, "Why it failed"), failureOf(revision));
+      failure.hidden = false;
+      failure.open = isNewest;
+    }
     button.hidden = isNewest || isRemoved();
     return element;
   }

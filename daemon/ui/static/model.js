@@ -354,8 +354,8 @@ export function updateOf({ UpdateState: state, UpdateDone: done, UpdateOf: of, C
   return { words: words + far, done, of, paused: state.endsWith("paused") };
 }
 
-function readProblem({ Kind: kind, ID: id, What: text, Why: why, Cure: cure, Severity, Since: since, Consequences = [] }) {
-  return { tone: Severity === "warning" ? "warn" : "bad", text, why, cure, id, since, href: kind ? `#/${kind}/${id}` : null,
+function readProblem({ Kind: kind, ID: id, What: text, Why: why, Cure: cure, Severity, Since: since, Revision: revision, Consequences = [] }) {
+  return { tone: Severity === "warning" ? "warn" : "bad", text, why, cure, id, since, revision, href: kind ? `#/${kind}/${id}` : null,
     consequences: Consequences.map((each) => ({ ...readProblem(each), cure: "", since: "" })) };
 }
 

@@ -1,7 +1,7 @@
 // A stack: its state, above one of four tabs.
 
 import { get } from "./api.js";
-import { deployments, rollBack } from "./deployments.js";
+import { deployments, failureOf, rollBack } from "./deployments.js";
 import { before, el, fill, seconds } from "./dom.js";
 import { doing, polled } from "./forms.js";
 import { outcome } from "./operations.js";
@@ -30,6 +30,7 @@ function existing(context, name, tab, detail) {
   const failure = el("span");
   const failed = el("div.note.row", { hidden: true }, failure, tab !== "logs" && el("a.button", { href: stackLink(name, "logs") }, "Read the logs"),
     !readOnly && tab !== "deployments" && back);
+  const explanation = el("div.failure");
   let history = { Revisions: [] };
   const poll = polled(errors, HISTORY_MS, async (signal) => {
     history = await get(`swarm/stacks/${encodeURIComponent(name)}/revisions`, {}, signal);
@@ -41,13 +42,18 @@ function existing(context, name, tab, detail) {
   const view = TABS[tab][1](context, name, detail);
 
   function draw() {
-    const { services, tone, words, size } = stackState(model, name, history.Revisions.at(-1));
+    const { services, troubles, tone, words, size } = stackState(model, name, history.Revisions.at(-1));
     fill(verdict, el(`p.verdict.${tone}`, null, el("b", null, words), " ", el("span", null, size)));
     fill(notes, history.Lock && el("p.note.busy", null, `${history.Lock.Holder} is deploying this stack.`));
     const last = history.Revisions.at(-1);
-    failed.hidden = Boolean(history.Lock) || !UNFINISHED[last?.Result];
+    const isSuspect = last && troubles.some((trouble) => trouble.revision === last.Number);
+    failed.hidden = Boolean(history.Lock) || !(UNFINISHED[last?.Result] || isSuspect);
     back.hidden = !services.length || last?.Result === "reverted" || !history.Revisions.some((each) => !UNFINISHED[each.Result]);
-    if (!failed.hidden) failure.textContent = `Revision ${last.Number} by ${last.User}, ${before(seconds(last.Time))}, ${UNFINISHED[last.Result]}.`;
+    if (!failed.hidden) {
+      const revision = `${last.Number} by ${last.User}, ${before(seconds(last.Time))}`;
+      failure.textContent = UNFINISHED[last.Result] ? `Revision ${revision}, ${UNFINISHED[last.Result]}.` : `A problem began with revision ${revision}.`;
+    }
+    fill(explanation, tab === "" && !failed.hidden && failureOf(last));
   }
 
   const tabs = Object.entries(TABS).filter(([key]) => key !== "settings" || !reader)
@@ -55,7 +61,7 @@ function existing(context, name, tab, detail) {
   return {
     title: `Stack ${name}`,
     element: el("div.detail.stackpage", null,
-      el("div", null, path(), el("h1", null, name), verdict, notes, failed, errors, result.element),
+      el("div", null, path(), el("h1", null, name), verdict, notes, failed, explanation, errors, result.element),
       el("nav.tabs", { "aria-label": "Stack" }, tabs), view.element),
     update(touched) {
       draw();

@@ -201,3 +201,41 @@ async def test_only_the_confirmed_plan_is_carried_out(api: Api, stacks: Stacks) 
     await stacks.remove("blog", "ann", ["blog_web", "blog_added"])
     assert "blog_web" not in [service["Spec"]["Name"] for service in api.ok("GET", "/services")]
     await stacks.remove("blog", "ann")  # an absent stack is no error
+
+
+async def test_the_page_explains_a_failure_and_offers_the_rollback_for_a_problem(api: Api, tmp_path) -> None:
+    web = {"image": "busybox", "init": True, "restart": "always", "command": ["sleep", "1d"]}
+    web["deploy"] = {"update_config": {"failure_action": "continue", "monitor": "1s"}}
+    project = Project(api, tmp_path)
+    project.write({"compose.yaml": json.dumps({"services": {"web": web}})})
+    project.deploy("notes")
+    path = "/swarm/stacks/notes"
+    failure = {"Reason": ["notes_job: failed"], "Log": [f"panic: {HARM}"], "NotDeployed": ["notes_web"]}
+    spec = api.ok("GET", "/services/notes_web")["Spec"]
+    spec["Labels"]["note"] = "planned"
+    api.ok("POST", f"{path}/lock", {"Token": "t", "Holder": "ci"})
+    api.ok("POST", f"{path}/revisions", {"Token": "t", "Services": [spec]})
+    api.ok("POST", f"{path}/result", {"Token": "t", "Result": "failed", "Failure": failure})
+    api.ok("DELETE", f"{path}/lock", token="t")
+
+    async with Browser() as browser:
+        with shown(api.path) as link:
+            tab = await browser.open(link)
+            await tab.click(".stacks a", "notes")
+            await shows(tab, ".failure", "notes_job: failed")
+            await shows(tab, ".failure", f"panic: {HARM}")
+            await tab.click(".tabs a", "Deployments")
+            await shows(tab, ".revisions .failure", "Not deployed: notes_web")
+            await tab.click("summary", "Changes: none")
+            await shows(tab, ".revisions details", "No setting has changed", without="Updated")
+
+            await tab.click(".tabs a", "Overview")
+            project.write({"compose.yaml": json.dumps({"services": {"web": web | {"command": ["false"]}}})})
+            project.deploy("notes", "--detach")
+            await shows(tab, ".stackpage", "A problem began with revision 3", without="panic")
+            await shows(tab, "section[aria-label=Problems]", "shoal rollback notes")
+            await tab.click("button", "Roll back")
+            await tab.click("dialog button", "Roll back")
+            await shows(tab, ".outcome", "notes is back at revision 1")
+            await shows(tab, ".stackpage", "1 of 1 task running", without="A problem began")
+            assert (await tab.run("window.harmed"), tab.complaints) == (None, [])

@@ -1,0 +1,71 @@
+"""A problem that began with a deployment names it, and no other problem does."""
+
+from __future__ import annotations
+
+import pytest
+from msgspec.structs import replace
+
+from api.types.labels import STACK_LABEL
+from api.types.objects import Meta
+from api.types.stacks import Result
+from base.clock import NS, rfc3339nano
+from manager.problems.deployments import with_deployments
+from manager.spec.checks import node_problem, service_problem
+from manager.stacks import history
+from manager.store.memory import Memory
+from manager.store.tables import TABLE_OF
+from manager.store.view import View
+from tests.unit.manager import make
+from tests.unit.manager.test_problems import NOW
+
+WEB = replace(make.service(), spec=replace(make.service().spec, labels={STACK_LABEL: "shop"}))
+FIRST = history.new("shop", 1, NOW - 86400 * NS, Result.SUCCEEDED)
+LAST = replace(history.new("shop", 2, NOW, Result.SUCCEEDED), planned=["db"], meta=Meta(updated_at=NOW + 600 * NS))
+
+
+def view(*rows):
+    memory = Memory()
+    for row in rows:
+        memory.rows[TABLE_OF[type(row)].name].put(row)
+    return View(memory)
+
+
+def site_down(after_s, check="site-down"):
+    problem = service_problem(check, WEB, "The site is down", hint="see the logs")
+    return replace(problem, since=rfc3339nano(NOW + after_s * NS))
+
+
+@pytest.mark.parametrize("after_s", [0, 20, 800])
+def test_a_problem_during_or_just_after_a_deployment_names_it(after_s):
+    (problem,) = with_deployments(view(WEB, FIRST, LAST), [site_down(after_s)])
+    assert problem.revision == 2
+    assert problem.hint == "it began with revision 2 of shop, which shoal rollback shop undoes; see the logs"
+
+
+@pytest.mark.parametrize(
+    ("problem", "revisions"),
+    [
+        (site_down(-5), [FIRST, LAST]),
+        (site_down(1000), [FIRST, LAST]),
+        (replace(site_down(20), consequences=[site_down(-60)]), [FIRST, LAST]),
+        (site_down(20, "backup"), [FIRST, LAST]),
+        (replace(node_problem("node-down", make.node("n1"), "down"), consequences=[site_down(20)]), [FIRST, LAST]),
+        (site_down(20), [LAST]),
+        (site_down(20), [FIRST, replace(LAST, result=Result.REVERTED)]),
+        (site_down(20), [FIRST, replace(LAST, rollback_to=1)]),
+        (site_down(20), [FIRST, replace(LAST, planned=[])]),
+    ],
+    ids=[
+        "earlier",
+        "later",
+        "old symptom",
+        "a backup",
+        "a lost node",
+        "first",
+        "undone",
+        "rollback",
+        "no change",
+    ],
+)
+def test_any_other_problem_stays_as_it_is(problem, revisions):
+    assert with_deployments(view(WEB, *revisions), [problem]) == [problem]
