@@ -98,6 +98,17 @@ def test_the_site_is_built_deployed_rolled_back_and_removed(run):
     assert Swarm(run.lab).get("/swarm/volumes")["Volumes"] == []
 
 
+def test_one_refusal_before_the_build_has_all_grants(run):
+    run.add("notes", "--stack=notes")
+    labels = "{shoal.http.host: 'a.test,b.test', shoal.http.port: '80', shoal.http.tls: 'off'}"
+    build = f"{{dockerfile_inline: 'FROM {PRIVATE}/base'}}"
+    web = f"{{image: mynotes, build: {build}, ports: ['127.0.0.1:8081:80'], deploy: {{labels: {labels}}}}}"
+    (run.directory / "notes.yaml").write_text(f"services: {{web: {web}}}")
+    output = run("shoal deploy notes -f ~/notes.yaml", "notes", fails=True)
+    assert output.endswith(f"allow notes host:a.test host:b.test port:8081 registry:{PRIVATE} tag:mynotes\n")
+    assert "FROM" not in output, "no build has begun"
+
+
 def test_previews_run_images_of_a_registry(run):
     run.add("previews", "--stack=shop-pr-*", "--allow=host:*.preview.test")
     labels = "{shoal.http.host: a.preview.test, shoal.http.port: '80', shoal.http.tls: 'off'}"
