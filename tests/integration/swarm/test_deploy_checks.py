@@ -127,3 +127,34 @@ def test_a_site_that_gives_500_or_crashes_late_is_rolled_back(project):
     project.environment |= {"STATUS": "200", "LIFE": "3"}
     assert "s_web: failed, rolled back" in project.deploy("s", status=1)
     assert set(serving) & set(running(project)), "the old task was kept"
+
+
+NOTES = """
+services:
+  web:
+    image: busybox
+    init: true
+    restart: always
+    command: [httpd, -f, -h, /uploads]
+    volumes: ["uploads:/uploads"]
+    labels: {note: one}
+    deploy:
+      update_config: {monitor: 300ms}
+volumes:
+  uploads:
+"""
+
+
+def test_the_plan_names_a_new_service_its_first_port_and_its_outage(project):
+    project.write({"compose.yaml": NOTES})
+    printed = project.deploy("s")
+    assert "create service s_web\n    image: busybox\n    volumes: s_uploads:/uploads\n    node: " in printed
+    project.replace("compose.yaml", "    volumes: [", '    ports: ["8097:80"]\n    volumes: [')
+    before = running(project)
+    printed = project.deploy("s")
+    assert "its tasks will be replaced" in printed
+    assert "down meanwhile" not in printed
+    assert running(project) != before
+    project.replace("compose.yaml", "note: one", "shaol.http.host: notes.test")
+    assert "unknown label shaol.http.host: did you mean shoal.http.host?" in project.deploy("s", status=1)
+    assert "port 8097 is down meanwhile" in project.deploy("s", "--dry-run", "--allow-unknown-labels")
