@@ -104,6 +104,8 @@ class BackupStatus(Record, frozen=True, kw_only=True):
     check_error: str = ""
     volumes: list[str] = []
     """The slot's volumes at the last snapshot. Empty for a snapshot of an earlier release."""
+    origins: dict[str, str] = {}
+    """As `Snapshot.origins`."""
 
 
 class SlotStatus(Record, frozen=True, kw_only=True):
@@ -126,6 +128,8 @@ class SlotStatus(Record, frozen=True, kw_only=True):
     Empty once the volume is gone."""
     left_volumes: dict[str, list[str]] = {}
     """By unprotected volume: the other nodes that have data which the slot's home lacks, the oldest first."""
+    stranded_volumes: list[str] = []
+    """The slot was added to a single replica, and scaled away again. These volumes at its home have what it wrote."""
     always_stays: bool = msgspec.field(name="always_pinned", default=False)
     """Whether the slot has had a label that keeps it with its volumes since its creation."""
     has_shared_node: bool = False

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import hashlib
+import posixpath
 from collections.abc import Collection
 from typing import Final
 
@@ -65,6 +67,16 @@ class Inventory(Record, frozen=True, kw_only=True):
     """Those of `VolumeOrders.expected` that the node does not have."""
     empty: list[str] = []
     """Those of `VolumeOrders.expected` that have no files in the data root."""
+
+
+def origin_of_volume(created_ns: int) -> str:
+    """Return what identifies the data of a volume, unless a restore has brought it (`VolumeSet.origins`)."""
+    return str(created_ns)
+
+
+def origin_of_directory(path: str) -> str:
+    """Return what identifies the data of a directory. A user may copy it to another node, so only its path does."""
+    return hashlib.sha256(posixpath.normpath(path).encode(errors="surrogatepass")).hexdigest()[:16]
 
 
 def mismatch(expected: VolumeIdentity, found: VolumeIdentity | None, removed: Collection[VolumeIdentity]) -> str:

@@ -52,6 +52,8 @@ class StandbyOrder(Record, frozen=True, kw_only=True):
     """None: keep the copy, but do not refresh it."""
     interval_ns: int = 0
     generation: int = 0
+    identities: dict[str, VolumeIdentity] = {}
+    """Of the source's volumes. A copy that lacks one is refreshed at once."""
 
 
 class SetAsideOrder(Record, frozen=True, kw_only=True):
@@ -105,6 +107,8 @@ class BackupOrder(Record, frozen=True, kw_only=True):
     """Where the command runs; empty if no task runs."""
     max_freeze_ns: int = 0
     identities: dict[str, VolumeIdentity] = {}
+    origins: dict[str, str] = {}
+    """As `VolumeSet.origins`."""
     binds: dict[str, str] = {}
     """By their name in the snapshot, host directories to include."""
     repository_id: str = ""
@@ -157,7 +161,9 @@ class VolumeReport(Record, frozen=True, kw_only=True):
     snapshot: str = ""
     repository_id: str = ""
     identities: dict[str, VolumeIdentity] = {}
-    """Of the volumes that a transfer has installed."""
+    """Of the volumes that a transfer has installed, or that a standby copy has."""
+    origins: dict[str, str] = {}
+    """Of the snapshot."""
     inventory: Inventory | None = None
     notice: str = ""
     """A warning about work that has succeeded."""
@@ -182,3 +188,7 @@ class TransferRequest(Record, frozen=True, kw_only=True):
     force: bool = False
     restored: dict[str, str] = {}
     adopts: bool = False
+    origins: dict[str, str] = {}
+    """Of the snapshot that was restored."""
+    allow_empty: bool = False
+    """A failover may use a standby copy that lacks a volume."""

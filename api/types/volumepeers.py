@@ -80,6 +80,8 @@ class Snapshot(Record, frozen=True, kw_only=True):
     size: int = -1
     digests: dict[str, str] = {}
     """By volume, the checksum of the paths and the content of its regular files."""
+    origins: dict[str, str] = {}
+    """By volume, which data it has (`manager.data.origins`). Empty for a snapshot of a release before 0.6.0."""
 
 
 class RestoreOrder(Record, frozen=True, kw_only=True):
@@ -99,6 +101,8 @@ class Query(Record, frozen=True, kw_only=True):
     backup: BackupOrder | None = None
     paths: list[str] = []
     """List those of these paths that have data, in place of volumes."""
+    subdirectories: list[str] = []
+    """List those of these directories within volumes that have files, in place of volumes: `VOLUME/PATH`."""
     images: list[str] = []
     """List those of these image IDs that the node has, in place of volumes."""
     remove: str = ""

@@ -56,6 +56,8 @@ class Transfer(Record, frozen=True, kw_only=True):
     """Why the transfer does not go on."""
     adopts: bool = False
     """For a restore: the target's volumes that have the original names are part of the new current copy."""
+    origins: dict[str, str] = {}
+    """For a restore: those of the snapshot."""
 
 
 class Outcome(Record, frozen=True, kw_only=True):
@@ -88,6 +90,8 @@ class Standby(Record, frozen=True, kw_only=True):
     """Release 0.2.0 took part in making the copy, so no checksums confirm it."""
     volumes: list[str] = []
     """The set's volumes when the copy was made. Empty for a copy of an earlier release."""
+    origins: dict[str, str] = {}
+    """Of these volumes (`manager.data.origins`). Empty if a node before release 0.6.0 has reported the copy."""
     failed_at: dict[str, int] = {}
     """By node: when it was given up as the target because its copies failed."""
 
@@ -153,6 +157,8 @@ class VolumeSet(Record, frozen=True, kw_only=True):
     """No member has `shoal.volumes=move`."""
     identities: dict[str, VolumeIdentity] = {}
     """By name, the volumes of the current copy, once its node has reported them."""
+    origins: dict[str, str] = {}
+    """By name, the origin of each volume that a restore has created for data that is older (`manager.data.origins`)."""
     missing: dict[str, str] = {}
     """By name, what is wrong with a volume of the current copy (`api.types.volumeidentity.mismatch`)."""
     other_copies: list[OtherCopy] = []

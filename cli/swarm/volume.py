@@ -119,7 +119,7 @@ def _parser() -> Parser:
         "--new-repository", action="store_true", help="accept that the repository is missing, or is another one"
     )
     backups.add_argument("--json", action="store_true", help="print JSON")
-    restore.add_argument("--snapshot", default="", metavar="ID", help="by default the newest")
+    restore.add_argument("--snapshot", default="", metavar="ID", help="by default the newest of the present data")
     restore.add_argument("--to", default="", metavar="VOLUME", help="the name of the new volume")
     restore.add_argument(
         "--replace", action="store_true", help="use the original names, and set existing volumes aside"
@@ -128,7 +128,9 @@ def _parser() -> Parser:
         verb.add_argument("--slot", type=int, default=0, help="the replica, for a service with several")
     for recovery in (failover, adopt, restore):
         recovery.add_argument(
-            "--allow-empty-volumes", action="store_true", help="also if the node lacks a directory of the service"
+            "--allow-empty-volumes",
+            action="store_true",
+            help="also if the node lacks a directory of the service, or the standby copy a volume",
         )
     for verb in (move, failover, backup):
         verb.add_argument("-d", "--detach", action="store_true", help="do not wait for completion")

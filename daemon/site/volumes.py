@@ -8,6 +8,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
+from msgspec.structs import replace
+
 from api.errors import Conflict, ShoalError
 from api.types.labels import BACKUP
 from api.types.objects import Node, Service
@@ -111,15 +113,19 @@ class SiteVolumes:
                 item.state = DECLARED_DISPOSABLE
             elif item.place.is_directory:
                 item.message = f"copy it to {new.node_name(item.node_id)}"
-        taken = {item.place: pieces[item.place].source for item in self._items if item.state != PRESENT}
-        self.newer_elsewhere = list(self._newer(taken, snapshots, swarms))
+            elif other := data.other_data_of(self._old, item.place, item.members, snapshots, self._owners):
+                item.message = _describe_other_data(other)
+        needed = {item.place for item in self._items if item.state != PRESENT}
+        self.newer_elsewhere = list(self._newer(needed, snapshots, swarms))
         self._check_room(new)
 
-    def _newer(
-        self, taken: Mapping[NodePlace, Source | None], found: Snapshots, swarms: Collection[str]
-    ) -> Iterator[str]:
+    def _newer(self, needed: Collection[NodePlace], snapshots: Snapshots, swarms: Collection[str]) -> Iterator[str]:
+        # Only names count here: a swarm that was restored without its data has other volumes than the one before it.
+        by_name = {name: [replace(snapshot, origins={}) for snapshot in listed] for name, listed in snapshots.items()}
+        pieces = coverage.of_data(self._old, by_name, self._owners)
+        taken = {piece.place: piece.source for piece in pieces if piece.place in needed}
         for swarm in sorted(swarms):
-            for piece in coverage.of_data(self._old, found, [swarm]):
+            for piece in coverage.of_data(self._old, by_name, [swarm]):
                 if piece.place is not None and piece.place in taken and piece.source is not None:
                     own, other = taken[piece.place], piece.source.snapshot
                     if own is None or other.time > own.snapshot.time:
@@ -336,9 +342,16 @@ class SiteVolumes:
         ]
 
 
+def _describe_other_data(source: Source) -> str:
+    member = source.member
+    command = f"shoal volume restore {member.service} --slot {member.slot} --replace --snapshot {source.snapshot.id}"
+    return f"only an earlier volume with this name has a backup, which {command} restores"
+
+
 def _fetching(piece: Piece, source: Source, node: str) -> str:
     """How a user gets a directory back. A restore writes to no path of a host."""
     names = [coverage.name_in_snapshots(use) for use in piece.uses if use.member == source.member]
     name = next(name for name in names if name in source.snapshot.volumes)
     command = f"shoal volume restore {source.member.service} --slot {source.member.slot} --volume {name} --node {node}"
+    command += f" --snapshot {source.snapshot.id}"
     return f"{command} puts its files into a volume. Copy them to this path"

@@ -12,6 +12,7 @@ from api.types.mountsharing import is_adopted
 from api.types.objects import Hold, Node, NodeState, Service, Task, TaskState
 from api.types.volumesets import Member, Phase, TransferKind, VolumeSet
 from api.wire.constraints import meets
+from manager.data import origins
 from manager.data.locations import forbidden_nodes, location_of_slot, new_home
 from manager.labels.definitions import stays_with_data, volume_policy
 from manager.labels.volumelabels import moves, volume_names
@@ -120,7 +121,8 @@ def ways_back(view: View, volume_set: VolumeSet, service: str) -> str:
     backed_up = [found for found in services if BACKUP in found.spec.labels]
     standby = view.get(Node, volume_set.standby.node_id) if volume_set.standby is not None else None
     ways = []
-    if movers and standby is not None and standby.status.state is NodeState.READY:
+    is_usable = standby is not None and standby.status.state is NodeState.READY
+    if movers and is_usable and not origins.missing_in_standby(view, volume_set):
         ways.append(f"shoal volume failover {arguments_for(volume_set, movers[0])}")
     if backed_up:
         ways.append(f"shoal volume restore --replace {arguments_for(volume_set, backed_up[0])}")

@@ -19,6 +19,7 @@ from manager import canary
 from manager.autoscaler import decide as autoscaling
 from manager.cron import runs
 from manager.cron import schedule as cron
+from manager.data import origins
 from manager.labels import dependson
 from manager.spec import updatestatus
 from manager.spec.specequal import specs_equal
@@ -130,6 +131,7 @@ def digest(view: View) -> str:
         [network.id for network in view.all(SwarmNetwork)],
         [(node.id, node.spec.labels) for node in view.all(Node)],
         [(volume_set.id, volume_set.node_id, volume_set.volumes) for volume_set in view.all(VolumeSet)],
+        [origins.of_set(volume_set) for volume_set in view.all(VolumeSet)],
         [(location.id, location.node_id) for location in view.all(DataLocation)],
         [(certificate.id, certificate.pem) for certificate in view.all(HttpCertificate)],
         [config.meta.version for config in view.all(HttpConfig)],

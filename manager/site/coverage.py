@@ -101,7 +101,10 @@ def as_recorded(view: View) -> list[Piece]:
             if slot.backup is not None and slot.backup.snapshot:
                 # Releases before 0.4.0 did not record the volumes.
                 volumes = slot.backup.volumes or volumelabels.volume_names(service, number)
-                found.setdefault(name, []).append(Snapshot(id="", name=f"{name}.{number}", time=0, volumes=volumes))
+                snapshot = Snapshot(
+                    id="", name=f"{name}.{number}", time=0, volumes=volumes, origins=slot.backup.origins
+                )
+                found.setdefault(name, []).append(snapshot)
     return of_data(view, found, [""])
 
 

@@ -11,11 +11,14 @@ from api.errors import Conflict
 from api.types.mountsharing import place_of, written_directories
 from api.types.objects import Node, Service, TaskState
 from api.types.swarm import Mount
+from api.types.volumeidentity import origin_of_directory
 from api.types.volumepeers import Snapshot
 from api.types.volumesets import Member, VolumeSet
 from api.wire import templates
+from api.wire.volumenames import is_bind_name
+from manager.data import origins
 from manager.data.locations import location_of
-from manager.labels.volumelabels import volume_names
+from manager.labels.volumelabels import bind_sources, volume_names
 from manager.site import contents
 from manager.store.view import View
 
@@ -84,21 +87,60 @@ def source_of(
     snapshots: Mapping[str, Sequence[Snapshot]],
     owners: Sequence[str],
 ) -> Source | None:
-    """The newest snapshot of the volume, never one of another site in the same repository.
+    """The newest snapshot of the data, never one of another site in the repository, or of other data with its name.
 
     Args:
         snapshots: by service name, those in the service's repository.
         owners: the IDs of the swarms that the site has had, the latest first.
     """
+    candidates = _named_sources(old, place, members, snapshots, owners)
+    return next((source for source in candidates if _has_present_data(old, place, source)), None)
+
+
+def other_data_of(
+    old: View,
+    place: NodePlace,
+    members: Sequence[Member],
+    snapshots: Mapping[str, Sequence[Snapshot]],
+    owners: Sequence[str],
+) -> Source | None:
+    """Return the newest snapshot of other data with this name, which a user may still choose."""
+    candidates = _named_sources(old, place, members, snapshots, owners)
+    return next((source for source in candidates if not _has_present_data(old, place, source)), None)
+
+
+def _has_present_data(old: View, place: NodePlace, source: Source) -> bool:
+    service = old.service_named(source.member.service)
+    snapshot = source.snapshot
+    assert service is not None
+    origin = ""
+    if is_bind_name(place.name):
+        template = contents.proven_spec(old, service).task_template
+        path = bind_sources(service, source.member.slot, template).get(place.name)
+        origin = origin_of_directory(path) if path is not None else ""
+    for volume_set in old.all(VolumeSet):
+        # The saved state cannot know a volume that has replaced this one since.
+        is_known = volume_set.node_id == place.node_id and snapshot.time <= volume_set.meta.updated_at
+        if is_known and source.member in volume_set.members:
+            origin = origins.of_set(volume_set).get(place.name, origin)
+    return origins.has_data(snapshot.volumes, snapshot.origins, place.name, origin)
+
+
+def _named_sources(
+    old: View,
+    place: NodePlace,
+    members: Sequence[Member],
+    snapshots: Mapping[str, Sequence[Snapshot]],
+    owners: Sequence[str],
+) -> list[Source]:
+    """Return the site's snapshots with this name: the latest swarm's first, and of those the newest."""
     candidates = []
     for member in members:
         names = {f"{name.service}.{name.slot}" for name in _with_earlier_names(old, member)}
         for snapshot in snapshots.get(member.service, ()):
             if snapshot.name in names and snapshot.owner in owners and place.name in snapshot.volumes:
                 candidates.append(Source(member, snapshot))
-    return min(
-        candidates, key=lambda source: (owners.index(source.snapshot.owner), -source.snapshot.time), default=None
-    )
+    return sorted(candidates, key=lambda source: (owners.index(source.snapshot.owner), -source.snapshot.time))
 
 
 def _with_earlier_names(old: View, member: Member) -> set[Member]:

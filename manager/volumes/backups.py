@@ -15,10 +15,12 @@ from api.types.labels import BACKUP
 from api.types.labelstate import BackupStatus, SlotStatus
 from api.types.objects import Node, Service, TaskState
 from api.types.site import SiteBackup
+from api.types.stacks import StackRevision
 from api.types.volumeorders import BackupOrder, Repository, VolumeReport
 from api.types.volumesets import Member, Phase, VolumeSet
 from api.wire.backups import parse_credentials
 from base.clock import NS
+from manager.data.records import stack_of
 from manager.data.volumesets import backup_secret
 from manager.labels import volumelabels as labels
 from manager.store.view import View
@@ -68,6 +70,16 @@ def repository_with(view: View, location: str, secret_name: str) -> Repository:
         raise InvalidArgument(f"secret {secret_name} with the backup credentials does not exist")
     parse_credentials(secret.spec.data)
     return stored_repository(view, location, secret.spec.data)
+
+
+def last_repository_of(view: View, service: Service) -> Repository:
+    """Return the repository with the service's snapshots, also after a rollback has dropped its labels. Raises as
+    `repository_of`."""
+    revisions = [revision for revision in view.all(StackRevision) if revision.stack == stack_of(service.spec)]
+    revisions.sort(key=lambda revision: revision.number, reverse=True)
+    recorded = [spec for revision in revisions for spec in revision.services if spec.name == service.spec.name]
+    specs = [spec for spec in (service.spec, service.previous_spec, *recorded) if spec and BACKUP in spec.labels]
+    return repository_of(view, replace(service, spec=specs[0]) if specs else service)
 
 
 def stored_repository(view: View, location: str, credentials: bytes) -> Repository:
@@ -276,6 +288,7 @@ def _orders(view: View, service: Service, now: int) -> Iterator[tuple[BackupStat
             container_id=task.status.container_id if task is not None else "",
             max_freeze_ns=labels.duration_of(service.spec.labels, labels.MAX_FREEZE),
             identities={name: found for each in sets for name, found in each.identities.items() if name in volumes},
+            origins={name: origin for volume_set in sets for name, origin in volume_set.origins.items()},
             binds=labels.bind_sources(service, number, template),
             repository_id=repository_id,
             repository_exists=known and bool(status.snapshot),
@@ -301,6 +314,10 @@ def reported(service: Service, node_id: str, report: VolumeReport, now: int) -> 
             notice = "; ".join(filter(None, (report.notice, UNCHECKED if status.check_error else "")))
             status = replace(status, repository_id=report.repository_id, notice=notice)
             names = [*labels.volume_names(service, number), *labels.bind_sources(service, number)]
-            status = replace(status, volumes=names)
+            # A task of an earlier spec may still have run. A node before release 0.6.0 does not say what it has read.
+            origins = {name: report.origins[name][:64] for name in names if name in report.origins}
+            if report.origins:
+                names = list(origins) or sorted(report.origins)[:1]
+            status = replace(status, volumes=names, origins=origins)
         return replace(service, slots=service.slots | {number: replace(slot, backup=status)})
     return service

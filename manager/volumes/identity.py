@@ -93,7 +93,12 @@ def checked(view: View, volume_set: VolumeSet, inventories: Inventories, now: in
     # The current copy has other data now, so an old copy may be the last one of the earlier data.
     if any(identities.get(name) != recorded for name, recorded in volume_set.identities.items()):
         volume_set = replace(volume_set, old_copies=transfers.kept_for_good(volume_set))
-    return replace(volume_set, identities=identities, missing=missing, other_mounts=mounts)
+    origins = {
+        name: origin
+        for name, origin in volume_set.origins.items()
+        if name in identities and identities[name] == volume_set.identities.get(name)
+    }
+    return replace(volume_set, identities=identities, origins=origins, missing=missing, other_mounts=mounts)
 
 
 def _caught_up(volume_set: VolumeSet, inventory: Inventory) -> VolumeSet:

@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from api.types.objects import Node, Service, Task
 from api.types.peers import PeerAddress
 from api.types.swarm import ContainerSpec, TaskSpec
+from api.types.volumeidentity import VolumeIdentity
 from api.types.volumeorders import ServeOrder, SetAsideOrder, StandbyOrder, TransferOrder, VolumeOrders, VolumeReport
 from api.types.volumesets import OldCopy, OldCopyKind, Phase, TransferKind, VolumeSet
 from manager.labels.volumelabels import MAX_FREEZE, duration_of
@@ -102,6 +103,7 @@ def _standby(view: View, volume_set: VolumeSet, source: PeerAddress | None, orde
         order = StandbyOrder(set_id=volume_set.id)
         if refreshes and node_id == state.target:
             order = replace(order, source=source, interval_ns=interval, generation=volume_set.generation)
+            order = replace(order, identities=_settled_identities(view, volume_set))
         orders[node_id].standbys.append(order)
     if refreshes:
         limit = min(duration_of(service.spec.labels, MAX_FREEZE) for service, _ in services_of(view, volume_set))
@@ -114,6 +116,14 @@ def _standby(view: View, volume_set: VolumeSet, source: PeerAddress | None, orde
             identities=volume_set.identities,
         )
         orders[volume_set.node_id].serve.append(serve)
+
+
+def _settled_identities(view: View, volume_set: VolumeSet) -> dict[str, VolumeIdentity]:
+    """Return the volumes that the standby copy must have now. Until a change of volumes has succeeded, the program may
+    not have created its files, and the earlier copy is still the one that a rollback needs."""
+    records = [service.data for service, _ in services_of(view, volume_set)]
+    is_changing = any(record is not None and record.accepted is not None for record in records)
+    return {} if is_changing else volume_set.identities
 
 
 def _set_aside(volume_set: VolumeSet, old: OldCopy, intact: bool, now: int) -> SetAsideOrder:

@@ -15,6 +15,7 @@ from api.wire.logins import without_logins
 from api.wire.volumenames import old_copy_name
 from base.clock import NS
 from manager.controlapi.pendingreasons import span
+from manager.data import origins
 from manager.data.volumesets import arguments_for, loss, ways_back
 from manager.labels import volumelabels as labels
 from manager.labels.definitions import volume_policy
@@ -245,7 +246,9 @@ def _refresh_hint(view: View, volume_set: VolumeSet, state: Standby) -> str:
 
 def _has_usable_standby(view: View, volume_set: VolumeSet) -> bool:
     state = volume_set.standby
-    return state is not None and bool(state.taken_at) and is_ready(view.get(Node, state.node_id))
+    if state is None or not state.taken_at or origins.missing_in_standby(view, volume_set):
+        return False
+    return is_ready(view.get(Node, state.node_id))
 
 
 def _advice(view: View, volume_set: VolumeSet) -> str:

@@ -13,6 +13,7 @@ from api.types.objects import Node, Service
 from api.types.volumeorders import TransferRequest
 from api.types.volumesets import Member, OldCopyKind, TransferKind, VolumeSet
 from manager.controlapi.lookup import find_node, find_service
+from manager.data import origins
 from manager.data.volumesets import ways_back
 from manager.labels.definitions import MOVE, volume_policy
 from manager.labels.volumelabels import moves, volume_names
@@ -31,7 +32,9 @@ def with_transfer(view: View, request: TransferRequest, now: int, new_id: Callab
         volume_set = _idle(view, set_of(view, request.service, request.slot), now)
         target = (_move_target if request.kind is TransferKind.MOVE else _failover_target)(view, volume_set, request)
     after = transfers.begun(volume_set, request.kind, target, now, new_id())
-    return transfers.changed(after, requested=True, restored=request.restored, adopts=request.adopts)
+    return transfers.changed(
+        after, requested=True, restored=request.restored, adopts=request.adopts, origins=request.origins
+    )
 
 
 def set_of(view: View, service_ref: str, slot: int) -> VolumeSet:
@@ -123,6 +126,14 @@ def _failover_target(view: View, volume_set: VolumeSet, request: TransferRequest
         raise Conflict(
             f"node {view.node_name(volume_set.node_id)} with the current copy is up, so shoal volume move loses "
             "nothing. Use --force to start from the standby copy anyway"
+        )
+    if (volumes := origins.missing_in_standby(view, volume_set)) and not request.allow_empty:
+        name = find_service(view, request.service).spec.name
+        raise Conflict(
+            f"the standby copy on node {view.node_name(standby.node_id)} was made before {name} got its present volume "
+            f"{', '.join(volumes)}, so the service would start without that data. Bring node "
+            f"{view.node_name(volume_set.node_id)} back, or restore a backup. To go on without that data, pass "
+            "--allow-empty-volumes"
         )
     _require_usable(view, volume_set, standby.node_id, is_failover=True)
     return standby.node_id

@@ -14,9 +14,11 @@ from msgspec.structs import replace
 
 from api.types.labels import STANDBY
 from api.types.objects import Node
+from api.types.volumeidentity import origin_of_volume
 from api.types.volumeorders import VolumeReport
 from api.types.volumesets import OldCopy, OldCopyKind, Progress, Standby, TransferKind, VolumeSet
 from base.clock import NS
+from manager.data import origins
 from manager.labels.volumelabels import duration_of
 from manager.store.view import View
 from manager.volumes import targets
@@ -188,6 +190,7 @@ def reported(volume_set: VolumeSet, report: VolumeReport, new_id: Callable[[], s
         if volume_set.transfer is not None:  # a failover counts on the copy that it has announced
             return volume_set
         volume_set = _discarded(volume_set, standby.node_id, new_id)
+    volumes, copied_origins = _contents(volume_set, standby, report)
     fresh = Standby(
         target=standby.target,
         node_id=standby.target,
@@ -196,7 +199,26 @@ def reported(volume_set: VolumeSet, report: VolumeReport, new_id: Callable[[], s
         since=standby.since,
         unwanted_since=standby.unwanted_since,
         unchecked=not report.checked,
-        volumes=volume_set.volumes,
+        volumes=volumes,
+        origins=copied_origins,
         failed_at={node_id: time for node_id, time in standby.failed_at.items() if node_id != standby.target},
     )
     return replace(volume_set, standby=fresh)
+
+
+def _contents(volume_set: VolumeSet, standby: Standby, report: VolumeReport) -> tuple[list[str], dict[str, str]]:
+    """Return the volumes of the reported copy, and their origins."""
+    # A node reports its last copy again whenever its order changes, when the set may have other volumes already.
+    is_repeated = (standby.node_id, standby.taken_at) == (standby.target, report.taken_at)
+    if is_repeated and (standby.origins or not report.identities):
+        return standby.volumes, standby.origins
+    if not report.identities:  # a node before release 0.6.0
+        return volume_set.volumes, {}
+    present = origins.of_set(volume_set)
+    copied = {}
+    for name in volume_set.volumes:
+        if (identity := report.identities.get(name)) is not None:
+            is_present = name in present and volume_set.identities[name].created_ns == identity.created_ns
+            copied[name] = present[name] if is_present else origin_of_volume(identity.created_ns)
+    # An empty list would mean that they are unknown.
+    return list(copied) or sorted(report.identities)[:1], copied

@@ -19,6 +19,7 @@ from api.types.volumeidentity import VolumeIdentity
 from api.types.volumesets import OldCopy, OldCopyKind, Outcome, Phase, Transfer, TransferKind, VolumeSet
 from base.clock import NS
 from manager import fencing
+from manager.data import origins
 from manager.labels import availability
 from manager.labels.volumelabels import KEEP_OLD, duration_of
 from manager.store.view import View
@@ -247,7 +248,25 @@ def finished(view: View, volume_set: VolumeSet, identities: dict[str, VolumeIden
         standby=standby,
         old_copies=[*(volume_set.old_copies if transfer.kind is TransferKind.MOVE else kept_for_good(volume_set)), old],
     )
-    return _ended(after, "", now)
+    return _ended(replace(after, origins=_origins_after(volume_set, after)), "", now)
+
+
+def _origins_after(before: VolumeSet, after: VolumeSet) -> dict[str, str]:
+    """Return `VolumeSet.origins` after a transfer. Copies keep a volume's creation time, but a restore does not."""
+    transfer = before.transfer
+    assert transfer is not None
+    earlier = origins.of_set(before)
+    result = {}
+    for name, identity in after.identities.items():
+        if name in before.identities and before.identities[name].created_ns == identity.created_ns:
+            result[name] = earlier[name]
+        elif transfer.kind is TransferKind.FAILOVER and before.standby is not None:
+            result[name] = before.standby.origins.get(name, "")
+        elif name in transfer.restored and not transfer.adopts:
+            # A snapshot of an earlier release does not say, and counts as one of the present data.
+            result[name] = transfer.origins.get(name) or earlier.get(name, "")
+    own = origins.of_set(replace(after, origins={}))
+    return {name: origin for name, origin in result.items() if origin not in ("", own[name])}
 
 
 def kept_for_good(volume_set: VolumeSet) -> list[OldCopy]:

@@ -17,6 +17,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from api.errors import Conflict, InvalidArgument, NotFound, ShoalError, Unavailable
+from api.types.volumeidentity import origin_of_directory, origin_of_volume
 from api.types.volumeorders import BackupOrder, ServeOrder, VolumeReport
 from api.types.volumepeers import Mode, Snapshot
 from base.ids import swarm_id
@@ -129,6 +130,7 @@ class Backups:
             notice="; ".join(notices),
             snapshot=snapshot,
             repository_id=repository_id,
+            origins=contents.origins,
             taken_at=contents.time,
             freeze_ns=freeze_ns,
         )
@@ -154,8 +156,8 @@ class Backups:
         taken_at = time.time_ns()
         freeze_ns = (await replica.run_pass(Mode.FROZEN)).freeze_ns
         # A host directory has no record, so only its node and path tell it from another one.
-        origins = [f"{each.name} {each.created_ns}" for each in replica.volumes]
-        origins += [f"{socket.gethostname()} {path}" for path in order.binds.values()]
+        sources = [f"{each.name} {each.created_ns}" for each in replica.volumes]
+        sources += [f"{socket.gethostname()} {path}" for path in order.binds.values()]
         snapshot = Snapshot(
             id="",
             name=order.name,
@@ -163,10 +165,11 @@ class Backups:
             volumes=sorted(replica.summaries),
             owner=order.owner,
             node=socket.gethostname(),
-            data=hashlib.sha256("\0".join(sorted(origins)).encode()).hexdigest()[:16],
+            data=hashlib.sha256("\0".join(sorted(sources)).encode()).hexdigest()[:16],
             files=sum(each.files for each in replica.summaries.values()),
             size=sum(each.size for each in replica.summaries.values()),
             digests={name: each.digest for name, each in replica.summaries.items()},
+            origins=_origins(order, replica),
         )
         return replica, snapshot, freeze_ns
 
@@ -189,6 +192,17 @@ class Backups:
                 await self._local.run_command(order.container_id, order.command)
         except TimeoutError:
             raise Unavailable(f"the backup command did not finish in {COMMAND_S:g} s") from None
+
+
+def _origins(order: BackupOrder, replica: Replica) -> dict[str, str]:
+    origins = {}
+    for volume in replica.volumes:
+        expected = order.identities.get(volume.name)
+        # A user may have removed the restored volume since, and a task has created another one.
+        is_expected = expected is not None and expected.created_ns == volume.created_ns
+        restored = order.origins.get(volume.name, "") if is_expected else ""
+        origins[volume.name] = restored or origin_of_volume(volume.created_ns)
+    return origins | {name: origin_of_directory(path) for name, path in order.binds.items()}
 
 
 def _notices(replica: Replica) -> list[str]:

@@ -14,7 +14,7 @@ from functools import partial
 from api.errors import Conflict, NotFound, ShoalError
 from api.types.objects import Task
 from api.types.peers import PeerAddress
-from api.types.volumeidentity import OLD_COPY_LABEL
+from api.types.volumeidentity import OLD_COPY_LABEL, VolumeIdentity
 from api.types.volumeorders import BackupOrder, SetAsideOrder, StandbyOrder, TransferOrder, VolumeReport
 from api.types.volumepeers import READ, Mode
 from api.types.volumesets import Progress, TransferKind
@@ -221,13 +221,11 @@ class Jobs:
                             taken_at=last.taken_at,
                             freeze_ns=last.freeze_ns,
                             checked=last.checked,
+                            identities={info.name: VolumeIdentity(created_ns=info.created_ns) for info in last.volumes},
                             notice=last.repaired if refreshed else "",
                         )
                         await self._report(done)
-                        # A copy of release 0.2.0 may be wrong, so it does not wait for the interval.
-                        if last.generation == order.generation and (last.checked or refreshed):
-                            age_ns = max(time.time_ns() - last.taken_at, 0)
-                            await asyncio.sleep(max(order.interval_ns - age_ns, 0) / NS)
+                        await asyncio.sleep(_refresh_delay_s(order, last, is_fresh=refreshed))
                     await self._refresh(order, copy_id, replicas)
                     refreshed = True
                     failures = 0
@@ -345,6 +343,18 @@ def is_old(record: VolumeRecord, order: SetAsideOrder) -> bool:
     if record.claim is not None and record.claim.epoch >= order.generation:
         return False  # a later leader made it the current copy, and the managers' state has gone back since
     return record.generation == order.generation if order.exact else record.generation < order.generation
+
+
+def _refresh_delay_s(order: StandbyOrder, last: Complete, *, is_fresh: bool) -> float:
+    """Return how long the last copy is good enough. `is_fresh`: it was made under this order."""
+    if last.generation != order.generation or not (last.checked or is_fresh):
+        return 0  # a copy of release 0.2.0 may be wrong
+    remaining_s = max(order.interval_ns - max(time.time_ns() - last.taken_at, 0), 0) / NS
+    copied = {volume.name: volume.created_ns for volume in last.volumes}
+    if all(copied.get(name) == identity.created_ns for name, identity in order.identities.items()):
+        return remaining_s
+    # A failover cannot use this copy. If it was made just now, the source had not yet got its own order.
+    return min(remaining_s, REFRESH_S) if is_fresh else 0
 
 
 def _lost_a_volume(last: Complete, replica: Replica) -> bool:

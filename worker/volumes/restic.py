@@ -38,6 +38,7 @@ LOCKING_S = 30.0
 OPEN_S = 120.0
 """restic retries an unreachable repository for a long time."""
 _DIGEST = "sha256."
+_ORIGIN = "origin."
 _LOCKED = "repository is already locked"
 _DAMAGED = re.compile(
     r"(?:pack|blob) ID does not match|unexpected (?:pack id|file size)|pack \w+: does not exist"
@@ -160,6 +161,7 @@ class Restic:
         time = f"{datetime.fromtimestamp(contents.time // NS, UTC):%Y-%m-%d %H:%M:%S}"
         facts = {"node": contents.node.replace(",", "-"), "files": contents.files, "size": contents.size}
         facts |= {f"{_DIGEST}{name}": digest for name, digest in contents.digests.items()}
+        facts |= {f"{_ORIGIN}{name}": origin for name, origin in contents.origins.items()}
         tags = ",".join([_tags(contents.owner, contents.data), *(f"{name}={value}" for name, value in facts.items())])
         options = ["--json", "--quiet", "--force", f"--host={contents.name}", f"--tag={tags}", f"--time={time}"]
         data = await self._run(["backup", *options, "--", *contents.volumes], directory)
@@ -321,6 +323,7 @@ def _described(snapshot: ListedSnapshot) -> Snapshot:
         files=-1 if files is None else files,
         size=-1 if size is None else size,
         digests={name.removeprefix(_DIGEST): value for name, value in tags.items() if name.startswith(_DIGEST)},
+        origins={name.removeprefix(_ORIGIN): value for name, value in tags.items() if name.startswith(_ORIGIN)},
     )
 
 

@@ -11,10 +11,11 @@ from api.types.labelstate import BackupStatus
 from api.types.objects import Node, Service
 from api.types.volumelocations import NODE_IS
 from api.types.volumepeers import VolumeInfo
-from api.types.volumesets import OldCopy, OldCopyKind, Progress, Standby, Transfer, TransferKind, VolumeSet
+from api.types.volumesets import OldCopy, OldCopyKind, Progress, Transfer, TransferKind, VolumeSet
 from api.types.volumeviews import BackupView, CopyProgress, StandbyView, SwarmVolume, TransferView
 from api.wire.volumenames import is_bind_name, old_copy_name
 from base.clock import NS, rfc3339nano
+from manager.data import origins
 from manager.labels.volumelabels import bind_sources, volume_names
 from manager.scope.labels import PROJECT_LABEL
 from manager.store.view import View
@@ -69,21 +70,23 @@ def listed(view: View, inventories: Mapping[str, Sequence[VolumeInfo]]) -> list[
         for node_id, number, label in places:
             slot = service.slots.get(number)
             names = [*volume_names(service, number), *bind_sources(service, number)]
+            present = origins.of_slot(view, service, number) if slot is not None and slot.backup is not None else {}
             for entry in (row(node_id, name) for name in names):
                 if is_bind_name(entry.name):
                     entry.driver, rows[node_id, entry.name] = "bind", entry
                 entry.slots = [*entry.slots, label]
                 if slot is not None and slot.backup is not None and slot.home == node_id:
-                    backup = _backup(slot.backup, _ahead(view, slot.backup), entry.name)
+                    backup = _backup(slot.backup, _ahead(view, slot.backup), entry.name, present.get(entry.name, ""))
                     entry.backups = entry.backups | {label: backup}
                     # A slot that was scaled away keeps its last status, which says nothing about later backups.
                     rank = (not slot.removed_at, slot.backup.started_at)
                     if rank >= ranks.setdefault((node_id, entry.name), rank):
                         entry.backup, ranks[node_id, entry.name] = backup, rank
     for volume_set in view.all(VolumeSet):
+        present = origins.of_set(volume_set)
         for entry in (row(volume_set.node_id, name) for name in volume_set.volumes if volume_set.members):
             entry.current, entry.owners = True, _names(volume_set)
-            entry.standby = _standby(view, volume_set.standby, entry.name) if volume_set.standby is not None else None
+            entry.standby = _standby(view, volume_set, entry.name, present.get(entry.name, ""))
             entry.transfer = transfer_view(view, volume_set) if volume_set.transfer is not None else None
             entry.status = f"cannot move: {volume_set.blocked}" if volume_set.blocked else _failure(volume_set)
             if wrong := volume_set.missing.get(entry.name):
@@ -148,9 +151,10 @@ def _ahead(view: View, status: BackupStatus) -> str:
     return min(runs, default=(0, ""))[1]
 
 
-def _backup(status: BackupStatus, ahead: str, volume: str) -> BackupView:
-    if status.volumes and volume not in status.volumes and not is_bind_name(volume):
-        status = replace(status, snapshot="", taken_at=0, freeze_ns=0, notice="")  # that snapshot is of other volumes
+def _backup(status: BackupStatus, ahead: str, volume: str, origin: str) -> BackupView:
+    names = [] if is_bind_name(volume) and not status.origins else status.volumes  # 0.4.0 recorded no directories
+    if not origins.has_data(names, status.origins, volume, origin):
+        status = replace(status, snapshot="", taken_at=0, freeze_ns=0, notice="")  # that snapshot is of other data
     progress = Progress(copied_bytes=status.copied_bytes, total_bytes=status.total_bytes)
     return BackupView(
         snapshot=status.snapshot,
@@ -168,8 +172,11 @@ def _backup(status: BackupStatus, ahead: str, volume: str) -> BackupView:
     )
 
 
-def _standby(view: View, standby: Standby, volume: str) -> StandbyView:
-    if standby.volumes and volume not in standby.volumes:
+def _standby(view: View, volume_set: VolumeSet, volume: str, origin: str) -> StandbyView | None:
+    standby = volume_set.standby
+    if standby is None:
+        return None
+    if not origins.has_data(standby.volumes, standby.origins, volume, origin):
         standby = replace(standby, taken_at=0, freeze_ns=0)
     node_id = standby.node_id or standby.target
     return StandbyView(
@@ -209,6 +216,8 @@ def _transfer_warnings(view: View, volume_set: VolumeSet, transfer: Transfer) ->
         )
     if transfer.kind is TransferKind.FAILOVER and volume_set.standby is not None and volume_set.standby.unchecked:
         yield UNCHECKED
+    if transfer.kind is TransferKind.FAILOVER and (missing := origins.missing_in_standby(view, volume_set)):
+        yield f"the standby copy lacks the present data of volume {', '.join(missing)}"
     if transfer.kind is TransferKind.FAILOVER and _predates_restore(volume_set):
         yield "the standby copy is older than the last restore, so it has the data that the restore replaced"
     if transfer.target == volume_set.node_id:

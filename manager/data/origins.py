@@ -1,0 +1,58 @@
+"""Tells the data of a service from other data with the same name. Pure.
+
+Standby copies and snapshots carry the origin of each volume and directory. They count as copies of a service's data
+only if that is the present one.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+
+from api.types.objects import Service
+from api.types.volumeidentity import origin_of_directory, origin_of_volume
+from api.types.volumesets import Member, VolumeSet
+from manager.labels.volumelabels import bind_sources, volume_names
+from manager.store.view import View
+
+
+def of_set(volume_set: VolumeSet) -> dict[str, str]:
+    """Return the origins by volume name. A volume that its node has not reported has none."""
+    return {
+        name: volume_set.origins.get(name) or origin_of_volume(identity.created_ns)
+        for name, identity in volume_set.identities.items()
+    }
+
+
+def of_slot(view: View, service: Service, slot: int) -> dict[str, str]:
+    """Return the origins of what a replica mounts, by the names in a snapshot."""
+    member = Member(service=service.spec.name, slot=slot)
+    mounted = set(volume_names(service, slot))
+    origins = {name: origin_of_directory(path) for name, path in bind_sources(service, slot).items()}
+    for volume_set in view.all(VolumeSet):
+        if member in volume_set.members:
+            origins |= {name: origin for name, origin in of_set(volume_set).items() if name in mounted}
+    return origins
+
+
+def has_data(names: Collection[str], origins: Mapping[str, str], name: str, origin: str) -> bool:
+    """Return whether a copy with these volumes and origins has this data.
+
+    Copies from releases before 0.6.0 have no origins, and the oldest records of them no names. What is unknown counts
+    as a match, because a refusal would make such a copy useless.
+    """
+    if names and name not in names:
+        return False
+    return not origin or origins.get(name, origin) == origin
+
+
+def missing_in_standby(view: View, volume_set: VolumeSet) -> list[str]:
+    """Return the volumes that a failover would leave empty, or would fill with other data."""
+    standby = volume_set.standby
+    if standby is None:
+        return []
+    mounted = set()
+    for member in volume_set.members:
+        if (service := view.service_named(member.service)) is not None:
+            mounted.update(volume_names(service, member.slot))
+    present = {name: origin for name, origin in of_set(volume_set).items() if name in mounted}
+    return [name for name, origin in present.items() if not has_data(standby.volumes, standby.origins, name, origin)]
