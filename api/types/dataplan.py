@@ -25,6 +25,8 @@ class DataRequest(Api, kw_only=True):
     """The present services that are not in the file."""
     removed: list[str] = []
     """Those of them that the deployment removes."""
+    counts: dict[str, int] = {}
+    """For `shoal scale`, in place of the fields above: the new counts of present services, by their names."""
     rollback_to: int = 0
     """The revision that has the specs, if no file has them."""
     is_restore: bool = False

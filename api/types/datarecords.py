@@ -37,7 +37,7 @@ class DataRecord(Record, frozen=True, kw_only=True):
     """The mounts that a deployment has accepted. They replace `mounts` once its update has succeeded."""
     grants: list[Grant] = []
     replicas: int = 1
-    """The count in the service's file, or else at its creation. Scaling does not change it."""
+    """The last count above 0 in the service's file, or else that at its creation. Scaling does not change it."""
     replicas_share: bool = False
     """Replicas have shared a node with consent, so they may do so again after scaling or a drain."""
     is_from_file: bool = False

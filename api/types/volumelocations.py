@@ -23,7 +23,9 @@ class DataLocation(Record, frozen=True, kw_only=True):
     meta: Meta = Meta()
     stack: str
     name: str
-    """The volume's name, or the path of a directory, which also keeps the services' volumes on the node."""
+    """Identifies the location within its stack (`location_name`)."""
+    service: str = ""
+    """The one service whose location it is, if others have their own copies of the place on other nodes."""
     node_id: str
     shared: bool = False
     """All replicas of the services that refer to it must run on this node. Otherwise it is the data of the first
@@ -32,11 +34,17 @@ class DataLocation(Record, frozen=True, kw_only=True):
     """The record of the removed service `name`, whose first replica was on this node. No service refers to such a row.
     It is in this table because a manager of release 0.4.0 could not start with a further one."""
 
+    @property
+    def place(self) -> str:
+        """The volume's name, or the path of a directory, which also keeps the services' volumes on the node."""
+        return self.name.removesuffix(location_name("", self.service))
+
 
 class Location(Api, kw_only=True):
     """The fields are those of `DataLocation`."""
 
     name: str
+    service: str = ""
     node_id: str
     shared: bool = False
     replaces: str = ""
@@ -46,6 +54,11 @@ class Location(Api, kw_only=True):
 class Locations(Api, kw_only=True):
     stack: str = ""
     locations: list[Location] = []
+
+
+def location_name(place: str, service: str = "") -> str:
+    """Return the value of `LOCATION_LABEL`. It must stay as it is, because a new value would update the service."""
+    return f"{place} of {service}" if service else place
 
 
 def location_id(stack: str, name: str) -> str:

@@ -2,6 +2,9 @@
 
 `Service.slots` outlives the tasks, so a slot that is scaled away and back returns to its node. Homes are recorded for
 every service with local volumes, so that the label also works when it is added later.
+
+Only this module writes `SlotStatus.home`. It follows the task that has started last (`recorded`), unless a change of
+the data's node has overruled the tasks so far (`with_home`).
 """
 
 from __future__ import annotations
@@ -20,9 +23,11 @@ from api.types.swarm import TaskSpec
 from api.types.volumelocations import LOCATION_LABEL, DataLocation
 from api.wire.constraints import meets
 from api.wire.taskerrors import has_started
+from manager.data import stranded
 from manager.data.places import SLOTS_MAX
+from manager.data.replicas import allows_sharing, share_a_node
 from manager.data.unprotected import with_left_volumes
-from manager.data.writers import allows_sharing, slots_that_share_a_node
+from manager.data.writers import nodes_of_replicas
 from manager.labels.definitions import stays_with_data, volume_policy
 from manager.labels.volumelabels import volume_names
 
@@ -51,6 +56,23 @@ def home_of(service: Service, number: int, default: str = "") -> str:
         return ""
     slot = service.slots.get(number)
     return slot.home if slot is not None and slot.home else default
+
+
+def with_home(service: Service, number: int, node_id: str, tasks: Iterable[Task], now: int) -> Service:
+    """Return the service with the slot's data on this node, or on none. `tasks`: those of the slot."""
+    return replace(service, slots=service.slots | {number: _overruling(service.slots[number], node_id, tasks, now)})
+
+
+def _overruling(slot: SlotStatus, node_id: str, tasks: Iterable[Task], now: int) -> SlotStatus:
+    """The new home is later than every task, whatever the last leader's clock was, so no earlier task undoes it."""
+    since = max([now, *(task.meta.created_at + 1 for task in tasks)])
+    return replace(slot, home=node_id, home_since=since)
+
+
+def with_successors(service: Service, successors: Mapping[str, str]) -> Service:
+    """Return the service of a restored site with the nodes that have replaced its homes. It has no tasks yet."""
+    slots = {number: replace(slot, home=successors.get(slot.home, slot.home)) for number, slot in service.slots.items()}
+    return replace(service, slots=slots)
 
 
 def may_have_written(task: Task) -> bool:
@@ -112,9 +134,7 @@ def with_dropped_volumes(
         if home and location is not None and (location.shared or number == 1):
             home = location.node_id
         if home and not _is_excluded(service, home, nodes):
-            # Later than every task, so that one which has run without the volumes does not undo this.
-            since = max([now, *(task.meta.created_at + 1 for task in own)])
-            slots[number] = replace(slots[number], home=home, home_since=since)
+            slots[number] = _overruling(slots[number], home, own, now)
     return service if slots == service.slots else replace(service, slots=slots)
 
 
@@ -192,7 +212,8 @@ def recorded(
         slots[number] = slot
     for number, slot in slots.items():
         if (number in present) == bool(slot.removed_at):
-            slots[number] = replace(slot, removed_at=0 if slot.removed_at else now)
+            volumes = [] if slot.removed_at else stranded.volumes_left_by(service, slots, number)
+            slots[number] = replace(slot, removed_at=0 if slot.removed_at else now, stranded_volumes=volumes)
     return _with_sharing(service if slots == service.slots else replace(service, slots=slots), tasks)
 
 
@@ -202,7 +223,7 @@ def _with_sharing(service: Service, tasks: Sequence[Task]) -> Service:
     record = service.data
     if record is None or record.replicas_share or not is_exclusive(service.spec.labels) or allows_sharing(service.spec):
         return service
-    if not slots_that_share_a_node(tasks) or _may_end_sharing(service, tasks):
+    if not share_a_node(nodes_of_replicas(tasks)) or _may_end_sharing(service, tasks):
         return service
     return replace(service, data=replace(record, replicas_share=True))
 

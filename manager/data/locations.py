@@ -7,21 +7,20 @@ from collections.abc import Iterable, Mapping
 import msgspec
 from msgspec.structs import replace
 
-from api.types.labels import BACKUP, SCHEDULE, STACK_LABEL
+from api.types.labels import SCHEDULE, STACK_LABEL
 from api.types.lease import EXCLUSIVE, is_exclusive
 from api.types.mountsharing import is_adopted, volumes_of_all_replicas
 from api.types.objects import Node, NodeState, Service, Task
 from api.types.swarm import ServiceSpec
 from api.types.volumelocations import LOCATION_LABEL, SHARE_LABEL, DataLocation, location_id
 from api.types.volumesets import Member, VolumeSet
-from api.wire import httplabels
 from api.wire.constraints import meets
 from api.wire.specparts import constraints_of, with_constraints
 from manager.data.places import shown
 from manager.data.records import record_of
-from manager.data.writers import allows_sharing, exclusive_rivals
+from manager.data.replicas import replicas_may_share
+from manager.data.writers import exclusive_rivals
 from manager.labels.definitions import PREFER, STAY, stays_with_data, volume_policy
-from manager.labels.volumelabels import moves
 from manager.store.view import View
 
 
@@ -118,14 +117,14 @@ def _at_location(view: View, task: Task, location: DataLocation) -> NodeLimit | 
         if task.home or not takes_tasks:
             return None
     if node is None:
-        reason = f"its data {location.name} is on node {location.node_id}, which has left the swarm"
+        reason = f"its data {location.place} is on node {location.node_id}, which has left the swarm"
         if location.name.startswith("/"):
             reason += (
                 ". Copy the directory to another node, and run shoal deploy. If it is on shared storage or is not "
                 "needed, deploy with the label shoal.volumes: prefer"
             )
     else:
-        reason = f"its data {location.name} is on node {node.shown_name}"
+        reason = f"its data {location.place} is on node {node.shown_name}"
     return NodeLimit(only=location.node_id, reason=reason)
 
 
@@ -136,7 +135,8 @@ def forbidden_nodes(view: View, service: Service, number: int) -> frozenset[str]
     own = service.slots.get(number)
     if own is None or not mounts or service.spec.mode.is_job or SCHEDULE in service.spec.labels:
         return frozenset()
-    if not any(map(is_adopted, mounts)) and _replicas_may_share(service):
+    homes = [slot.home for slot in service.slots.values()]
+    if not any(map(is_adopted, mounts)) and replicas_may_share(service.spec, record_of(service), homes):
         return frozenset()
     # Replicas that were created together may share a node, as in Docker.
     others = {other: slot for other, slot in service.slots.items() if slot.created_at != own.created_at and slot.home}
@@ -226,14 +226,3 @@ def removal_hint(service: Service, rival: Task) -> str:
     if rival.labels.get(STACK_LABEL) != service.spec.labels.get(STACK_LABEL):
         return "Give each service its own data"
     return f"After a rename, run docker service rm {rival.service_name}"
-
-
-def _replicas_may_share(service: Service) -> bool:
-    labels = service.spec.labels
-    homes = [slot.home for slot in service.slots.values() if slot.home]
-    if allows_sharing(service.spec) or record_of(service).replicas_share or len(set(homes)) < len(homes):
-        return True
-    if moves(labels) or is_exclusive(labels):
-        return False
-    # Without a label they share as in Docker. A web application's uploads are backed up as well as databases.
-    return BACKUP not in labels or httplabels.HOST in labels

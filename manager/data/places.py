@@ -53,17 +53,18 @@ def mounted_places(service: str, labels: Mapping[str, str], mounts: Sequence[Mou
     has_named_volume = any(
         is_local_volume(mount) and not mount.read_only and not is_anonymous(mount) for mount in mounts
     )
+    known = templates.names(service_name=service, labels=labels, slot=_ANY_SLOT)
+    backed_up = set(included_binds(labels))
     places = []
     for mount in filter(is_persistent, mounts):
         if mount.type == "bind" and not holds_data(mount.source):
             continue
         try:
-            known = templates.names(service_name=service, labels=labels, slot=_ANY_SLOT)
             source = templates.expand(mount.source, known, "mount").replace(str(_ANY_SLOT), SLOT)
         except InvalidArgument:  # the node rejects such a task
             continue
         # The labels are about a service's volumes. A directory beside them may be for logs, unless a label names it.
-        is_named = posixpath.normpath(mount.target) in included_binds(labels)
+        is_named = posixpath.normpath(mount.target) in backed_up
         is_guarded = has_guard and (mount.type == "volume" or is_named or not has_named_volume)
         places.append(Place(place_of(replace(mount, source=source)), mount, is_guarded))
     return places

@@ -10,12 +10,13 @@ from msgspec.structs import replace
 from api.types.datarecords import DataRecord, Grant, RecordedMount
 from api.types.labels import STACK_LABEL
 from api.types.lease import is_exclusive
-from api.types.mountsharing import is_anonymous, overlap, repository_of
+from api.types.mountsharing import is_anonymous, repository_of
 from api.types.objects import Service, TaskState
 from api.types.stacks import ONE_OFF_LABEL, Result, StackLock, StackRevision
 from api.types.swarm import IMAGE_ID_LABEL, MONITOR_NS, ServiceSpec
 from api.types.volumelocations import DataLocation, location_id
 from api.types.volumesets import VolumeSet
+from manager.data.mountindex import MountIndex
 from manager.data.places import is_path, of_slot, replicas_of, written_places
 from manager.labels.definitions import stays_with_data
 from manager.labels.volumelabels import moves
@@ -113,20 +114,19 @@ def _of_new_service(view: View, spec: ServiceSpec) -> DataRecord:
     if record is None:
         removed = removed_records(view, stack_of(spec))
         own = removed[spec.name].removed if spec.name in removed else None
-        earlier = [mount for location in removed.values() if location.removed for mount in location.removed.mounts]
+        earlier = MountIndex(mount for row in removed.values() if row.removed for mount in row.removed.mounts)
         mounts = [_inherited(mount, earlier) for mount in mounts_of(spec)]
         record = replace(own or DataRecord(), mounts=mounts, accepted=None, replicas=replicas_of(spec))
     return replace(record, replicas_share=_has_shared_volume(view, spec))
 
 
-def _inherited(mount: RecordedMount, earlier: Sequence[RecordedMount]) -> RecordedMount:
+def _inherited(mount: RecordedMount, earlier: MountIndex) -> RecordedMount:
     """A service that mounts the data of a removed one continues it, also if it names a place that the data has left."""
-    for other in earlier:
-        if is_same(other.place, mount.place):
-            return continued(mount, other)
-        if mount.place in other.left and mount.target == other.target:
-            return other
-    return mount
+    newer = earlier.having_left(mount.place)
+    same = earlier.with_place(mount.place)
+    if same is not None and (newer is None or earlier.at(mount.target) is not newer):
+        return continued(mount, same)
+    return newer if newer is not None and newer.target == mount.target else mount
 
 
 def _has_shared_volume(view: View, spec: ServiceSpec) -> bool:
@@ -155,29 +155,43 @@ def _grants_of_command(view: View, spec: ServiceSpec, command: str) -> Iterator[
 def _following(record: DataRecord, spec: ServiceSpec, *, accepts: bool) -> DataRecord:
     """The record with the paths that the spec adds. A path that it drops stays, so two commands cannot do what one may
     not. `accepts`: the user has named the data of the spec."""
+    mounts = mounts_of(spec)
+    comparison = _Comparison(record, mounts)
     recorded = {mount.target: mount for mount in record.mounts}
-    for mount in mounts_of(spec):
-        earlier = _replaced(record, spec, mount)
-        same = next((other for other in record.mounts if is_same(other.place, mount.place)), None)
-        if same is not None:
-            recorded[mount.target] = continued(mount, same)
-        elif earlier is None:
-            recorded[mount.target] = mount
+    for mount in mounts:
+        earlier = comparison.replaced_by(mount)
+        if earlier is None:
+            recorded[mount.target] = continued(mount, comparison.same_as(mount) or mount)
         elif accepts or not _needs_consent(record, spec, mount):
             recorded.pop(earlier.target, None)
             recorded[mount.target] = continued(mount, earlier)
-    return replace(record, mounts=list(recorded.values())[-KEPT_MAX - len(mounts_of(spec)) :])
+    return replace(record, mounts=list(recorded.values())[-KEPT_MAX - len(mounts) :])
 
 
-def _replaced(record: DataRecord, spec: ServiceSpec, mount: RecordedMount) -> RecordedMount | None:
-    """The recorded data in whose place the spec has this mount. A new major version may mount it a level higher."""
-    mounted = {other.place for other in mounts_of(spec)}
-    given_up = [other for other in record.mounts if other.place not in mounted]
-    candidates = [
-        *(other for other in record.mounts if other.target == mount.target),
-        *(other for other in given_up if mount.place in other.left or overlap(other.target, mount.target)),
-    ]
-    return next(iter(candidates), None)
+class _Comparison:
+    """Compares the mounts of a spec with a record."""
+
+    def __init__(self, record: DataRecord, mounts: Sequence[RecordedMount]) -> None:
+        mounted = {mount.place for mount in mounts}
+        self._recorded = MountIndex(record.mounts)
+        self._given_up = MountIndex(mount for mount in record.mounts if mount.place not in mounted)
+
+    def same_as(self, mount: RecordedMount) -> RecordedMount | None:
+        """Return the recorded form of this data, which may have been at another path."""
+        at_path = self._recorded.at(mount.target)
+        if at_path is not None and is_same(at_path.place, mount.place):
+            return at_path
+        return self._recorded.with_place(mount.place)
+
+    def replaced_by(self, mount: RecordedMount) -> RecordedMount | None:
+        """Return the other data in whose place the spec has this mount."""
+        # The path decides, wherever the mount's volume was before.
+        if (at_path := self._recorded.at(mount.target)) is not None:
+            return None if is_same(at_path.place, mount.place) else at_path
+        if self.same_as(mount) is not None:
+            return None
+        # A new major version may mount its data a level higher.
+        return self._given_up.having_left(mount.place) or self._given_up.overlapping(mount.target)
 
 
 def _needs_consent(record: DataRecord, spec: ServiceSpec, mount: RecordedMount) -> bool:
@@ -195,10 +209,12 @@ def adopted(service: Service) -> Service:
 def unaccepted_changes(service: Service) -> Iterator[tuple[RecordedMount, RecordedMount]]:
     """For each path at which the spec has other data than the record: the recorded mount, and that of the spec."""
     record = record_of(service)
-    known = [mount.place for mount in (*record.mounts, *(record.accepted or ()))]
-    for mount in mounts_of(service.spec):
-        is_known = any(is_same(mount.place, place) for place in known)
-        if not is_known and (earlier := _replaced(record, service.spec, mount)) is not None:
+    mounts = mounts_of(service.spec)
+    comparison = _Comparison(record, mounts)
+    accepted = _places_by_target(record.accepted or [])
+    for mount in mounts:
+        is_accepted = is_same(accepted.get(mount.target, ""), mount.place)
+        if not is_accepted and (earlier := comparison.replaced_by(mount)) is not None:
             yield earlier, mount
 
 
@@ -210,8 +226,7 @@ def after_update(view: View, service: Service, *, has_run: bool) -> Service:
         return service
     wanted = [task.spec for task in view.tasks_of_service(service.id) if task.wanted]
     specs = [service.spec, *(replace(service.spec, task_template=template) for template in wanted)]
-    accepted = {mount.place for mount in record.accepted}
-    have_them = [{mount.place for mount in mounts_of(spec)} == accepted for spec in specs]
+    have_them = [_places_by_target(mounts_of(spec)) == _places_by_target(record.accepted) for spec in specs]
     if not any(have_them):
         # An automatic rollback keeps no previous spec, so only the tasks show what was tried.
         earlier = [replace(service.spec, task_template=task.spec) for task in view.tasks_of_service(service.id)]
@@ -221,19 +236,25 @@ def after_update(view: View, service: Service, *, has_run: bool) -> Service:
         return service
     # A path that the file drops is remembered for the places that it has left.
     targets = {mount.target for mount in record.accepted}
-    continuing = accepted.union(*(mount.left for mount in record.accepted))
+    continuing = {place for mount in record.accepted for place in (mount.place, *mount.left)}
     dropped = [mount for mount in record.mounts if mount.target not in targets and mount.place not in continuing]
     mounts = [*[mount for mount in dropped if mount.left][-KEPT_MAX:], *record.accepted]
     return replace(service, data=replace(record, mounts=mounts, accepted=None))
 
 
+def _places_by_target(mounts: Sequence[RecordedMount]) -> dict[str, str]:
+    return {mount.target: mount.place for mount in mounts}
+
+
 def _without_consent(record: DataRecord, tried: Sequence[RecordedMount]) -> DataRecord:
     """After a change of data has failed. Its task has created the new volume, which must not pass for one that the user
     has prepared. `tried`: the mounts of the version that has failed."""
-    failed = [new for new in record.accepted or () if any(new.place == mount.place for mount in tried)]
+    tried_places = {mount.place for mount in tried}
+    failed = MountIndex(mount for mount in record.accepted or () if mount.place in tried_places)
     mounts = []
     for mount in record.mounts:
-        places = [new.place for new in failed if mount.place in new.left]
+        successor = failed.having_left(mount.place)
+        places = [successor.place] if successor is not None else []
         mounts.append(replace(mount, left=list(dict.fromkeys([*places, *mount.left]))[:KEPT_MAX]))
     return replace(record, mounts=mounts, accepted=None)
 

@@ -1,4 +1,4 @@
-"""Who may write to the same data. The plan, the scheduler and the fault `two-writers` all ask here. Pure."""
+"""Which services may write to the same data. The plan, the scheduler and the fault `two-writers` all ask here. Pure."""
 
 from __future__ import annotations
 
@@ -14,10 +14,10 @@ from api.types.lease import is_exclusive
 from api.types.mountsharing import place_of
 from api.types.objects import Service, Task, TaskState
 from api.types.swarm import ServiceSpec
-from api.types.volumelocations import SHARE_LABEL
 from api.wire import templates
 from manager.data.places import Place, mounted_places
 from manager.data.records import record_of
+from manager.data.replicas import allows_sharing, replicas_may_share
 from manager.store.view import View
 
 
@@ -52,10 +52,6 @@ def written_files(task: Task) -> dict[Files, Place]:
     return found
 
 
-def allows_sharing(spec: ServiceSpec) -> bool:
-    return spec.labels.get(SHARE_LABEL) == "true"
-
-
 def may_share(one: Writer, other: Writer) -> bool:
     """For two services that have the same data: whether either has declared that both may write to it."""
     return any(
@@ -83,18 +79,15 @@ def exclusive_rivals(view: View, service: Service, task: Task) -> list[tuple[Tas
     return rivals
 
 
-def slots_that_share_a_node(tasks: Iterable[Task]) -> set[int]:
-    """Of the tasks of one service. They need not share data yet: an update that adds a mount must not stop one."""
-    slots_by_node: dict[str, set[int]] = {}
-    for task in tasks:
-        if task.wanted and task.node_id:
-            slots_by_node.setdefault(task.node_id, set()).add(task.slot)
-    return {number for numbers in slots_by_node.values() if len(numbers) > 1 for number in numbers}
+def nodes_of_replicas(tasks: Iterable[Task]) -> list[str]:
+    """Return a node once for each replica that it runs. Replicas on one node need not share data yet: an update that
+    adds a mount must not stop one."""
+    return [node_id for _, node_id in {(task.slot, task.node_id) for task in tasks if task.wanted}]
 
 
 def _other_replicas(view: View, service: Service, task: Task) -> Iterator[tuple[Service, Task]]:
     tasks = view.tasks_of_service(service.id)
-    if record_of(service).replicas_share or slots_that_share_a_node(tasks):
+    if replicas_may_share(service.spec, record_of(service), nodes_of_replicas(tasks)):
         return
     has_data = any(slot.home for slot in service.slots.values())
     for other in tasks:

@@ -5,16 +5,18 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import Final
 
-from api.types.labels import SCALE, SCHEDULE
+from api.types.labels import DISPOSABLE, SCHEDULE
 from api.types.mountsharing import volumes_of_all_replicas
 from api.types.objects import Service, TaskState
 from api.types.overview import Problem
 from api.types.stacks import ONE_OFF_LABEL
 from api.types.volumelocations import SHARE_LABEL
 from api.wire import httplabels
+from manager.data import stranded
 from manager.data.places import Place, is_path, of_slot, shown, written_places
 from manager.data.records import record_of, stack_of, unaccepted_changes
-from manager.data.writers import Files, Writer, allows_sharing, may_share, written_files
+from manager.data.replicas import has_declared_replicas
+from manager.data.writers import Files, Writer, may_share, written_files
 from manager.labels.definitions import stays_with_data, volume_policy
 from manager.spec.checks import as_warning, service_problem
 from manager.store.view import View
@@ -29,6 +31,7 @@ def data_problems(view: View) -> Iterator[Problem]:
     for service in services:
         yield from _of_changed_data(service)
         yield from _of_divided_data(view, service)
+        yield from _of_stranded_data(view, service)
     yield from _of_second_writers(view, [service for service in services if _keeps_writing(service)])
 
 
@@ -36,10 +39,10 @@ def _of_changed_data(service: Service) -> Iterator[Problem]:
     name = service.spec.name
     for recorded, mount in unaccepted_changes(service):
         old, new = of_slot(recorded.place, 1), of_slot(mount.place, 1)
+        has_left = mount.place in recorded.left
         accept = f"shoal volume adopt {name} NODE"
         if is_path(new) or not volume_policy(service.spec.labels):
-            accept = f"shoal deploy --allow-empty-volumes={new}"
-        has_left = mount.place in recorded.left
+            accept = f"shoal deploy {'--return-to-data' if has_left else '--allow-empty-volumes'}={new}"
         yield service_problem(
             "volume-changed",
             service,
@@ -53,7 +56,7 @@ def _of_changed_data(service: Service) -> Iterator[Problem]:
 def _of_divided_data(view: View, service: Service) -> Iterator[Problem]:
     """A file means one volume for all replicas. Only a warning, because the volume may be a cache."""
     name, record = service.spec.name, record_of(service)
-    if not record.is_from_file or record.replicas > 1 or allows_sharing(service.spec) or not _keeps_writing(service):
+    if not record.is_from_file or has_declared_replicas(service.spec, record) or not _keeps_writing(service):
         return
     tasks = view.tasks_of_service(service.id)
     nodes = {task.slot: task.node_id for task in tasks if task.wanted and task.status.state is TaskState.RUNNING}
@@ -69,6 +72,21 @@ def _of_divided_data(view: View, service: Service) -> Iterator[Problem]:
             part="copies",
         )
         yield as_warning(problem)
+
+
+def _of_stranded_data(view: View, service: Service) -> Iterator[Problem]:
+    name = service.spec.name
+    for number, slot, volume in stranded.reported(service):
+        node = view.node_name(slot.home)
+        yield service_problem(
+            "volume-left",
+            service,
+            f"Replica {number} of {name} has left data in volume {volume} on {node}",
+            "it was added with an empty volume, and the service lacks what clients wrote to it",
+            f"copy what you need from it, then run on {node}: docker volume rm {volume}. If such data may be lost, "
+            f"add the label {DISPOSABLE}=true",
+            part=f"stranded/{number}/{volume}/{slot.home}",
+        )
 
 
 def _keeps_writing(service: Service) -> bool:
@@ -103,10 +121,9 @@ def _of_second_writers(view: View, services: Sequence[Service]) -> Iterator[Prob
 def _was_declared_single(writer: Writer, services: Sequence[Service]) -> bool:
     """Whether nothing says that the data can have several writers. Without a file or a label, Docker's rules hold."""
     spec, record = writer.spec, writer.record
-    if record.replicas > 1 or not (record.is_from_file or writer.place.is_guarded):
+    if has_declared_replicas(spec, record) or not (record.is_from_file or writer.place.is_guarded):
         return False
-    # Web applications and autoscaled services are made to run in several replicas.
-    if allows_sharing(spec) or httplabels.HOST in spec.labels or SCALE in spec.labels:
+    if httplabels.HOST in spec.labels:  # web applications are made to run in several replicas
         return False
     for other in services:
         for place in written_places(other.spec):

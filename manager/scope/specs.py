@@ -128,7 +128,7 @@ def check_data_request(owner: Ownership, stack: str, request: DataRequest) -> No
     """A plan looks at the nodes' paths, and a revision records who may write to them. These specs are never applied,
     and include unchanged services, so only what they add counts."""
     owner.require_stack(stack)
-    check_names(owner, [*request.leaving, *request.removed])
+    check_names(owner, [*request.leaving, *request.removed, *request.counts])
     needs = added_needs(owner, [*(service.spec for service in request.services), *request.unselected])
     for service in request.services:
         if set(service.project_paths) - {mount.source for mount in service.spec.task_template.container_spec.mounts}:

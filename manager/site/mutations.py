@@ -15,6 +15,7 @@ from api.types.objects import Meta, Node, Service
 from api.types.site import SiteBackup, SiteRestore
 from api.types.volumesets import VolumeSet
 from manager import operations as ops
+from manager.data import homes
 from manager.data.locations import location_of
 from manager.labels.volumelabels import inherits_repository
 from manager.site.objects import labelled_nodes
@@ -139,9 +140,8 @@ def _release(operation: ops.ReleaseRestoredService, batch: Batch) -> None:
         if service.id in member_ids and member_ids.isdisjoint(held) and volume_set.node_id in restore.successors:
             batch.delete(volume_set)
     successors = restore.successors | operation.nodes
-    slots = {number: replace(slot, home=successors.get(slot.home, slot.home)) for number, slot in service.slots.items()}
-    if slots != service.slots:
-        batch.put_state(replace(service, slots=slots))
+    if (moved := homes.with_successors(service, successors)) != service:
+        batch.put_state(moved)
     location = location_of(view, service.spec.labels)
     if location is not None and location.node_id in successors:
         batch.put(replace(location, node_id=successors[location.node_id]))

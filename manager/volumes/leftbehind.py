@@ -93,6 +93,7 @@ def _expected(service: Service) -> Iterator[tuple[str, str]]:
     for slot in service.slots.values():
         yield from ((node_id, name) for name, node_id in slot.dropped_volumes.items() if node_id)
         yield from ((node_id, name) for name, nodes in slot.left_volumes.items() for node_id in nodes)
+        yield from ((slot.home, name) for name in slot.stranded_volumes if slot.home)
 
 
 def recorded(view: View, service: Service, inventories: Inventories) -> Service:
@@ -104,7 +105,8 @@ def recorded(view: View, service: Service, inventories: Inventories) -> Service:
             name: "" if name in inventories.get(node_id, Inventory()).absent else node_id
             for name, node_id in slot.dropped_volumes.items()
         }
-        slots[number] = replace(slot, left_volumes=left, dropped_volumes=dropped)
+        stranded = [name for name in slot.stranded_volumes if _may_have(view, slot.home, name, inventories)]
+        slots[number] = replace(slot, left_volumes=left, dropped_volumes=dropped, stranded_volumes=stranded)
     return service if slots == service.slots else replace(service, slots=slots)
 
 

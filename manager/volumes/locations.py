@@ -49,7 +49,8 @@ def recorded(view: View, request: Locations) -> list[DataLocation]:
         if view.get(Node, node_id) is None and not _is_known(view, stored, node_id):
             raise InvalidArgument(f"the location {wanted.name} names the node {node_id!r}, which is not in the swarm")
         record = stored or DataLocation(id=identifier, stack=request.stack, name=wanted.name, node_id=node_id)
-        records[identifier] = replace(record, node_id=node_id, shared=wanted.shared)
+        service = wanted.service or record.service  # clients before 0.6.0 send none
+        records[identifier] = replace(record, service=service, node_id=node_id, shared=wanted.shared)
     return list(records.values())
 
 
@@ -183,8 +184,7 @@ def needed_directory(view: View, volume_set: VolumeSet) -> str:
     for service, _ in services_of(view, volume_set):
         location = location_of(view, service.spec.labels)
         if location is not None and location.name.startswith("/") and view.get(Node, location.node_id) is not None:
-            path = location.name.removesuffix(f" of {service.spec.name}")
-            return f"service {service.spec.name} would start there without its files in {path}"
+            return f"service {service.spec.name} would start there without its files in {location.place}"
     return ""
 
 

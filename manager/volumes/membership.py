@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from api.types.objects import Node, Service, Task, TaskState
 from api.types.volumesets import Member, Phase, VolumeSet
 from manager.data import records
-from manager.data.homes import has_present_volume, may_have_written, predates_data
+from manager.data.homes import has_present_volume, may_have_written, predates_data, with_home
 from manager.data.volumesets import binds, find_set
 from manager.labels.definitions import volume_policy
 from manager.labels.volumelabels import moves, volume_names
@@ -151,15 +151,13 @@ def tasks_on_source(view: View, volume_set: VolumeSet) -> list[Task]:
 
 def with_homes(view: View, service: Service, sets: Sequence[VolumeSet], now: int) -> Service:
     """The service with the home nodes of its slots as the sets have them."""
-    slots = dict(service.slots)
-    for each in sets:
-        for member in each.members:
-            slot = slots.get(member.slot) if member.service == service.spec.name else None
-            if slot is not None and slot.home != each.node_id and binds(each, service.spec.labels):
-                # Later than every task, whatever the clock of the last leader was: an old task must not undo this.
-                created = (task.meta.created_at + 1 for task in view.tasks_of_slot(service.id, member.slot))
-                slots[member.slot] = replace(slot, home=each.node_id, home_since=max([now, *created]))
-    return service if slots == service.slots else replace(service, slots=slots)
+    for volume_set in sets:
+        for member in volume_set.members:
+            slot = service.slots.get(member.slot) if member.service == service.spec.name else None
+            if slot is not None and slot.home != volume_set.node_id and binds(volume_set, service.spec.labels):
+                tasks = view.tasks_of_slot(service.id, member.slot)
+                service = with_home(service, member.slot, volume_set.node_id, tasks, now)
+    return service
 
 
 def without_homes(view: View, volume_set: VolumeSet, now: int) -> list[Service]:
@@ -168,6 +166,5 @@ def without_homes(view: View, volume_set: VolumeSet, now: int) -> list[Service]:
     for stored, number in services_of(view, volume_set):
         service = changed.get(stored.id, stored)
         if number in service.slots:
-            slot = replace(service.slots[number], home="", home_since=now)
-            changed[service.id] = replace(service, slots=service.slots | {number: slot})
+            changed[service.id] = with_home(service, number, "", view.tasks_of_slot(service.id, number), now)
     return list(changed.values())

@@ -8,7 +8,8 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
-from worker.engine.files import pathcalls
+from worker.engine.files import openat2, pathcalls
+from worker.engine.files.descriptors import closing_fd
 from worker.engine.files.root import Root
 
 PLACEHOLDERS: Final = frozenset({".gitkeep", ".keep", ".gitignore", ".empty", ".placeholder", "README", "README.md"})
@@ -26,6 +27,17 @@ async def with_data(paths: Sequence[str]) -> dict[str, str]:
         if await pathcalls.run(path, partial(_has_data, path)):
             found[path] = await pathcalls.run(path, partial(os.path.realpath, path))
     return found
+
+
+def has_files_at(volume: Path, path: str) -> bool:
+    """Return whether this directory of a volume has an entry. Containers write there, so no link leads outside."""
+    try:
+        with Root(volume).opened() as top:
+            descriptor = openat2.open_in_root(top, path, os.O_RDONLY | os.O_DIRECTORY)
+    except OSError:  # a mount would hide no files there
+        return False
+    with closing_fd(descriptor):
+        return not Root(descriptor).is_empty()
 
 
 def _has_data(path: str) -> bool:

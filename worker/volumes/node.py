@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from pathlib import Path
 
@@ -69,6 +69,8 @@ class NodeVolumes:
                 return QueryResult(
                     volumes=[VolumeInfo(name=path, driver="bind", path=real) for path, real in found.items()]
                 )
+            if query.subdirectories:
+                return QueryResult(volumes=await self._filled_subdirectories(query.subdirectories))
             if query.repository is None:
                 return QueryResult(volumes=await self._volumes(sizes=query.sizes))
             if query.restore is not None:
@@ -76,6 +78,17 @@ class NodeVolumes:
             return QueryResult(snapshots=await self.restores.snapshots(query.repository))
         except OSError as error:
             raise Internal(f"failed to access the volumes: {error}") from error
+
+    async def _filled_subdirectories(self, names: Sequence[str]) -> list[VolumeInfo]:
+        filled = []
+        for name in names:
+            volume, _, path = name.partition("/")
+            record = self.local.store.find(volume)
+            if record is None or not plain(record):
+                continue
+            if await asyncio.to_thread(directories.has_files_at, self.local.store.data(volume), path):
+                filled.append(VolumeInfo(name=name))
+        return filled
 
     async def _volumes(self, *, sizes: bool) -> list[VolumeInfo]:
         records, measured = self.local.store.all(), {}

@@ -31,9 +31,10 @@ from api.types.volumeviews import (
 from api.wire import backups as settings
 from api.wire.volumenames import is_bind_name, old_copy_name
 from base.ids import swarm_id
-from daemon.services.volumes import adoption, listing, survey
+from daemon.services.volumes import adoption, listing, snapshotchoice, survey
 from daemon.services.volumes.directories import require_files
 from daemon.services.volumes.removal import check_removal
+from daemon.services.volumes.snapshotchoice import MANUAL
 from daemon.swarm.node import SwarmMember
 from manager import operations as ops
 from manager.controlapi.lookup import find_node, find_service
@@ -45,7 +46,7 @@ from manager.spec.peers import address_of
 from manager.store.view import View
 from manager.volumes import backups
 from manager.volumes.locations import directories_left_behind
-from manager.volumes.requests import chosen_slot, is_scaled_away
+from manager.volumes.requests import chosen_slot
 from manager.volumes.targets import is_ready, serving_nodes
 from worker.engine.volumes.options import check_name
 from worker.volumes.node import SIZES_S, NodeVolumes
@@ -53,7 +54,6 @@ from worker.volumes.node import SIZES_S, NodeVolumes
 LIST_S = SIZES_S + 10.0
 LISTS_AT_ONCE = 16
 PATHS_MAX = 1000
-MANUAL = "manual"
 
 
 class VolumeApi:
@@ -114,14 +114,22 @@ class VolumeApi:
 
     async def data_plan(self, stack: str, request: DataRequest) -> DataPlan:
         view = await self._manager().current_view()
-        names, node_ids = survey.places(view, stack, request), [node.id for node in view.all(Node)]
-        found = Survey()
-        if names:
-            paths = [name for name in names if name.startswith("/") and "\0" not in name][:PATHS_MAX]
-            volumes, _ = await self._inventories(view, node_ids, Query())
-            directories = (await self._inventories(view, list(volumes), Query(paths=paths)))[0] if paths else None
-            found = survey.of_responses(view, volumes, directories)
-        return admit(view, found, stack, request, self._node_id).plan
+        return admit(view, await self._survey(view, stack, request), stack, request, self._node_id).plan
+
+    async def _survey(self, view: View, stack: str, request: DataRequest) -> Survey:
+        names, subdirectories = survey.places(view, stack, request)
+        if not names:
+            return Survey()
+        paths = [name for name in names if name.startswith("/") and "\0" not in name][:PATHS_MAX]
+        volumes, _ = await self._inventories(view, [node.id for node in view.all(Node)], Query())
+        directories = (await self._inventories(view, list(volumes), Query(paths=paths)))[0] if paths else None
+        result = survey.of_responses(view, volumes, directories)
+        if not subdirectories:
+            return result
+        filled, _ = await self._inventories(view, list(volumes), Query(subdirectories=subdirectories[:PATHS_MAX]))
+        # A node of release 0.5.0 responds with its volumes instead.
+        rows = [row for row in survey.directory_rows(view, filled) if "/" in row.name]
+        return result._replace(copies=[*result.copies, *rows])
 
     async def _inventories(
         self, view: View, node_ids: Sequence[str], query: Query
@@ -169,7 +177,7 @@ class VolumeApi:
         manager = self._manager()
         view = await manager.current_view()
         found = [
-            Location(name=record.name, node_id=record.node_id, shared=record.shared)
+            Location(name=record.name, service=record.service, node_id=record.node_id, shared=record.shared)
             for record in view.all(DataLocation)
             if record.stack == stack and record.removed is None
         ]
@@ -225,7 +233,7 @@ class VolumeApi:
 
     async def _node_with_directories(self, view: View, body: BackupBody, chosen: str) -> str:
         """For a restore after the loss of a node: one to which the user has copied the service's directories."""
-        sets = [found for found, slot in _sets_of(view, body.name) if body.slot in (0, slot)]
+        sets = [found for found, slot in snapshotchoice.sets_of(view, body.name) if body.slot in (0, slot)]
         if len(sets) != 1 or is_ready(view.get(Node, sets[0].node_id)):
             return chosen
         needed = directories_left_behind(view, sets[0], chosen)
@@ -275,8 +283,10 @@ class VolumeApi:
 
     async def _snapshots(self, view: View | None, node_id: str, body: BackupBody) -> list[Snapshot]:
         found = (await self._ask(view, node_id, Query(repository=_repository(view, body)))).snapshots
-        names = _backup_names(view, body.name)
-        return [snapshot for snapshot in found if not body.name or _slot_of(snapshot, body, names) is not None]
+        names = snapshotchoice.backup_names(view, body.name)
+        return [
+            snapshot for snapshot in found if not body.name or snapshotchoice.slot_of(snapshot, body, names) is not None
+        ]
 
     def _chosen_node(self, view: View | None, body: BackupBody) -> str:
         """By default the node with the service's volumes, since a directory repository may exist only there."""
@@ -295,7 +305,7 @@ class VolumeApi:
         if ready:
             return ready[0]
         # The data is lost, so a restore needs a node on which the service can run.
-        sets = [found for found, slot in _sets_of(view, body.name) if body.slot in (0, slot)]
+        sets = [found for found, slot in snapshotchoice.sets_of(view, body.name) if body.slot in (0, slot)]
         suitable = serving_nodes(view, sets[0])[0] if service is not None and sets else []
         return suitable[0] if suitable and self._node_id not in suitable else self._node_id
 
@@ -307,15 +317,20 @@ class VolumeApi:
             node_id = await self._node_with_directories(view, body, node_id)
         node = view.node_name(node_id) if view is not None else socket.gethostname()
         snapshots = await self._snapshots(view, node_id, body)
-        owner = _own_swarm(view, snapshots)
-        snapshot = _chosen_snapshot(snapshots, body, owner, node, _of_removed_slots(view, body, snapshots))
-        names, slot = _restored_names(snapshot, body), _slot_of(snapshot, body, _backup_names(view, body.name))
+        snapshot = snapshotchoice.choose(view, snapshots, body, node)
+        names = _restored_names(snapshot, body)
+        slot = snapshotchoice.slot_of(snapshot, body, snapshotchoice.backup_names(view, body.name))
         replaced = {name: new for name, new in names.items() if body.replace and not is_bind_name(name)}
         by_leader = bool(replaced) and view is not None and bool(slot)
         if body.replace and view is not None and not by_leader:
             _require_unmanaged(view, node_id, names)
         request = TransferRequest(
-            kind=TransferKind.RESTORE, service=body.name, slot=slot or 0, node=node_id, restored=replaced
+            kind=TransferKind.RESTORE,
+            service=body.name,
+            slot=slot or 0,
+            node=node_id,
+            restored=replaced,
+            origins={name: origin for name, origin in snapshot.origins.items() if name in replaced},
         )
         if by_leader:
             # A refusal comes before the download.
@@ -336,7 +351,14 @@ class VolumeApi:
 def _request(kind: TransferKind, body: TransferBody) -> TransferRequest:
     if not body.service:
         raise InvalidArgument("the service's name is empty: docker service ls lists the names")
-    return TransferRequest(kind=kind, service=body.service, slot=body.slot, node=body.node, force=body.force)
+    return TransferRequest(
+        kind=kind,
+        service=body.service,
+        slot=body.slot,
+        node=body.node,
+        force=body.force,
+        allow_empty=body.allow_empty_volumes,
+    )
 
 
 def _required_name(body: BackupBody) -> str:
@@ -352,7 +374,7 @@ def _repository(view: View | None, body: BackupBody) -> Repository:
             raise InvalidArgument(
                 "name a service with the label shoal.backup on a manager, or give --repository with its credentials"
             )
-        return backups.repository_of(view, service)
+        return backups.last_repository_of(view, service)
     settings.check_location(body.repository)
     if body.secret and view is not None:
         return backups.repository_with(view, body.repository, body.secret)
@@ -360,69 +382,6 @@ def _repository(view: View | None, body: BackupBody) -> Repository:
         raise InvalidArgument("--repository needs --credentials FILE, or on a manager --secret NAME")
     settings.parse_credentials(body.credentials)
     return Repository(location=body.repository, credentials=body.credentials)
-
-
-def _sets_of(view: View, service: str) -> list[tuple[VolumeSet, int]]:
-    """The service's sets, each with the slot."""
-    return [
-        (found, member.slot) for found in view.all(VolumeSet) for member in found.members if member.service == service
-    ]
-
-
-def _backup_names(view: View | None, service: str) -> set[str]:
-    """The names under which the service's volumes may have been backed up: its own, and its names before a rename."""
-    if view is None:
-        return {service}
-    members = {member.service for found, _ in _sets_of(view, service) for member in found.members}
-    return {service} | {name for name in members if view.service_named(name) is None}
-
-
-def _slot_of(snapshot: Snapshot, body: BackupBody, names: Collection[str]) -> int | None:
-    """The slot of a service's snapshot; 0 for a backup without a service; None if the request does not mean it."""
-    service, _, number = snapshot.name.rpartition(".")
-    if service in names and number.isdecimal() and len(number) < 7 and body.slot in (0, int(number)):
-        return int(number)
-    return 0 if snapshot.name == body.name and not body.slot else None
-
-
-def _of_removed_slots(view: View | None, body: BackupBody, snapshots: Sequence[Snapshot]) -> list[Snapshot]:
-    """Those of replicas that were scaled away."""
-    service = view.service_named(body.name) if view is not None else None
-    if service is None:
-        return []
-    names = _backup_names(view, body.name)
-    found = []
-    for snapshot in snapshots:
-        slot = _slot_of(snapshot, body, names)
-        if slot and is_scaled_away(service, slot):
-            found.append(snapshot)
-    return found
-
-
-def _chosen_snapshot(
-    snapshots: Sequence[Snapshot], body: BackupBody, swarm: str, node: str, of_removed_slots: Collection[Snapshot]
-) -> Snapshot:
-    """By default the newest of this swarm, or of this host for manual backups. Otherwise the newest of all."""
-    matching = [snapshot for snapshot in snapshots if snapshot.id.startswith(body.snapshot[:8])]
-    if not matching:
-        wanted = f"snapshot {body.snapshot}" if body.snapshot else "snapshot"
-        raise NotFound(f"the repository has no {wanted} of {body.name}; shoal volume backups lists them")
-    if body.snapshot and len(matching) > 1:
-        raise InvalidArgument(f"several snapshots begin with {body.snapshot}")
-    own = [
-        snapshot
-        for snapshot in matching
-        if (snapshot.node in ("", node) if snapshot.owner == MANUAL else snapshot.owner == swarm)
-    ]
-    matching = own or matching
-    # A replica that was scaled away gives way only to this swarm's snapshots of the other replicas.
-    remaining = [snapshot for snapshot in matching if snapshot not in of_removed_slots]
-    if any(snapshot.owner == swarm for snapshot in remaining):
-        matching = remaining
-    if len({snapshot.name.rpartition(".")[2] for snapshot in matching}) > 1:
-        names = sorted({snapshot.name for snapshot in matching})
-        raise InvalidArgument(f"the repository has snapshots of {', '.join(names)}: choose one with --slot")
-    return matching[-1]
 
 
 def _restored_names(snapshot: Snapshot, body: BackupBody) -> dict[str, str]:
@@ -444,25 +403,10 @@ def _require_unmanaged(view: View, node_id: str, names: dict[str, str]) -> None:
             )
 
 
-def _swarm_id(view: View | None) -> str:
-    cluster = view.cluster() if view is not None else None
-    return cluster.id if cluster is not None else ""
-
-
-def _own_swarm(view: View | None, snapshots: Sequence[Snapshot]) -> str:
-    """Until a restored site has snapshots of its own, those of the swarm from which it was restored count as such."""
-    site = view.site_backup() if view is not None else None
-    lineage = [_swarm_id(view)]
-    if site is not None:
-        lineage += site.ancestors
-    owners = {snapshot.owner for snapshot in snapshots}
-    return next((swarm for swarm in lineage if swarm in owners), lineage[0])
-
-
 def _shown(view: View | None, snapshot: Snapshot, warning: str = "") -> SnapshotView:
     owner = snapshot.owner
     if owner not in ("", MANUAL):
-        owner = "this swarm" if owner == _swarm_id(view) else f"swarm {owner[:12]}"
+        owner = "this swarm" if owner == snapshotchoice.id_of_swarm(view) else f"swarm {owner[:12]}"
     return SnapshotView(
         id=snapshot.id,
         name=snapshot.name,

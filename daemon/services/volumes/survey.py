@@ -11,21 +11,27 @@ from api.types.volumesets import VolumeSet
 from api.types.volumeviews import SwarmVolume
 from daemon.services.volumes import listing
 from manager.data.places import is_path, of_slot, places_of, replicas_of, slots_of
+from manager.data.plan import paths
 from manager.data.plan.state import Plan, Survey
 from manager.store.view import View
 
 
-def places(view: View, stack: str, request: DataRequest) -> list[str]:
-    """Those of the deployment first. The other services' directories may be the same under another name."""
+def places(view: View, stack: str, request: DataRequest) -> tuple[list[str], list[str]]:
+    """Return the volumes and directories, and the subdirectories of volumes.
+
+    Those of the deployment come first. The other services' directories may be the same under another name.
+    """
     plan = Plan(view, Survey(), stack, request)
     own = [(place.name, service.replicas) for service in plan.services for place in service.places]
     own += [(mount.place, record.replicas) for record in plan.records.values() for mount in record.mounts]
     if not own:
-        return []
+        return [], []
+    subdirectories = paths.subdirectories(plan)
     others = [(place.name, replicas_of(other.spec)) for other in view.all(Service) for place in places_of(other.spec)]
     names = [of_slot(name, slot) for name, replicas in own for slot in slots_of(replicas)]
+    names += filter(is_path, subdirectories)
     names += [of_slot(name, slot) for name, replicas in others if is_path(name) for slot in slots_of(replicas)]
-    return list(dict.fromkeys(names))
+    return list(dict.fromkeys(names)), [name for name in subdirectories if not is_path(name) and "\0" not in name]
 
 
 def directory_rows(view: View, found: Mapping[str, Sequence[VolumeInfo]]) -> list[SwarmVolume]:

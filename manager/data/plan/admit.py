@@ -1,6 +1,15 @@
-"""The one function that decides what a deployment may do to data. Pure.
+"""The one function that decides what a deployment, a rollback or `shoal scale` may do to data. Pure.
 
-It runs for the plan, with what the nodes have, and again in the transaction that begins the deployment.
+It asks one question: does this give a path other data than it has, or give data another writer? If so, the command
+needs the user's word, unless the data that it leaves is known to be empty. So a plan without refusals ensures that:
+
+1. Each service runs on the node that has its data (`placement`).
+2. Each path keeps its recorded volume or directory (`changes`, `paths`).
+3. No further replica gets an empty volume, or shares a guarded one (`replicas`).
+4. No other service writes to the data, unless a file or a label declares that (`sharing`).
+
+It never gives consent on the user's behalf, and the record owns the data at any count, also at 0. It runs for the plan,
+with what the nodes have, and again in the transaction that begins a deployment.
 """
 
 from __future__ import annotations
@@ -17,10 +26,12 @@ from api.types.stacks import Result, StackRevision
 from api.types.swarm import ServiceSpec
 from api.types.volumesets import VolumeSet
 from api.types.volumeviews import SwarmVolume
+from manager.data.locations import location_of
 from manager.data.places import is_path, of_slot, replicas_of
-from manager.data.plan import changes, sharing
+from manager.data.plan import changes, copies, replicas, sharing
 from manager.data.plan.placement import Placer
 from manager.data.plan.state import Plan, Planned, Survey
+from manager.labels.definitions import stays_with_data
 from manager.store.view import View
 
 
@@ -42,6 +53,9 @@ def admit(
         has_file: False for a client before 0.5.0, which sends only the specs that it changes.
     """
     plan = Plan(view, survey, stack, request)
+    if request.counts:
+        _check_scaling(plan)
+        return Admission(plan.result, {}, {})
     specs, counts = _declared(view, stack, request)
     nodes = Placer(plan, this_node).assign_nodes()
     changes.check(plan)
@@ -56,6 +70,17 @@ def admit(
     for name, earlier in plan.result.replaces.items():
         plan.result.lines.append(f"{name} continues with the data of {earlier}")
     return Admission(plan.result, stored, counts if has_file else {})
+
+
+def _check_scaling(plan: Plan) -> None:
+    """Only the counts change, so each service keeps its mounts and its location."""
+    nodes = {}
+    for service in plan.services:
+        stored = location_of(plan.view, service.spec.labels)
+        replicas.check(plan, service, copies.as_location(stored) if stored is not None else None)
+        homes = set(service.homes) if stays_with_data(service.spec.labels) else set()
+        nodes[service.name] = homes or copies.allowed(plan, [service])
+    sharing.check(plan, {}, nodes)
 
 
 def _declared(view: View, stack: str, request: DataRequest) -> tuple[dict[str, ServiceSpec], dict[str, int]]:
@@ -77,23 +102,35 @@ def _declared(view: View, stack: str, request: DataRequest) -> tuple[dict[str, S
     return {spec.name: spec for spec in revision.services if spec.name in counts}, counts
 
 
-def _declared_record(service: Planned, replicas: int | None) -> DataRecord:
+def _declared_record(service: Planned, count: int | None) -> DataRecord:
     record = replace(service.record, is_from_file=True)
-    if replicas is not None:
-        record = replace(record, replicas=replicas)
-    is_unchanged = all(mount in record.mounts for mount in record.accepted or ()) and all(
-        mount in (record.accepted or ()) or mount.left for mount in record.mounts
-    )
-    return replace(record, accepted=None) if is_unchanged else record
+    if count:  # a file that only stops the service says nothing about its replicas
+        record = replace(record, replicas=count)
+    accepted = {mount.target: mount for mount in record.accepted or ()}
+    # A path that the file has dropped stays recorded if it has left places.
+    remaining = {mount.target: mount for mount in record.mounts if mount.target in accepted or not mount.left}
+    return replace(record, accepted=None) if remaining == accepted else record
 
 
 def begin(view: View, stack: str, request: DataRequest, *, has_file: bool) -> Admission:
     """Raises Conflict if a service would return to a volume that it has left.
 
-    A transaction cannot ask the nodes, so only that rule, which the store alone decides, is enforced again. It is also
-    the one that clients before 0.5.0 do not check.
+    A transaction cannot ask the nodes, so only that rule, which the store alone decides, is enforced again.
     """
-    copies = [
+    request = replace(request, counts={})  # scaling begins no revision
+    survey = _survey_of_store(view, stack, request)
+    admission = admit(view, survey, stack, request, has_file=has_file)
+    if not has_file:
+        return _without_returns(view, survey, stack, request, admission)
+    for refusal in admission.plan.refusals:
+        if refusal.code is RefusalCode.LEFT_DATA:
+            flag = f"--allow-empty-volumes={refusal.place}"  # clients of 0.5.0 know only this name
+            raise Conflict(f"nothing was deployed: {refusal.text}. To use that volume, pass {flag}")
+    return admission
+
+
+def _survey_of_store(view: View, stack: str, request: DataRequest) -> Survey:
+    volumes = [
         SwarmVolume(name=name, node_id=volume_set.node_id, node="")
         for volume_set in view.all(VolumeSet)
         for name in volume_set.identities
@@ -104,23 +141,27 @@ def begin(view: View, stack: str, request: DataRequest, *, has_file: bool) -> Ad
         for mount in record.mounts
         for place in mount.left
     }
-    copies += [SwarmVolume(name=name, node_id="", node="") for name in sorted(left) if not is_path(name)]
-    down = [node.id for node in view.all(Node) if node.status.state is not NodeState.READY]
-    admission = admit(view, Survey(copies, down), stack, request, has_file=has_file)
-    refusals = admission.plan.refusals
-    if not has_file and (successors := _successors(view, stack, request)):
-        # Such a client does not say which services its file lacks. A file with a service's earlier name is older.
+    volumes += [SwarmVolume(name=name, node_id="", node="") for name in sorted(left) if not is_path(name)]
+    return Survey(volumes, [node.id for node in view.all(Node) if node.status.state is not NodeState.READY])
+
+
+def _without_returns(view: View, survey: Survey, stack: str, request: DataRequest, admission: Admission) -> Admission:
+    """A client before 0.5.0 does not send its flag, so it is not refused. Its return to a volume that was left is not
+    accepted either, which makes it the fault `volume-changed`, as after `docker service update`."""
+    if request.is_rollback:
+        return admission  # such a client has required the flag itself
+    attempts = [admission]
+    if successors := _successors(view, stack, request):
+        # It does not say which services its file lacks. A file with a service's earlier name is an older one.
         older = replace(request, leaving=sorted({*request.leaving, *successors}))
-        refusals = refusals + admit(view, Survey(copies, down), stack, older, has_file=False).plan.refusals
-    for refusal in refusals:
-        if refusal.code is RefusalCode.LEFT_DATA:
-            way = f"pass --allow-empty-volumes={refusal.place}"
-            if not has_file:  # such a client does not send its flag
-                way += (
-                    " to a client of release 0.5.0, or mount it with docker service update, and run shoal volume adopt"
-                )
-            raise Conflict(f"nothing was deployed: {refusal.text}. To use that volume, {way}")
-    return admission
+        attempts.append(admit(view, survey, stack, older, has_file=False))
+    stored = dict(admission.records)
+    for attempt in attempts:
+        outdated = {refusal.place for refusal in attempt.plan.refusals if refusal.code is RefusalCode.LEFT_DATA}
+        for name, record in attempt.records.items():
+            if any(mount.left and of_slot(mount.place, 1) in outdated for mount in record.accepted or ()):
+                stored[name] = replace(record, accepted=None)
+    return admission._replace(records=stored)
 
 
 def _successors(view: View, stack: str, request: DataRequest) -> set[str]:

@@ -1,57 +1,69 @@
-"""A task starts only on the data that its record names, unless the user names other data. Pure."""
+"""A path gets no other data than its record names, unless the user names that data. Pure.
+
+Each mount of the file is first matched with the recorded data that it continues. If that is another place, and may have
+data, the change needs the user's word: a flag, or a volume that the user has filled.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from functools import cached_property
 from typing import NamedTuple
 
 from msgspec.structs import replace
 
 from api.types.dataplan import RefusalCode
 from api.types.datarecords import SLOT, DataRecord, Grant, RecordedMount
-from api.types.mountsharing import is_local_volume, overlap
+from api.types.labels import SCHEDULE
+from api.types.mountsharing import is_local_volume
 from api.types.volumesets import VolumeSet
 from manager.data import records
-from manager.data.places import is_path, of_slot, places_of, replicas_of, shown, slots_of
-from manager.data.plan import copies
+from manager.data.mountindex import MountIndex
+from manager.data.places import is_path, of_slot, replicas_of, shown, slots_of
+from manager.data.plan import copies, paths
+from manager.data.plan.predecessors import Predecessor, Predecessors
 from manager.data.plan.state import Plan, Planned
 from manager.labels.definitions import stays_with_data
 
 
-class _Earlier(NamedTuple):
-    """The recorded data that a mount continues."""
+class _Objection(NamedTuple):
+    """Why a place is not the user's choice of other data."""
 
-    service: str
-    mount: RecordedMount
-    is_certain: bool = True
-    """Otherwise another program had it at this path."""
-    needs_consent: bool = True
+    reason: str
+    remedy: str
+    code: RefusalCode = RefusalCode.MISSING_DATA
 
 
 def check(plan: Plan) -> None:
     """Also gives each service's record the mounts that the deployment accepts."""
-    in_use = {name for service in plan.services for name in plan.written_by(service.spec, service.replicas)}
-    for other in plan.others:
-        if records.stack_of(other.spec) == plan.stack and (spec := plan.spec_after(other)) is not None:
-            in_use |= plan.written_by(spec, replicas_of(spec))
+    predecessors = Predecessors(plan)
     for service in plan.services:
-        accepted, continued, until_it_runs = [], [], []
-        for mount in records.mounts_of(service.spec):
-            earlier = _earlier(plan, service, mount, in_use)
-            if earlier is not None:
-                _compare(plan, service, mount, _newest_data(plan, service, mount, earlier))
-                continued.append(earlier.mount)
-            accepted.append(_accepted(plan, service, mount, earlier))
-            has_changed = earlier is not None and earlier.mount.place in accepted[-1].left
-            until_it_runs.append(
-                replace(earlier.mount, target=mount.target) if earlier and has_changed else accepted[-1]
-            )
-        _note_other_changes(plan, service, continued, in_use)
+        _check_mounts(plan, service, predecessors)
         _check_new_volumes(plan, service)
         _check_node(plan, service)
-        service.record = replace(service.record, accepted=accepted)
-        if service.before is None:  # if it fails, its predecessor returns to data that was not left
-            service.record = _as_successor(plan, service, replace(service.record, mounts=until_it_runs))
+    if plan.request.is_restore:
+        _note_undone_changes(plan)
+
+
+def _check_mounts(plan: Plan, service: Planned, predecessors: Predecessors) -> None:
+    matches = predecessors.match(service)
+    judge = _Judge(plan, service, predecessors)
+    accepted = {}
+    until_it_runs = {}
+    for mount, earlier in matches:
+        accepted[mount.target] = _accepted(plan, service, predecessors, mount, earlier)
+        if earlier is not None:
+            judge.compare(mount, _newest_data(plan, service, mount, earlier))
+            if earlier.mount.place in accepted[mount.target].left:
+                until_it_runs[mount.target] = replace(earlier.mount, target=mount.target)
+    new = [mount for mount, earlier in matches if earlier is None]
+    continued = {earlier.mount.place for _, earlier in matches if earlier is not None}
+    if (successor := paths.check(plan, service, new, continued)) is not None:
+        accepted[successor.target] = successor
+    _note_volumes_above_data(plan, service)
+    service.record = replace(service.record, accepted=list(accepted.values()))
+    if service.before is None:  # if it fails, its predecessor returns to data that was not left
+        mounts = list((accepted | until_it_runs).values())
+        service.record = _as_successor(plan, service, replace(service.record, mounts=mounts))
 
 
 def _as_successor(plan: Plan, service: Planned, record: DataRecord) -> DataRecord:
@@ -68,82 +80,19 @@ def _as_successor(plan: Plan, service: Planned, record: DataRecord) -> DataRecor
     return replace(record, grants=grants, hostname=plan.records[name].hostname)
 
 
-def _accepted(plan: Plan, service: Planned, mount: RecordedMount, earlier: _Earlier | None) -> RecordedMount:
+def _accepted(
+    plan: Plan, service: Planned, predecessors: Predecessors, mount: RecordedMount, earlier: Predecessor | None
+) -> RecordedMount:
+    """Return the mount with the places that its data has left."""
     if earlier is None or not earlier.is_certain:
-        return mount
-    if earlier.service != service.name and not _keeps(plan, earlier.service, earlier.mount):
+        removed = plan.removed_from_other_stack(mount.place)
+        return records.continued(mount, removed[1]) if removed is not None else mount
+    if earlier.service != service.name and not predecessors.keeps(earlier):
         plan.result.replaces[service.name] = earlier.service
     return records.continued(mount, earlier.mount)
 
 
-def _keeps(plan: Plan, name: str, mount: RecordedMount) -> bool:
-    """Whether a present service still mounts it after the deployment."""
-    present = plan.view.service_named(name)
-    spec = plan.spec_after(present) if present is not None else None
-    return spec is not None and any(place.name == mount.place for place in places_of(spec))
-
-
-def _is_given_up(plan: Plan, mount: RecordedMount, replicas: int, in_use: Collection[str]) -> bool:
-    return any(name not in in_use for name in plan.identities(mount.place, replicas))
-
-
-def _earlier(plan: Plan, service: Planned, mount: RecordedMount, in_use: Collection[str]) -> _Earlier | None:
-    """Stored facts decide first: the same data, data that was left, or the service's own at that path."""
-    own_identities = plan.identities(mount.place, service.replicas)
-    # The data of a removed service with this name may have gone on under another one.
-    still_written = plan.written_by(service.spec, service.replicas) if service.before is not None else in_use
-    names = list(plan.records)
-    if service.before is not None and service.name in plan.records:
-        names.insert(0, service.name)
-        own = plan.records[service.name].mounts
-        # The path decides, also if the service keeps the earlier data at another one, as for a major upgrade.
-        is_elsewhere = any(records.is_same(other.place, mount.place) for other in own)
-        for earlier in own:
-            if earlier.target == mount.target and (mount.place in earlier.left or not is_elsewhere):
-                return _Earlier(service.name, earlier)
-    for name in names:
-        mounts = plan.records[name].mounts
-        for earlier in mounts:
-            if not own_identities.isdisjoint(plan.identities(earlier.place, plan.records[name].replicas)):
-                return _Earlier(name, earlier)
-        for earlier in sorted(mounts, key=lambda other: other.target != mount.target):
-            is_own = name == service.name and overlap(earlier.target, mount.target)
-            if is_own and _is_given_up(plan, earlier, 1, still_written):
-                return _Earlier(name, earlier)
-            if mount.place in earlier.left and _is_given_up(plan, earlier, 1, in_use):
-                return _Earlier(name, earlier)
-    return _guess_of_rename(plan, service, mount, in_use) or _only_data(plan, service, in_use)
-
-
-def _only_data(plan: Plan, service: Planned, in_use: Collection[str]) -> _Earlier | None:
-    """A service that replaces its only mount leaves that data at any path, as when another image keeps it elsewhere."""
-    recorded = service.record.mounts
-    if len(recorded) == len(records.mounts_of(service.spec)) == 1 and _is_given_up(plan, recorded[0], 1, in_use):
-        # The new mount may have another purpose, so only the way back is refused.
-        return _Earlier(service.name, recorded[0], needs_consent=False)
-    return None
-
-
-def _guess_of_rename(plan: Plan, service: Planned, mount: RecordedMount, in_use: Collection[str]) -> _Earlier | None:
-    """The one guess, because Compose gives a service no identity: a new mount continues the data that another service
-    with the same image gives up at that path. The plan shows it, and the revision stores it."""
-    last = records.last_deployment(plan.view, plan.stack)
-    recent = {spec.name for spec in (last.services if last is not None else ())}
-    candidates = []
-    for name, record in plan.records.items():
-        is_recent = name in recent or plan.view.service_named(name) is not None
-        for earlier in record.mounts:
-            # A deployment that has removed a service has ended it. An anonymous volume has no name to say otherwise.
-            counts = is_recent or (earlier.is_anonymous and mount.is_anonymous)
-            is_at_path = name != service.name and overlap(earlier.target, mount.target)
-            if not counts or not is_at_path or _keeps(plan, name, earlier):
-                continue
-            if _is_given_up(plan, earlier, min(record.replicas, service.replicas), in_use):
-                candidates.append(_Earlier(name, earlier, record.image == records.image_of(service.spec)))
-    return min(candidates, key=lambda earlier: not earlier.is_certain, default=None)
-
-
-def _newest_data(plan: Plan, service: Planned, mount: RecordedMount, earlier: _Earlier) -> _Earlier:
+def _newest_data(plan: Plan, service: Planned, mount: RecordedMount, earlier: Predecessor) -> Predecessor:
     """For a return to a place that was left: the newest one since then that may have data."""
     left = earlier.mount.left
     if mount.place not in left:
@@ -151,7 +100,7 @@ def _newest_data(plan: Plan, service: Planned, mount: RecordedMount, earlier: _E
     later: list[str] = []
     for place in (earlier.mount.place, *left[: left.index(mount.place)]):
         names = {of_slot(place, slot) for slot in slots_of(service.replicas)}
-        if any(plan.has_data(name) or copies.silent_nodes(plan, name) for name in names):
+        if any(copies.may_have_data(plan, name) for name in names):
             return earlier._replace(mount=replace(earlier.mount, place=place))
         later += names
     # Only volumes that were seen count as empty. A lost one that was created again does not.
@@ -161,88 +110,123 @@ def _newest_data(plan: Plan, service: Planned, mount: RecordedMount, earlier: _E
     return earlier
 
 
-def _compare(plan: Plan, service: Planned, mount: RecordedMount, earlier: _Earlier) -> None:
-    present = plan.view.service_named(earlier.service)
-    had = slots_of(replicas_of(present.spec) if present is not None else plan.records[earlier.service].replicas)
-    for slot in slots_of(service.replicas or len(had)):
-        old, new = of_slot(earlier.mount.place, slot), of_slot(mount.place, slot)
-        # A replica that does not exist now can have left data only under a name of its own.
-        may_have_data = plan.has_data(old) or bool(copies.silent_nodes(plan, old))
-        had_data = may_have_data and (slot in had or SLOT in earlier.mount.place)
-        if had_data and plan.identity(old) != plan.identity(new):
-            of_others = plan.identity(new) in plan.identities(earlier.mount.place, len(had))
-            if _judge(plan, service, mount, earlier, slot, of_others=of_others):
+class _Judge:
+    """Decides about the mounts of one service that take the place of recorded data."""
+
+    def __init__(self, plan: Plan, service: Planned, predecessors: Predecessors) -> None:
+        self._plan = plan
+        self._service = service
+        self._predecessors = predecessors
+
+    @cached_property
+    def _named_before(self) -> set[tuple[str, str]]:
+        """The targets and places that an unfinished deployment has accepted, and that the service mounts already."""
+        before = self._service.before
+        accepted = {mount.place for mount in self._service.record.accepted or ()}
+        mounts = records.mounts_of(before.spec) if before is not None else []
+        return {(mount.target, mount.place) for mount in mounts if mount.place in accepted}
+
+    def compare(self, mount: RecordedMount, earlier: Predecessor) -> None:
+        plan = self._plan
+        present = plan.view.service_named(earlier.service)
+        had = slots_of(replicas_of(present.spec) if present is not None else plan.records[earlier.service].replicas)
+        for slot in slots_of(self._service.replicas or len(had)):
+            old = of_slot(earlier.mount.place, slot)
+            if plan.identity(old) == plan.identity(of_slot(mount.place, slot)):
+                continue
+            # A replica that does not exist now can have left data only under a name of its own.
+            had_data = (slot in had or SLOT in earlier.mount.place) and copies.may_have_data(plan, old)
+            if had_data and self._refuse_change(mount, earlier, slot, len(had)):
                 return  # the remedy covers all replicas
 
+    def _refuse_change(self, mount: RecordedMount, earlier: Predecessor, slot: int, replicas: int) -> bool:
+        """A replica gets other data than it has. Return whether that needs a flag."""
+        plan, service = self._plan, self._service
+        old = of_slot(earlier.mount.place, slot)
+        new = of_slot(mount.place, slot)
+        whose = "its data" if earlier.service == service.name else f"the data of {earlier.service}"
+        text = f"{whose} is in {shown(old)}, but it would mount {shown(new)}"
+        if not earlier.is_certain:
+            plan.warn(service, text)
+            return False
+        plan.result.lines.append(f"change the data of {service.name} at {mount.target}: {old} -> {new}")
+        if (mount.target, mount.place) in self._named_before or plan.request.is_restore:
+            return False  # the user has named it before, or its version has just failed
+        objection = self._objection(mount, earlier.mount, slot, replicas)
+        if objection is None:
+            if mount.place in earlier.mount.left:
+                plan.warn(service, f"{text}, which lacks what was written since")
+            return False
+        text += f", which {objection.reason}. {objection.remedy}"
+        plan.risk([service], text, places=[of_slot(mount.place, 1), new, old], code=objection.code)
+        return True
 
-def _judge(
-    plan: Plan, service: Planned, mount: RecordedMount, earlier: _Earlier, slot: int, *, of_others: bool
-) -> bool:
-    """A replica gets other data than it has. Returns whether that is refused without the user's consent."""
-    old, new = of_slot(earlier.mount.place, slot), of_slot(mount.place, slot)
-    whose = "its data" if earlier.service == service.name else f"the data of {earlier.service}"
-    text = f"{whose} is in {shown(old)}, but it would mount {shown(new)}"
-    if not earlier.is_certain or not earlier.needs_consent:
-        plan.warn(service, text)
-        return False
-    plan.result.lines.append(f"change the data of {service.name} at {mount.target}: {old} -> {new}")
-    is_accepted = any(mount.place == accepted.place for accepted in service.record.accepted or ())
-    is_mounted = service.before is not None and mount in records.mounts_of(service.before.spec)
-    if (is_accepted and is_mounted) or plan.request.is_restore:
-        return False  # the user has named it before, or its version has just failed
-    # Directories often hold a release's files, to which a rollback is meant to return.
-    has_left = not is_path(new) if plan.request.is_rollback else mount.place in earlier.mount.left
-    code = RefusalCode.MISSING_DATA
-    if not plan.copies(new):
-        why = "is empty" if plan.has_data(old) else "may be empty, because the node with its data did not respond"
-    elif has_left:
-        why, code = "lacks what was written since", RefusalCode.LEFT_DATA
-    elif of_others:
-        why = "belongs to another replica"
-    elif mount.is_anonymous:
-        why = "the file does not name"
-    else:
-        # To create the new volume beforehand is the choice to use it.
-        if not plan.has_data(new):
-            plan.warn(service, f"{text}, which is empty")
-        elif mount.place in earlier.mount.left:  # a directory, in a rollback
-            plan.warn(service, f"{text}, which lacks what was written since")
-        return False
-    remedy = _remedy(plan, earlier.mount, old, new)
-    plan.risk([service], f"{text}, which {why}. {remedy}", places=[of_slot(mount.place, 1), new, old], code=code)
-    return True
+    def _objection(self, mount: RecordedMount, earlier: RecordedMount, slot: int, replicas: int) -> _Objection | None:
+        """Return None for a place that the user has filled, and for a rollback from one directory to another."""
+        plan = self._plan
+        old = of_slot(earlier.place, slot)
+        new = of_slot(mount.place, slot)
+        remedy = _remedy(plan, earlier, new)
+        if not plan.copies(new):
+            return _Objection(copies.describe_emptiness(plan, old), remedy)
+        if plan.request.is_rollback and is_path(old) and is_path(new):
+            return None  # directories often hold a release's files, to which a rollback is meant to return
+        if plan.request.is_rollback or mount.place in earlier.left:
+            if not plan.request.is_rollback:
+                remedy = f"If this file is outdated, deploy the one that mounts {shown(earlier.place)}"
+            return _Objection("lacks what was written since", remedy, RefusalCode.LEFT_DATA)
+        if plan.identity(new) in plan.identities(earlier.place, replicas):
+            return _Objection("belongs to another replica", remedy)
+        if mount.is_anonymous:
+            return _Objection("the file does not name", remedy)
+        if (owner := self._other_use(mount, earlier)) is not None:
+            # To rename that volume in the file would change its other use too.
+            remedy = copies.way_to_keep(plan, earlier)
+            return _Objection(f"is the data of {owner.service} at {owner.mount.target}", remedy)
+        return None if plan.has_data(new) else _Objection("is empty", remedy)
+
+    def _other_use(self, mount: RecordedMount, earlier: RecordedMount) -> Predecessor | None:
+        """Return the recorded mount by which a service, and not the user, has filled this place."""
+        for owner in self._predecessors.with_place(mount.place):
+            present = self._plan.view.service_named(owner.service)
+            # A job may be the user's way to fill it. A service that shared the earlier data may have changed first.
+            is_job = present is not None and (present.spec.mode.is_job or SCHEDULE in present.spec.labels)
+            if not is_job and earlier.place not in owner.mount.left:
+                return owner
+        return None
 
 
-def _remedy(plan: Plan, earlier: RecordedMount, old: str, new: str) -> str:
-    name = f'"{earlier.place}"' if SLOT in earlier.place else old  # YAML needs quotes around a template
-    if plan.request.is_rollback:
-        return f"To keep the data, deploy the earlier version from a Compose file that mounts {shown(earlier.place)}"
-    if earlier.is_anonymous:
-        return f"To keep the data, mount an external volume with name: {name}"
-    if is_path(old) or is_path(new):
-        return f"To keep the data, mount {shown(earlier.place)} again, or stop the service and move the files"
-    return f"To keep the data, give the volume name: {name} in the file"
+def _remedy(plan: Plan, earlier: RecordedMount, new: str) -> str:
+    if plan.request.is_rollback or earlier.is_anonymous:
+        return copies.way_to_keep(plan, earlier)
+    if is_path(earlier.place) or is_path(new):
+        return f"{copies.way_to_keep(plan, earlier)}, or stop the service and move the files"
+    return f"To keep the data, give the volume name: {copies.quoted(earlier.place)} in the file"
 
 
-def _note_other_changes(
-    plan: Plan, service: Planned, continued: Collection[RecordedMount], in_use: Collection[str]
-) -> None:
+def _note_volumes_above_data(plan: Plan, service: Planned) -> None:
     if service.before is None:
         return
-    present = records.mounts_of(service.before.spec)
+    present = MountIndex(records.mounts_of(service.before.spec))
+    added = MountIndex(mount for mount in service.mounts if mount.is_anonymous and present.at(mount.target) != mount)
     for earlier in service.record.mounts:
         old = of_slot(earlier.place, 1)
-        if not plan.has_data(old) or not any(mount.place == earlier.place for mount in present):
-            continue
-        if earlier not in continued and _is_given_up(plan, earlier, 1, in_use):
-            plan.warn(service, f"no longer writes to {shown(old)}, which keeps the data of {earlier.target}")
-        for mount in records.mounts_of(service.spec):
-            if mount.is_anonymous and mount not in present and earlier.target.startswith(f"{mount.target}/"):
-                plan.warn(
-                    service,
-                    f"gets an empty volume at {mount.target}, above its data in {shown(old)}. If the new image keeps "
-                    f"its files there, it starts without that data",
-                )
+        above = added.above(earlier.target)
+        if above is not None and plan.has_data(old) and present.with_place(earlier.place) is not None:
+            plan.warn(
+                service,
+                f"gets an empty volume at {above.target}, above its data in {shown(old)}. If the new image keeps "
+                f"its files there, it starts without that data",
+            )
+
+
+def _note_undone_changes(plan: Plan) -> None:
+    """`--atomic` returns to the earlier data, although the version that it undoes may have served."""
+    for name, record in plan.records.items():
+        for mount in record.accepted or ():
+            new = of_slot(mount.place, 1)
+            if mount.left and plan.is_given_up(mount) and plan.has_data(new):
+                plan.result.warnings.append(f"{name}: what the failed version has written stays in {shown(new)}")
 
 
 def _check_node(plan: Plan, service: Planned) -> None:
@@ -272,7 +256,7 @@ def _check_new_volumes(plan: Plan, service: Planned) -> None:
         for name in sorted({of_slot(place.name, slot) for slot in slots_of(service.replicas)}):
             rows, texts = plan.copies(name), []
             if not rows and place.mount.source in service.given.external_volumes:
-                texts.append(f"no node has the external volume {name}. Create it with docker volume create")
+                texts += _describe_missing_volume(plan, name)
             elif not rows and returns and not place.mount.read_only:
                 texts.append(f"no node has its volume {name} any more. Restore it with shoal volume restore")
             if not place.mount.read_only:
@@ -283,3 +267,13 @@ def _check_new_volumes(plan: Plan, service: Planned) -> None:
                 ]
             for text in texts:
                 plan.risk([service], text, places=[name])
+
+
+def _describe_missing_volume(plan: Plan, name: str) -> list[str]:
+    """Return why an external volume that no node has reported is a risk."""
+    if copies.silent_nodes(plan, name):
+        return []  # the service waits for that node
+    if plan.survey.silent:
+        silent = plan.node_names(plan.survey.silent)
+        return [f"the external volume {name} may be on {silent}, which did not respond, and no other node has it"]
+    return [f"no node has the external volume {name}. Create it with docker volume create"]

@@ -4,16 +4,20 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Sequence
 
+from api.types.datarecords import SLOT, RecordedMount
 from api.types.mountsharing import is_local_volume
 from api.types.objects import Node
-from api.types.volumelocations import DataLocation, location_id
+from api.types.volumelocations import DataLocation, Location, location_id
 from api.types.volumeviews import SwarmVolume
 from api.wire import constraints
 from api.wire.specparts import constraints_of
-from manager.data import records
 from manager.data.locations import location_of
-from manager.data.places import is_path, of_slot, places_of, slots_of
+from manager.data.places import is_path, of_slot, shown, slots_of
 from manager.data.plan.state import Plan, Planned
+
+
+def as_location(stored: DataLocation) -> Location:
+    return Location(name=stored.name, service=stored.service, node_id=stored.node_id, shared=stored.shared)
 
 
 def allowed(plan: Plan, group: Iterable[Planned]) -> set[str]:
@@ -35,10 +39,7 @@ def directories(service: Planned, *, read_only: bool = False) -> list[str]:
 
 
 def has_run_with(service: Planned, name: str) -> bool:
-    if service.before is None or not service.homes:
-        return False
-    numbers = service.before.slots or [1]
-    return any(of_slot(place.name, slot) == name for place in places_of(service.before.spec) for slot in numbers)
+    return bool(service.homes) and name in service.earlier_places
 
 
 def nodes_with_volume(plan: Plan, name: str, group: Sequence[Planned]) -> set[str]:
@@ -85,7 +86,7 @@ def recorded_nodes(plan: Plan, place: str) -> set[str]:
     """Where the stack's services have had it, also those that were removed. Such a node may have left the swarm."""
     location = plan.view.get(DataLocation, location_id(plan.stack, place))
     nodes = {location.node_id} if location is not None and is_path(place) else set()
-    for name in _owners(plan, place):
+    for name in plan.owners_of(place):
         if (service := plan.view.service_named(name)) is not None:
             nodes.update(plan.homes_of(service, 1), (slot.home for slot in service.slots.values()))
             if (location := location_of(plan.view, service.spec.labels)) is not None:
@@ -95,19 +96,40 @@ def recorded_nodes(plan: Plan, place: str) -> set[str]:
     return nodes - {""}
 
 
-def _owners(plan: Plan, place: str) -> list[str]:
-    mounts = ((name, mount) for name, record in plan.records.items() for mount in record.mounts)
-    return [name for name, mount in mounts if records.is_same(mount.place, place)]
-
-
 def silent_nodes(plan: Plan, place: str) -> set[str]:
     """For data that no responding node has. It is new, unless a record says that it is on a node which is silent."""
-    return recorded_nodes(plan, place) & set(plan.survey.silent)
+    return recorded_nodes(plan, place) & set(plan.survey.silent) if plan.survey.silent else set()
+
+
+def may_have_data(plan: Plan, place: str) -> bool:
+    """Return False only for data that is known to be empty, and to stay so until the deployment begins."""
+    return plan.has_data(place) or bool(silent_nodes(plan, place)) or plan.identity(place) in plan.written_by_jobs
+
+
+def describe_emptiness(plan: Plan, old: str) -> str:
+    """Complete a sentence about the place that would replace `old`, and has no data on any node that has responded."""
+    if silent_nodes(plan, old) and not plan.has_data(old):
+        return "may be empty, because the node with its data did not respond"
+    return "is empty"
+
+
+def way_to_keep(plan: Plan, earlier: RecordedMount) -> str:
+    """Return the advice for a service that would no longer have this mount."""
+    if plan.request.is_rollback:
+        return f"To keep the data, deploy the earlier version from a Compose file that mounts {shown(earlier.place)}"
+    if earlier.is_anonymous:
+        return f"To keep the data, mount an external volume with name: {quoted(earlier.place)} at {earlier.target}"
+    return f"To keep the data, mount {shown(earlier.place)} at {earlier.target} again"
+
+
+def quoted(name: str) -> str:
+    """YAML needs quotes around a template."""
+    return f'"{name}"' if SLOT in name else name
 
 
 def is_only_in_history(plan: Plan, place: str) -> bool:
     """Whether an earlier release has removed its service, and so left no record of the node."""
-    owners = _owners(plan, place)
+    owners = plan.owners_of(place)
     return bool(owners) and not any(name in plan.removed or plan.view.service_named(name) for name in owners)
 
 

@@ -15,16 +15,25 @@ from api.types.dataplan import DataPlacement, RefusalCode
 from api.types.datarecords import SLOT
 from api.types.labels import CANARY, SCHEDULE, VOLUMES
 from api.types.lease import is_exclusive
-from api.types.mountsharing import TIME_ZONE_FILES, is_adopted, volumes_of_all_replicas
+from api.types.mountsharing import TIME_ZONE_FILES, volumes_of_all_replicas
 from api.types.objects import Node, NodeState
 from api.types.swarm import Mount, ServiceSpec
-from api.types.volumelocations import LOCATION_LABEL, NODE_IS, SHARE_LABEL, DataLocation, Location, location_id
+from api.types.volumelocations import (
+    LOCATION_LABEL,
+    NODE_IS,
+    SHARE_LABEL,
+    DataLocation,
+    Location,
+    location_id,
+    location_name,
+)
 from api.wire.specparts import constraints_of, image_and_build, with_constraints
 from manager.data.locations import location_of
 from manager.data.places import is_path, replicas_of, shown, written_places
-from manager.data.plan import copies
+from manager.data.plan import copies, replicas
 from manager.data.plan.copies import allowed, directories, volumes
 from manager.data.plan.state import Plan, Planned
+from manager.data.replicas import allows_sharing, share_a_node
 from manager.labels.definitions import PREFER, STAY, stays_with_data
 from manager.labels.volumelabels import is_protected, moves
 
@@ -66,8 +75,9 @@ class Placer:
         for service in plan.services:
             for path in directories(service, read_only=True):
                 self._assign_reader(service, path)
-            self._check_replicas(service)
+            self._locate_replicas(service)
             self._locate_bind_mounts(service)
+            replicas.check(plan, service, self._locations.get(service.name))
             plan.result.placements[service.name] = self._placement(service)
         return {service.name: self._homes(service) or self._eligible([service]) for service in plan.services}
 
@@ -110,7 +120,7 @@ class Placer:
         nodes = [text.removeprefix(NODE_IS) for text in added if text.startswith(NODE_IS)]
         found = Location(name="", node_id=nodes[0]) if nodes else None
         if (stored := location_of(self._plan.view, service.before.spec.labels)) is not None:
-            found = Location(name=stored.name, node_id=stored.node_id, shared=stored.shared)
+            found = copies.as_location(stored)
         return found if found is not None and found.node_id in self._eligible([service]) else None
 
     def _best_node(self, nodes: Collection[str]) -> str:
@@ -134,17 +144,19 @@ class Placer:
         is_shared = bool(service.given.project_paths or shared_volume or not written_places(spec))
         is_shared = is_shared or spec.mode.is_job or SCHEDULE in spec.labels or self._replicas_are_together(service)
         if present is not None and is_path(present.name) and not moves(spec.labels):
-            if present.name.removesuffix(f" of {spec.name}") in (place.name for place in service.places):
+            names = {location_name(place.name, owner) for place in service.places for owner in ("", spec.name)}
+            if present.name in names:
                 name, is_shared = present.name, present.shared or bool(shared_volume)
         elif directories(service) and not constraints_of(spec):
             is_shared = True
-        self._locations[spec.name] = Location(name=name, node_id=node, shared=is_shared)
+        owner = present.service if present is not None and present.name == name else ""
+        self._locations[spec.name] = Location(name=name, service=owner, node_id=node, shared=is_shared)
 
     def _replicas_are_together(self, service: Planned) -> bool:
         """Whether all of them belong on one node. A later `docker service scale` does not show that."""
         if self._homes(service) and not directories(service) and all(SLOT in place.name for place in service.places):
             return False  # each replica has found its own volume, and new ones can run anywhere
-        if len(set(service.homes)) < len(service.homes):
+        if share_a_node(service.homes):
             return True
         return replicas_of(service.spec) > 1 and not self._plan.request.is_rollback and len(self._homes(service)) < 2
 
@@ -163,13 +175,14 @@ class Placer:
             for service in group:
                 self._stay(service, together=together)
             return
+        doubtful = self._doubtful_places(group, needs)
         needs = {shown(name): nodes for name, nodes in needs.items()}
         needs |= {
             f"the present data of {service.name}": self._homes(service) for service in group if self._homes(service)
         }
         if has_project:
             needs["the project's directory"] = self._project_nodes(group)
-        node = self._choose(group, needs) if needs else self._first_node(group, together=together)
+        node = self._choose(group, needs, doubtful) if needs else self._first_node(group, together=together)
         if not node:
             return
         for service in group:
@@ -250,7 +263,12 @@ class Placer:
                     plan.risk([service], text, "Copy the directory to the same path on another node", places=[path])
         return False
 
-    def _choose(self, group: Sequence[Planned], needs: Mapping[str, set[str]]) -> str:
+    def _doubtful_places(self, group: Sequence[Planned], needs: Mapping[str, set[str]]) -> list[str]:
+        """Return those that a flag must name if no node has all data: the ambiguous or unreachable ones, if any."""
+        eligible = self._eligible(group)
+        return [name for name, nodes in needs.items() if len(nodes & eligible) != 1] or list(needs)
+
+    def _choose(self, group: Sequence[Planned], needs: Mapping[str, set[str]], doubtful: Sequence[str]) -> str:
         """The one node that has all the data; empty if there is none, or if the service needs none."""
         plan, eligible, (first, *others) = self._plan, self._eligible(group), group
         found = {node for nodes in needs.values() for node in (nodes & eligible or nodes)}
@@ -265,7 +283,9 @@ class Placer:
         if any(map(directories, group)):
             remedies.append(_SHARED_STORAGE)
         where = ", ".join(f"{what} is on {plan.node_names(nodes)}" for what, nodes in needs.items())
-        plan.risk(group, where + ("" if found <= eligible else ", which the placement constraints exclude"), *remedies)
+        if not found <= eligible:
+            where += ", which the placement constraints exclude"
+        plan.risk(group, where, *remedies, places=doubtful)
         return self._best_node(eligible) if others or first.given.project_paths else ""
 
     def _has_a_copy_per_replica(self, service: Planned, nodes: set[str], needs: Collection[str]) -> bool:
@@ -336,7 +356,8 @@ class Placer:
         for path in service.given.project_paths:
             filled = {row.node_id for row in plan.copies(path)}
             if self._this_node in filled and node not in filled and not copies.has_run_with(service, path):
-                plan.risk([service], f"its data is on {name}, which has no files in {path}. Deploy from {name}")
+                text = f"its data is on {name}, which has no files in {path}. Deploy from {name}"
+                plan.risk([service], text, places=[path])
                 return
         plan.warn(
             service,
@@ -358,7 +379,7 @@ class Placer:
         # Its spec does not show which paths are the project's, but has the location that the service has now.
         stored = location_of(self._plan.view, earlier.labels)
         if stored is not None and (stored.shared or earlier.labels.get(VOLUMES) != PREFER):
-            self._locations[service.name] = Location(name=stored.name, node_id=stored.node_id, shared=stored.shared)
+            self._locations[service.name] = copies.as_location(stored)
         if service.before is None or (moves(earlier.labels) and not directories(service)):
             return
         if self._excluded_homes(service):
@@ -386,7 +407,7 @@ class Placer:
                 text = (
                     f"would move to {plan.node_names(nodes - prepared)} without the files in its directories on {old}"
                 )
-                plan.risk([service], text, _COPY_TOO)
+                plan.risk([service], text, _COPY_TOO, places=[*directories(service), *service.given.project_paths])
             return
         # A location names one node, so it cannot tell each of several replicas where to go. A volume of the same name
         # on another node is not known to be a copy, and a rollback would find the files that the service has left.
@@ -443,36 +464,20 @@ class Placer:
         else:
             plan.risk([service], f"{where}, where the service cannot run", _REACH, places=[path])
 
-    def _check_replicas(self, service: Planned) -> None:
-        """Under Compose, all replicas share a named volume, and each has its own anonymous ones."""
-        plan, spec, mounts = self._plan, service.spec, volumes_of_all_replicas(_mounts(service.spec))
-        if not mounts or spec.mode.on_each_node or service.replicas < 2:
+    def _locate_replicas(self, service: Planned) -> None:
+        """Under Compose, all replicas share a named volume. Those of a protected service do so only with consent."""
+        spec = service.spec
+        has_common_volume = bool(volumes_of_all_replicas(_mounts(spec)))
+        if not has_common_volume or spec.mode.on_each_node or service.replicas < 2 or not is_protected(spec.labels):
             return
-        had = replicas_of(service.before.spec) if service.before is not None else service.replicas
-        if service.replicas > had and (adopted := next(filter(is_adopted, mounts), None)):
-            text = (
-                f"volume {adopted.source} has {adopted.target} of the first replica, so new replicas need other nodes"
-            )
-            plan.risk([service], f"{text}, and start empty there. To share it, mount it as an external volume")
-            return
-        location, nodes, volume = self._locations.get(spec.name), allowed(plan, [service]), mounts[0].source
-        if len(nodes) < 2:
-            if nodes and is_protected(spec.labels):
-                self._locate(service, *nodes)  # otherwise the scheduler keeps new replicas off the volume
-            return
-        if location is not None:
-            if is_path(location.name) or self._shared_volume(service) or had != 1 or not is_protected(spec.labels):
-                return
-            location.shared = False  # the file has never said that its replicas share it
-        if service.replicas > had and len(self._homes(service)) == 1:
-            text = f"volume {volume} is on {plan.node_names(service.homes)}, and new replicas may run on other nodes"
-            plan.risk([service], text, "To share the volume, constrain the service to that node")
-        else:
-            plan.warn(
-                service,
-                f"each node has its own volume {volume}. To share it, constrain the replicas to one node",
-                is_standing=True,
-            )
+        location = self._locations.get(spec.name)
+        nodes = allowed(self._plan, [service])
+        if len(nodes) == 1:
+            self._locate(service, *nodes)
+        elif location is not None and not is_path(location.name) and not self._shared_volume(service):
+            was_single = service.before is not None and replicas.established_count(self._plan, service) == 1
+            if was_single and not replicas.may_share(self._plan, service):
+                location.shared = False  # with the flag, further replicas get volumes of their own
 
     def _locate_bind_mounts(self, service: Planned) -> None:
         """For a service that has no location yet. This one binds only the first replica, so others can spread. A job
@@ -486,11 +491,12 @@ class Placer:
             if VOLUMES not in spec.labels or len(homes) > 1 or not nodes or (service.replicas > 1 and len(nodes) > 1):
                 return
             users = [other for other in plan.services if any(place.name == paths[0] for place in other.places)]
-            name = f"{paths[0]} of {spec.name}" if len(users) > 1 else paths[0]
+            owner = spec.name if len(users) > 1 else ""
+            name = location_name(paths[0], owner)
             # A location that an earlier deployment has left would otherwise decide.
             is_decided = len(nodes) == 1 or plan.view.get(DataLocation, location_id(plan.stack, name)) is not None
             node = self._best_node(homes or (nodes if is_decided else ()))
-            self._locations[spec.name] = Location(name=name, node_id=node)
+            self._locations[spec.name] = Location(name=name, service=owner, node_id=node)
             return
         # The file means one host's sockets, logs and kernel. Every host has a time zone.
         binds = [
@@ -498,21 +504,21 @@ class Placer:
         ]
         if not binds or constraints_of(spec):
             return
-        name = f"{binds[0]} of {spec.name}"
+        name = location_name(binds[0], spec.name)
         if present is not None and present.name == name:
             self._locations[spec.name] = present
         elif service.before is None and service.replicas == 1 and not plan.request.is_rollback:
             node = self._default_node()
             if len(nodes) > 1 and self._is_active(node) and not any(map(plan.copies, volumes(service))):
                 plan.result.lines.append(f"run {spec.name} on {plan.node_names([node])}, for its bind mount {binds[0]}")
-                self._locations[spec.name] = Location(name=name, node_id=node)
+                self._locations[spec.name] = Location(name=name, service=spec.name, node_id=node)
 
     # --- the result -------------------------------------------------------------------------------------------------
 
     def _placement(self, service: Planned) -> DataPlacement:
         plan, spec, location = self._plan, service.spec, self._locations.get(service.name)
         placement = DataPlacement(constraints=list(constraints_of(spec)))
-        if self._file_shares_volumes(service) and SHARE_LABEL not in spec.labels:
+        if self._keeps_sharing_label(service):
             placement.labels[SHARE_LABEL] = "true"
         if location is None:
             return placement
@@ -521,7 +527,8 @@ class Placer:
             return placement
         others = {other.name: other for other in plan.result.locations}
         if location.name in others and others[location.name].node_id != location.node_id:
-            location.name += f" of {spec.name}"  # services on different nodes have their own copies of one path
+            # Services on different nodes have their own copies of one path.
+            location = replace(location, name=location_name(location.name, spec.name), service=spec.name)
         placement.labels[LOCATION_LABEL] = location.name
         if location.name in others:
             others[location.name].shared |= location.shared
@@ -530,13 +537,17 @@ class Placer:
             plan.result.locations.append(replace(location, replaces=stored.node_id if stored is not None else ""))
         return placement
 
-    def _file_shares_volumes(self, service: Planned) -> bool:
-        """Whether the file asks for several replicas on one node, which the scheduler would otherwise keep apart."""
-        spec, location = service.spec, self._locations.get(service.name)
-        if self._plan.request.is_rollback or replicas_of(spec) < 2 or not volumes_of_all_replicas(_mounts(spec)):
+    def _keeps_sharing_label(self, service: Planned) -> bool:
+        """Releases up to 0.5.0 added the label for a file with several replicas on one node. It stays for as long as
+        they share that node, so that an upgrade changes no service. Shoal never adds it."""
+        spec = service.spec
+        if service.before is None or not allows_sharing(service.before.spec) or SHARE_LABEL in spec.labels:
             return False
-        if not is_protected(spec.labels) or is_exclusive(spec.labels):
+        if self._plan.request.is_rollback or replicas_of(spec) < 2 or not share_a_node(service.homes):
             return False
+        if not is_protected(spec.labels) or is_exclusive(spec.labels) or not volumes_of_all_replicas(_mounts(spec)):
+            return False
+        location = self._locations.get(service.name)
         is_together = location is not None and location.shared and not moves(spec.labels)
         return is_together or len(allowed(self._plan, [service])) == 1
 

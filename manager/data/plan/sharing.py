@@ -7,7 +7,7 @@ from collections.abc import Iterable, Mapping
 from msgspec.structs import replace
 
 from api.types.dataplan import Handover, RefusalCode
-from api.types.datarecords import SLOT, Grant
+from api.types.datarecords import Grant
 from api.types.labels import SCHEDULE, STACK_LABEL
 from api.types.mountsharing import overlap
 from api.types.objects import Service
@@ -15,9 +15,10 @@ from api.types.swarm import ServiceSpec
 from api.types.volumelocations import SHARE_LABEL
 from manager.data import records
 from manager.data.places import Place, is_path, of_slot, replicas_of, shown, written_places
+from manager.data.plan import copies
 from manager.data.plan.state import Plan, Planned
-from manager.data.writers import Writer, allows_sharing, may_share
-from manager.labels.volumelabels import moves
+from manager.data.writers import Writer, may_share
+from manager.labels.definitions import stays_with_data
 from manager.spec import updatestatus
 
 
@@ -33,6 +34,7 @@ def check(plan: Plan, declared: Mapping[str, ServiceSpec] | None, nodes: Mapping
     for other, used in present.values():
         for name in (name for _, names in used for name in names):
             users.setdefault(name, {})[other.id] = None
+    stopped = _stopped_owners(plan)
     partners: dict[str, list[str]] = {}
     for spec in declared.values() if declared is not None else (other.spec for other in plan.services):
         for name in plan.written_by(spec, replicas_of(spec)):
@@ -55,7 +57,9 @@ def check(plan: Plan, declared: Mapping[str, ServiceSpec] | None, nodes: Mapping
             is_new = not own <= had
             if is_new:
                 plan.result.gained.setdefault(service.name, []).extend({*own, place.mount.source})
-                _check_replicas(plan, service, place)
+                if declared is not None and _is_newcomer(plan, service, place):
+                    for other, theirs in (owner for name in sorted(own) for owner in stopped.get(name, ())):
+                        grants += _Meeting(plan, service, place, other, theirs, nodes[service.name]).judge_stopped()
             # Only a new directory can lie inside another one, or around it.
             ids = present if is_new and is_path(plan.identity(place.name)) else _users_of(own, users)
             for other, used in (present[identifier] for identifier in ids):
@@ -100,6 +104,8 @@ class _Meeting:
         )
         tasks = plan.view.tasks_of_service(other.id)
         self._meets = any(task.wanted and task.node_id in nodes for task in tasks)
+        if not replicas_of(other.spec):
+            self._meets |= not nodes.isdisjoint(plan.homes_of(other, 1))
 
     def judge(self, shared: set[str], declared: Mapping[str, ServiceSpec] | None, *, is_new: bool) -> list[Grant]:
         """Returns the grant that the two get beyond those of their file."""
@@ -128,6 +134,13 @@ class _Meeting:
             return [grant]
         return []
 
+    def judge_stopped(self) -> list[Grant]:
+        """The other one is at scale 0. Within a stack that is how a service gives its data up."""
+        is_same_stack = records.stack_of(self._other.spec) == records.stack_of(self._service.spec)
+        if is_same_stack or self._is_granted or not self._judge_stranger():
+            return []
+        return [Grant(place=self._place.name, service=self._name)]
+
     def judge_nested(self) -> None:
         """One of the two directories contains the other."""
         if self._name in self._plan.request.removed:
@@ -153,18 +166,23 @@ class _Meeting:
         """For a service of another stack, or of a profile that is not enabled. Returns whether both may write."""
         service, name, stack = self._service, self._name, records.stack_of(self._other.spec)
         text = f"writes to {self._where}, which {name} uses too"
-        # A stored revision cannot get the label that would allow it, and a job ends by itself.
-        is_exempt = self._plan.request.is_rollback or service.spec.mode.is_job or SCHEDULE in service.spec.labels
+        request = self._plan.request
+        is_guarded = self._place.is_guarded or self._theirs.is_guarded
+        # A job ends by itself. A rollback may return to sharing that no record has any more, unless a label forbids it.
+        is_exempt = service.spec.mode.is_job or SCHEDULE in service.spec.labels
+        is_exempt |= request.is_restore or (request.is_rollback and not is_guarded)
         if is_exempt or not self._is_one_owners():
             if self._meets:
                 self._plan.warn(service, f"{text}. Two servers on the same files corrupt a database")
             return True
         if self._meets:
             way_out = f"To replace that service, first run docker service rm {name}"
-            if stack not in ("", self._plan.stack):
+            if stack not in ("", records.stack_of(service.spec)):
                 way_out = f"To update that service, use the stack name {stack}. {way_out}"
                 way_out = f"For data of its own, mount another path, or a volume without a fixed name. {way_out}"
             consent = f'If both may write at once, give this service the label {SHARE_LABEL}: "true" in the file'
+            if request.is_rollback or request.counts:  # these have no file
+                consent = f"If both may write at once, run docker service update --label-add {SHARE_LABEL}=true {name}"
             self._refuse(f"{text}. {way_out}. {consent}")
         return False
 
@@ -179,18 +197,29 @@ class _Meeting:
         self._plan.refuse(self._service, RefusalCode.SECOND_WRITER, text)
 
 
-def _check_replicas(plan: Plan, service: Planned, place: Place) -> None:
-    """The scheduler keeps replicas apart that are added later, but not those that are created together."""
-    if service.before is not None or service.replicas < 2 or SLOT in place.name or plan.request.is_rollback:
-        return
-    if not moves(service.spec.labels) or allows_sharing(service.given.spec) or not plan.has_data(place.name):
-        return
-    owner = plan.result.replaces.get(service.name, service.name)
-    record = plan.records.get(owner)
-    if record is not None and record.replicas == 1 and not is_path(place.name):
-        plan.refuse(
-            service,
-            RefusalCode.SECOND_WRITER,
-            f"all its replicas would mount {shown(place.name)}, which has the data of one replica of {owner}. Deploy "
-            f'it with one replica first. If they may write at once, set the label {SHARE_LABEL}: "true"',
-        )
+def _stopped_owners(plan: Plan) -> dict[str, list[tuple[Service, Place]]]:
+    """Return the services at scale 0 by the identities of their data, which they own at any count."""
+    owners: dict[str, list[tuple[Service, Place]]] = {}
+    for other in plan.others:
+        spec = other.spec
+        policy = spec.task_template.restart_policy
+        # A service that is started for each run has no replicas in between, and is no server.
+        is_periodic = SCHEDULE in spec.labels or (policy is not None and policy.condition == "none")
+        if not replicas_of(spec) and stays_with_data(spec.labels) and not is_periodic:
+            for place in written_places(spec):
+                for name in plan.identities(place.name, len(other.slots)):
+                    owners.setdefault(name, []).append((other, place))
+    return owners
+
+
+def _is_newcomer(plan: Plan, service: Planned, place: Place) -> bool:
+    """Return whether the stack has not had this data. Stacks that both have had it may take turns, at scale 0."""
+    others = set(plan.owners_of(place.name)) - {service.name}
+    has_run_beside = any(_has_run(plan, name) for name in others)
+    return not has_run_beside and not copies.has_run_with(service, of_slot(place.name, 1))
+
+
+def _has_run(plan: Plan, name: str) -> bool:
+    """A service that has been removed counts as having run."""
+    service = plan.view.service_named(name)
+    return service is None or bool(plan.homes_of(service, 1))

@@ -2,17 +2,19 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass
+from functools import cached_property
 from typing import NamedTuple
 
 from msgspec.structs import replace
 
 from api.types.dataplan import DataPlan, DataRequest, DataService, Refusal, RefusalCode
-from api.types.datarecords import DataRecord
-from api.types.objects import Node, Service, TaskState
+from api.types.datarecords import DataRecord, RecordedMount
+from api.types.objects import Node, Service, Task, TaskState
 from api.types.stacks import ONE_OFF_LABEL
-from api.types.swarm import ServiceSpec
+from api.types.swarm import ReplicatedService, ServiceSpec
+from api.types.volumelocations import DataLocation
 from api.types.volumeviews import SwarmVolume
 from manager.data import records
 from manager.data.places import Place, of_slot, places_of, replicas_of, slots_of, written_places
@@ -23,7 +25,7 @@ class Survey(NamedTuple):
     """What the nodes have."""
 
     copies: Sequence[SwarmVolume] = ()
-    """The volumes, without outdated copies, and the directories that have files."""
+    """The volumes, without outdated copies, and the directories and `paths.subdirectories` that have files."""
     silent: Collection[str] = ()
     """The nodes that have not responded."""
 
@@ -41,16 +43,27 @@ class Planned:
     record: DataRecord
     """The stored one at first. The steps make it the one that the deployment stores."""
     places: list[Place]
+    mounts: list[RecordedMount]
+    """The places that it writes to, as a record has them."""
 
     @property
     def name(self) -> str:
         return self.spec.name
+
+    @cached_property
+    def earlier_places(self) -> set[str]:
+        """Those of all replicas in its present spec."""
+        if self.before is None:
+            return set()
+        numbers = self.before.slots or [1]
+        return {of_slot(place.name, slot) for place in places_of(self.before.spec) for slot in numbers}
 
 
 class Plan:
     def __init__(self, view: View, survey: Survey, stack: str, request: DataRequest) -> None:
         self.view, self.survey, self.stack, self.request = view, survey, stack, request
         self.result = DataPlan()
+        self._named_places = set(request.allow_empty_volumes)
         self.others = [
             service
             for service in view.all(Service)
@@ -61,7 +74,7 @@ class Plan:
         self.removed = records.removed_records(view, stack)
         self.records = self._records()
         """By service: those of the stack. The present services come first, and then the one that was removed last."""
-        self.services = [self._planned(given) for given in request.services]
+        self.services = [self._planned(given) for given in (*request.services, *self._scaled_services())]
         self._by_name = {service.name: service for service in self.services}
         self._copies: dict[str, list[SwarmVolume]] = {}
         for row in survey.copies:
@@ -85,7 +98,15 @@ class Plan:
         # Without a count in the file, a service keeps its own.
         replicas = replicas_of(spec, replicas_of(before.spec) if before is not None else 1)
         homes = self.homes_of(before, replicas) if before is not None else []
-        return Planned(given, spec, before, replicas, homes, self.records.get(spec.name, DataRecord()), places_of(spec))
+        record = self.records.get(spec.name) or (before.data if before is not None else None) or DataRecord()
+        return Planned(given, spec, before, replicas, homes, record, places_of(spec), records.mounts_of(spec))
+
+    def _scaled_services(self) -> Iterator[DataService]:
+        for name, count in self.request.counts.items():
+            service = self.view.service_named(name)
+            if service is not None and service.spec.mode.replicated is not None:
+                mode = replace(service.spec.mode, replicated=ReplicatedService(replicas=max(count, 0)))
+                yield DataService(spec=replace(service.spec, mode=mode))
 
     def homes_of(self, service: Service, replicas: int) -> list[str]:
         if not service.spec.task_template.container_spec.mounts:
@@ -105,6 +126,57 @@ class Plan:
             has_count = replicas_of(planned.spec, -1) >= 0
             return planned.spec if has_count else replace(planned.spec, mode=service.spec.mode)
         return None if service.spec.name in self.request.leaving else service.spec
+
+    # --- whose data it is -------------------------------------------------------------------------------------------
+
+    @cached_property
+    def _owners(self) -> dict[str, list[str]]:
+        owners: dict[str, list[str]] = {}
+        for name, record in self.records.items():
+            for place in {of_slot(mount.place, 1) for mount in record.mounts}:
+                owners.setdefault(place, []).append(name)
+        return owners
+
+    def owners_of(self, place: str) -> list[str]:
+        """Return the stack's services, present or removed, whose records have this place."""
+        return self._owners.get(of_slot(place, 1), [])
+
+    @cached_property
+    def _removed_from_other_stacks(self) -> dict[str, tuple[DataRecord, RecordedMount]]:
+        rows = sorted(self.view.all(DataLocation), key=lambda row: row.meta.version)
+        removed = [row.removed for row in rows if row.removed is not None and row.stack != self.stack]
+        return {of_slot(mount.place, 1): (record, mount) for record in removed for mount in record.mounts}
+
+    def removed_from_other_stack(self, place: str) -> tuple[DataRecord, RecordedMount] | None:
+        """Return the last record of this place that another stack has left, as after the rename of a stack."""
+        return self._removed_from_other_stacks.get(of_slot(place, 1))
+
+    def records_with(self, place: str) -> list[DataRecord]:
+        """Return the records of the stack that have this place, or else that of a removed service of another one."""
+        if owners := self.owners_of(place):
+            return [self.records[name] for name in owners]
+        removed = self.removed_from_other_stack(place)
+        return [removed[0]] if removed is not None else []
+
+    @cached_property
+    def written_afterwards(self) -> set[str]:
+        """The identities of all that the stack writes to after the deployment."""
+        names = {name for service in self.services for name in self.written_by(service.spec, service.replicas)}
+        for other in self.others:
+            if records.stack_of(other.spec) == self.stack and (spec := self.spec_after(other)) is not None:
+                names |= self.written_by(spec, replicas_of(spec))
+        return names
+
+    def is_given_up(self, mount: RecordedMount, replicas: int = 1) -> bool:
+        """Return whether no service of the stack goes on writing to the data of one of these replicas."""
+        return not self.identities(mount.place, replicas) <= self.written_afterwards
+
+    @cached_property
+    def written_by_jobs(self) -> set[str]:
+        """The identities of all that a job writes to now. A deployment waits for it only after the plan."""
+        jobs = [service for service in self.others if service.spec.mode.is_job]
+        running = [job for job in jobs if any(map(_is_unfinished, self.view.tasks_of_service(job.id)))]
+        return {name for job in running for name in self.written_by(job.spec, 1)}
 
     # --- what the nodes have ----------------------------------------------------------------------------------------
 
@@ -140,6 +212,10 @@ class Plan:
         """No flag allows this."""
         self.result.refusals.append(Refusal(code=code, text=f"{service.name}: {text}"))
 
+    def is_named(self, places: Iterable[str]) -> bool:
+        """Return whether a flag allows a change of one of these places."""
+        return self.request.allow_empty or not self._named_places.isdisjoint(places)
+
     def risk(
         self,
         group: Sequence[Planned],
@@ -150,9 +226,14 @@ class Plan:
     ) -> None:
         """Refuses unless the user has named one of `places`. By default these are all that the services write to."""
         places = places or [of_slot(place.name, 1) for service in group for place in written_places(service.spec)]
+        places = places or [of_slot(place.name, 1) for service in group for place in service.places]
         text = f"{', '.join(service.name for service in group)}: {text}"
-        if self.request.allow_empty or not set(places).isdisjoint(self.request.allow_empty_volumes):
+        if self.is_named(places):
             self.result.warnings.append(f"{text} (ignored)")
         else:
             place = places[0] if places else ""
             self.result.refusals.append(Refusal(code=code, text=text, remedies=list(remedies), place=place))
+
+
+def _is_unfinished(task: Task) -> bool:
+    return task.desired_state <= TaskState.COMPLETE and not task.status.state.terminal

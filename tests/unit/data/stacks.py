@@ -45,7 +45,7 @@ def reading(path, **keys):
     return service
 
 
-def stack_of(services, name="s"):
+def translated(name, document):
     client = Workstation(
         read=bytes,
         variable={}.get,
@@ -53,12 +53,16 @@ def stack_of(services, name="s"):
         copy_of={}.get,
         is_manager=True,
     )
+    return translate(name, document, client)[0]
+
+
+def stack_of(services, name="s"):
     volumes = {
         "bound": {"driver_opts": {"o": "bind", "type": "none", "device": "/p/dir"}},
         "outside": {"external": True},
         "nfs": {"driver_opts": {"type": "nfs", "o": "addr=10.0.0.1"}},
     }
-    return translate(name, {"services": services, "volumes": volumes}, client)[0]
+    return translated(name, {"services": services, "volumes": volumes})
 
 
 def copy(name, node, *slots, **more):
@@ -88,6 +92,16 @@ class Swarm:
         self._tables.index += 1
         self._tables.rows[TABLE_OF[type(item)].name].put(replace(item, meta=Meta(version=self._tables.index)))
 
+    def delete(self, item):
+        self._tables.rows[TABLE_OF[type(item)].name].delete(item.id)
+
+    def copy(self):
+        swarm = Swarm()
+        items = [item for kind in (Service, Task, DataLocation, StackRevision) for item in self.view.all(kind)]
+        for item in sorted(items, key=lambda item: item.meta.version):
+            swarm.put(item)
+        return swarm
+
     def run(self, spec, homes=(), record=None, **more):
         """With a running replica on each of `homes`."""
         slots = {number: SlotStatus(home=node) for number, node in enumerate(homes, 1)}
@@ -104,8 +118,8 @@ class Swarm:
         if row is not None:
             self.put(row)
 
-    def record_deployment(self, specs):
-        self.put(StackRevision(id="s/1", stack="s", number=1, result=Result.SUCCEEDED, services=specs))
+    def record_deployment(self, specs, stack="s"):
+        self.put(StackRevision(id=f"{stack}/1", stack=stack, number=1, result=Result.SUCCEEDED, services=specs))
 
     def admit(self, stack, *copies, this_node="m1", silent=(), prune=True, **options):
         """Puts the placement into the stack's specs."""

@@ -40,9 +40,11 @@ def test_a_renamed_volume_is_refused_whatever_else_changes(key, target) -> None:
     assert check({key: at("old", target)}) == ([], [])
 
 
-def test_a_new_volume_at_an_unrelated_path_is_not_refused() -> None:
-    warning = "s_db: its data is in volume old, but it would mount volume new"
-    assert check({"db": at("new", "/var/cache")}) == ([], [warning])
+def test_a_path_is_not_dropped_for_an_empty_volume_at_another_one() -> None:
+    (risk,) = check({"db": at("new", "/var/cache")}).risks
+    assert "its data at /data is in volume old, but it would mount volume new at /var/cache instead" in risk
+    warning = "s_db: no longer writes to volume old, which keeps the data of /data"
+    assert check({"db": at("new", "/var/cache")}, NEW) == ([], [warning]), "the user has filled it"
     assert check({"pg": at("new", "/var/cache")}) == ([], [])
     assert check({"db": at("new", "/var/cache"), "pg": at("old")}) == ([], []), "another service continues the data"
 
@@ -52,7 +54,7 @@ def test_a_service_does_not_return_to_the_only_volume_that_it_had_at_another_pat
     first, second = stack_of({"db": at("old")}), {"db": at("new", "/vendor/pg", image="vendor-pg")}
     swarm = Swarm()
     swarm.deploy(first)
-    swarm.deploy(second, OLD)
+    swarm.deploy(second, OLD, NEW)
     first.is_rollback = is_rollback
     assert texts(swarm.admit(first, OLD, NEW).plan, RefusalCode.LEFT_DATA)
     assert not texts(swarm.admit(first, OLD, replace(NEW, empty=True)).plan), "nothing was written since"
@@ -107,9 +109,8 @@ def test_a_volume_that_the_user_has_prepared_is_shown_in_the_plan() -> None:
     found = plan({"db": at("new")}, OLD, NEW, before={"db": at("old")})
     assert (found.refusals, found.warnings) == ([], [])
     assert "change the data of s_db at /data: old -> new" in found.lines
-    risks, (warning,) = check({"db": at("new")}, replace(NEW, empty=True))
-    assert not risks
-    assert warning.endswith("but it would mount volume new, which is empty")
+    (risk,) = check({"db": at("new")}, replace(NEW, empty=True)).risks
+    assert "but it would mount volume new, which is empty" in risk
 
 
 def after_an_upgrade(name="db"):

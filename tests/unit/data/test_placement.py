@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from api.types.labels import ANONYMOUS_LABEL
 from api.types.labelstate import SlotStatus
-from api.types.volumelocations import LOCATION_LABEL, SHARE_LABEL, Location
+from api.types.volumelocations import LOCATION_LABEL, Location
 from api.types.volumeviews import SwarmVolume
 from cli.swarm.deploy.model import Stack
 from tests.unit.data import stacks
@@ -189,18 +189,12 @@ def test_only_data_that_the_file_shares_is_for_all_replicas() -> None:
     assert shared({"web": mounting("v", replicas=2, on="node.hostname==w1", labels=MOVE)})
 
 
-def test_only_several_replicas_in_the_file_allow_them_to_share_a_protected_volume() -> None:
-    def may_share(db, **others) -> bool:
-        stack = stack_of({"db": db, **others})
-        plan(stack, copy("v", "w1"))
-        return any(SHARE_LABEL in service.spec.labels for service in stack.services)
-
-    backup = {"shoal.backup": "@daily"}
-    assert not may_share(mounting("v", labels=backup), monitor=mounting("v"))
-    assert not may_share(mounting("v", "/srv/wal", labels=backup))
-    assert not may_share(mounting("v", replicas=2, labels=MOVE), monitor=mounting("v"))
-    assert may_share(mounting("v", replicas=2, labels=backup), monitor=mounting("v"))
-    assert may_share(mounting("v", replicas=2, on="node.hostname==w1", labels=MOVE))
+def test_a_refusal_names_the_place_that_is_in_doubt() -> None:
+    app = {"app": mounting("html", "/media")}
+    copies = [copy("/media", "m1"), copy("/media", "w1")]
+    assert [refusal.place for refusal in stacks.plan(app, *copies).refusals] == ["/media"]
+    assert stacks.plan(app, *copies, allow_empty_volumes=["html"]).refusals
+    assert not stacks.plan(app, *copies, allow_empty_volumes=["/media"]).refusals
 
 
 def test_new_replicas_with_their_own_volumes_are_not_tied_to_the_first_ones() -> None:

@@ -5,10 +5,9 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from api.errors import Conflict
 from api.types.dataplan import DataRequest, DataService, RefusalCode
 from api.types.datarecords import Grant
-from api.types.objects import UpdateStatus
+from api.types.objects import Service, UpdateStatus
 from api.types.volumelocations import SHARE_LABEL
 from api.types.volumesets import VolumeSet
 from cli.swarm.deploy import dataplan
@@ -190,14 +189,15 @@ def test_one_file_grants_its_sharing_without_a_warning() -> None:
 
 def on_one_volume(key, before, labels):
     after = {key: at("d1", replicas=2, labels=labels, on="node.id==w1")}
-    return texts(plan(after, copy("d1", "w1"), copy("d2", "w1"), before={"db": before}))
+    homes = {"s_db": ["w1"] * before["deploy"]["replicas"]}
+    return texts(plan(after, copy("d1", "w1"), copy("d2", "w1"), before={"db": before}, homes=homes))
 
 
 @pytest.mark.parametrize("key", ["db", "pg"])
 def test_replicas_of_a_protected_service_do_not_get_the_volume_of_one_slot(key) -> None:
     assert 'name: "d{{.Task.Slot}}" in the file' in on_one_volume(key, at("d{{.Task.Slot}}", replicas=2), MOVE)[0]
     assert not on_one_volume(key, at("d1", replicas=2), MOVE)
-    assert bool(on_one_volume(key, at("d1"), MOVE)) == (key == "pg")
+    assert "has had one writer so far" in on_one_volume(key, at("d1"), MOVE)[0]
     assert not on_one_volume(key, at("d1"), MOVE | {SHARE_LABEL: "true"})
 
 
@@ -226,26 +226,27 @@ def test_an_earlier_client_gets_no_grant_for_guarded_data_of_another_stack(label
     assert bool(begin(swarm.view, "s", request, has_file=False).records["s_copy"].grants) == is_granted
 
 
-def test_an_earlier_client_cannot_bring_a_renamed_service_back_on_the_volume_that_it_has_left():
+def test_it_is_a_fault_if_an_earlier_client_brings_a_renamed_service_back_on_the_volume_that_it_has_left():
     swarm, copies = Swarm(), (copy("old", "w1"), copy("new", "w1"))
     swarm.deploy({"db": at("old")}, *copies)
     renamed = swarm.deploy({"pg": at("new")}, *copies)
     swarm.put(replace(records.last_deployment(swarm.view, "s"), replaces=renamed.replaces))
     swarm.put(VolumeSet(id="set", node_id="w1", members=[], volumes=["new"], identities={"new": None}))
 
-    def create(name):
-        request = DataRequest(services=[DataService(spec=spec) for spec in specs_of({name: at("old")})])
-        return begin(swarm.view, "s", request, has_file=False)
+    def changes_after_creating(name):
+        (spec,) = specs_of({name: at("old")})
+        admission = begin(swarm.view, "s", DataRequest(services=[DataService(spec=spec)]), has_file=False)
+        service = Service(id=name, spec=spec, data=admission.records[spec.name])
+        return [(old.place, new.place) for old, new in records.unaccepted_changes(service)]
 
-    assert not create("dump").plan.refusals
-    with pytest.raises(Conflict, match="lacks what was written since"):
-        create("db")
+    assert changes_after_creating("dump") == []
+    assert changes_after_creating("db") == [("new", "old")]
 
 
 def test_a_return_is_harmless_only_if_all_later_volumes_are_known_to_be_empty():
     swarm, filled, empty = Swarm(), (copy("v1", "w1"), copy("v2", "w1")), copy("typo", "w1", empty=True)
     for volume in ("v1", "v2", "typo"):
-        swarm.deploy({"db": at(volume)}, *filled, empty)
+        swarm.deploy({"db": at(volume)}, *filled, empty, allow_empty_volumes=["typo"])
 
     def return_to(volume, *copies):
         return swarm.admit(stack_of({"db": at(volume)}), *copies).plan

@@ -233,6 +233,7 @@ async def test_every_field_of_a_revision_and_a_data_plan_has_a_class(tmp_path):
     free.add("AllowClosedPorts")
     of_service = {"Spec": spec("blog_web"), "ProjectPaths": ["/srv"]}
     of_data = {"Unselected": [spec("blog_web")], "Leaving": ["blog_web"], "Removed": ["blog_web"]}
+    of_data["Counts"] = {"blog_web": 2}
     fields = {name for kind in (RevisionBody, DataRequest, DataService) for name in kind.__struct_encode_fields__}
     assert fields == {*free, *of_service, *of_data, "Services", "Data"}, "see manager/scope/specs.py"
     requests = [{"Services": [{"Spec": spec(), name: value}]} for name, value in of_service.items()]

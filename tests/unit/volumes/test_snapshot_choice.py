@@ -12,7 +12,7 @@ from api.types.objects import Service
 from api.types.swarm import ServiceSpec
 from api.types.volumepeers import Snapshot
 from api.types.volumeviews import BackupBody
-from daemon.services.volumes.api import MANUAL, _chosen_snapshot, _of_removed_slots
+from daemon.services.volumes.snapshotchoice import MANUAL, choose
 
 SLOTS = {1: SlotStatus(created_at=1), 2: SlotStatus(created_at=2, removed_at=3)}
 
@@ -20,12 +20,13 @@ SLOTS = {1: SlotStatus(created_at=1), 2: SlotStatus(created_at=2, removed_at=3)}
 def chosen(*taken: tuple[str, str]) -> int:
     """`taken`: the name and the owner of each snapshot, the oldest first. Returns the position of the chosen one."""
     service = Service(id="db", spec=ServiceSpec(name="db"), slots=SLOTS)
-    view, body = SimpleNamespace(service_named={"db": service}.get, all=lambda _: []), BackupBody(name="db")
+    view = SimpleNamespace(service_named={"db": service}.get, all=lambda _: [], site_backup=lambda: None)
+    view.cluster = lambda: SimpleNamespace(id="ours")
     snapshots = [
         Snapshot(id=str(position), name=name, time=position, volumes=["data"], owner=owner)
         for position, (name, owner) in enumerate(taken)
     ]
-    return _chosen_snapshot(snapshots, body, "ours", "w1", _of_removed_slots(view, body, snapshots)).time
+    return choose(view, snapshots, BackupBody(name="db"), "w1").time
 
 
 def test_a_replica_that_was_scaled_away_does_not_count() -> None:

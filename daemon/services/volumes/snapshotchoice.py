@@ -1,0 +1,130 @@
+"""Which snapshots belong to a service, and which one a restore takes. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping, Sequence
+from typing import Final
+
+from api.errors import Conflict, InvalidArgument, NotFound
+from api.types.volumepeers import Snapshot
+from api.types.volumesets import VolumeSet
+from api.types.volumeviews import BackupBody
+from api.wire.volumenames import is_bind_name
+from manager.data import origins
+from manager.store.view import View
+from manager.volumes.requests import is_scaled_away
+
+MANUAL: Final = "manual"
+
+
+def sets_of(view: View, service: str) -> list[tuple[VolumeSet, int]]:
+    """The service's sets, each with the slot."""
+    return [
+        (found, member.slot) for found in view.all(VolumeSet) for member in found.members if member.service == service
+    ]
+
+
+def backup_names(view: View | None, service: str) -> set[str]:
+    """The names under which the service's volumes may have been backed up: its own, and its names before a rename."""
+    if view is None:
+        return {service}
+    members = {member.service for found, _ in sets_of(view, service) for member in found.members}
+    return {service} | {name for name in members if view.service_named(name) is None}
+
+
+def slot_of(snapshot: Snapshot, body: BackupBody, names: Collection[str]) -> int | None:
+    """The slot of a service's snapshot; 0 for a backup without a service; None if the request does not mean it."""
+    service, _, number = snapshot.name.rpartition(".")
+    if service in names and number.isdecimal() and len(number) < 7 and body.slot in (0, int(number)):
+        return int(number)
+    return 0 if snapshot.name == body.name and not body.slot else None
+
+
+def _of_removed_slots(view: View | None, body: BackupBody, snapshots: Sequence[Snapshot]) -> list[Snapshot]:
+    """Those of replicas that were scaled away."""
+    service = view.service_named(body.name) if view is not None else None
+    if service is None:
+        return []
+    names = backup_names(view, body.name)
+    found = []
+    for snapshot in snapshots:
+        slot = slot_of(snapshot, body, names)
+        if slot and is_scaled_away(service, slot):
+            found.append(snapshot)
+    return found
+
+
+def choose(view: View | None, snapshots: Sequence[Snapshot], body: BackupBody, node: str) -> Snapshot:
+    """Return the snapshot that the user has named, or else the newest one of the service's present data.
+
+    Raises Conflict if the service would be restarted on other data that only has the same name.
+    """
+    swarm = _own_swarm(view, snapshots)
+    candidates = _candidates(snapshots, body, swarm, node, _of_removed_slots(view, body, snapshots))
+    newest = candidates[-1]
+    service = view.service_named(body.name) if view is not None else None
+    # Another swarm's volumes are never this one's, so its snapshots count by their names.
+    if body.snapshot or view is None or service is None or newest.owner != swarm:
+        return newest
+    present = origins.of_slot(view, service, slot_of(newest, body, backup_names(view, body.name)) or 0)
+    for snapshot in reversed(candidates):
+        if _has_present_data(snapshot, present, body.volumes):
+            return snapshot
+    if not body.replace:
+        return newest  # it goes into new volumes
+    raise Conflict(
+        f"the present data of {body.name} has no backup: snapshot {newest.id} is of an earlier volume or directory. "
+        f"To replace the data with that, as after an accidental removal, pass --snapshot {newest.id}"
+    )
+
+
+def _has_present_data(snapshot: Snapshot, present: Mapping[str, str], selected: Sequence[str]) -> bool:
+    """Return whether it has some of the wanted data, and no other data under those names."""
+    # A directory is restored into a new volume, so it replaces nothing.
+    volumes = [name for name in present if not is_bind_name(name)]
+    wanted = [name for name in selected if name in present] if selected else volumes or list(present)
+    common = [name for name in wanted if name in snapshot.volumes]
+    if wanted and not common:
+        return False
+    return all(origins.has_data(snapshot.volumes, snapshot.origins, name, present[name]) for name in common)
+
+
+def _candidates(
+    snapshots: Sequence[Snapshot], body: BackupBody, swarm: str, node: str, of_removed_slots: Collection[Snapshot]
+) -> list[Snapshot]:
+    """Return those of this swarm, or of this host for manual backups, or else all. The newest is the last one."""
+    matching = [snapshot for snapshot in snapshots if snapshot.id.startswith(body.snapshot[:8])]
+    if not matching:
+        wanted = f"snapshot {body.snapshot}" if body.snapshot else "snapshot"
+        raise NotFound(f"the repository has no {wanted} of {body.name}; shoal volume backups lists them")
+    if body.snapshot and len(matching) > 1:
+        raise InvalidArgument(f"several snapshots begin with {body.snapshot}")
+    own = [
+        snapshot
+        for snapshot in matching
+        if (snapshot.node in ("", node) if snapshot.owner == MANUAL else snapshot.owner == swarm)
+    ]
+    matching = own or matching
+    # A replica that was scaled away gives way only to this swarm's snapshots of the other replicas.
+    remaining = [snapshot for snapshot in matching if snapshot not in of_removed_slots]
+    if any(snapshot.owner == swarm for snapshot in remaining):
+        matching = remaining
+    if len({snapshot.name.rpartition(".")[2] for snapshot in matching}) > 1:
+        names = sorted({snapshot.name for snapshot in matching})
+        raise InvalidArgument(f"the repository has snapshots of {', '.join(names)}: choose one with --slot")
+    return matching
+
+
+def id_of_swarm(view: View | None) -> str:
+    cluster = view.cluster() if view is not None else None
+    return cluster.id if cluster is not None else ""
+
+
+def _own_swarm(view: View | None, snapshots: Sequence[Snapshot]) -> str:
+    """Until a restored site has snapshots of its own, those of the swarm from which it was restored count as such."""
+    site = view.site_backup() if view is not None else None
+    lineage = [id_of_swarm(view)]
+    if site is not None:
+        lineage += site.ancestors
+    owners = {snapshot.owner for snapshot in snapshots}
+    return next((swarm for swarm in lineage if swarm in owners), lineage[0])

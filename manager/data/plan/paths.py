@@ -1,0 +1,143 @@
+"""A path can also get other data without another source: when a service drops a mount, or adds one below another. Pure.
+
+`changes.py` has the mounts that take the place of a recorded one.
+"""
+
+from __future__ import annotations
+
+import posixpath
+from collections.abc import Collection, Iterator, Sequence
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from api.types.datarecords import RecordedMount
+from api.types.mountsharing import is_adopted
+from api.types.swarm import ServiceSpec
+from manager.data import records
+from manager.data.mountindex import MountIndex
+from manager.data.places import is_path, of_slot, shown
+from manager.data.plan import copies
+from manager.data.plan.state import Plan, Planned
+
+
+class Nesting(NamedTuple):
+    """A mount that a service adds or drops, and the mount around it."""
+
+    inner: RecordedMount
+    outer: RecordedMount
+
+    @property
+    def subdirectory(self) -> str:
+        """Where the files of the inner path are without the inner mount."""
+        return f"{of_slot(self.outer.place, 1)}/{posixpath.relpath(self.inner.target, self.outer.target)}"
+
+
+def subdirectories(plan: Plan) -> list[str]:
+    """Return those about which the nodes must be asked. Each begins with the name of a volume, or is a path."""
+    nestings = [nesting for service in plan.services for nesting in (*_added(plan, service), *_dropped(plan, service))]
+    return sorted({nesting.subdirectory for nesting in nestings})
+
+
+def _earlier_mounts(plan: Plan, service: Planned) -> list[RecordedMount]:
+    """Return the service's mounts so far. A new service has those of the one whose data it mounts."""
+    if service.before is not None:
+        present = {(mount.target, mount.place) for mount in records.mounts_of(service.before.spec)}
+        return [mount for mount in service.record.mounts if (mount.target, mount.place) in present]
+    owners = [name for mount in service.mounts for name in plan.owners_of(mount.place)]
+    leaving = [name for name in owners if name in plan.request.leaving]
+    if leaving and plan.records[leaving[0]].image == records.image_of(service.spec):
+        return plan.records[leaving[0]].mounts
+    return service.record.mounts
+
+
+def _added(plan: Plan, service: Planned) -> Iterator[Nesting]:
+    earlier = MountIndex(_earlier_mounts(plan, service))
+    # These paths have had a mount already, which a record does not have: for example an unnamed volume.
+    covered = _targets(service.before.spec) if service.before is not None else set()
+    covered |= {place.target for place in service.places if is_adopted(place.mount)}
+    for mount in service.mounts:
+        is_new = earlier.at(mount.target) is None and mount.target not in covered
+        if is_new and (outer := earlier.above(mount.target)) is not None:
+            yield Nesting(mount, outer)
+
+
+def _dropped(plan: Plan, service: Planned) -> Iterator[Nesting]:
+    mounts = MountIndex(service.mounts)
+    covered = _targets(service.spec)
+    for earlier in _unmounted(plan, service):
+        # A bind mount within a volume is usually a configuration file.
+        is_uncovered = earlier.target not in covered and not is_path(earlier.place)
+        if is_uncovered and (outer := mounts.above(earlier.target)) is not None:
+            yield Nesting(earlier, outer)
+
+
+def _targets(spec: ServiceSpec) -> set[str]:
+    return {posixpath.normpath(mount.target) for mount in spec.task_template.container_spec.mounts}
+
+
+def _unmounted(plan: Plan, service: Planned) -> list[RecordedMount]:
+    """Return the earlier mounts whose data the service no longer has at any path, not even read-only."""
+    mounted = {plan.identity(of_slot(place.name, 1)) for place in service.places}
+    return [mount for mount in _earlier_mounts(plan, service) if plan.identity(of_slot(mount.place, 1)) not in mounted]
+
+
+def check(
+    plan: Plan, service: Planned, new: Sequence[RecordedMount], continued: Collection[str]
+) -> RecordedMount | None:
+    """Return the one of `new` that takes the place of the dropped mounts, with those as the places that it has left.
+
+    Args:
+        new: the mounts that continue no recorded data.
+        continued: the recorded places that the other mounts continue.
+    """
+    dropped = [mount for mount in _unmounted(plan, service) if mount.place not in continued and plan.is_given_up(mount)]
+    had = service.earlier_places | {of_slot(mount.place, 1) for mount in _earlier_mounts(plan, service)}
+    gained = [mount for mount in service.mounts if of_slot(mount.place, 1) not in had]
+    new_targets = {mount.target for mount in new}
+    if not plan.request.is_restore:
+        _check_hidden_files(plan, service, new_targets)
+        _check_dropped(plan, service, dropped, gained)
+    successor = next((mount for mount in gained if mount.target in new_targets), None)
+    # The transaction that stores this cannot ask the nodes, so it must not depend on what they have.
+    is_only_data = len(service.record.mounts) == len(service.mounts) == 1
+    is_named = plan.is_named([of_slot(mount.place, 1) for mount in (*gained, *dropped)])
+    if successor is None or not dropped or not (is_only_data or is_named):
+        return None
+    left = [place for earlier in dropped for place in (earlier.place, *earlier.left)]
+    return records.continued(successor, replace(successor, left=left))
+
+
+def _check_hidden_files(plan: Plan, service: Planned, new_targets: Collection[str]) -> None:
+    for nesting in _added(plan, service):
+        mount = nesting.inner
+        name = of_slot(mount.place, 1)
+        is_prepared = plan.has_data(name) and not mount.is_anonymous
+        if mount.target in new_targets and plan.has_data(nesting.subdirectory) and not is_prepared:
+            text = f"its files at {mount.target} are in {shown(of_slot(nesting.outer.place, 1))}"
+            remedy = f"To keep them, move the files into a volume, and mount that at {mount.target}"
+            plan.risk([service], f"{text}, but it would mount {shown(name)} over them", remedy, places=[name])
+
+
+def _check_dropped(
+    plan: Plan, service: Planned, dropped: Sequence[RecordedMount], gained: Sequence[RecordedMount]
+) -> None:
+    nestings = {nesting.inner.target: nesting for nesting in _dropped(plan, service)}
+    empty = next((mount for mount in gained if not plan.has_data(of_slot(mount.place, 1))), None)
+    for earlier in dropped:
+        old = of_slot(earlier.place, 1)
+        nesting = nestings.get(earlier.target)
+        if not copies.may_have_data(plan, old):
+            continue
+        text = f"its data at {earlier.target} is in {shown(old)}"
+        remedy = copies.way_to_keep(plan, earlier)
+        if nesting is not None and not plan.has_data(nesting.subdirectory):
+            outer = shown(of_slot(nesting.outer.place, 1))
+            plan.risk([service], f"{text}, but it would get an empty directory of {outer}. {remedy}", places=[old])
+        elif nesting is None and empty is not None:
+            new = of_slot(empty.place, 1)
+            why = copies.describe_emptiness(plan, old)
+            text += f", but it would mount {shown(new)} at {empty.target} instead, which {why}"
+            plan.risk([service], f"{text}. {remedy}", places=[new, old])
+        elif service.before is not None and plan.has_data(old):
+            plan.warn(service, f"no longer writes to {shown(old)}, which keeps the data of {earlier.target}")

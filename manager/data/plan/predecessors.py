@@ -1,0 +1,153 @@
+"""Finds the recorded data that each mount of a file continues. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import NamedTuple
+
+from api.types.datarecords import DataRecord, RecordedMount
+from manager.data import records
+from manager.data.mountindex import MountIndex
+from manager.data.places import of_slot, places_of
+from manager.data.plan.state import Plan, Planned
+
+
+class Predecessor(NamedTuple):
+    service: str
+    mount: RecordedMount
+    is_certain: bool = True
+    """Otherwise another program had it at this path."""
+
+
+class _Indexes:
+    """Those of one service's record."""
+
+    def __init__(self, plan: Plan, name: str, record: DataRecord) -> None:
+        self.mounts = MountIndex(record.mounts)
+        self.given_up = MountIndex(mount for mount in record.mounts if plan.is_given_up(mount))
+        self.by_identity = {
+            identity: mount
+            for mount in reversed(record.mounts)
+            for identity in plan.identities(mount.place, record.replicas)
+        }
+        present = plan.view.service_named(name)
+        spec = plan.spec_after(present) if present is not None else None
+        self.kept_places = {place.name for place in places_of(spec)} if spec is not None else set()
+        """Those that the service still mounts after the deployment, also read-only."""
+
+
+class Predecessors:
+    def __init__(self, plan: Plan) -> None:
+        self._plan = plan
+        self._indexes = {name: _Indexes(plan, name, record) for name, record in plan.records.items()}
+        self._gained_places = {
+            name
+            for service in plan.services
+            for mount in service.mounts
+            if (name := of_slot(mount.place, 1)) not in service.earlier_places
+        }
+
+    def keeps(self, earlier: Predecessor) -> bool:
+        """Return whether its service still mounts it after the deployment."""
+        return earlier.mount.place in self._indexes[earlier.service].kept_places
+
+    def with_place(self, place: str) -> Iterator[Predecessor]:
+        for name in self._plan.owners_of(place):
+            if (mount := self._indexes[name].mounts.with_place(place)) is not None:
+                yield Predecessor(name, mount)
+
+    def match(self, service: Planned) -> list[tuple[RecordedMount, Predecessor | None]]:
+        """Return each mount of the service with its predecessor. Stored facts come before the guess of a rename."""
+        plan = self._plan
+        # The data of a removed service with this name may have gone on under another one.
+        written = plan.written_afterwards if service.before is None else plan.written_by(service.spec, service.replicas)
+        own = plan.records.get(service.name, DataRecord()).mounts
+        dropped = MountIndex(mount for mount in own if not plan.identities(mount.place, 1) <= written)
+        matches = [(mount, self._recorded(service, mount, dropped)) for mount in service.mounts]
+        if service.before is not None and all(earlier is not None for _, earlier in matches):
+            return matches
+        renamed = self._renamed_candidates(service)
+        return [(mount, self._choose(service, earlier, _guess_rename(mount, renamed))) for mount, earlier in matches]
+
+    def _choose(self, service: Planned, recorded: Predecessor | None, guess: Predecessor | None) -> Predecessor | None:
+        """A renamed service has its predecessor's paths, also where it mounts the data of a service that stays."""
+        if recorded is None or guess is None:
+            return recorded or guess
+        is_shared = recorded.service != service.name and self.keeps(recorded)
+        return guess if service.before is None and guess.is_certain and is_shared else recorded
+
+    def _recorded(self, service: Planned, mount: RecordedMount, dropped: MountIndex) -> Predecessor | None:
+        """Return the service's own data at that path, or else the same data, or data that has left this place."""
+        names = list(self._indexes)
+        if service.before is not None and service.name in self._indexes:
+            # The path decides, wherever the mount's volume was before, and wherever the earlier one goes.
+            if (at_path := self._indexes[service.name].mounts.at(mount.target)) is not None:
+                return Predecessor(service.name, at_path)
+            names.insert(0, service.name)
+        identities = sorted(self._plan.identities(mount.place, service.replicas))
+        for name in names:
+            indexes = self._indexes[name]
+            same = next((indexes.by_identity[key] for key in identities if key in indexes.by_identity), None)
+            if same is not None:
+                return Predecessor(name, self._at_same_path(name, mount, service) or same)
+            # A new major version may mount its data a level higher.
+            earlier = dropped.overlapping(mount.target) if name == service.name else None
+            if (earlier := earlier or indexes.given_up.having_left(mount.place)) is not None:
+                return Predecessor(name, earlier)
+        return None
+
+    def _at_same_path(self, name: str, mount: RecordedMount, service: Planned) -> RecordedMount | None:
+        """The path also decides for a service that takes over from `name`, with the same program."""
+        at_path = self._indexes[name].mounts.at(mount.target)
+        is_successor = service.before is None and self._plan.records[name].image == records.image_of(service.spec)
+        if at_path is None or not is_successor or self._indexes[name].kept_places:
+            return None
+        return at_path
+
+    def _is_taken_over(self, mount: RecordedMount) -> bool:
+        """Return whether a service that did not have this data gets it."""
+        return of_slot(mount.place, 1) in self._gained_places
+
+    def _renamed_candidates(self, service: Planned) -> list[_Candidate]:
+        """Return the other services with the data that they give up, those with the same image first."""
+        plan = self._plan
+        last = records.last_deployment(plan.view, plan.stack)
+        recent = {spec.name for spec in (last.services if last is not None else ())}
+        candidates = []
+        for name, record in plan.records.items():
+            replicas = min(record.replicas, service.replicas)
+            unmounted = [mount for mount in record.mounts if mount.place not in self._indexes[name].kept_places]
+            has_same_image = record.image == records.image_of(service.spec)
+            # Another service may go on writing to data that it has shared with the renamed one.
+            is_replaced = has_same_image and service.before is None and name in plan.request.leaving
+            given_up = [
+                mount
+                for mount in unmounted
+                if plan.is_given_up(mount, replicas) or (is_replaced and not self._is_taken_over(mount))
+            ]
+            if name == service.name or not given_up:
+                continue
+            # A deployment that has removed a service has ended it. An anonymous volume has no name to say otherwise.
+            is_recent = name in recent or plan.view.service_named(name) is not None
+            mounts = MountIndex(mount for mount in given_up if is_recent or mount.is_anonymous)
+            candidates.append(_Candidate(name, mounts, is_recent, has_same_image))
+        return sorted(candidates, key=lambda candidate: not candidate.has_same_image)
+
+
+class _Candidate(NamedTuple):
+    """A service that may have been renamed."""
+
+    service: str
+    given_up: MountIndex
+    is_recent: bool
+    has_same_image: bool
+
+
+def _guess_rename(mount: RecordedMount, candidates: list[_Candidate]) -> Predecessor | None:
+    """This is the one guess, because Compose gives a service no identity: a new mount continues the data that another
+    service with the same image gives up at that path. The plan shows it, and the revision stores it."""
+    for candidate in candidates:
+        earlier = candidate.given_up.overlapping(mount.target)
+        if earlier is not None and (candidate.is_recent or mount.is_anonymous):
+            return Predecessor(candidate.service, earlier, candidate.has_same_image)
+    return None

@@ -1,0 +1,127 @@
+"""A further replica is a second writer on the same node, and gets other data on another one. Pure.
+
+Either needs the user's word, in a deployment, a rollback and `shoal scale` alike.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from api.types.dataplan import RefusalCode
+from api.types.datarecords import SLOT, DataRecord
+from api.types.labels import SCHEDULE
+from api.types.mountsharing import is_adopted, is_anonymous
+from api.types.volumelocations import SHARE_LABEL, Location
+from manager.data.places import Place, is_path, of_slot, replicas_of, shown
+from manager.data.plan import copies
+from manager.data.plan.state import Plan, Planned
+from manager.data.replicas import allows_sharing, replicas_may_share
+from manager.labels.definitions import stays_with_data
+
+_LABEL: Final = f'set the label {SHARE_LABEL}: "true"'
+_KEEP_ONE: Final = "A database needs one replica"
+
+
+def established_count(plan: Plan, service: Planned) -> int:
+    """Return how many replicas the service's data is known to have. New data has as many as the service asks for."""
+    if service.before is None or not service.homes:
+        owners = [record for place in _written(service) for record in plan.records_with(place.name)]
+        is_new = service.before is not None or not any(copies.may_have_data(plan, name) for name in _names(service))
+        return service.replicas if is_new or not owners else max(1, *(record.replicas for record in owners))
+    slots = list(service.before.slots.values())
+    first_created = min((slot.created_at for slot in slots), default=0)
+    created_together = sum(slot.created_at == first_created for slot in slots)
+    # At scale 0, the replicas that were stopped last may return.
+    last_removed = max((slot.removed_at for slot in slots), default=0)
+    running = replicas_of(service.before.spec) or sum(slot.removed_at == last_removed for slot in slots)
+    return max(1, running, created_together, service.record.replicas)
+
+
+def may_share(plan: Plan, service: Planned) -> bool:
+    if established_count(plan, service) == 1:
+        # A plain `docker` command may once have scaled a single server, which is no consent.
+        return replicas_may_share(service.spec, DataRecord(), ())
+    return replicas_may_share(service.spec, service.record, service.homes)
+
+
+def check(plan: Plan, service: Planned, location: Location | None) -> None:
+    """`location`: the one that the service has after the command."""
+    if service.spec.mode.replicated is None or service.replicas < 2:
+        return
+    common = [place for place in _written(service) if ".Task." not in place.mount.source]
+    volumes = [place for place in common if place.mount.type == "volume"]
+    nodes = copies.allowed(plan, [service])
+    is_together = len(nodes) < 2 or (location is not None and location.shared)
+    refusals = len(plan.result.refusals)
+    # `--atomic` returns to the count that has just run, and the tasks of a schedule end by themselves.
+    is_exempt = plan.request.is_restore or SCHEDULE in service.spec.labels
+    if service.replicas > established_count(plan, service) and not is_exempt:
+        if is_together:
+            _check_second_writer(plan, service, common)
+        # A new replica does not wait for volumes that have yet to move to its node.
+        is_elsewhere = not is_together or not nodes.issuperset(service.homes)
+        if is_elsewhere and service.before is not None and stays_with_data(service.spec.labels):
+            _check_other_nodes(plan, service, common)
+        _check_anonymous_volumes(plan, service)
+    if volumes and not is_together and len(plan.result.refusals) == refusals:
+        text = f"each node has its own volume {volumes[0].mount.source}"
+        if may_share(plan, service):
+            text += ". To share it, constrain the replicas to one node"
+        plan.warn(service, text, is_standing=True)
+
+
+def _written(service: Planned) -> list[Place]:
+    return [place for place in service.places if place.is_local and not place.mount.read_only]
+
+
+def _names(service: Planned) -> list[str]:
+    return [of_slot(place.name, 1) for place in _written(service)]
+
+
+def _check_second_writer(plan: Plan, service: Planned, places: list[Place]) -> None:
+    guarded = [place for place in places if place.is_guarded and not is_adopted(place.mount)]
+    if not guarded or may_share(plan, service):
+        return
+    # The revision of a rollback cannot get the label.
+    advice = "deploy that version from a file, and " if plan.request.is_rollback else ""
+    text = f"all its replicas would write to {shown(guarded[0].name)}, which has had one writer so far"
+    plan.refuse(
+        service,
+        RefusalCode.SECOND_WRITER,
+        f"{text}. {_KEEP_ONE}. If the program supports several writers, {advice}{_LABEL}",
+    )
+
+
+def _check_other_nodes(plan: Plan, service: Planned, places: list[Place]) -> None:
+    if established_count(plan, service) > 1 and len(set(service.homes)) > 1:
+        return  # each node has its own copy already
+    # An unguarded directory on several nodes is usually for logs, or is shared storage.
+    places = [place for place in places if place.is_guarded or place.mount.type == "volume"]
+    names = [place.name for place in places if not is_adopted(place.mount) and copies.may_have_data(plan, place.name)]
+    if not names:
+        return
+    text = f"{shown(names[0])} is on {plan.node_names(service.homes[:1])}, and new replicas may run on other nodes"
+    sharing = "If the program supports several writers, constrain the service to that node"
+    if not may_share(plan, service):
+        sharing += f", and {_LABEL}"
+    remedies = [_KEEP_ONE, sharing]
+    if not is_path(names[0]):
+        remedies.append(f"For a volume per replica, put {SLOT} into its name")
+    plan.risk([service], text, *remedies, places=names)
+
+
+def _check_anonymous_volumes(plan: Plan, service: Planned) -> None:
+    """As under Compose, each replica has its own. Most are caches, so only a guard makes that a risk."""
+    for place in _written(service):
+        name = of_slot(place.name, 1)
+        if is_adopted(place.mount) and service.before is not None:
+            text = f"volume {name} has {place.target} of the first replica, so new replicas need other nodes"
+            text += ", and start empty there. To share it, mount it as an external volume"
+        elif is_anonymous(place.mount) and place.is_guarded and not allows_sharing(service.spec):
+            if may_share(plan, service) or not copies.may_have_data(plan, name):
+                continue
+            text = f"volume {name} has {place.target} of the first replica, and new replicas start empty. {_KEEP_ONE}"
+        else:
+            continue
+        plan.risk([service], text, places=[name])
+        return

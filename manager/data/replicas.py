@@ -1,0 +1,42 @@
+"""Whether the replicas of one service may write to the same data. `writers.py` has that for two services. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from api.types.datarecords import DataRecord
+from api.types.labels import BACKUP, SCALE
+from api.types.lease import is_exclusive
+from api.types.swarm import ServiceSpec
+from api.types.volumelocations import SHARE_LABEL
+from api.wire import httplabels
+from manager.labels.volumelabels import moves
+
+
+def allows_sharing(spec: ServiceSpec) -> bool:
+    return spec.labels.get(SHARE_LABEL) == "true"
+
+
+def replicas_may_share(spec: ServiceSpec, record: DataRecord, nodes: Iterable[str]) -> bool:
+    """Return whether a further replica may start on the data of another one. The plan and the scheduler both ask here.
+
+    Args:
+        nodes: the node of each replica so far. Replicas that already share a node may go on doing so.
+    """
+    if allows_sharing(spec) or record.replicas_share or share_a_node(nodes):
+        return True
+    if moves(spec.labels) or is_exclusive(spec.labels):
+        return False
+    # Without a label they share as in Docker. A web application's uploads are backed up as well as databases.
+    return BACKUP not in spec.labels or httplabels.HOST in spec.labels
+
+
+def share_a_node(nodes: Iterable[str]) -> bool:
+    """Return whether two replicas have the same node. It is empty for a replica that has not started."""
+    known = [node_id for node_id in nodes if node_id]
+    return len(set(known)) < len(known)
+
+
+def has_declared_replicas(spec: ServiceSpec, record: DataRecord) -> bool:
+    """Return whether the user has said that the program runs in several replicas, so that those are no fault."""
+    return record.replicas > 1 or allows_sharing(spec) or SCALE in spec.labels

@@ -1,0 +1,176 @@
+"""A further replica needs the user's word, and what it leaves behind is a fault."""
+
+from __future__ import annotations
+
+import pytest
+from msgspec.structs import replace
+
+from api.types.dataplan import DataRequest, RefusalCode
+from api.types.labels import ANONYMOUS_LABEL
+from api.types.labelstate import SlotStatus
+from api.types.volumeidentity import Inventory
+from api.types.volumelocations import SHARE_LABEL
+from manager.data import homes
+from manager.data.plan.admit import admit
+from manager.data.plan.state import Survey
+from manager.problems.datarules import data_problems
+from manager.volumes import leftbehind
+from tests.unit.data.stacks import Swarm, at, copy, specs_of, stack_of, texts
+
+MOVE, BACKUP = {"shoal.volumes": "move"}, {"shoal.backup": "@daily"}
+ON_W1 = "node.hostname==w1"
+ROWS = copy("v", "w1", "s_db.1")
+
+
+def running(service, homes=("w1",)):
+    swarm = Swarm()
+    swarm.deploy({"db": service}, homes=homes)
+    return swarm
+
+
+def deploy(swarm, service, *copies, name="db", **options):
+    return swarm.admit(stack_of({name: service}), *(copies or [ROWS]), **options).plan
+
+
+def scale(swarm, count, *copies, **options):
+    request = DataRequest(counts={"s_db": count}, **options)
+    return admit(swarm.view, Survey(copies or [ROWS]), "s", request).plan
+
+
+@pytest.mark.parametrize("labels", [MOVE, BACKUP, {"shoal.exclusive": "true"}], ids=["move", "backup", "exclusive"])
+def test_a_guarded_volume_gets_no_second_writer(labels):
+    swarm = running(at("v", on=ON_W1, labels=labels))
+    two = at("v", on=ON_W1, labels=labels, replicas=2)
+    for plan in (
+        deploy(swarm, two),
+        deploy(swarm, two, name="pg"),
+        deploy(swarm, two, allow_empty=True),
+        scale(swarm, 2),
+    ):
+        assert [refusal.code for refusal in plan.refusals] == [RefusalCode.SECOND_WRITER]
+        assert not any(SHARE_LABEL in placement.labels for placement in plan.placements.values())
+    assert not deploy(swarm, at("v", on=ON_W1, labels=labels | {SHARE_LABEL: "true"}, replicas=2)).refusals
+
+
+def test_a_guarded_directory_gets_no_second_writer():
+    labels = BACKUP | {"shoal.backup.binds": "/data"}
+    swarm = running(at("/srv/db", on=ON_W1, labels=labels))
+    assert texts(
+        deploy(swarm, at("/srv/db", on=ON_W1, labels=labels, replicas=2), copy("/srv/db", "w1")),
+        RefusalCode.SECOND_WRITER,
+    )
+
+
+@pytest.mark.parametrize("labels", [{}, BACKUP | {"shoal.http.host": "shop.example.com"}], ids=["no guard", "https"])
+def test_other_replicas_share_a_node_as_under_compose(labels):
+    swarm = running(at("v", on=ON_W1, labels=labels))
+    assert not deploy(swarm, at("v", on=ON_W1, labels=labels, replicas=2)).refusals
+    assert not scale(swarm, 2).refusals
+
+
+def test_replicas_that_share_today_may_get_more():
+    swarm = running(at("v", on=ON_W1, labels=MOVE, replicas=2), homes=["w1", "w1"])
+    plan = deploy(swarm, at("v", on=ON_W1, labels=MOVE, replicas=3))
+    assert not plan.refusals
+    assert SHARE_LABEL not in plan.placements["s_db"].labels
+    assert not scale(swarm, 3).refusals
+
+
+def test_a_file_that_stops_the_service_keeps_its_count():
+    swarm = running(at("v", on=ON_W1, labels=MOVE, replicas=2), homes=["w1", "w1"])
+    stopped = stack_of({"db": at("v", on=ON_W1, labels=MOVE, replicas=0)})
+    assert swarm.admit(stopped, ROWS).records["s_db"].replicas == 2
+
+
+def test_the_label_of_an_earlier_release_stays_only_for_replicas_that_share_today():
+    labelled = MOVE | {SHARE_LABEL: "true"}
+    two = at("v", on=ON_W1, labels=MOVE, replicas=2)
+    sharing = running(at("v", on=ON_W1, labels=labelled, replicas=2), homes=["w1", "w1"])
+    assert deploy(sharing, two).placements["s_db"].labels[SHARE_LABEL] == "true"
+    assert SHARE_LABEL not in deploy(sharing, at("v", on=ON_W1, labels=MOVE)).placements["s_db"].labels
+    assert deploy(running(at("v", on=ON_W1, labels=labelled)), two).refusals
+
+
+@pytest.mark.parametrize("labels", [{}, MOVE], ids=["no guard", "move"])
+def test_scaling_refuses_an_empty_volume_on_another_node_as_a_deployment_does(labels):
+    swarm = running(at("v", labels=labels))
+    (refusal,) = scale(swarm, 2).refusals
+    assert [refusal] == deploy(swarm, at("v", labels=labels, replicas=2)).refusals
+    assert (SHARE_LABEL in " ".join(refusal.remedies)) == bool(labels)
+    assert not scale(swarm, 2, allow_empty_volumes=[refusal.place]).refusals
+    assert not scale(swarm, 2, replace(ROWS, empty=True)).refusals
+    assert not scale(swarm, 0).refusals
+
+
+def test_undoing_a_failed_deployment_returns_to_the_earlier_count():
+    assert not deploy(running(at("v", labels=MOVE)), at("v", labels=MOVE, replicas=2), is_restore=True).refusals
+
+
+def test_scaling_is_free_for_a_volume_per_replica_and_for_services_that_follow_no_data():
+    assert not scale(running(at("v{{.Task.Slot}}", labels=MOVE)), 3, copy("v1", "w1")).refusals
+    assert not scale(running(at("v", labels={"shoal.volumes": "prefer"})), 3).refusals
+
+
+def test_a_guarded_anonymous_volume_gets_no_empty_twin():
+    def refusals(labels):
+        service = at("auto-{{.Task.Slot}}", labels=labels)
+        service["volumes"][0]["volume"] = {"labels": {ANONYMOUS_LABEL: "/data"}}
+        return texts(scale(running(service), 2, copy("auto-1", "w1")))
+
+    assert "new replicas start empty" in refusals(MOVE)[0]
+    assert not refusals({})
+
+
+def stopped(service, stack="s"):
+    """A swarm in which the service has run on w1, and is at scale 0."""
+    swarm = Swarm()
+    (spec,) = specs_of(stack_of({"db": service | {"deploy": service["deploy"] | {"replicas": 0}}}, stack))
+    swarm.run(spec)
+    swarm.put(replace(swarm.view.service_named(spec.name), slots={1: SlotStatus(home="w1", removed_at=1)}))
+    return swarm
+
+
+def test_another_stack_does_not_get_the_volume_of_a_service_at_scale_0():
+    swarm = stopped(at("v", labels=MOVE), "shop")
+    (text,) = texts(deploy(swarm, at("v"), copy("v", "w1")), RefusalCode.SECOND_WRITER)
+    assert "which shop_db uses too" in text
+    assert not deploy(swarm, at("v", labels={SHARE_LABEL: "true"}), copy("v", "w1")).refusals
+    swarm.remove("shop_db")
+    assert not deploy(swarm, at("v"), copy("v", "w1")).refusals, "the stack was renamed"
+
+
+def test_stacks_that_both_have_had_a_volume_may_take_turns_but_not_run_together():
+    swarm = stopped(at("v", labels=MOVE))
+    swarm.run(specs_of(stack_of({"db": at("v", labels=MOVE)}, "green"))[0], ["w1"])
+    assert texts(scale(swarm, 1), RefusalCode.SECOND_WRITER)
+    request = DataRequest(counts={"s_db": 1, "green_db": 0})
+    assert not admit(swarm.view, Survey([ROWS]), "s", request).plan.refusals
+
+
+def after_scaling_back(service, *, node="w2", created_at=2):
+    swarm = running(service)
+    stored = swarm.view.service_named("s_db")
+    slots = {1: SlotStatus(home="w1", created_at=1), 2: SlotStatus(home=node, created_at=created_at)}
+    swarm.put(homes.recorded(replace(stored, slots=slots), swarm.view.tasks_of_service(stored.id), now=3))
+    return swarm
+
+
+def faults(swarm):
+    return [problem.what for problem in data_problems(swarm.view)]
+
+
+def test_the_volume_of_an_added_replica_is_a_fault_until_it_is_gone():
+    swarm = after_scaling_back(at("v"))
+    assert faults(swarm) == ["Replica 2 of s_db has left data in volume v on w2"]
+    swarm.put(leftbehind.recorded(swarm.view, swarm.view.service_named("s_db"), {}))
+    assert faults(swarm), "its node may only be down"
+    swarm.put(leftbehind.recorded(swarm.view, swarm.view.service_named("s_db"), {"w2": Inventory(absent=["v"])}))
+    assert not faults(swarm)
+
+
+def test_other_replicas_leave_no_fault():
+    assert not faults(after_scaling_back(at("v"), node="w1"))
+    assert not faults(after_scaling_back(at("v"), created_at=1))
+    assert not faults(after_scaling_back(at("v", replicas=2)))
+    assert not faults(after_scaling_back(at("v{{.Task.Slot}}")))
+    assert not faults(after_scaling_back(at("v", labels={"shoal.disposable": "/data"})))
