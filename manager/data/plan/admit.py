@@ -29,7 +29,7 @@ from api.types.volumeviews import SwarmVolume
 from manager.data.locations import location_of
 from manager.data.places import is_path, of_slot, replicas_of
 from manager.data.plan import changes, copies, replicas, sharing
-from manager.data.plan.placement import Placer
+from manager.data.plan.placement.placer import assign_nodes
 from manager.data.plan.state import Plan, Planned, Survey
 from manager.labels.definitions import stays_with_data
 from manager.store.view import View
@@ -57,7 +57,7 @@ def admit(
         _check_scaling(plan)
         return Admission(plan.result, {}, {})
     specs, counts = _declared(view, stack, request)
-    nodes = Placer(plan, this_node).assign_nodes()
+    nodes = assign_nodes(plan, this_node)
     changes.check(plan)
     sharing.check(plan, specs if has_file else None, nodes)
     stored = {}

@@ -1,0 +1,113 @@
+"""Finds the node of each service's data, because a Compose file assumes a single host. Pure.
+
+Unless the plan has a refusal, or the user has named the data:
+
+1. A service that has run keeps its node. The label `shoal.volumes` ensures that, so it needs no location.
+2. A service that gets existing data has a location on the node with that data, or constraints that allow no other.
+3. Services that share a volume or the project's directory have the same node.
+4. No constraint excludes the node with a service's data, unless its volumes move, or its directories were copied.
+5. An unchanged file gets the same labels, constraints and locations again, so that no task restarts.
+
+The steps run in the order of `assign_nodes`. The first location that a service gets stays, with two exceptions:
+constraints that exclude its node, and a directory that the service reads, which only one node has.
+"""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from api.types.dataplan import DataPlacement
+from api.types.labels import CANARY, SCHEDULE
+from api.types.lease import is_exclusive
+from api.types.mountsharing import volumes_of_all_replicas
+from api.types.volumelocations import (
+    LOCATION_LABEL,
+    NODE_IS,
+    SHARE_LABEL,
+    DataLocation,
+    location_id,
+    location_name,
+)
+from api.wire.specparts import constraints_of, image_and_build
+from manager.data.places import replicas_of
+from manager.data.plan import replicas
+from manager.data.plan.copies import allowed, directories
+from manager.data.plan.placement import constraints, groups, services
+from manager.data.plan.placement.choices import Choices, mounts_in
+from manager.data.plan.state import Plan, Planned
+from manager.data.replicas import allows_sharing, share_a_node
+from manager.labels.volumelabels import is_protected, moves
+
+
+def assign_nodes(plan: Plan, this_node: str) -> dict[str, set[str]]:
+    """Adds the placements and locations to the result. Returns the nodes on which each service may run.
+
+    Args:
+        this_node: the manager that has the project's directory.
+    """
+    choices = Choices(plan, this_node)
+    if plan.request.is_rollback:
+        for service in plan.services:
+            constraints.keep_node(choices, service)
+    for group in groups.find_groups(choices):
+        groups.assign_group(choices, group)
+        for service in group:
+            constraints.check(choices, service)
+    for service in plan.services:
+        for path in directories(service, read_only=True):
+            services.assign_reader(choices, service, path)
+        services.locate_replicas(choices, service)
+        services.locate_bind_mounts(choices, service)
+        replicas.check(plan, service, choices.locations.get(service.name))
+        plan.result.placements[service.name] = _placement(choices, service)
+    return {service.name: choices.homes(service) or choices.eligible([service]) for service in plan.services}
+
+
+def _placement(choices: Choices, service: Planned) -> DataPlacement:
+    plan, spec, location = choices.plan, service.spec, choices.locations.get(service.name)
+    placement = DataPlacement(constraints=list(constraints_of(spec)))
+    if _keeps_sharing_label(choices, service):
+        placement.labels[SHARE_LABEL] = "true"
+    if location is None:
+        return placement
+    if _keeps_constraint(service, location.node_id):
+        placement.constraints.append(NODE_IS + location.node_id)
+        return placement
+    others = {other.name: other for other in plan.result.locations}
+    if location.name in others and others[location.name].node_id != location.node_id:
+        # Services on different nodes have their own copies of one path.
+        location = replace(location, name=location_name(location.name, spec.name), service=spec.name)
+    placement.labels[LOCATION_LABEL] = location.name
+    if location.name in others:
+        others[location.name].shared |= location.shared
+    elif location.node_id:  # otherwise the managers store it when the first task has started
+        stored = plan.view.get(DataLocation, location_id(plan.stack, location.name))
+        plan.result.locations.append(replace(location, replaces=stored.node_id if stored is not None else ""))
+    return placement
+
+
+def _keeps_sharing_label(choices: Choices, service: Planned) -> bool:
+    """Releases up to 0.5.0 added the label for a file with several replicas on one node. It stays for as long as
+    they share that node, so that an upgrade changes no service. Shoal never adds it."""
+    spec = service.spec
+    if service.before is None or not allows_sharing(service.before.spec) or SHARE_LABEL in spec.labels:
+        return False
+    if choices.plan.request.is_rollback or replicas_of(spec) < 2 or not share_a_node(service.homes):
+        return False
+    if not is_protected(spec.labels) or is_exclusive(spec.labels) or not volumes_of_all_replicas(mounts_in(spec)):
+        return False
+    location = choices.locations.get(service.name)
+    is_together = location is not None and location.shared and not moves(spec.labels)
+    return is_together or len(allowed(choices.plan, [service])) == 1
+
+
+def _keeps_constraint(service: Planned, node: str) -> bool:
+    """Removing the constraint of an earlier release restarts no running task. But it would repeat a task that has
+    ended, and begin a canary, so those services keep it until their image changes."""
+    if service.before is None or NODE_IS + node not in constraints_of(service.before.spec):
+        return False
+    spec, policy = service.spec, service.spec.task_template.restart_policy
+    if image_and_build(spec) != image_and_build(service.before.spec) or NODE_IS + node in constraints_of(spec):
+        return False
+    may_end = spec.mode.is_job or (policy is not None and policy.condition != "any")
+    return (may_end and SCHEDULE not in spec.labels) or CANARY in spec.labels

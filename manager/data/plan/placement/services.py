@@ -1,0 +1,92 @@
+"""The locations that one service needs by itself: for what it reads, for its replicas, and for bind mounts. Pure."""
+
+from __future__ import annotations
+
+from api.types.labels import VOLUMES
+from api.types.mountsharing import TIME_ZONE_FILES, volumes_of_all_replicas
+from api.types.volumelocations import (
+    DataLocation,
+    Location,
+    location_id,
+    location_name,
+)
+from api.wire.specparts import constraints_of
+from manager.data.places import is_path, shown
+from manager.data.plan import copies, replicas
+from manager.data.plan.copies import allowed, directories, volumes
+from manager.data.plan.placement.choices import REACH, Choices, mounts_in
+from manager.data.plan.state import Planned
+from manager.labels.definitions import STAY, stays_with_data
+from manager.labels.volumelabels import is_protected, moves
+
+
+def assign_reader(choices: Choices, service: Planned, path: str) -> None:
+    """A node without the path would mount an empty directory."""
+    plan, eligible = choices.plan, choices.homes(service) or choices.eligible([service])
+    writers = [other for other in plan.services if path in directories(other) and stays_with_data(other.spec.labels)]
+    writers = [other for other in writers if not moves(other.spec.labels)]
+    nodes = copies.nodes_with_files(plan, path).union(*map(choices.homes, writers))
+    nodes = nodes or {node for writer in writers for node in choices.eligible([writer])}
+    if plan.survey.silent:  # such a node may have the files too
+        present = choices.present_location(service)
+        nodes = {present.node_id} if present is not None else eligible
+    if not nodes or eligible <= nodes:
+        return
+    where = f"the directory {path} is on {plan.node_names(nodes)}"
+    if len(nodes & eligible) == 1 and not service.spec.mode.on_each_node:
+        if choices.present_location(service) is None:
+            plan.result.lines.append(f"run {service.name} on {plan.node_names(nodes & eligible)}, for {shown(path)}")
+        choices.locations[service.name] = Location(name=path, node_id=min(nodes & eligible), shared=True)
+    elif nodes & eligible or (service.before and any(mount.source == path for mount in mounts_in(service.before.spec))):
+        plan.warn(service, f"{where}, and is empty on other nodes", is_standing=True)
+    else:
+        plan.risk([service], f"{where}, where the service cannot run", REACH, places=[path])
+
+
+def locate_replicas(choices: Choices, service: Planned) -> None:
+    """Under Compose, all replicas share a named volume. Those of a protected service do so only with consent."""
+    spec = service.spec
+    has_common_volume = bool(volumes_of_all_replicas(mounts_in(spec)))
+    if not has_common_volume or spec.mode.on_each_node or service.replicas < 2 or not is_protected(spec.labels):
+        return
+    location = choices.locations.get(spec.name)
+    nodes = allowed(choices.plan, [service])
+    if len(nodes) == 1:
+        choices.locate(service, *nodes)
+    elif location is not None and not is_path(location.name) and not choices.shared_volume(service):
+        was_single = service.before is not None and replicas.established_count(choices.plan, service) == 1
+        if was_single and not replicas.may_share(choices.plan, service):
+            location.shared = False  # with the flag, further replicas get volumes of their own
+
+
+def locate_bind_mounts(choices: Choices, service: Planned) -> None:
+    """For a service that has no location yet. This one binds only the first replica, so others can spread. A job
+    gets none, because a new label would run it again."""
+    plan, spec, present = choices.plan, service.spec, choices.present_location(service)
+    if service.name in choices.locations or spec.mode.replicated is None or spec.labels.get(VOLUMES, STAY) != STAY:
+        return
+    nodes, homes = allowed(plan, [service]), choices.homes(service)
+    if paths := directories(service):
+        # Without a location, it would start on an empty directory once its node has left the swarm.
+        if VOLUMES not in spec.labels or len(homes) > 1 or not nodes or (service.replicas > 1 and len(nodes) > 1):
+            return
+        users = [other for other in plan.services if any(place.name == paths[0] for place in other.places)]
+        owner = spec.name if len(users) > 1 else ""
+        name = location_name(paths[0], owner)
+        # A location that an earlier deployment has left would otherwise decide.
+        is_decided = len(nodes) == 1 or plan.view.get(DataLocation, location_id(plan.stack, name)) is not None
+        node = choices.best_node(homes or (nodes if is_decided else ()))
+        choices.locations[spec.name] = Location(name=name, service=owner, node_id=node)
+        return
+    # The file means one host's sockets, logs and kernel. Every host has a time zone.
+    binds = [mount.source for mount in mounts_in(spec) if mount.type == "bind" and mount.source not in TIME_ZONE_FILES]
+    if not binds or constraints_of(spec):
+        return
+    name = location_name(binds[0], spec.name)
+    if present is not None and present.name == name:
+        choices.locations[spec.name] = present
+    elif service.before is None and service.replicas == 1 and not plan.request.is_rollback:
+        node = choices.default_node()
+        if len(nodes) > 1 and choices.is_active(node) and not any(map(plan.copies, volumes(service))):
+            plan.result.lines.append(f"run {spec.name} on {plan.node_names([node])}, for its bind mount {binds[0]}")
+            choices.locations[spec.name] = Location(name=name, service=spec.name, node_id=node)
