@@ -37,7 +37,8 @@ from cli.swarm.deploy import (
 from cli.swarm.deploy.builds import built
 from cli.swarm.deploy.changes import ALLOW_UNKNOWN_LABELS
 from cli.swarm.deploy.copies import copy_of
-from cli.swarm.deploy.deployment import Deployment, add_arguments, manager_info, parse, refusal
+from cli.swarm.deploy.dataplan import parse
+from cli.swarm.deploy.deployment import Deployment, add_arguments, manager_info, refusal
 from cli.swarm.deploy.lock import history_of, locked, stack_path
 from cli.swarm.deploy.lookups import ImageLookups
 from cli.swarm.deploy.model import IMAGE_ID, Stack, Workstation, service_name

@@ -2,27 +2,76 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+import argparse
+import shlex
+from collections.abc import Mapping, Sequence
 from graphlib import CycleError, TopologicalSorter
+from typing import Final
 
 from msgspec.structs import replace
 
 from api.client.client import Client
 from api.errors import NotFound, NotSupported
-from api.types.dataplan import DataPlan, DataRequest
+from api.types.dataplan import DataPlan, DataRequest, Refusal, RefusalCode
 from api.types.labels import CANARY
 from api.types.volumelocations import LOCATION_LABEL
 from api.wire.specparts import constraints_of, with_constraints
+from cli.parser import Parser
 from cli.swarm.common.retry import retried
 from cli.swarm.deploy.lock import stack_path
 from cli.swarm.deploy.model import Stack, StackService, mounts_of
 from cli.swarm.deploy.swarm import Deployed, replicas_of
 
+ALLOW_EMPTY: Final = "--allow-empty-volumes"
+RETURN_TO_DATA: Final = "--return-to-data"
+
+
+def add_arguments(parser: Parser, *, changes_mounts: bool = True) -> None:
+    """Add the flags by which a user names data. Only `parse` reads their values."""
+    text = f"only warn if a service might start without its data; {ALLOW_EMPTY}=NAME for one volume or path"
+    parser.add_argument(ALLOW_EMPTY, action="store_true", help=text)
+    parser.set_defaults(return_to_data=[])
+    if changes_mounts:
+        text = "use a volume or path again that a service has left, without what was written since; can be repeated"
+        parser.add_argument(RETURN_TO_DATA, action="append", metavar="NAME", help=text)
+
+
+def parse(parser: Parser, words: Sequence[str]) -> argparse.Namespace:
+    """argparse would take the stack's name for the optional value of `ALLOW_EMPTY`, so only `=` gives it one."""
+    prefix = f"{ALLOW_EMPTY}="
+    given = parser.parse([word for word in words if not word.startswith(prefix)])
+    given.empty_volumes = [word.removeprefix(prefix) for word in words if word.startswith(prefix)]
+    if "" in given.empty_volumes:
+        parser.error(f"{prefix} needs the name of a volume, or a path")
+    if "" in given.return_to_data:
+        parser.error(f"{RETURN_TO_DATA} needs the name of a volume, or a path")
+    # Both name the data that the service gets. Before 0.6.0 there was only the first flag.
+    given.empty_volumes += given.return_to_data
+    return given
+
+
+def advice(refusals: Sequence[Refusal], *, has_other_risks: bool = False) -> str:
+    """Return the ways to keep the data, and the flags that allow these changes."""
+    remedies = dict.fromkeys(remedy for refusal in refusals for remedy in refusal.remedies)
+    if has_other_risks or not all(refusal.place for refusal in refusals):
+        return ". ".join([*remedies, f"To go on without that data, pass {ALLOW_EMPTY}"])
+    flags: dict[str, str] = {}
+    for refusal in refusals:
+        flag = RETURN_TO_DATA if refusal.code is RefusalCode.LEFT_DATA else ALLOW_EMPTY
+        flags.setdefault(refusal.place, f"{flag}={shlex.quote(refusal.place)}")
+    is_return = all(refusal.code is RefusalCode.LEFT_DATA for refusal in refusals)
+    goal = "To return to the older data" if is_return else "To go on without that data"
+    return ". ".join([*remedies, f"{goal}, pass {' '.join(flags.values())}"])
+
+
+def request_plan(client: Client, stack: str, request: DataRequest) -> DataPlan:
+    return retried(lambda: client.post(f"{stack_path(stack)}/data-plan", DataPlan, request))
+
 
 def ask(client: Client, stack: Stack, request: DataRequest) -> DataPlan:
     """Raises NotSupported if the stack has data, and the manager runs a release that cannot decide about it."""
     try:
-        return retried(lambda: client.post(f"{stack_path(stack.name)}/data-plan", DataPlan, request))
+        return request_plan(client, stack.name, request)
     except (NotFound, NotSupported):
         if not any(mount.type != "tmpfs" for service in stack.services for mount in mounts_of(service.spec)):
             return DataPlan()

@@ -5,7 +5,6 @@ from __future__ import annotations
 import argparse
 import contextlib
 import os
-import shlex
 import sys
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from functools import partial
@@ -44,7 +43,6 @@ from cli.swarm.deploy.swarm import Deployed, services_of
 from cli.swarm.deploy.verdict import ALLOW_BROKEN
 from cli.swarm.deploy.withdrawals import Withdrawal
 
-ALLOW_EMPTY: Final = "--allow-empty-volumes"
 TIMEOUT_S: Final = 600
 POLL_S: Final = 0.5
 _ACTIVE: Final = ("assigned", "accepted", "preparing", "starting", "running")
@@ -56,8 +54,7 @@ def add_arguments(parser: Parser) -> None:
     add("--dry-run", action="store_true", help="show the plan, but leave the stack unchanged")
     add("--show-values", action="store_true", help="also print the values of variables and arguments in the plan")
     add("--with-registry-auth", action="store_true", help="store your registry logins in the swarm, for nodes to pull")
-    text = f"only warn if a service might start without its data; {ALLOW_EMPTY}=NAME for one volume or path"
-    add(ALLOW_EMPTY, action="store_true", help=text)
+    dataplan.add_arguments(parser)
     add(ALLOW_BROKEN, action="store_true", help="do not fail if a URL or port that worked gives an error or is closed")
     add("-y", "--yes", action="store_true", help="do not ask before a host name or port that works is taken away")
     add("-d", "--detach", action="store_true", help="do not wait, except before a service takes over data")
@@ -69,16 +66,6 @@ def add_arguments(parser: Parser) -> None:
         help=f"time limit for the rollout, and for each wait before it (default {TIMEOUT_S})",
     )
     parser.add_target()
-
-
-def parse(parser: Parser, words: Sequence[str]) -> argparse.Namespace:
-    """argparse would take the stack's name for the optional value of `ALLOW_EMPTY`, so only `=` gives it one."""
-    prefix = f"{ALLOW_EMPTY}="
-    given = parser.parse([word for word in words if not word.startswith(prefix)])
-    given.empty_volumes = [word.removeprefix(prefix) for word in words if word.startswith(prefix)]
-    if "" in given.empty_volumes:
-        parser.error(f"{prefix} needs the name of a volume, or a path")
-    return given
 
 
 def manager_info(client: Client, given: argparse.Namespace) -> SystemInfo:
@@ -308,18 +295,14 @@ class Deployment:
     def _refuse_data(self, data: DataPlan, stack: Stack, cycles: Sequence[str]) -> None:
         by_code = {code: [found for found in data.refusals if found.code is code] for code in RefusalCode}
         if writers := [*(found.text for found in by_code[RefusalCode.SECOND_WRITER]), *cycles]:
-            raise refusal(", because two services would write to the same data", writers)
+            raise refusal(", because data would get a second writer", writers)
         if by_code[RefusalCode.NO_NODE]:
             raise refusal("", [found.text for found in by_code[RefusalCode.NO_NODE]])
         risks = [f"{service.spec.name}: {text}" for service in stack.services for text in service.risks]
         if self._given.allow_empty_volumes:
             self.notes += [f"{risk} (ignored)" for risk in risks]
         elif risks or data.refusals:
-            flag = ALLOW_EMPTY
-            if not risks and all(found.place for found in data.refusals):
-                flag = " ".join(dict.fromkeys(f"{ALLOW_EMPTY}={shlex.quote(found.place)}" for found in data.refusals))
-            remedies = dict.fromkeys(remedy for found in data.refusals for remedy in found.remedies)
-            advice = ". ".join([*remedies, f"To go on without that data, pass {flag}"])
+            advice = dataplan.advice(data.refusals, has_other_risks=bool(risks))
             texts = [*(found.text for found in data.refusals), *risks]
             raise refusal(", because these services might start without their data", texts, advice)
 

@@ -11,8 +11,9 @@ from functools import partial
 from typing import Any, Final, NamedTuple
 
 from api.client.client import Client
-from api.errors import Conflict, InvalidArgument, OutOfSequence
-from api.types.labels import CANARY, SCHEDULE
+from api.errors import Conflict, InvalidArgument, NotFound, NotSupported, OutOfSequence
+from api.types.dataplan import DataRequest, RefusalCode
+from api.types.labels import CANARY, SCHEDULE, STACK_LABEL
 from api.types.servicestatus import ServiceReport
 from api.types.swarm import MONITOR_NS
 from api.types.swarm_views import ServiceUpdated, ServiceView
@@ -25,6 +26,7 @@ from cli.swarm.common.connection import connect, service_path
 from cli.swarm.common.polling import Poll
 from cli.swarm.common.retry import retried
 from cli.swarm.common.services import service_named, services_named, tasks_of
+from cli.swarm.deploy import dataplan
 from cli.swarm.deploy.model import ONE_OFF
 from cli.swarm.deploy.progress import Phase, Progress, extra_watch_s, judge, same_template
 from cli.swarm.deploy.rollout import UNSCHEDULABLE_S
@@ -46,8 +48,9 @@ class _Sent(NamedTuple):
 def scale(words: Sequence[str]) -> str:
     parser = Parser("scale", "Set the number of replicas of services, and wait for them.", ["web=3", "shop_worker=0"])
     parser.add_argument("counts", nargs="+", metavar="SERVICE=COUNT", help="in a project, web stands for STACK_web")
+    dataplan.add_arguments(parser, changes_mounts=False)
     _add_arguments(parser)
-    given = parser.parse(words)
+    given = dataplan.parse(parser, words)
     pairs = [_name_and_count(text) for text in given.counts]
     with connect(given, changes=True) as client:
         # All names are checked before the first change.
@@ -57,12 +60,41 @@ def scale(words: Sequence[str]) -> str:
                 raise InvalidArgument(f"cannot scale {service.spec['Name']}: it is a global service or a job")
         # For a service that is named twice, the last count applies.
         wanted = list({service.id: (service, count) for service, count in wanted}.values())
+        _check_data(client, wanted, given)
         sent = {}
         # A service that stops goes first, because one that starts may take over its data.
         for service, count in sorted(wanted, key=lambda pair: pair[1] > 0):
             change = _with_replicas(count)
             sent[service.spec["Name"]] = _update(client, service.id, change, replaces_tasks=False)
         return _finish(client, sent, given, "scaled")
+
+
+def _check_data(client: Client, wanted: Sequence[tuple[ServiceView, int]], given: argparse.Namespace) -> None:
+    """Raises InvalidArgument for counts that a deployment would refuse. Scaling down needs no check."""
+    growing = [
+        service.spec for service, count in wanted if count > service.spec["Mode"]["Replicated"].get("Replicas", 1)
+    ]
+    with_mounts = [spec for spec in growing if spec["TaskTemplate"].get("ContainerSpec", {}).get("Mounts")]
+    if not with_mounts:
+        return
+    # The route needs a stack, but the counts may be those of any services.
+    stack = (with_mounts[0].get("Labels") or {}).get(STACK_LABEL) or with_mounts[0]["Name"]
+    request = DataRequest(
+        counts={service.spec["Name"]: count for service, count in wanted},
+        allow_empty=given.allow_empty_volumes,
+        allow_empty_volumes=given.empty_volumes,
+    )
+    try:
+        plan = dataplan.request_plan(client, stack, request)
+    except (NotFound, NotSupported):  # a manager before 0.5.0; one of 0.5.0 ignores the counts
+        return
+    output.warn(*(text for text in plan.warnings if text not in plan.standing))
+    if not plan.refusals:
+        return
+    lines = ["nothing was scaled:", *(f"  {refusal.text}" for refusal in plan.refusals)]
+    if risks := [refusal for refusal in plan.refusals if refusal.code is not RefusalCode.SECOND_WRITER]:
+        lines.append(dataplan.advice(risks))
+    raise InvalidArgument("\n".join(map(output.printable, lines)))
 
 
 def restart(words: Sequence[str]) -> str:

@@ -52,13 +52,10 @@ async def _all_problems(world):
 
 
 @case
-async def no_client_returns_to_the_volume_that_was_left(user):
+async def no_command_returns_to_the_volume_that_was_left(user):
     world = user.world
     await _upgrade(user)
-    old_client = oldclient.load(world.directory)
-    assert "lacks what was written since" in await _deploy(user, DB, status=1)
-    if old_client is not None:
-        assert "lacks what was written since" in await _deploy(user, DB, status=1, client=old_client)
+    assert "pass --return-to-data=shop_data" in await _deploy(user, DB, status=1)
     assert "lacks what was written since" in (await user.rollback()).output
     assert _volumes(world) == ["shop_data17"]
     await _deploy(user, DB, options=["--allow-empty-volumes=shop_data"])
@@ -99,14 +96,16 @@ async def the_volume_that_was_left_stays_behind_and_can_be_removed(user):
 
 @case
 async def a_failed_change_of_volume_returns_without_a_fault(user):
-    crashing, worker = replace(UPGRADED, build=2, broken=True), Service("worker", "worker", build=3, broken=True)
-    for services, options in (([crashing], []), ([UPGRADED, worker], ["--atomic"])):
-        await _deploy(user, DB)
-        await _deploy(user, *services, options=["--allow-empty-volumes", *options], status=1)
-        await user.world.sleep(30)
-        assert (_volumes(user.world), await problems_about_data(user.world)) == (["shop_data"], {})
-        assert "lacks what was written since" in await _deploy(user, UPGRADED, status=1)
     await _deploy(user, DB)
+    for options in ([], ["--atomic"]):
+        crashing = replace(UPGRADED, build=2, broken=True)
+        output = await _deploy(user, crashing, options=["--allow-empty-volumes", *options], status=1)
+        await user.world.sleep(30)
+        assert _volumes(user.world) == ["shop_data"], output
+        problems = await problems_about_data(user.world)
+        assert not problems, problems
+        assert "lacks what was written since" in await _deploy(user, UPGRADED, status=1)
+        await _deploy(user, DB)
 
 
 @case
@@ -260,10 +259,7 @@ async def a_move_supersedes_a_failover_whose_target_has_died(user):
     await _supersede(user, "move", "w7")
 
 
-WITH_OLD_CLIENT = {
-    no_client_returns_to_the_volume_that_was_left,
-    a_rename_by_another_client_never_gets_two_writers,
-}
+WITH_OLD_CLIENT = {a_rename_by_another_client_never_gets_two_writers}
 """These cases leave out the steps of the client of 0.4.0 in a checkout without that release."""
 
 

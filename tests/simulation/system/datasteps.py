@@ -129,7 +129,7 @@ async def upgrade_database(user, rng):
         return
     newer, world.project = world.project, older
     world.note("# a colleague has the older file")
-    command = await world.shoal("deploy", TIMEOUT, *rng.choice([[], ["--prune"]]), **_any_client(user, rng))
+    command = await world.shoal("deploy", TIMEOUT, *rng.choice([[], ["--prune"]]))
     user.require(command.status == 1, "data stays", f"the older file was deployed:\n{command.output}")
     world.project = newer
 

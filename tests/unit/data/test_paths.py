@@ -1,0 +1,203 @@
+"""The path decides which data a service has, wherever a volume was mounted before."""
+
+from __future__ import annotations
+
+import sys
+
+import pytest
+from msgspec.structs import replace
+
+from api.types.dataplan import DataRequest, DataService, RefusalCode
+from api.types.labels import ANONYMOUS_LABEL
+from api.types.objects import Service, Task, TaskState, TaskStatus
+from api.types.swarm import ReplicatedJob, ServiceMode
+from api.types.volumesets import VolumeSet
+from cli.swarm.deploy import dataplan
+from manager.data import records
+from manager.data.plan.admit import begin
+from tests.unit.data.stacks import Swarm, at, copy, specs_of, stack_of, texts
+from worker.volumes.directories import has_files_at
+
+
+def mounts(sources, **keys):
+    """`sources`: by their paths. The volume `auto` is that of the image's `VOLUME`."""
+    service = at("unused", **keys) | {"volumes": []}
+    for target, source in sources.items():
+        (mount,) = at(source, target)["volumes"]
+        service["volumes"].append(
+            mount | {"volume": {"labels": {ANONYMOUS_LABEL: target}}} if source == "auto" else mount
+        )
+    return service
+
+
+def filled(*names):
+    return [copy(name, "w1") for name in names]
+
+
+def deployed(*files, copies=()):
+    swarm = Swarm()
+    for sources in files:
+        swarm.deploy({"db": mounts(sources)}, *copies, allow_empty=True)
+    return swarm
+
+
+def refusals(swarm, sources, *copies, name="db", is_rollback=False, **options):
+    stack = stack_of({name: mounts(sources)})
+    stack.is_rollback = is_rollback
+    return swarm.admit(stack, *copies, **options).plan.refusals
+
+
+@pytest.mark.parametrize("name", ["db", "pg"])
+@pytest.mark.parametrize("wrong_path", ["/pg", "/typo"])
+def test_correcting_a_mount_path_does_not_leave_the_rows_in_the_volume_of_the_image(wrong_path, name):
+    swarm = deployed({wrong_path: "data", "/pg/data": "auto"})
+    copies = filled("data", "auto")
+    (refusal,) = refusals(swarm, {"/pg/data": "data"}, *copies, name=name)
+    assert "is in volume auto, but it would mount volume data" in refusal.text
+    assert "mount an external volume with name: auto at /pg/data" in refusal.text
+    assert not refusals(swarm, {"/pg/data": "data"}, copy("data", "w1"), copy("auto", "w1", empty=True), name=name)
+
+
+def test_the_same_by_a_docker_command_is_a_fault():
+    swarm = deployed({"/typo": "data", "/pg/data": "auto"})
+    before = swarm.view.service_named("s_db")
+    (spec,) = specs_of({"db": mounts({"/pg/data": "data"})})
+    after = records.admitted(swarm.view, before, replace(before, spec=spec), "")
+    assert [(old.place, new.place) for old, new in records.unaccepted_changes(after)] == [("auto", "data")]
+
+
+def test_a_volume_may_move_to_a_path_without_data():
+    assert not refusals(deployed({"/a": "one", "/b": "two"}), {"/c": "one", "/b": "two"}, *filled("one", "two"))
+
+
+def test_a_volume_that_another_service_has_filled_is_not_the_choice_of_the_user():
+    swarm = Swarm()
+    swarm.deploy({"db": at("rows"), "web": at("uploads", "/uploads")})
+    stack = stack_of({"db": at("uploads"), "web": at("uploads", "/uploads")})
+    (text,) = texts(swarm.admit(stack, *filled("rows", "uploads")).plan)
+    assert "which is the data of s_web at /uploads" in text
+
+
+def test_a_service_may_follow_one_with_which_it_has_shared_the_earlier_volume():
+    swarm = Swarm()
+    swarm.deploy({"db": at("old"), "dump": at("old")})
+    swarm.deploy({"db": at("new"), "dump": at("old")}, *filled("old"), allow_empty_volumes=["new"])
+    swarm.deploy({"db": at("new"), "dump": at("new")}, *filled("old", "new"))
+
+
+def test_a_change_of_volume_and_path_beside_a_second_mount_needs_consent_in_both_directions():
+    older, newer = {"/data": "data", "/logs": "logs"}, {"/srv/files": "files", "/logs": "logs"}
+    swarm = deployed(older)
+    assert [refusal.place for refusal in refusals(swarm, newer, *filled("data", "logs"))] == ["files"]
+    swarm.deploy({"db": mounts(newer)}, *filled("data", "logs"), allow_empty_volumes=["files"])
+    (refusal,) = refusals(swarm, older, *filled("data", "logs", "files"))
+    assert refusal.code is RefusalCode.LEFT_DATA
+    assert "If this file is outdated, deploy the one that mounts volume files" in refusal.text
+    assert dataplan.advice([refusal]) == "To return to the older data, pass --return-to-data=data"
+
+
+def test_a_new_mount_does_not_hide_files_of_the_volume_around_it():
+    swarm = deployed({"/pg": "data"})
+    nested = {"/pg": "data", "/pg/17/main": "main"}
+    (refusal,) = refusals(swarm, nested, *filled("data", "data/17/main"))
+    assert "its files at /pg/17/main are in volume data, but it would mount volume main over them" in refusal.text
+    assert not refusals(swarm, nested, *filled("data"))
+
+
+def test_a_name_for_the_anonymous_volume_of_an_earlier_release_hides_nothing_new():
+    unnamed = mounts({"/app": "/srv/app"})
+    unnamed["volumes"].append({"type": "volume", "target": "/app/modules"})
+    swarm = Swarm()
+    swarm.deploy({"db": unnamed})
+    assert not refusals(swarm, {"/app": "/srv/app", "/app/modules": "auto"}, *filled("/srv/app", "/srv/app/modules"))
+
+
+def test_a_dropped_mount_does_not_uncover_an_empty_directory_of_the_volume_around_it():
+    swarm = deployed({"/pg": "data", "/pg/data": "auto"})
+    (refusal,) = refusals(swarm, {"/pg": "data"}, *filled("data", "auto"))
+    assert "it would get an empty directory of volume data" in refusal.text
+    assert not refusals(swarm, {"/pg": "data"}, *filled("data", "auto", "data/data")), "the user has moved the files"
+
+
+def test_a_node_looks_for_files_only_within_the_volume(tmp_path):
+    for path in ("volume/full/file", "volume/empty", "outside/file"):
+        (tmp_path / path).mkdir(parents=True)
+    (tmp_path / "volume/link").symlink_to(tmp_path / "outside")
+    paths = ["full", "empty", "missing", "link", "../outside"]
+    assert [path for path in paths if has_files_at(tmp_path / "volume", path)] == ["full"]
+
+
+def test_a_rollback_does_not_return_from_a_volume_to_the_directory_that_it_has_replaced():
+    copies = filled("/srv/db", "data")
+    swarm = deployed({"/data": "/srv/db"}, {"/data": "data"}, copies=copies)
+    (refusal,) = refusals(swarm, {"/data": "/srv/db"}, *copies, is_rollback=True)
+    assert (refusal.code, refusal.place) == (RefusalCode.LEFT_DATA, "/srv/db")
+    assert not refusals(swarm, {"/data": "/srv/db"}, *copies, is_rollback=True, allow_empty_volumes=["/srv/db"])
+
+
+def test_a_renamed_stack_knows_the_volumes_that_its_data_has_left():
+    swarm = deployed({"/data": "old"}, {"/data": "new"})
+    swarm.remove("s_db")
+    record = swarm.admit(stack_of({"db": at("new")}, "store"), *filled("old", "new")).records["store_db"]
+    assert [(mount.place, mount.left) for mount in record.mounts] == [("new", ["old"])]
+
+
+@pytest.mark.parametrize(("state", "is_refused"), [(TaskState.RUNNING, True), (TaskState.COMPLETE, False)])
+def test_a_volume_does_not_count_as_empty_while_a_job_can_fill_it(state, is_refused):
+    swarm = deployed({"/data": "old"}, {"/data": "new"})
+    (spec,) = specs_of({"load": at("new")})
+    swarm.put(Service(id="load", spec=replace(spec, mode=ServiceMode(replicated_job=ReplicatedJob()))))
+    swarm.put(Task(id="task", service_id="load", desired_state=TaskState.COMPLETE, status=TaskStatus(state=state)))
+    result = refusals(swarm, {"/data": "old"}, copy("old", "w1"), copy("new", "w1", empty=True))
+    assert bool(result) == is_refused
+
+
+def test_undoing_a_failed_deployment_says_where_its_writes_stay():
+    swarm = deployed({"/data": "old"})
+    newer = stack_of({"db": at("new")})
+    swarm.run(specs_of(newer)[0], ["w1"], swarm.admit(newer, *filled("old"), allow_empty=True).records["s_db"])
+    plan = swarm.admit(stack_of({"db": at("old")}), *filled("old", "new"), is_restore=True).plan
+    assert not plan.refusals
+    assert "s_db: what the failed version has written stays in volume new" in plan.warnings
+
+
+@pytest.mark.parametrize(("rollback_to", "is_accepted"), [(1, True), (0, False)])
+def test_a_client_that_cannot_send_its_flag_is_not_refused(rollback_to, is_accepted):
+    """That of 0.4.0 requires the flag for such a rollback itself. Its deployment becomes a fault."""
+    swarm = deployed({"/data": "old"}, {"/data": "new"})
+    swarm.put(VolumeSet(id="set", node_id="w1", members=[], volumes=["new"], identities={"new": None}))
+    (spec,) = specs_of({"db": at("old")})
+    request = DataRequest(services=[DataService(spec=spec)], rollback_to=rollback_to)
+    record = begin(swarm.view, "s", request, has_file=False).records["s_db"]
+    changes = list(records.unaccepted_changes(Service(id="db", spec=spec, data=record)))
+    assert (not changes) == is_accepted
+
+
+def calls_for(count):
+    """The number of function calls with which a service with so many volumes is deployed, and then changed twice."""
+    files = [{f"/{path}{number}": f"{name}{number}" for number in range(count)} for path, name in ("av", "aw", "bx")]
+    stacks = [stack_of({"db": mounts(sources)}) for sources in files]
+    copies = filled(*files[0].values())
+    calls = 0
+
+    def count_call(*_):
+        nonlocal calls
+        calls += 1
+
+    swarm = Swarm()
+    sys.setprofile(count_call)
+    try:
+        for stack in stacks:
+            if (before := swarm.view.service_named("s_db")) is not None:
+                after = records.admitted(swarm.view, before, replace(before, spec=specs_of(stack)[0]), "")
+                list(records.unaccepted_changes(after))
+            swarm.deploy(stack, *copies, allow_empty=True)
+        swarm.remove("s_db")
+        records.admitted(swarm.view, None, Service(id="db", spec=specs_of(stacks[0])[0]), "")
+    finally:
+        sys.setprofile(None)
+    return calls
+
+
+def test_the_work_for_a_service_grows_only_with_the_number_of_its_volumes():
+    assert calls_for(120) < 4.5 * calls_for(30)
