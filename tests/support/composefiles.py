@@ -44,7 +44,7 @@ def write(project: Project, services: dict[str, Any]) -> None:
         (project.directory / name).chmod(mode)
     document = {
         "services": services,
-        "volumes": {"rows": None, "Da.ta_1": None},
+        "volumes": {"rows": None, "pair": None, "Da.ta_1": None},
         "secrets": {"Key.1": {"file": "./files/public"}},
         "configs": {"page_1": {"file": "./files/public"}},
     }

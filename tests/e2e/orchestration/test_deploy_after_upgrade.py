@@ -21,7 +21,7 @@ from tests.support.waiting import until
 HOSTS = ("w1", "m1")
 
 
-def corpus() -> dict:
+def corpus(release: Release) -> dict:
     draw = random.Random(SEED)
     plain = draw_service(draw, share=0)
     after_job = {"depends_on": {"migrate": {"condition": "service_completed_successfully"}}}
@@ -35,6 +35,10 @@ def corpus() -> dict:
         "private": plain | {"user": "1234:1234", "volumes": ["./files/group-only:/page:ro"]},
         "migrate": {"image": "busybox", "command": "true", "volumes": ["./files/run.sh:/migrate.sh:ro"]},
     }
+    if release == V0_5_0:  # it adds `shoal.share-volumes` for these replicas
+        placement = {"constraints": ["node.hostname==w1"]}
+        deploy = {"replicas": 2, "labels": {"shoal.volumes": "move"}, "placement": placement}
+        services["pair"] = plain | {"volumes": ["pair:/pair"], "deploy": deploy}
     for number in range(2):
         drawn = draw_service(draw, share=0.5)
         drawn.pop("devices", None)  # the lab's nodes allow none
@@ -64,7 +68,7 @@ def test_an_unchanged_file_restarts_nothing(tmp_path: Path, release: Release) ->
         swarm.form(lab)
         api = Api(lab.socket("m1")).at("1.44")
         project = Project(api, tmp_path)
-        write(project, corpus())
+        write(project, corpus(release))
         project.write({"Dockerfile": "FROM busybox\nVOLUME /cache\n"})
         project.docker("build", "-qt", "with-cache", str(project.directory))
         # The first argument is the path of this checkout's program.

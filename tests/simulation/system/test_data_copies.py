@@ -1,0 +1,23 @@
+"""Every command asks the record about data: failovers, restores and scaling, and drawn pairs of files."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests import releases
+from tests.simulation.system import datacopies, datapairs
+from tests.simulation.system.processes import play
+
+
+@pytest.mark.parametrize("case", datacopies.CASES)
+def test_a_case(case):
+    if "0_4_0" in case:
+        releases.require(releases.V0_4_0)
+    result = play(datacopies, case)
+    assert result.returncode == 0, result.stdout + result.stderr
+
+
+@pytest.mark.parametrize("number", range(12))
+def test_a_pair_of_files(number):
+    result = play(datapairs, str(number))
+    assert result.returncode == 0, result.stdout + result.stderr

@@ -1,0 +1,1 @@
+"""Pairs of Compose files from a grammar, tried against the managers' plan (docs/design/data.md)."""

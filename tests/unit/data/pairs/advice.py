@@ -1,0 +1,74 @@
+"""Does what a refusal says, word for word. Advice that this module does not know fails the test."""
+
+from __future__ import annotations
+
+import re
+from dataclasses import replace
+
+from tests.unit.data.pairs.grammar import DATA_NODE, EXTERNAL, NAMED
+
+BY_HAND = (
+    "copy the directory",
+    "Copy its directories",
+    "Among several copies",
+    "For a path on shared storage",
+    "To move the data of a new or renamed service",
+    "deploy the earlier version",
+    "To replace that service",
+    "To update that service",
+    "For data of its own",
+    "For a volume per replica",
+    "move the files into a volume",
+    "docker service update --label-add",
+)
+"""Advice that no file of the grammar can express."""
+
+
+def sentences_of(refusal):
+    """Those that tell the user what to do."""
+    return [*refusal.text.split(". ")[1:], *(part for remedy in refusal.remedies for part in remedy.split(". "))]
+
+
+def followed(sentence, refusal, site, file, deployed):
+    """Returns the file to deploy next, and may change the site. None for advice that needs work by hand.
+
+    `deployed`: the file that was deployed last.
+    """
+    if any(text in sentence for text in BY_HAND):
+        return None
+    is_about_web = refusal.text.startswith(f"{file.stack}_web:")
+    if match := re.search(r'give the volume name: "?([^" ]+)', sentence):
+        return _mounting(file, refusal, NAMED + match[1], is_about_web)
+    if match := re.search(r'mount an external volume with name: "?([^" ]+)', sentence):
+        return _mounting(file, refusal, EXTERNAL + match[1], is_about_web)
+    if match := re.search(r"mount (directory|volume) (\S+) (at \S+ )?again", sentence):
+        return _mounting(file, refusal, match[2] if match[1] == "directory" else NAMED + match[2], is_about_web)
+    if "this file is outdated" in sentence:
+        return deployed
+    if "one replica" in sentence:
+        return replace(file, replicas=1)
+    if "shoal.share-volumes" in sentence or "constrain the service to that node" in sentence:
+        node = DATA_NODE if "constrain the service" in sentence else file.node
+        return replace(file, node=node, declares_sharing="shoal.share-volumes" in sentence)
+    if "Change deploy.placement.constraints" in sentence:
+        return replace(file, node=DATA_NODE)
+    if "set the label shoal.volumes: move" in sentence:
+        return replace(file, labels="move")
+    if "Create it with docker volume create" in sentence:
+        site.create_external_volumes(file)
+        return file
+    raise AssertionError(f"unknown advice: {sentence}")
+
+
+def _mounting(file, refusal, source, is_about_web):
+    """The file with another source for the mount that the refusal is about."""
+    if is_about_web:
+        return replace(file, second_service=source)
+    mounts = [mount for mount in file.mounts_of(file.name) if file.place_of(mount) == refusal.place]
+    if match := re.search(r"To keep the data, mount .* at (/[^ ,]+)", refusal.text):
+        target = match[1]
+    else:
+        target = mounts[0].target
+    if target == "/logs":
+        return replace(file, second_mount=source)
+    return replace(file, source=source, target=target, is_writable=True)

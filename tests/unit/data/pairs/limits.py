@@ -1,0 +1,48 @@
+"""The findings that the rules of docs/data.md allow, each with its reason. Add none that a stored fact could avoid."""
+
+from __future__ import annotations
+
+from tests.unit.data.pairs.model import REFUSED
+
+
+def the_volume_moves_to_another_path(finding):
+    """Only the program knows where it looks, and a new image may look elsewhere. The volume keeps all its files."""
+    replica, rows = finding.replica, finding.rows
+    if replica is None or (replica.spot is not None and replica.spot.place != rows.place):
+        return False
+    places = [replica.file.place_of(mount) for mount in replica.file.mounts_of(replica.service)]
+    return replica.node == rows.node and rows.place in places
+
+
+def the_path_is_no_longer_written(finding):
+    """The file drops a mount or makes it read-only, and adds no empty one. That also ends a cache, so it only warns."""
+    replica = finding.replica
+    if replica is None or (replica.data_mount is not None and replica.data_mount.is_writable):
+        return False
+    first = finding.case.first
+    earlier = {first.place_of(mount) for mount in first.mounts_of(first.name)}
+    return finding.case.command == "rollback" or replica.written_places() <= earlier
+
+
+def a_rollback_returns_to_a_directory(finding):
+    """From another directory. Both often hold a release's files."""
+    if finding.case.command != "rollback" or finding.replica is None or finding.replica.spot is None:
+        return False
+    return finding.rows.place.startswith("/") and finding.replica.spot.place.startswith("/")
+
+
+def a_node_that_is_down_may_have_files(finding):
+    """The model knows that a place is empty, but the managers cannot ask."""
+    return finding.kind == REFUSED and finding.case.state == "node down" and "did not respond" in finding.text
+
+
+LIMITS = (
+    the_volume_moves_to_another_path,
+    the_path_is_no_longer_written,
+    a_rollback_returns_to_a_directory,
+    a_node_that_is_down_may_have_files,
+)
+
+
+def limit_for(finding):
+    return next((limit for limit in LIMITS if limit(finding)), None)
