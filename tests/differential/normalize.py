@@ -14,7 +14,8 @@ Json: TypeAlias = "dict[str, Json] | list[Json] | str | int | float | bool | Non
 
 _TIME = r"\d{4}-\d\d-\d\d[T ]\d\d:\d\d:\d\d(?:\.\d+)?(?: ?(?:Z|[+-]\d\d:?\d\d))?(?: (?:UTC|[A-Z]{3}))?"
 _ZERO = "0001-01-01T00:00:00Z"
-_UNITS = r"(?:second|minute|hour)s?"
+_UNITS = r"(?:second|minute|hour|day|week|month|year)s?"
+"""Also the long ones: the CLI computes the age of an image from today's date."""
 
 _TEXT: tuple[tuple[re.Pattern[str], str], ...] = (
     # With --rm the CLI at this API version removes the container itself, and may lose the race with its own end.

@@ -25,6 +25,7 @@ def outcome(out: str = "", err: str = "", code: int = 0) -> Outcome:
         ("5ab345575558 busybox", "db4dabf52451 busybox"),
         ("Up 3 seconds", "Up Less than a second"),
         ("2 minutes ago", "About a minute ago"),
+        ("2 years ago", "3 years ago"),
         ("2026-11-23T15:48:24.123456789Z", "2026-11-23T15:49:01Z"),
         ("172.17.0.2 h", "172.18.0.33 h"),
         ("172.19.0.0/16", "192.168.144.0/20"),
