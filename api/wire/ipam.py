@@ -7,9 +7,11 @@ address is remembered.
 
 from __future__ import annotations
 
+from bisect import bisect_right
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network, ip_address
+from itertools import accumulate
 from typing import TYPE_CHECKING, Generic, TypeVar
 
 import msgspec
@@ -43,15 +45,36 @@ class AddressPools(msgspec.Struct, frozen=True):
             yield from base.subnets(new_prefix=size)
 
 
+class SubnetIndex:
+    """Finds overlaps by bisection, because one request can have thousands of subnets."""
+
+    def __init__(self, subnets: Iterable[IPv4Network]) -> None:
+        ranges = sorted((int(subnet.network_address), int(subnet.broadcast_address)) for subnet in subnets)
+        self._starts = [start for start, _ in ranges]
+        self._highest_ends = list(accumulate((end for _, end in ranges), max))
+
+    def overlaps(self, subnet: IPv4Network) -> bool:
+        count = bisect_right(self._starts, int(subnet.broadcast_address))
+        return count > 0 and self._highest_ends[count - 1] >= int(subnet.network_address)
+
+
+def find_free_subnets(pools: AddressPools, taken: Iterable[IPv4Network]) -> Iterator[IPv4Network]:
+    used = SubnetIndex(taken)
+    return (candidate for candidate in pools.candidates() if not used.overlaps(candidate))
+
+
+def take_subnet(free: Iterator[IPv4Network]) -> IPv4Network:
+    """Raises Unavailable with Docker's text when none is left."""
+    if (subnet := next(free, None)) is None:
+        raise Unavailable(
+            "could not find an available, non-overlapping IPv4 address pool among the defaults to assign to the network"
+        )
+    return subnet
+
+
 def choose_subnet(pools: AddressPools, taken: Iterable[IPv4Network]) -> IPv4Network:
-    """The first free piece. Raises Unavailable with Docker's text when none is left."""
-    used = list(taken)
-    for candidate in pools.candidates():
-        if not any(candidate.overlaps(other) for other in used):
-            return candidate
-    raise Unavailable(
-        "could not find an available, non-overlapping IPv4 address pool among the defaults to assign to the network"
-    )
+    """The first free piece. Raises Unavailable."""
+    return take_subnet(find_free_subnets(pools, taken))
 
 
 def choose_subnet6(pools: AddressPools, taken: Iterable[IPv6Network]) -> IPv6Network:

@@ -28,7 +28,7 @@ from api.types.objects import (
 )
 from api.types.swarm import INTERNAL, NODE_NETWORKS, Driver, IPAMOptions, IPAMPool, NetworkAttachmentConfig, NetworkSpec
 from api.wire.httplabels import on_ingress
-from api.wire.ipam import AddressPools, choose_subnet, make_subnet, parse_address
+from api.wire.ipam import AddressPools, SubnetIndex, find_free_subnets, make_subnet, parse_address, take_subnet
 from api.wire.pools import CLOUD_POOL, address_pools
 from base.incremental import Merged, Seen
 from manager.allocator.reuse import Reserved, Reuse
@@ -84,12 +84,14 @@ def allocate_network(
     others, nodes = list(others), list(nodes)
     taken = [IPv4Network(pool.subnet) for other in others for pool in other.pools]
     reserved = [IPv4Network(f"{node.status.addr}/24", strict=False) for node in nodes if _is_ipv4(node.status.addr)]
+    requested_pools = networks6.four(network.spec) or [IPAMPool()]
+    named = (IPv4Network(pool.subnet) for pool in requested_pools if pool.subnet)
+    free = _find_free_subnets(pools_from, chain(taken, reserved, named), nodes)
     pools: list[IPAMPool] = []
     try:
-        for requested_pool in networks6.four(network.spec) or [IPAMPool()]:
-            chosen = requested_pool.subnet or str(_free_subnet(pools_from, [*taken, *reserved], nodes))
+        for requested_pool in requested_pools:
+            chosen = requested_pool.subnet or str(take_subnet(free))
             subnet = make_subnet(chosen, requested_pool.gateway, requested_pool.range, requested_pool.auxiliary)
-            taken.append(IPv4Network(chosen))
             pools.append(
                 msgspec.structs.replace(requested_pool, subnet=str(subnet.network), gateway=str(subnet.gateway))
             )
@@ -103,17 +105,23 @@ def allocate_network(
     return msgspec.structs.replace(network, vni=vni, pools=pools, pool6=pool6)
 
 
-def _free_subnet(pools: AddressPools, taken: list[IPv4Network], nodes: Iterable[Node]) -> IPv4Network:
+def _find_free_subnets(
+    pools: AddressPools, taken: Iterable[IPv4Network], nodes: Iterable[Node]
+) -> Iterator[IPv4Network]:
     """A network that overlaps a route hides what is behind it from its tasks. But a route may cover all pools, such as
     one to 10.0.0.0/8, and networks must still be possible then."""
     routes = []
     for route in {route for node in nodes if node.description is not None for route in node.description.routes}:
         with suppress(ValueError):  # it comes from another node
             routes.append(IPv4Network(route))
-    narrow = [route for route in routes if not any(base.subnet_of(route) for base, _ in pools.bases)]
-    with suppress(Unavailable):
-        return choose_subnet(pools, [*taken, *narrow])
-    return choose_subnet(pools, taken)
+    narrow = SubnetIndex(route for route in routes if not any(base.subnet_of(route) for base, _ in pools.bases))
+    last_resort = []
+    for subnet in find_free_subnets(pools, taken):
+        if narrow.overlaps(subnet):
+            last_resort.append(subnet)
+        else:
+            yield subnet
+    yield from last_resort
 
 
 def _is_ipv4(text: str) -> bool:

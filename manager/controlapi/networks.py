@@ -17,7 +17,7 @@ from api.types.objects import Attachment, Service, SwarmNetwork, Task
 from api.types.swarm import NODE_NETWORKS, NetworkAttachmentConfig, NetworkSpec, ServiceSpec
 from api.wire import nodenetworks
 from api.wire.httplabels import on_ingress
-from api.wire.ipam import make_subnet
+from api.wire.ipam import SubnetIndex, make_subnet
 from manager.controlapi.lookup import by_prefix
 from manager.controlapi.validate import PREDEFINED_NETWORKS, attachments
 from manager.revisions import needed_specs
@@ -87,9 +87,9 @@ def check_new(view: View, spec: NetworkSpec) -> None:
         raise Conflict(f"{OPTION_VXLAN_IDS} {vni} is in use by another network")
     if spec.ingress and (present := view.ingress()) is not None:
         raise Conflict(f"ingress network ({present.id}) is already present")
-    taken = [IPv4Network(pool.subnet) for network in view.all(SwarmNetwork) for pool in network.pools]
+    taken = SubnetIndex(IPv4Network(pool.subnet) for network in view.all(SwarmNetwork) for pool in network.pools)
     for pool in networks6.four(spec):
-        if pool.subnet and any(IPv4Network(pool.subnet).overlaps(other) for other in taken):
+        if pool.subnet and taken.overlaps(IPv4Network(pool.subnet)):
             raise Forbidden("invalid pool request: Pool overlaps with other one on this address space")
     networks6.check_free(spec, view.all(SwarmNetwork))
 

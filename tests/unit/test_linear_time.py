@@ -18,6 +18,7 @@ import time
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any, NamedTuple
 
 import pytest
@@ -26,11 +27,13 @@ from api.errors import InvalidArgument
 from api.types import lenient
 from api.types.container import ContainerConfig, HostConfig, PortBinding
 from api.types.mount import Mount
-from api.types.swarm import ContainerSpec, ServiceSpec, TaskSpec
+from api.types.objects import SwarmNetwork
+from api.types.swarm import ContainerSpec, IPAMOptions, IPAMPool, NetworkSpec, ServiceSpec, TaskSpec
 from api.wire import backups, constraints, descriptions, filters, httppolicy, logins, protobuf, specdiff, stdcopy
 from base import gotemplate, pem
 from base.clock import parse_duration, parse_time
-from manager.controlapi import validate
+from manager.allocator.networks import allocate_network
+from manager.controlapi import networks, validate
 from manager.labels import names as label_names
 from manager.labels.validate import check_labels
 from worker.engine.builder import git
@@ -106,6 +109,22 @@ def check_label(name: str, value: str) -> None:
 def check_label_names(text: str) -> None:
     labels = dict.fromkeys(text.split(","), "a")
     check_labels(service({"shoal.http.host": "a.example.com", "shoal.http.port": "80"} | labels))
+
+
+def make_networks(count: int) -> tuple[SwarmNetwork, NetworkSpec]:
+    """An existing network, and a request with as many named and automatic subnets."""
+    existing = [IPAMPool(subnet=f"10.{index >> 8}.{index & 255}.0/24") for index in range(count)]
+    named = [IPAMPool(subnet=f"11.{index >> 8}.{index & 255}.0/24") for index in range(count)]
+    spec = NetworkSpec(name="new", ipam_options=IPAMOptions(configs=[*named, *[IPAMPool()] * count]))
+    return SwarmNetwork(id="old", pools=existing), spec
+
+
+def create_network(given: tuple[SwarmNetwork, NetworkSpec]) -> None:
+    existing, spec = given
+    view = SimpleNamespace(network_named=lambda name: None, all=lambda kind: [existing])
+    networks.check_new(view, networks.network_spec(spec))
+    allocated = allocate_network(SwarmNetwork(id="new", spec=spec), [existing], [])
+    assert len({pool.subnet for pool in allocated.pools}) == len(spec.ipam_options.configs)
 
 
 def label_cases() -> dict[str, Case]:
@@ -217,6 +236,7 @@ CASES = {
     **texts("label names", check_label_names, "«shoal.x§,»", "«shoal.http.header.X-§,»a", "shoal.http.«a.»"),
     **texts("label families", check_label_names, "«shoal.http.route.r§.path,»a", "«shoal.env.A§,»a"),
     **label_cases(),
+    "subnets of a network": Case(create_network, make_networks, 30),
     **texts(
         "template",
         partial(gotemplate.fill, data=gotemplate.Record(Name="web")),

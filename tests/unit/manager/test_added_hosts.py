@@ -9,6 +9,7 @@ from msgspec.structs import replace
 
 from api.types.levels import LEVEL, Need
 from api.types.objects import Node, NodeDescription, SwarmNetwork
+from api.types.swarm import IPAMOptions, IPAMPool, NetworkSpec
 from manager.allocator.networks import allocate_network
 from manager.cluster import membership
 from manager.cluster.joining import ask_to_join
@@ -38,6 +39,12 @@ async def test_a_manager_that_cannot_be_reached_blocks_no_feature_and_is_removed
 def test_an_automatic_subnet_avoids_the_routes_of_nodes_if_it_can(route, subnet):
     host = replace(node("w1", "1.2.3.4"), description=NodeDescription(routes=[route]))
     assert allocate_network(SwarmNetwork(id="net"), [], [host]).pools[0].subnet == subnet
+
+
+def test_an_automatic_subnet_avoids_one_that_is_named_after_it():
+    spec = NetworkSpec(ipam_options=IPAMOptions(configs=[IPAMPool(), IPAMPool(subnet="10.0.0.0/23")]))
+    network = allocate_network(SwarmNetwork(id="net", spec=spec), [], [])
+    assert [pool.subnet for pool in network.pools] == ["10.0.2.0/24", "10.0.0.0/23"]
 
 
 def test_a_node_reports_its_lasting_private_routes():

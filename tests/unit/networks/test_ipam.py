@@ -11,11 +11,21 @@ from hypothesis import strategies as st
 from api.errors import Conflict, InvalidArgument, Unavailable
 from api.wire.ipam import (
     AddressPools,
+    SubnetIndex,
     choose_subnet,
     mac_of,
     make_subnet,
     parse_routes,
 )
+
+SUBNETS = st.builds(
+    lambda address, length: IPv4Network((address, length), strict=False), st.integers(0, 255), st.integers(24, 32)
+)
+
+
+@given(st.lists(SUBNETS, max_size=6), SUBNETS)
+def test_the_index_finds_the_overlaps_that_all_pairs_show(taken, subnet):
+    assert SubnetIndex(taken).overlaps(subnet) == any(subnet.overlaps(other) for other in taken)
 
 
 def test_default_pools_in_dockers_order() -> None:
