@@ -25,17 +25,23 @@ def test_removal_follows_no_link(tmp_path: Path) -> None:
     remove_tree(doomed)  # nothing there: nothing happens
 
 
-def test_removal_of_a_tree_deeper_than_descriptors_reach(tmp_path: Path) -> None:
-    doomed = tmp_path / "doomed"
-    doomed.mkdir()
-    fd = os.open(doomed, os.O_RDONLY | os.O_DIRECTORY)
-    for _ in range(2100):
+def make_deep_tree(top: Path, depth: int) -> None:
+    """Each level has a link of one byte, which a walk reaches on its way back up."""
+    fd = os.open(top, os.O_RDONLY | os.O_DIRECTORY)
+    for _ in range(depth):
         os.mkdir("d", dir_fd=fd)
+        os.symlink("d", "link", dir_fd=fd)
         below = os.open("d", os.O_RDONLY | os.O_DIRECTORY, dir_fd=fd)
         os.close(fd)
         fd = below
     os.close(fd)
-    assert tree_bytes([doomed]) == 0
+
+
+def test_removal_of_a_tree_deeper_than_descriptors_reach(tmp_path: Path) -> None:
+    doomed = tmp_path / "doomed"
+    doomed.mkdir()
+    make_deep_tree(doomed, 2100)
+    assert tree_bytes([doomed]) == 2100
     remove_tree(doomed)
     assert not doomed.exists()
 
@@ -48,6 +54,34 @@ def copied(source: Path, target: Path, how: Copying | None = None) -> None:
     finally:
         for fd in fds:
             os.close(fd)
+
+
+def test_a_copy_reaches_any_depth(tmp_path: Path) -> None:
+    source, target = tmp_path / "source", tmp_path / "target"
+    source.mkdir()
+    make_deep_tree(source, 2100)
+    try:
+        copied(source, target)
+        assert tree_bytes([target]) == 2100
+    finally:  # pytest's own removal is recursive
+        remove_tree(source)
+        remove_tree(target)
+
+
+def test_a_copy_fails_if_its_new_directory_is_removed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    (tmp_path / "source/directory").mkdir(parents=True)
+    (tmp_path / "source/directory/file").touch()
+    mkdir = os.mkdir
+
+    def make_and_remove(path, mode, *, dir_fd=None):
+        mkdir(path, mode, dir_fd=dir_fd)
+        if dir_fd is not None:
+            os.rmdir(path, dir_fd=dir_fd)
+
+    monkeypatch.setattr(os, "mkdir", make_and_remove)
+    with pytest.raises(FileNotFoundError, match="directory of the copy was removed"):
+        copied(tmp_path / "source", tmp_path / "target", Copying(live=True))
+    assert os.listdir(tmp_path / "target") == []
 
 
 @pytest.mark.root

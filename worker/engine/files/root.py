@@ -51,12 +51,17 @@ class Root:
 
     def has_directory(self, path: str) -> bool:
         """Whether the entry at this path is a directory, and no link to one."""
+        return self.stat_directory(path) is not None
+
+    def stat_directory(self, path: str) -> os.stat_result | None:
+        """Return the attributes of the directory at this path, or None for a link or any other entry."""
         with self.opened() as top:
             try:
-                os.close(openat2.open_in_root(top, path, os.O_PATH | os.O_DIRECTORY | os.O_NOFOLLOW))
+                directory = openat2.open_in_root(top, path, os.O_PATH | os.O_DIRECTORY | os.O_NOFOLLOW)
             except VANISHED:
-                return False
-        return True
+                return None
+        with closing_fd(directory):
+            return os.fstat(directory)
 
     def names(self) -> list[str]:
         """List the names in the top directory."""

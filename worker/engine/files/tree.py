@@ -19,6 +19,7 @@ from base.usernamespace import in_user_namespace
 from worker.engine.files.descriptors import closing_fd
 from worker.engine.files.openat2 import open_directory, reopen
 from worker.engine.files.overlayxattrs import OPAQUE, PREFIX, PRIVATE
+from worker.engine.files.walk import VANISHED, Position, plan_all
 
 _DEPTH_MAX = 128
 """Directories held open on the way down. Deeper directories are moved up first, so depth costs no descriptors."""
@@ -106,28 +107,53 @@ def copy_tree(source: int, target: int, how: Copying | None = None) -> None:
     """Copy the content of directory `source` into directory `target`: owners, modes, times, extended attributes, hard
     links within the tree, holes, and special files. Existing entries of the same name are an error (FileExistsError).
     The attributes of `source` itself go to `target` too."""
-    try:
-        _Copier(target, how or Copying()).directory(source, target, "")
-    except RecursionError:
-        raise OSError(errno.ENAMETOOLONG, "Too many nested directories") from None
+    with contextlib.closing(Position(source)) as reading, contextlib.closing(Position(target)) as writing:
+        _Copier(reading, writing, how or Copying()).run()
 
 
 class _Copier:
     """Copies a tree."""
 
-    def __init__(self, top: int, how: Copying) -> None:
-        self._top = top
+    def __init__(self, reading: Position, writing: Position, how: Copying) -> None:
+        self._reading = reading
+        self._writing = writing
+        self._top = writing.levels[0].fd
         self._how = how
         self._links: dict[tuple[int, int], str] = {}
         """Where files with several names were put first."""
-        self._gone: tuple[type[OSError], ...] = (FileNotFoundError, NotADirectoryError) if how.live else ()
+        self._gone: tuple[type[OSError], ...] = VANISHED if how.live else ()
 
-    def directory(self, source: int, target: int, where: str) -> None:
-        with os.scandir(source) as entries:
-            names = sorted(entry.name for entry in entries)
-        for name in names:
+    def run(self) -> None:
+        plan_all(self._reading.levels[0])
+        while self._reading.levels:
+            if len(self._writing.levels) < len(self._reading.levels):
+                raise FileNotFoundError(errno.ENOENT, "A directory of the copy was removed")
+            source = self._reading.levels[-1]
+            target = self._writing.levels[-1]
+            if not source.pending:
+                with contextlib.suppress(*self._gone):
+                    self._finish_directory(source.fd, target.fd)
+                self._leave()
+                continue
+            name = source.pending.popleft().name
             with contextlib.suppress(*self._gone):
-                self._entry(source, target, name, f"{where}/{name}" if where else name)
+                self._entry(source.fd, target.fd, name, source.join(name))
+
+    def _enter(self, target: int, name: str) -> None:
+        directory = self._reading.enter(name)
+        if directory is None:
+            raise FileNotFoundError(errno.ENOENT, os.strerror(errno.ENOENT), name)
+        os.mkdir(name, 0o700, dir_fd=target)
+        self._writing.enter(name)
+        plan_all(directory)
+
+    def _leave(self) -> None:
+        """A position goes up further than one level if directories above it have vanished."""
+        self._reading.leave()
+        while len(self._writing.levels) > len(self._reading.levels):
+            self._writing.leave()
+
+    def _finish_directory(self, source: int, target: int) -> None:
         info = os.stat(source)
         os.fchown(target, *self._how.owner(info.st_uid, info.st_gid))
         os.fchmod(target, stat.S_IMODE(info.st_mode))
@@ -137,16 +163,7 @@ class _Copier:
     def _entry(self, source: int, target: int, name: str, path: str) -> None:
         info = os.stat(name, dir_fd=source, follow_symlinks=False)
         if stat.S_ISDIR(info.st_mode):
-            below = os.open(name, _DIRECTORY, dir_fd=source)
-            try:
-                os.mkdir(name, 0o700, dir_fd=target)
-                into = os.open(name, _DIRECTORY, dir_fd=target)
-                try:
-                    self.directory(below, into, path)
-                finally:
-                    os.close(into)
-            finally:
-                os.close(below)
+            self._enter(target, name)
             return
         seen = self._links.get((info.st_dev, info.st_ino)) if info.st_nlink > 1 else None
         if seen is not None:

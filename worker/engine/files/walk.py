@@ -44,7 +44,7 @@ class Directory:
         self.depth: int = 0 if parent is None else parent.depth + 1
         self.pending: deque[Entry] = deque()
         """The entries that the walk has yet to visit."""
-        self._path: str = "" if parent is None else parent._join(name)
+        self._path: str = "" if parent is None else parent.join(name)
 
     @property
     def path(self) -> str:
@@ -53,10 +53,11 @@ class Directory:
 
     def path_of(self, name: str) -> str:
         """Return the path of an entry. Raises InvalidArgument if it is too long."""
-        return _check_length(self._join(name))
+        return _check_length(self.join(name))
 
-    def _join(self, name: str) -> str:
-        # A path stops growing beyond the limit. Otherwise the time of a walk would be quadratic in its depth.
+    def join(self, name: str) -> str:
+        """As `path_of`, but a path stops growing beyond the limit, where the kernel refuses it anyway. Otherwise the
+        time of a walk would be quadratic in its depth."""
         if len(self._path) > limits.PATH_MAX:
             return self._path
         return f"{self._path}/{name}" if self._path else name
@@ -81,7 +82,7 @@ class Directory:
 
 def walk(top: int) -> Generator[Directory, None, None]:
     """Yield the directory `top`, and then depth first each one that the caller passes to `Directory.descend`."""
-    with closing(_Position(top)) as position:
+    with closing(Position(top)) as position:
         yield position.levels[0]
         while position.levels:
             directory = position.levels[-1]
@@ -93,8 +94,8 @@ def walk(top: int) -> Generator[Directory, None, None]:
 
 def walk_entries(top: int) -> Generator[tuple[Directory, Entry], None, None]:
     """Yield all entries below `top`, sorted by the bytes of their names. A directory's content follows it directly."""
-    with closing(_Position(top)) as position:
-        _plan_all(position.levels[0])
+    with closing(Position(top)) as position:
+        plan_all(position.levels[0])
         while position.levels:
             directory = position.levels[-1]
             if not directory.pending:
@@ -103,10 +104,11 @@ def walk_entries(top: int) -> Generator[tuple[Directory, Entry], None, None]:
             entry = directory.pending.popleft()
             yield directory, entry
             if entry.is_directory and (child := position.enter(entry.name)) is not None:
-                _plan_all(child)
+                plan_all(child)
 
 
-def _plan_all(directory: Directory) -> None:
+def plan_all(directory: Directory) -> None:
+    """Make all entries pending, sorted by the bytes of their names."""
     directory.pending.extend(sorted(directory.entries(), key=lambda entry: os.fsencode(entry.name)))
 
 
@@ -117,8 +119,8 @@ def _check_length(path: str) -> str:
     return path
 
 
-class _Position:
-    """The directories from the top of a walk down to the current one."""
+class Position:
+    """The directories from the top of a walk down to the current one. A copy moves two of them in step."""
 
     def __init__(self, top: int) -> None:
         self.levels = [Directory(os.open(".", _DIRECTORY, dir_fd=top), "", None)]

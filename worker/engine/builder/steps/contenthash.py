@@ -9,15 +9,16 @@ import hashlib
 import os
 import posixpath
 import stat
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
+from contextlib import closing
 from pathlib import PurePosixPath
 
 from worker.engine.builder.cachekey import absolute
 from worker.engine.builder.dockerfile.globs import may_match_nothing
 from worker.engine.files import overlayxattrs
 from worker.engine.files.descriptors import closing_fd
-from worker.engine.files.openat2 import open_directory, open_in_root
-from worker.engine.files.root import Root
+from worker.engine.files.openat2 import open_in_root
+from worker.engine.files.walk import walk_entries
 from worker.engine.images.reference import digest_of
 
 _CHUNK = 1 << 20
@@ -45,15 +46,6 @@ def checksum(root: int, found: Mapping[str, Sequence[str]], *, sent: bool) -> st
     return digest_of("\0".join(digests).encode()) if all(digests) else ""
 
 
-class _Directory:
-    """A directory whose digest is being computed."""
-
-    def __init__(self, header: str, entries: Iterable[tuple[bytes, str]]) -> None:
-        """`entries`: names with digests; "" stands for that of a directory."""
-        self.entries = iter(entries)
-        self.hasher = hashlib.sha256(b"\0" + header.encode())
-
-
 class _Look:
     def __init__(self, root: int, *, sent: bool) -> None:
         self._root = root
@@ -66,24 +58,25 @@ class _Look:
             return self._tree(fd, top=not path) if stat.S_ISDIR(info.st_mode) else self._digest(fd, info)
 
     def _tree(self, fd: int, *, top: bool) -> str:
-        header, entries = self._read(fd, "")
-        names = [""]
-        pending = [_Directory(digest_of(b"") if top and self._sent else header, entries)]
-        while True:  # a list, not recursion: a hostile context may be thousands of directories deep
-            here = pending[-1]
-            for raw, digest in here.entries:
-                here.hasher.update(b"\0" + raw + digest.encode())
-                if not digest:
-                    names.append(os.fsdecode(raw))
-                    pending.append(_Directory(*self._read(fd, "/".join(names[1:]))))
-                    break
-            else:
-                names.pop()
-                pending.pop()
-                made = f"sha256:{here.hasher.hexdigest()}"
-                if not pending:
-                    return made
-                pending[-1].hasher.update(made.encode())
+        header = digest_of(b"") if top and self._sent else self._digest(fd, os.fstat(fd))
+        hashers = [hashlib.sha256(b"\0" + header.encode())]  # of the directories on the way to the current entry
+
+        def finish_below(depth: int) -> None:
+            while len(hashers) > depth + 1:
+                finished = hashers.pop()
+                hashers[-1].update(f"sha256:{finished.hexdigest()}".encode())
+
+        with closing(walk_entries(fd)) as entries:
+            for directory, entry in entries:
+                finish_below(directory.depth)
+                digest = self._entry(directory.fd, entry.name).encode()
+                hashers[-1].update(b"\0" + os.fsencode(entry.name))
+                if entry.is_directory:
+                    hashers.append(hashlib.sha256(b"\0" + digest))
+                else:
+                    hashers[-1].update(digest)
+        finish_below(0)
+        return f"sha256:{hashers[0].hexdigest()}"
 
     def matching(self, paths: Sequence[str]) -> str:
         """The digest of the files behind a pattern; "" if one of them is a directory: then different trees can have the
@@ -97,16 +90,9 @@ class _Look:
                 parts.append(os.fsencode(posixpath.basename(path)) + self._digest(fd, info).encode())
         return digest_of(b"\0".join(parts))
 
-    def _read(self, root: int, path: str) -> tuple[str, list[tuple[bytes, str]]]:
-        """The digest of a directory's own attributes, and what is in it: see `_Directory`."""
-        with closing_fd(open_directory(root, path)) as fd:
-            entries = [(os.fsencode(name), self._entry(fd, name)) for name in Root(fd).names()]
-            return self._digest(fd, os.fstat(fd)), sorted(entries)
-
     def _entry(self, directory: int, name: str) -> str:
+        """The digest of an entry itself, without the content of a directory."""
         info = os.stat(name, dir_fd=directory, follow_symlinks=False)
-        if stat.S_ISDIR(info.st_mode):
-            return ""
         regular = stat.S_ISREG(info.st_mode)
         flags = os.O_RDONLY | os.O_NOFOLLOW if regular else os.O_PATH | os.O_NOFOLLOW
         fd = os.open(name, flags | os.O_CLOEXEC, dir_fd=directory)

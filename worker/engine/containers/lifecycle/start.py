@@ -350,9 +350,9 @@ def _modes_below(record: ContainerRecord, root: Root, layers: Sequence[Path]) ->
     for target in [*(record.host_config.tmpfs or {}), *(m.destination for m in record.mounts if m.type == "tmpfs")]:
         path = resolved(root, target)
         # By `layered`, which follows no link to the host's directories.
-        in_image, present = layered.find(list(map(str, layers)), path), layered.find([str(root.host_path())], path)
-        if in_image is not None and in_image.is_directory and present is not None and present.is_directory:
-            found[target] = (f"mode={stat.S_IMODE(present.info.st_mode):o}",)
+        in_image = layered.find(list(map(str, layers)), path)
+        if in_image is not None and in_image.is_directory and (present := root.stat_directory(path)) is not None:
+            found[target] = (f"mode={stat.S_IMODE(present.st_mode):o}",)
     return found
 
 
