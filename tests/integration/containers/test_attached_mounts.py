@@ -67,6 +67,10 @@ def start_error(api, **host_config):
     return response.message
 
 
+def is_remapped(api):
+    return "name=userns" in api.ok("GET", "/info")["SecurityOptions"]
+
+
 def host_mounts(api, below):
     points = [line.split()[4] for line in Path(f"/proc/{api.pid}/mountinfo").read_text().splitlines()]
     return [point for point in points if point.startswith(below)]
@@ -155,6 +159,7 @@ def test_a_link_in_a_volume_puts_no_mount_over_the_root_or_proc(api, source, tar
 )
 def test_propagation(api, source, propagation, receives, sends):
     path, visible = source
+    sends = sends and not is_remapped(api)  # the kernel lets no mount out of a user namespace
     (visible / "later").mkdir()
     privileged = {"Privileged": True, "UsernsMode": "host"}
     container = api.run(host={"Binds": [f"{path}:/v:{propagation}", "nested:/v/nested"]})
@@ -164,6 +169,22 @@ def test_propagation(api, source, propagation, receives, sends):
     assert ("/v/later" in api.exec(container, "cat", "/proc/mounts")[1]) == receives
     api.ok("DELETE", f"/containers/{container}", force=1)
     assert host_mounts(api, f"{path}/later") == [f"{path}/later"], "the end of a container unmounts nothing"
+
+
+def test_only_the_hosts_root_can_lift_the_limits_of_the_hosts_mounts(api, source):
+    path, visible = source
+    for name in ("closed", "covered"):
+        (visible / name).mkdir()
+    (visible / "covered/marker").touch()
+    prepare = f"mount --bind -o ro {path}/closed {path}/closed; mount -t tmpfs tmpfs {path}/covered"
+    subprocess.run(["nsenter", f"--target={api.pid}", "--mount", "sh", "-ec", prepare], check=True)
+    script = (
+        "exec 2>/dev/null; mount -o remount,bind,rw /closed && echo writable; umount /v/covered; ls /v/covered; "
+        "mount -t tmpfs tmpfs /tmp && echo mounted"
+    )
+    host_config = {"Binds": [f"{path}/closed:/closed", f"{path}:/v"], "CapAdd": ["SYS_ADMIN"]}
+    output = api.output("sh", "-c", script, host=host_config | {"SecurityOpt": ["apparmor=unconfined"]})
+    assert output.split() == (["mounted"] if is_remapped(api) else ["writable", "marker", "mounted"])
 
 
 def test_a_tmpfs_with_remount_changes_no_other_mount(api, source):

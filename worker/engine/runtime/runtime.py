@@ -26,7 +26,7 @@ from base import faultpoint, smallfiles, taskhealth
 from base.clock import Clock, SystemClock
 from base.supervise import OnFailure, TaskOwner, alongside, to_its_end
 from worker.engine.interfaces import CheckLimits, CheckResult, ContainerPlan, Exit, Process, ProcessIO
-from worker.engine.runtime import freezer, scopes
+from worker.engine.runtime import freezer, mountcheck, scopes
 from worker.engine.runtime.bpf_cache import BpfCache
 from worker.engine.runtime.cgroupwarmup import CgroupWarmup
 from worker.engine.runtime.checks import CheckClient
@@ -106,7 +106,7 @@ class MonitorRuntime:
         # Other runtimes make all mounts themselves: one with its own kernel has no mount namespace on this host.
         self._attaches_mounts = self._crun.is_crun and attach.is_supported()
         if self._crun.is_crun and not self._attaches_mounts:
-            log.warning("mount_setattr is not available, so a symbolic link can make a read-only mount writable")
+            log.warning("the new mount API is not available, so crun makes all mounts, and they are checked afterwards")
         await self._zygote.start()
         await self._owner.close()  # of an earlier `open`
         self._owner = TaskOwner("runtime")
@@ -237,6 +237,12 @@ class MonitorRuntime:
         self._running[plan.id] = process
         self._cgroups[process.pid] = cgroup
         faultpoint.reach("monitor.created")
+        if crun.is_crun and hook is None:
+            try:
+                await mountcheck.check(plan.spec, process.pid)
+            except BaseException:
+                await to_its_end(self._take_back(plan.id))
+                raise
         return process
 
     async def start(self, container_id: str) -> None:

@@ -54,7 +54,7 @@ _AT_RECURSIVE: Final = 0x8000
 _BOTH_BY_DESCRIPTOR: Final = 0x04 | 0x40
 _CLONE_FS: Final = 0x200
 _CLONE_NEWNS: Final = 0x20000
-_TRUSTED_PATHS: Final = re.compile(r"/proc(/\d+(/(attr|task|fd)(/.*)?)?)?")
+TRUSTED_PATHS: Final = re.compile(r"/proc(/\d+(/(attr|task|fd)(/.*)?)?)?")
 """The runtime masks paths and sets the AppArmor profile through these."""
 _STDIO_LINKS: Final = frozenset({"/dev/stdin", "/dev/stdout", "/dev/stderr", "/dev/core"})
 """The runtime has made them links into /proc. A mount at such a path replaces the link."""
@@ -95,11 +95,18 @@ class ForbiddenDestinationError(MountError):
 
 
 def is_supported() -> bool:
-    """Whether the kernel has mount_setattr(2), and no seccomp filter around the daemon refuses it."""
-    try:
-        _change(-1, Flags(added=READ_ONLY))
-    except OSError as error:
-        return error.errno not in (errno.ENOSYS, errno.EPERM)
+    """Whether the kernel has the three system calls, and no seccomp filter around the daemon refuses one."""
+    invalid_calls = (
+        partial(_clone, "", is_recursive=False),
+        partial(_change, -1, Flags(added=READ_ONLY)),
+        partial(syscall, "move_mount", _MOVE_MOUNT, -1, b"", -1, b"", _BOTH_BY_DESCRIPTOR),
+    )
+    for call in invalid_calls:
+        try:
+            call()
+        except OSError as error:
+            if error.errno in (errno.ENOSYS, errno.EPERM):
+                return False
     return True
 
 
@@ -123,8 +130,13 @@ def attach_all(
             with _naming(attachment):
                 if attachment.is_staged:
                     tree = _run_inside(namespace, partial(_take_staged, root, attachment.source))
-                else:
+                elif owner is None:
                     tree = _clone(attachment.source, is_recursive=attachment.is_recursive)
+                else:
+                    # In its copies of the host's mounts, the kernel has locked the flags and the mounts below against
+                    # the root of a user namespace. Only a clone of such a copy has those locks.
+                    clone = partial(_clone, attachment.source, is_recursive=attachment.is_recursive)
+                    tree = _run_inside(namespace, clone)
                 trees.append(stack.enter_context(closing_fd(tree)))
                 for flags in attachment.changes:
                     _change(tree, flags)
@@ -210,7 +222,7 @@ def _check_destination(attachment: Attachment, path: str, tree: int, host_proc: 
     which may be bound as a whole."""
     if not path:
         covered = "/"
-    elif _TRUSTED_PATHS.fullmatch(path) and os.fstat(tree).st_dev != os.fstat(host_proc).st_dev:
+    elif TRUSTED_PATHS.fullmatch(path) and os.fstat(tree).st_dev != os.fstat(host_proc).st_dev:
         covered = "/proc"
     else:
         return

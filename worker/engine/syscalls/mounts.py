@@ -12,6 +12,7 @@ import re
 from collections.abc import Sequence
 from contextlib import ExitStack
 from pathlib import Path
+from typing import NamedTuple
 
 from base.libc import last_error, libc, syscall
 from worker.engine.files.descriptors import closing_fd, opened
@@ -189,6 +190,41 @@ def is_in_memory(path: Path) -> bool:
     if libc.statfs(os.fsencode(path), buffer) != 0:
         raise last_error(f"statfs {path}")
     return ctypes.c_uint32.from_buffer(buffer).value in (0x01021994, 0x858458F6)
+
+
+class MountEntry(NamedTuple):
+    """A line of proc_pid_mountinfo(5)."""
+
+    content: tuple[str, str]
+    """The device, and the path within its file system."""
+    point: str
+    is_read_only: bool
+    kind: str
+
+
+def _parse_entry(line: bytes) -> MountEntry:
+    device, root, point, options = (os.fsdecode(_unescaped(field)) for field in line.split(b" ")[2:6])
+    kind = line.partition(b" - ")[2].partition(b" ")[0]
+    return MountEntry((device, root), point, options.startswith("ro"), os.fsdecode(kind))
+
+
+def read_mount_table(process: str) -> list[MountEntry]:
+    """`process` is the name of a directory in /proc."""
+    return [_parse_entry(line) for line in Path(f"/proc/{process}/mountinfo").read_bytes().split(b"\n") if line]
+
+
+def find_content(path: Path) -> tuple[str, str]:
+    """Return the `MountEntry.content` of a bind of this path. It is empty for a path in another mount namespace."""
+    with opened(path, os.O_PATH) as fd:
+        real = os.readlink(f"/proc/self/fd/{fd}")
+        mount_id = Path(f"/proc/self/fdinfo/{fd}").read_bytes().partition(b"mnt_id:")[2].split()[0]
+        with open("/proc/thread-self/mountinfo", "rb") as table:
+            line = next((line for line in table if line.startswith(mount_id + b" ")), None)
+    if line is None:
+        return "", ""
+    entry = _parse_entry(line)
+    device, root = entry.content
+    return device, os.path.normpath(os.path.join(root, os.path.relpath(real, entry.point)))
 
 
 def mount_points() -> list[Path]:
