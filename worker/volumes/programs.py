@@ -27,8 +27,6 @@ ERROR_BYTES = 4096
 _PACKAGES = {"bwrap": "bubblewrap", "ssh": "openssh-client"}
 _PLACING = f'{{ echo {COPY_PROGRAM} >/proc/self/oom_score_adj; echo 0 >"$0"; }} 2>/dev/null; exec "$@"'
 """The child does this itself, before it can fork or allocate. It also runs where the kernel refuses either step."""
-_KILLED = (-signal.SIGKILL, 128 + signal.SIGKILL)
-"""bubblewrap passes its child's signal on as a shell does."""
 _PROGRESS_BYTES = 16 * 1024
 _PROGRESS_CPU_SHARE = 0.02
 """Both are more than a waiting restic uses in two minutes to renew its lock and to collect garbage."""
@@ -55,7 +53,7 @@ class Child(NamedTuple):
 
     async def result(self) -> tuple[int, str]:
         code, errors = await self.process.wait(), await self.errors
-        if code in _KILLED:
+        if code in bubblewrap.KILLED:
             errors = f"{self.name} was killed: node {socket.gethostname()} may be out of memory\n{errors}"
         return code, errors
 

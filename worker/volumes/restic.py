@@ -26,7 +26,7 @@ from worker.engine.files import pathcalls
 from worker.engine.files.descriptors import closing_fd
 from worker.engine.reserve.usage import host_memory
 from worker.engine.runtime import bubblewrap
-from worker.volumes import programs, sftp, watchdog
+from worker.volumes import localrepository, programs, sftp, watchdog
 
 T = TypeVar("T")
 
@@ -238,7 +238,7 @@ class Restic:
         # restic assembles its files in TMPDIR, and /tmp is in memory on many hosts.
         self._cache.mkdir(mode=0o700, exist_ok=True)
         environment |= {"TMPDIR": str(self._cache), **_memory_settings()}
-        sandbox = self._sandbox(words, directory) if bubblewrap.is_available("restic") else None
+        sandbox = await self._choose_sandbox(words, directory)
         async with AsyncExitStack() as stack:
             options: list[str] = []
             descriptors: list[int] = []
@@ -270,18 +270,17 @@ class Restic:
                     "did not respond"
                 ) from None
 
-    def _sandbox(self, words: Sequence[str], directory: Path | None) -> bubblewrap.Sandbox:
+    async def _choose_sandbox(self, words: Sequence[str], directory: Path | None) -> bubblewrap.Sandbox | None:
         """Others can write to a repository, so it must not be able to make restic touch the rest of the host.
 
-        Directories keep their paths, because restic records them in snapshots and names them in errors.
+        Directories keep their paths, because restic records them in snapshots and names them in errors. Returns
+        None on a host where restic cannot run in a sandbox.
         """
         readable = {str(sftp.COMMAND): sftp.COMMAND}
         writable = {str(self._cache): self._cache}
-        if self._location.startswith("/"):
-            (readable if _only_reads(words) else writable)[self._location] = Path(self._location)
         if directory is not None:
             (writable if words[0] == "restore" else readable)[os.path.realpath(directory)] = directory
-        return bubblewrap.Sandbox(
+        sandbox = bubblewrap.Sandbox(
             _CAPABILITIES.get(words[0], ("DAC_OVERRIDE",)),
             readable,
             writable,
@@ -292,6 +291,14 @@ class Restic:
             # for live.
             shares_processes=True,
         )
+        if not await bubblewrap.can_confine(programs.require("restic"), sandbox):
+            return None
+        if not self._location.startswith("/"):
+            return sandbox
+        parts = await pathcalls.run(self._location, functools.partial(localrepository.find_parts, self._location))
+        if _only_reads(words):
+            return msgspec.structs.replace(sandbox, readable=readable | parts)
+        return msgspec.structs.replace(sandbox, writable=writable | parts)
 
 
 def _only_reads(words: Sequence[str]) -> bool:

@@ -1,5 +1,6 @@
 """`shoald volume` on a host without a swarm, against real SFTP and S3 servers."""
 
+import contextlib
 import json
 import os
 import subprocess
@@ -8,12 +9,16 @@ import sys
 import pytest
 
 from lab.paths import ROOT
+from tests.integration.runtime.test_userns import OWN_ETC
 from tests.integration.shoald import running
 from tests.integration.sshhost import PORT, SSHD, SshHost
+from tests.integration.volumes.test_backups import plain_restic
 from tests.site import packages
+from tests.support.privateca import issue_certificate
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.root
+S3_CREDENTIALS = "RESTIC_PASSWORD=secret\nAWS_ACCESS_KEY_ID=user\nAWS_SECRET_ACCESS_KEY=password\n"
 
 
 def volume(api, *words):
@@ -80,25 +85,69 @@ def test_sftp_with_the_ssh_configuration_of_the_host(tmp_path):
         check_round_trip(api, f"sftp://root@localhost:{PORT}/{tmp_path}/repository", credentials)
 
 
-@pytest.mark.skipif(not packages.has_micromamba(), reason="micromamba is missing: it fetches MinIO from conda-forge")
-def test_s3(tmp_path):
-    channel = ("--override-channels", "-c", "conda-forge", "--root-prefix", tmp_path / "mamba")
-    create = ("micromamba", "create", "--yes", *channel, "--prefix", tmp_path / "env", "minio-server")
+def test_a_host_on_which_bubblewrap_cannot_run(tmp_path):
+    repository = tmp_path / "repository"
+    plain_restic(repository, "init")
+    (credentials := tmp_path / "backup.env").write_text("RESTIC_PASSWORD=secret")
+    (tmp_path / "bwrap").write_text("#!/bin/sh\necho 'bwrap: pivot_root: Invalid argument' >&2; exit 1\n")
+    (tmp_path / "bwrap").chmod(0o755)
+    with running(before=f"PATH={tmp_path}:$PATH; ") as api:
+        listed = volume(api, "backups", "--repository", repository, "--credentials", credentials)
+        assert listed.returncode == 0, listed.stderr
+        assert "pivot_root: Invalid argument" in api.path.with_name("log").read_text()
+
+
+@pytest.fixture(scope="module")
+def minio(tmp_path_factory):
+    if not packages.has_micromamba():
+        pytest.skip("micromamba is missing: it fetches MinIO from conda-forge")
+    directory = tmp_path_factory.mktemp("minio")
+    channel = ("--override-channels", "-c", "conda-forge", "--root-prefix", directory / "mamba")
+    create = ("micromamba", "create", "--yes", *channel, "--prefix", directory / "env", "minio-server")
     packages.run(*create, env={"MAMBA_REGISTER_ENVS": "false"})
-    credentials = tmp_path / "backup.env"
-    credentials.write_text("RESTIC_PASSWORD=secret\nAWS_ACCESS_KEY_ID=user\nAWS_SECRET_ACCESS_KEY=password\n")
+    return directory / "env/bin/minio"
+
+
+@contextlib.contextmanager
+def serving_s3(api, minio, directory):
+    """The server uses TLS if `directory/tls` has a certificate."""
     account = {
         "MINIO_ROOT_USER": "user",
         "MINIO_ROOT_PASSWORD": "password",
         "MINIO_UPDATE": "off",
-        "HOME": str(tmp_path),
+        "HOME": str(directory),
     }
-    with running() as api, (tmp_path / "log").open("w") as log:
-        enter = ["nsenter", "-t", str(api.pid), "--net"]
-        serve = [*enter, tmp_path / "env/bin/minio", "server", "--address", "127.0.0.1:9000", tmp_path / "buckets"]
-        with subprocess.Popen(serve, env=os.environ | account, stdout=log, stderr=log) as server:
-            try:
-                until(lambda: "API:" in (tmp_path / "log").read_text(), what="MinIO")
-                check_round_trip(api, "s3:http://127.0.0.1:9000/backups", credentials)
-            finally:
-                server.kill()
+    enter = ["nsenter", "-t", str(api.pid), "--net"]
+    options = ["--address", "127.0.0.1:9000", "--certs-dir", directory / "tls"]
+    serve = [*enter, minio, "server", *options, directory / "buckets"]
+    with (
+        (directory / "log").open("w") as log,
+        subprocess.Popen(serve, env=os.environ | account, stdout=log, stderr=log) as server,
+    ):
+        try:
+            until(lambda: "API:" in (directory / "log").read_text(), what="MinIO")
+            yield
+        finally:
+            server.kill()
+
+
+def test_s3(minio, tmp_path):
+    (credentials := tmp_path / "backup.env").write_text(S3_CREDENTIALS)
+    with running() as api, serving_s3(api, minio, tmp_path):
+        check_round_trip(api, "s3:http://127.0.0.1:9000/backups", credentials)
+
+
+def test_s3_with_a_private_authority_in_the_credentials_or_on_the_host(minio, tmp_path):
+    issue_certificate(tmp_path / "tls")
+    repository = "s3:https://127.0.0.1:9000/backups"
+    credentials = tmp_path / "backup.env"
+    credentials.write_text(S3_CREDENTIALS + (tmp_path / "tls/ca.crt").read_text())
+    with running(before=OWN_ETC) as api, serving_s3(api, minio, tmp_path):
+        check_round_trip(api, repository, credentials)
+        credentials.write_text(S3_CREDENTIALS)
+        list_backups = ("backups", "--repository", repository, "--credentials", credentials)
+        assert "unknown authority" in volume(api, *list_backups).stderr
+        os.symlink(tmp_path / "tls/ca.crt", f"/proc/{api.pid}/root/etc/ssl/certs/private-authority.pem")
+        listed = volume(api, *list_backups)
+        assert "shop" in listed.stdout, listed.stderr
+        assert "without a sandbox" not in api.path.with_name("log").read_text()

@@ -213,6 +213,19 @@ async def test_restic_sees_only_its_directories_and_a_restore_cannot_change_the_
     assert list(tmp_path.rglob("written")) == []
 
 
+async def test_a_repository_whose_parts_are_links_to_another_disk(node, location, tmp_path):
+    disk = location.rename(tmp_path / "disk")
+    location.mkdir()
+    for part in disk.iterdir():
+        (location / part.name).symlink_to(part)
+    ((await volume(node)) / "file").write_text("content")
+    made = await node.backups.run(order(location))
+    assert plain_restic(disk, "dump", made.snapshot, "/data/file") == b"content"
+    (node.local.store.data("data") / "file").unlink()
+    await restore(node, location, made.snapshot)
+    assert (node.local.store.data("data") / "file").read_text() == "content"
+
+
 async def test_a_lock_names_a_process_of_the_host_and_an_interrupted_restic_removes_it(node, location):
     ((await volume(node)) / "file").write_text("data")
     await node.backups.run(order(location))

@@ -35,6 +35,7 @@ from tests.simulation.system.loop import Thread, current_process
 from tests.simulation.system.network import Stream
 from worker.engine.files import openat2
 from worker.engine.registry.pull import Puller
+from worker.engine.runtime import bubblewrap
 from worker.engine.volumes.local import LocalDirectories
 from worker.volumes import directories, filesystems, indexes
 from worker.volumes.backups import Backups
@@ -148,6 +149,7 @@ def _programs(world):
     LocalDirectories.mount = lambda storage, name, plan: None  # a volume with options is a plain directory here
     has_real_data, directories._has_data = directories._has_data, has_data
     worker.volumes.programs.require = lambda program: program
+    bubblewrap.can_confine = programs.can_confine
     worker.volumes.programs.output = partial(programs.output, world.repository)
     worker.volumes.rsync.send, worker.volumes.rsync.receive = programs.rsync_send, programs.rsync_receive
     _replace_everywhere(indexes.Index, programs.Index)

@@ -131,6 +131,10 @@ def _printed(value):
     return 0, json.dumps(value).encode(), ""
 
 
+async def can_confine(program, sandbox):
+    return False
+
+
 async def output(repository, argv, environment=None, stall_s=0, cwd="/", **_sandbox_options):
     match argv[0]:
         case "restic":

@@ -132,9 +132,10 @@ async def _run(git: str, directory: Path, *args: str, more: Mapping[str, str] | 
         "GIT_SSH_COMMAND": _SSH,
         **(more or {}),
     }
-    if not bubblewrap.is_available("git"):
+    sandbox = _sandbox(directory, environment.get("SSH_AUTH_SOCK"))
+    if not await bubblewrap.can_confine(git, sandbox):
         return await _communicate([git, *args], directory, environment)
-    async with bubblewrap.command(git, args, _sandbox(directory, environment.get("SSH_AUTH_SOCK"))) as command:
+    async with bubblewrap.command(git, args, sandbox) as command:
         return await _communicate(command.argv, directory, environment, command.descriptors)
 
 

@@ -12,9 +12,10 @@ import errno
 import logging
 import os
 import shutil
+import signal
 import sys
 from collections.abc import AsyncIterator, Mapping, Sequence
-from contextlib import ExitStack, asynccontextmanager
+from contextlib import ExitStack, asynccontextmanager, suppress
 from functools import cache
 from pathlib import Path
 from typing import Final, NamedTuple
@@ -27,8 +28,13 @@ from worker.engine.runtime import apparmor, seccomp
 
 log = logging.getLogger(__name__)
 
+KILLED: Final = (-signal.SIGKILL, 128 + signal.SIGKILL)
+"""Exit codes. bubblewrap passes its child's signal on as a shell does."""
 _PROFILE: Final = Path(__file__).with_name("shoal-sandbox.apparmor")
 _SYSTEM: Final = ("/usr", "/bin", "/lib", "/lib64", "/etc/ld.so.cache")
+_PREFIX_PARTS: Final = ("bin", "lib", "lib64", "libexec", "share/git-core", "ssl/cacert.pem")
+"""What a program outside /usr gets of the prefix that it is installed in. The prefix itself may be a home directory."""
+_CERTIFICATES: Final = Path("/etc/ssl/certs")
 _USER_FILES: Final = ("/etc/passwd", "/etc/group", "/etc/nsswitch.conf")
 _NETWORK_FILES: Final = (
     *("/etc/resolv.conf", "/etc/hosts", "/etc/host.conf", "/etc/gai.conf", "/etc/services", "/etc/protocols"),
@@ -40,6 +46,9 @@ _NETWORK_FILES: Final = (
 """What resolves names and verifies servers, on all distributions. The directories of private keys are not in it."""
 _CALLS_ON_OTHER_PROCESSES: Final = frozenset({"ptrace", "process_vm_readv", "process_vm_writev", "pidfd_getfd"})
 _ALLOW, _ERRNO = 0x7FFF0000, 0x00050000  # actions of libseccomp
+
+_working_kinds: set[tuple[str, tuple[str, ...], bool]] = set()
+"""The programs that have started in a sandbox, with its capabilities and whether it had the network."""
 
 
 class Sandbox(msgspec.Struct, frozen=True):
@@ -77,12 +86,51 @@ class _Info(msgspec.Struct, rename="kebab"):
     child_pid: int
 
 
-def is_available(program: str) -> bool:
-    """Whether bubblewrap is installed. It is optional, so the caller then runs `program` without a sandbox."""
-    if shutil.which("bwrap") is not None:
+async def can_confine(program: str, sandbox: Sandbox) -> bool:
+    """Whether git or restic, given by its path, starts in a sandbox of this kind. If not, the caller runs it without
+    one: bubblewrap is optional, and a host may deny it its namespaces.
+
+    The trial has none of the sandbox's files, so no repository can make it fail. A success is final.
+    """
+    kind = (os.path.realpath(program), tuple(sandbox.capabilities), sandbox.has_network)
+    if kind in _working_kinds:
         return True
-    log.warning("bubblewrap is not installed, so a program runs without a sandbox program=%s", program)
+    if shutil.which("bwrap") is None:
+        log.warning("bubblewrap is not installed, so a program runs without a sandbox program=%s", program)
+        return False
+    empty = msgspec.structs.replace(sandbox, readable={}, writable={}, files={}, host_files=())
+    try:
+        code, errors = await _print_version(program, empty)
+    except (Internal, OSError) as error:
+        code, errors = 1, str(error)
+    if code == 0:
+        _working_kinds.add(kind)
+    # A lack of memory, which a container can cause, says nothing about the sandbox.
+    if code == 0 or code in KILLED:
+        return True
+    log.warning("bubblewrap fails, so a program runs without a sandbox program=%s error=%r", program, errors.strip())
     return False
+
+
+async def _print_version(program: str, sandbox: Sandbox) -> tuple[int, str]:
+    """Return the exit code and the standard error."""
+    async with command(program, ["version"], sandbox) as trial:
+        process = await asyncio.create_subprocess_exec(
+            *trial.argv,
+            pass_fds=trial.descriptors,
+            cwd="/",
+            env={"PATH": os.environ.get("PATH", os.defpath)},
+            stdin=asyncio.subprocess.DEVNULL,
+            stdout=asyncio.subprocess.DEVNULL,
+            stderr=asyncio.subprocess.PIPE,
+        )
+        try:
+            _, errors = await process.communicate()
+        finally:
+            with suppress(ProcessLookupError):
+                process.kill()
+            code = await process.wait()
+    return code, errors.decode(errors="replace")
 
 
 @asynccontextmanager
@@ -143,7 +191,7 @@ def _mounts(program: Path, sandbox: Sandbox) -> list[str]:
     if sandbox.knows_users:
         host_files += _USER_FILES
     if sandbox.has_network:
-        host_files += _NETWORK_FILES
+        host_files += [*_NETWORK_FILES, *_find_linked_certificates()]
         words += ["--dev-bind", "/dev/urandom", "/dev/urandom"]
     words += [word for path in host_files for word in ("--ro-bind-try", path, path)]
     binds = [(inside, "--ro-bind", path) for inside, path in sandbox.readable.items()]
@@ -152,17 +200,28 @@ def _mounts(program: Path, sandbox: Sandbox) -> list[str]:
     return words + [word for inside, option, path in sorted(binds) for word in (option, str(path), inside)]
 
 
+def _find_linked_certificates() -> list[str]:
+    """Return the certificates that an administrator has linked into the system's directory from elsewhere."""
+    if not _CERTIFICATES.is_dir():
+        return []
+    links = [entry for entry in _CERTIFICATES.iterdir() if entry.is_symlink()]
+    targets = {os.path.normpath(_CERTIFICATES / link.readlink()) for link in links}
+    present = tuple(f"{directory}/" for directory in (*_SYSTEM, *_NETWORK_FILES))
+    return sorted(target for target in targets if not target.startswith(present) and os.path.isfile(target))
+
+
 def _programs(program: Path) -> list[str]:
-    words = []
     prefixes = {program.parent.parent, Path(sys.base_prefix).resolve()}
-    for path in (*map(Path, _SYSTEM), *(prefix for prefix in prefixes if not prefix.is_relative_to("/usr"))):
+    paths = {Path(path) for path in _SYSTEM}
+    paths |= {prefix / part for prefix in prefixes if not prefix.is_relative_to("/usr") for part in _PREFIX_PARTS}
+    if paths.isdisjoint(program.parents):
+        paths.add(program)
+    words = []
+    for path in sorted(paths):
         if path.is_symlink() and path.is_dir():
             words += ["--symlink", str(path.readlink()), str(path)]
-        elif path.exists() and path != Path("/"):
+        elif path.exists():
             words += ["--ro-bind", str(path), str(path)]
-    # The prefix of a program such as /opt/restic is the host's root, which the sandbox must not have.
-    if program.parent.parent == Path("/"):
-        words += ["--ro-bind", str(program), str(program)]
     return words
 
 

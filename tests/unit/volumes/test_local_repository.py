@@ -1,0 +1,50 @@
+"""Which targets of a local repository's links restic gets in its sandbox."""
+
+import pytest
+
+from api.errors import InvalidArgument
+from worker.volumes.localrepository import find_parts
+
+NAME = "ab" * 32
+
+
+@pytest.fixture
+def repository(tmp_path):
+    for name in ("repository", "disk"):
+        (tmp_path / name).mkdir()
+    return tmp_path / "repository"
+
+
+def test_a_repository_without_links_out_has_one_part(repository):
+    (repository / "data/ab").mkdir(parents=True)
+    (repository / "locks").symlink_to("data")
+    (repository / "index").symlink_to("/missing")
+    (repository / "other").symlink_to(repository.parent)
+    assert find_parts(str(repository)) == {str(repository): repository}
+
+
+def test_a_part_is_at_the_path_that_its_link_has_in_the_sandbox(repository, tmp_path):
+    """The location is a link too, so `..` is another directory in the sandbox than on the host."""
+    for name in ("disk/lost+found", "second"):
+        (tmp_path / name).mkdir()
+    (tmp_path / "second" / NAME).touch()
+    (repository / "data").symlink_to("../disk")
+    (tmp_path / "disk/ab").symlink_to("../second")
+    (tmp_path / "links").mkdir()
+    (tmp_path / "links/backup").symlink_to(repository)
+    assert find_parts(f"{tmp_path}/links/backup") == {
+        f"{tmp_path}/links/backup": tmp_path / "links/backup",
+        f"{tmp_path}/links/disk": tmp_path / "disk",
+        f"{tmp_path}/links/second": tmp_path / "second",
+    }
+
+
+@pytest.mark.parametrize(
+    ("link", "target"), [("data", "disk"), ("locks", "disk"), ("keys", "disk/config"), ("config", "disk/config")]
+)
+def test_a_link_to_other_files_is_refused(repository, tmp_path, link, target):
+    for name in (NAME, "config"):
+        (tmp_path / "disk" / name).touch()
+    (repository / link).symlink_to(tmp_path / target)
+    with pytest.raises(InvalidArgument, match=f"{link} is a symbolic link to {tmp_path / target}"):
+        find_parts(str(repository))
