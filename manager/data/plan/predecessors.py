@@ -66,6 +66,9 @@ class Predecessors:
         matches = [(mount, self._recorded(service, mount, dropped)) for mount in service.mounts]
         if service.before is not None and all(earlier is not None for _, earlier in matches):
             return matches
+        owners = [earlier.service for _, earlier in matches if earlier is not None]
+        if service.before is None and owners and owners[0] in plan.request.leaving:
+            matches = [(mount, earlier or self._path_of(owners[0], mount, service)) for mount, earlier in matches]
         renamed = self._renamed_candidates(service)
         return [(mount, self._choose(service, earlier, _guess_rename(mount, renamed))) for mount, earlier in matches]
 
@@ -103,6 +106,13 @@ class Predecessors:
         if at_path is None or not is_successor or self._indexes[name].kept_places:
             return None
         return at_path
+
+    def _path_of(self, name: str, mount: RecordedMount, service: Planned) -> Predecessor | None:
+        """Return the data that a renamed service had at this path, also if it now mounts that data at another one."""
+        at_path = self._at_same_path(name, mount, service)
+        if at_path is None or not any(own.place == at_path.place for own in service.mounts):
+            return None
+        return Predecessor(name, at_path)
 
     def _is_taken_over(self, mount: RecordedMount) -> bool:
         """Return whether a service that did not have this data gets it."""

@@ -58,7 +58,14 @@ def test_correcting_a_mount_path_does_not_leave_the_rows_in_the_volume_of_the_im
     assert not refusals(swarm, {"/pg/data": "data"}, copy("data", "w1"), copy("auto", "w1", empty=True), name=name)
 
 
-def test_the_same_by_a_docker_command_is_a_fault():
+def test_a_renamed_service_does_not_leave_its_path_to_the_volume_of_the_image():
+    swarm = deployed({"/pg/data": "data"})
+    (refusal,) = refusals(swarm, {"/pg": "data", "/pg/data": "auto"}, *filled("data"), name="pg")
+    assert "is in volume data, but it would mount volume auto" in refusal.text
+    assert not refusals(swarm, {"/pg/data": "data", "/pg/data/cache": "cache"}, *filled("data"), name="pg")
+
+
+def test_correcting_a_mount_path_by_a_docker_command_is_a_fault():
     swarm = deployed({"/typo": "data", "/pg/data": "auto"})
     before = swarm.view.service_named("s_db")
     (spec,) = specs_of({"db": mounts({"/pg/data": "data"})})
