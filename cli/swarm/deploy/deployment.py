@@ -14,6 +14,7 @@ from api.client.client import Client
 from api.errors import Cancelled, Conflict, InvalidArgument, NotInSwarm, ShoalError
 from api.types.dataplan import DataPlan, DataRequest, DataService, RefusalCode
 from api.types.labels import CANARY
+from api.types.mountsharing import has_writable_data
 from api.types.stacks import Result, ResultBody, RevisionBody, SetVariable, StackHistory
 from api.types.swarm import PinnedImage, ServiceSpec
 from api.types.swarm_views import TaskView
@@ -32,13 +33,13 @@ from cli.swarm.deploy.changes import Changes, remove_old_versions
 from cli.swarm.deploy.handover import has_started
 from cli.swarm.deploy.interruptions import has_left_data, undo_interrupted
 from cli.swarm.deploy.lock import Lock, history_of
-from cli.swarm.deploy.model import IMAGE_ID, Stack, StackService
+from cli.swarm.deploy.model import IMAGE_ID, Stack, StackService, mounts_of
 from cli.swarm.deploy.notes import digest, grouped
 from cli.swarm.deploy.readback import changes_by_others
 from cli.swarm.deploy.revert import Present, Revert, before_deployment, is_migration, with_present_protection
 from cli.swarm.deploy.rollout import CONTINUES, Rollout
 from cli.swarm.deploy.selection import with_dependencies
-from cli.swarm.deploy.sitecheck import SiteBroken, SiteCheck
+from cli.swarm.deploy.sitecheck import SiteBroken, SiteCheck, is_listening
 from cli.swarm.deploy.swarm import Deployed, services_of
 from cli.swarm.deploy.verdict import ALLOW_BROKEN
 from cli.swarm.deploy.withdrawals import Withdrawal
@@ -500,7 +501,9 @@ class Deployment:
         if earlier.present != before.present:
             output.note("that includes the changes of the interrupted deployment before it")
         try:
-            kept = self._restore(failed, earlier)
+            starting = self._find_interrupted_starts(failed, before, earlier)
+            report += [f"{name}: was not restored, because it is still starting" for name in starting]
+            kept = self._restore(failed, earlier, untouched=starting)
         except ShoalError as again:
             return Result.FAILED, [f"failed to restore {self._name}: {again.message}"]
         report += [line for lines in kept.values() for line in lines]
@@ -508,6 +511,16 @@ class Deployment:
             lines = [*report, f"the rest of {self._name} was restored, apart from jobs and data"]
             return Result.FAILED, list(map(output.printable, lines))
         return Result.REVERTED, [f"{self._name} was restored, apart from jobs and data"]
+
+    def _find_interrupted_starts(self, failed: Changes, before: StackHistory, earlier: StackHistory) -> list[str]:
+        """Returns the services that only an interrupted deployment has changed, and that may still be migrating their
+        data. Their earlier version must not start on those files."""
+        names = []
+        for spec in before.present:
+            is_interrupted = spec not in earlier.present and spec.name not in failed.submitted
+            if is_interrupted and has_writable_data(mounts_of(spec)) and not is_listening(self._client, spec.name):
+                names.append(spec.name)
+        return names
 
     def _restore(self, failed: Changes, before: StackHistory, untouched: Collection[str] = ()) -> dict[str, list[str]]:
         """Undoes only the deployment's own changes. A service that another command has changed too stays as it is,

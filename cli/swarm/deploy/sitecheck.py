@@ -68,7 +68,7 @@ class SiteCheck:
         self.working = {name: address for name, address in addresses.items() if address.works}
         if self.working:
             existing = self._suspects.keys() & self._changes.current.keys()
-            self._has_listened = {name for name in existing if self._listens(name)}
+            self._has_listened = {name for name in existing if is_listening(self._client, name)}
 
     def await_verdict(self, timeout_s: float) -> None:
         """Returns once each address that worked works again, or has left the stack. Raises SiteBroken."""
@@ -112,7 +112,7 @@ class SiteCheck:
         is_server = verdict.may_explain(address, name, is_new=is_new, has_listened=name in self._has_listened)
         # A program that responds has opened its port, also if a node of release 0.5.0 does not say so.
         has_responded = name == address.service and address.is_program_error
-        return is_server and not has_responded and not self._listens(name)
+        return is_server and not has_responded and not is_listening(self._client, name)
 
     def _describe_failure(self, broken: list[Address], starting: list[str], waited_s: float) -> SiteBroken:
         changes = self._changes
@@ -140,12 +140,6 @@ class SiteCheck:
         running = [task for task in tasks if task.status.state == "running"]
         return read_log(self._client, running[-1]) if running else []
 
-    def _listens(self, name: str) -> bool:
-        return self._read_report(name).listens
-
-    def _read_report(self, name: str) -> ServiceReport:
-        return retried(lambda: self._client.get("/swarm/status", list[ServiceReport], service=name))[0]
-
     def _try_services(self, services: Collection[Deployed]) -> dict[str, Address]:
         addresses = {}
         for service in services:
@@ -161,7 +155,7 @@ class SiteCheck:
         addresses = [*self._try_urls(service), *self._try_ports(service)]
         if all(address.works for address in addresses):
             return addresses
-        canary = self._read_report(spec.name).canary
+        canary = _read_report(self._client, spec.name).canary
         if replicas_of(spec, None) and not (canary is not None and canary.waiting):
             return addresses
         return [msgspec.structs.replace(address, is_off_on_purpose=True) for address in addresses]
@@ -197,3 +191,12 @@ class SiteCheck:
             yield Address(
                 name=verdict.name_port(port), service=service.spec.name, works=port not in closed, state=state
             )
+
+
+def is_listening(client: Client, name: str) -> bool:
+    """Whether the service has tasks that serve, and each has opened a port."""
+    return _read_report(client, name).listens
+
+
+def _read_report(client: Client, name: str) -> ServiceReport:
+    return retried(lambda: client.get("/swarm/status", list[ServiceReport], service=name))[0]

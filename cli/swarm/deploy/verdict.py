@@ -107,17 +107,26 @@ def choose_returning(
     """
     # The old versions may call a service that has been removed or renamed, so they cannot return without it.
     if removed:
-        return {*suspects, *removed} if any(map(_rolls_back, suspects.values())) else set()
+        returning = {
+            name
+            for name, spec in suspects.items()
+            if name not in current or (_rolls_back(spec) and (name in owners or not _may_have_upgraded_data(spec)))
+        }
+        return returning | set(removed) if any(_rolls_back(suspects[name]) for name in returning) else set()
     in_file = {service.spec.name for service in stack.services}
     related = with_dependencies(stack, in_file & set(owners)) & suspects.keys()
     returning = set()
     for name in related or suspects:
         spec = suspects[name]
-        # A database may have upgraded its files, and nothing shows that it is the cause.
-        is_spared = name not in current or has_writable_data(mounts_of(spec))
+        is_spared = name not in current or _may_have_upgraded_data(spec)
         if _rolls_back(spec) and (name in owners or not is_spared):
             returning.add(name)
     return returning
+
+
+def _may_have_upgraded_data(spec: ServiceSpec) -> bool:
+    """The old version of a database may damage such files, and nothing shows that the new one is the cause."""
+    return has_writable_data(mounts_of(spec))
 
 
 def _rolls_back(spec: ServiceSpec) -> bool:

@@ -290,6 +290,18 @@ async def atomic_restores_what_an_interrupted_deployment_has_changed(user):
 
 
 @case
+async def atomic_does_not_stop_a_migration_that_an_interrupted_deployment_has_begun(user):
+    world, api = user.world, replace(API, volume="data", starts=behaviors.QUICKLY)
+    await start_with(user, WEB, api)
+    migrating = replace(api, build=2, setting=2, starts=behaviors.MIGRATES)
+    await interrupt_deployment(user, WEB, migrating)
+    (container,) = world.containers(API.full_name)
+    output = await deploy(user, WEB, migrating, options=["--atomic", "--timeout=5"], status=1)
+    assert "shop_api: was not restored, because it is still starting" in output, output
+    assert world.containers(API.full_name) == [container]
+
+
+@case
 async def atomic_keeps_an_interrupted_version_that_has_served_for_hours(user):
     world, web = user.world, replace(WEB, depends_on=("api",), check_interval="1s")
     await start_with(user, web, API)

@@ -62,12 +62,12 @@ def test_only_an_address_that_works_is_worth_a_question():
     assert not withdrawal.works([Address(name="https://b.test", host="b.test", service="s_a", works=True)])
 
 
-def returning(services, changed):
+def returning(services, changed, removed=()):
     stack, _ = stack_of(services)
     specs = specs_of(services)
     current = {name: Deployed("id", 1, spec) for name, spec in specs.items()}
     suspects = verdict.find_suspects([specs[name] for name in changed], current, changed)
-    return verdict.choose_returning({"s_web"}, suspects, stack, current, [])
+    return verdict.choose_returning({"s_web"}, suspects, stack, current, removed)
 
 
 def test_the_site_and_its_dependencies_return_but_no_database_and_no_other_site():
@@ -75,6 +75,11 @@ def test_the_site_and_its_dependencies_return_but_no_database_and_no_other_site(
     services = {"web": PORT | needs, "api": {}, "db": DATA, "blog": routed("blog.test")}
     assert returning(services, ["s_web", "s_api", "s_db", "s_blog"]) == {"s_web", "s_api"}
     assert returning(services, ["s_db"]) == set()
+
+
+def test_a_removed_service_returns_with_the_site_but_no_database_does():
+    services = {"web": PORT, "api": {}, "db": DATA}
+    assert returning(services, ["s_web", "s_api", "s_db"], ["s_old"]) == {"s_web", "s_api", "s_old"}
 
 
 def test_without_a_declared_dependency_each_changed_service_may_be_the_cause():
