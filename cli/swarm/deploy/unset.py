@@ -48,6 +48,21 @@ def find_emptied(
     return list(dict.fromkeys(emptied))
 
 
+def find_dropped(stack: str, config: Json, current: Mapping[str, Deployed]) -> list[tuple[str, str]]:
+    """As `find_emptied`, for variables that are listed without a value. Compose passes the caller's on, and does not
+    warn if there is none."""
+    dropped = []
+    for key, service in config["services"].items():
+        before = current.get(service_name(stack, key))
+        if before is None:
+            continue
+        running = _running_values(before.spec)
+        for name, value in (service.get("environment") or {}).items():
+            if value is None and running.get(name):
+                dropped.append((name, f"{before.spec.name}: {name} is not set, which would empty {name}"))
+    return dropped
+
+
 def _values(service: Json) -> dict[str, str | None]:
     """By what each is called. The words of a command are on separate lines."""
     labels = (service.get("labels") or {}) | ((service.get("deploy") or {}).get("labels") or {})

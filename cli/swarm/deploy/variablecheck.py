@@ -40,6 +40,12 @@ def check_variables(
     else:
         updated = {name: service for name, service in current.items() if name in deployed}
         comparison = Comparison(unset.find_emptied(stack.name, config, project.with_marks(unset.mark), updated))
+        dropped = unset.find_dropped(stack.name, config, updated)
+        # Beside an env file it is a switch that has been turned off. Without any, that file may be what is missing.
+        if any(sources.project_files.values()):
+            comparison.notes += [f"the variable {name} is no longer set" for name in dict(dropped)]
+        else:
+            comparison.refusals += dropped
     refusals = [(name, text) for name, text in comparison.refusals if name not in allowed]
     if refusals:
         flags = " ".join(dict.fromkeys(f"{ALLOW_UNSET}={name}" for name, _ in refusals))

@@ -46,7 +46,6 @@ def test_an_unset_variable_does_not_empty_a_value(running, file):
         ({}, {"PASSWORD": PASSWORD}),
         ({"PASSWORD": ""}, {"PASSWORD": PASSWORD}),
         ({"PASSWORD": "x"}, {"PASSWORD": ""}),
-        ({"MAINTENANCE": "1"}, {"MAINTENANCE": None}),
         ({"URL": "pg://u:@db"}, {"URL": f"pg://u:{PASSWORD}@db"}),
         ({"URL": "pg://u:@db"}, {"URL": f"pg://u:{PASSWORD}@db2"}),
     ],
@@ -58,6 +57,14 @@ def test_a_variable_that_was_never_set_or_is_emptied_on_purpose_passes(running, 
 @pytest.mark.parametrize("running", ["UTC", "an earlier default"])
 def test_a_value_with_a_default_passes_although_another_use_has_none(running):
     assert emptied({"environment": {"TZ": running}}, {"environment": {"TZ": PASSWORD}}, default="UTC") == []
+
+
+@pytest.mark.parametrize(("value", "expected"), [(None, ["PASSWORD"]), ("", []), ("y", [])])
+def test_a_variable_that_is_passed_on_is_missed_without_a_record(value, expected):
+    stack, _ = stack_of({"a": {"environment": {"PASSWORD": "x"}}})
+    config = {"services": {"a": {"environment": {"PASSWORD": value, "NEW": None}}}}
+    current = {"s_a": Deployed("id", 1, stack.services[0].spec)}
+    assert [name for name, _ in unset.find_dropped("s", config, current)] == expected
 
 
 class Manager:
