@@ -15,6 +15,7 @@ from typing import Final
 
 import msgspec
 
+from api.types.labels import PORT_CHECK
 from api.types.lease import is_exclusive
 from api.types.objects import (
     MISPLACED,
@@ -265,6 +266,8 @@ def find_awaited_ports(context: Context, serving: Task | None) -> list[int]:
     ports = httplabels.backend_ports(context.service.spec.labels)
     if serving is None or len(ports) < 2 or context.allows_closed_ports:
         return []
+    if serving.labels.get(PORT_CHECK) == "false":
+        return []  # nobody has tried its ports, so none is known to be open
     open_ports = set(httplabels.backend_ports(serving.labels)) - set(serving.status.closed_ports)
     return [port for port in ports if port in open_ports]
 

@@ -1,0 +1,28 @@
+"""The ports that a new task must open, because its predecessor has them open."""
+
+from __future__ import annotations
+
+import pytest
+from msgspec.structs import replace
+
+from manager.orchestrator.slots import find_awaited_ports
+from tests.unit.manager import make
+
+ROUTES = {
+    "shoal.http.host": "shop.test",
+    "shoal.http.port": "80",
+    "shoal.http.route.debug.host": "debug.test",
+    "shoal.http.route.debug.port": "9229",
+}
+
+
+@pytest.mark.parametrize(
+    ("old_labels", "closed_ports", "expected"),
+    [({}, [], [80, 9229]), ({}, [9229], [80]), ({"shoal.port-check": "false"}, [], [])],
+)
+def test_only_a_port_that_is_known_to_be_open_is_awaited(old_labels, closed_ports, expected):
+    service = make.service()
+    service = replace(service, spec=replace(service.spec, labels=ROUTES))
+    old = make.task(service)
+    old = replace(old, labels=ROUTES | old_labels, status=replace(old.status, closed_ports=closed_ports))
+    assert sorted(find_awaited_ports(make.context(service), old)) == expected
