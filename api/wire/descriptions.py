@@ -13,6 +13,7 @@ import os
 import re
 from collections.abc import Iterable
 from functools import lru_cache
+from http import HTTPStatus
 from typing import Final
 
 from api.types.auth import LOGIN_REFUSED
@@ -135,6 +136,16 @@ _HTTP: Final = (
     "its release has no HTTP proxy{...}|its release does not serve the routes of {...}",
     "its release lacks the setting {name}|upgrade it",
 )
+_DEPLOYMENTS: Final = (
+    "the deployment of {name} failed|{name}: failed, rolled back|{name}: rolled back|{name}: its last output",
+    "{url} worked before it, and {n} s after it|port {n}/{name} worked before it, and {n} s after it",
+    "accepts connections|refuses connections|If that is intended, pass --allow-broken-addresses",
+    "{name} was restored, apart from jobs and data|the rest of {name} was restored, apart from jobs and data",
+    "{name}: was not restored, because it is still starting|have the new version: {names}|not deployed: {names}",
+    "{name}: is left running, because it may be changing its data|To go back, run shoal rollback {name}",
+    *(f"{status.value} {status.phrase}" for status in HTTPStatus),
+)
+"""These are in the record of a failed revision."""
 _NODES: Final = (
     "WARNING|No {name} limit support|No cpu cfs {name} support|No cpu shares support|No cpuset support",
     "containers can use up the memory and process IDs of this host|host-reserve {...}|containers already use {...}",
@@ -227,7 +238,9 @@ _SEPARATOR: Final = r"\)?(?:: |; | / |, but |, |\. | \(|\Z)"
 @lru_cache(maxsize=1)
 def _patterns() -> tuple[re.Pattern[str], re.Pattern[str]]:
     """Compiled at first use, which keeps it out of the start of every command."""
-    own = _any_of((*_TASKS, *_PLACEMENT, *_VOLUMES, *_HTTP, *_NODES, *_ENDINGS, *_LOOPS, *_OTHER_REASONS))
+    own = _any_of(
+        (*_TASKS, *_PLACEMENT, *_VOLUMES, *_HTTP, *_DEPLOYMENTS, *_NODES, *_ENDINGS, *_LOOPS, *_OTHER_REASONS)
+    )
     return re.compile(own + _SEPARATOR, re.ASCII), re.compile(rf"(?:; {_any_of(_ENDINGS)})+\Z", re.ASCII)
 
 

@@ -77,3 +77,14 @@ def test_no_reason_that_the_managers_write_is_hidden():
 
 def test_each_check_says_whether_its_reasons_quote_errors():
     assert sorted([*descriptions.OWN_CHECKS, *descriptions.QUOTING_CHECKS]) == sorted(CHECKS)
+
+
+def test_readers_see_why_a_deployment_has_failed():
+    for line in (
+        "shop_web: failed, rolled back",
+        "https://shop.test/api worked before it, and 20 s after it: 500 Internal Server Error",
+        "port 8080/tcp worked before it, and 60 s after it: refuses connections",
+        "shop was restored, apart from jobs and data",
+    ):
+        assert descriptions.description(line) == line
+    assert "hunter2" not in descriptions.description("shop_web: failed, rolled back: password hunter2")
