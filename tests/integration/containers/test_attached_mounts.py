@@ -187,6 +187,14 @@ def test_only_the_hosts_root_can_lift_the_limits_of_the_hosts_mounts(api, source
     assert output.split() == (["mounted"] if is_remapped(api) else ["writable", "marker", "mounted"])
 
 
+def test_a_container_whose_state_is_larger_than_a_pipe(api, source):
+    """The state that the runtime writes to the hook includes the annotations."""
+    path, visible = source
+    (visible / "file").write_text("bound")
+    host_config = {"Binds": [f"{path}:/v"], "Annotations": {"large": "a" * 100_000}}
+    assert api.output("cat", "/v/file", host=host_config) == "bound"
+
+
 def test_a_tmpfs_with_remount_changes_no_other_mount(api, source):
     with pytest.raises(AssertionError, match=r"OCI runtime create failed: .*b/l`"):
         run_with_links(api, {"b/l": "/dev/shm"}, "true", Tmpfs={"/b/l": "remount,exec"})

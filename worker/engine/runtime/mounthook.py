@@ -1,9 +1,9 @@
 """Pauses crun while the engine attaches a container's mounts (`attachplan`).
 
 crun runs its `prestart` hooks after its own mounts, and before it masks paths, changes the root and looks for the
-working directory and the program. The first hook is a shell that passes the container's state to the daemon through a
-named pipe, and waits for a line from another. It fails without that line, also if the daemon dies. So no container is
-ever created without its mounts.
+working directory and the program. The first hook is a shell that sends its process ID to the daemon through a named
+pipe, and waits for a line from another. It fails without that line, also if the daemon dies. So no container is ever
+created without its mounts.
 """
 
 from __future__ import annotations
@@ -27,13 +27,14 @@ from worker.engine.runtime.errors import failure
 from worker.engine.syscalls import attach
 
 _SCRIPT: Final = """
-exec 3<>"$1" 4>"$1" 3>&- 3<>"$2" 5<"$2" 3>&-
-while IFS= read -r line || [ -n "$line" ]; do state=$state$line; done
-printf '%s\\n' "$state" >&4
+exec 3<>"$1" 4>"$1" 3>&- 3<>"$2" 5<"$2" 3>&- 6<&0
+echo $$ >&4
 read -r line <&5
 """
 """Each pipe is first opened at both ends, so that opening it does not block without a daemon. Only built-in commands
-are used, because each further program would add a millisecond to every start."""
+are used, because each further program would add a millisecond to every start. The daemon itself reads the
+container's state, for which the shell would need a system call for each of 20,000 bytes. Descriptor 6 keeps that
+input open, because `read` replaces descriptor 0."""
 _READ_BYTES: Final = 1 << 16
 
 
@@ -47,7 +48,7 @@ class MountHook:
     def __init__(self, directory: Path, spec: Mapping[str, Any]) -> None:
         """`directory`: the monitor's, for the pipes."""
         self._spec = spec
-        self._pipes = (directory / "hook-state", directory / "hook-reply")
+        self._pipes = (directory / "hook-request", directory / "hook-reply")
         self._for_runtime, self._attachments = attachplan.divide(spec)
         self._error: ShoalError | None = None
         """Why the hook has failed. The runtime knows only that it has."""
@@ -75,16 +76,16 @@ class MountHook:
         with contextlib.ExitStack() as pipes:
             for path in self._pipes:
                 os.mkfifo(path, 0o600)
-            state, reply = (pipes.enter_context(opened(path, os.O_RDWR | os.O_NONBLOCK)) for path in self._pipes)
-            async with alongside(self._serve(state, reply, pipes)) as serving:
+            request, reply = (pipes.enter_context(opened(path, os.O_RDWR | os.O_NONBLOCK)) for path in self._pipes)
+            async with alongside(self._serve(request, reply, pipes)) as serving:
                 yield
                 if serving.done():
                     serving.result()
 
-    async def _serve(self, state: int, reply: int, pipes: contextlib.ExitStack) -> None:
+    async def _serve(self, request: int, reply: int, pipes: contextlib.ExitStack) -> None:
         sources = [attachment.source for attachment in self._attachments if not attachment.is_staged]
         try:
-            pid = msgspec.json.decode(await _read_line(state), type=_State).pid
+            pid = await _read_container_pid(request)
             root = self._spec["root"]["path"]
             devices = attachplan.find_covered_devices(self._spec, self._attachments)
             work = partial(attach.attach_all, pid, root, self._attachments, devices, _find_root_user(self._spec))
@@ -104,20 +105,27 @@ class MountHook:
         pipes.close()  # the hook reads the end of the pipe, and fails
 
 
-async def _read_line(pipe: int) -> bytes:
+async def _read_container_pid(request: int) -> int:
+    hook_pid = int(await _read(request))  # a short line arrives in one piece
+    state = bytearray()
+    with opened(f"/proc/{hook_pid}/fd/6", os.O_RDONLY | os.O_NONBLOCK) as standard_input:
+        while data := await _read(standard_input):
+            state += data
+    return msgspec.json.decode(state, type=_State).pid
+
+
+async def _read(pipe: int) -> bytes:
+    """Return the next bytes, and none at the end."""
     loop = asyncio.get_running_loop()
-    is_readable = asyncio.Event()
-    line = bytearray()
-    loop.add_reader(pipe, is_readable.set)
-    try:
-        while not line.endswith(b"\n"):
+    while True:
+        with contextlib.suppress(BlockingIOError):
+            return os.read(pipe, _READ_BYTES)
+        is_readable = asyncio.Event()
+        loop.add_reader(pipe, is_readable.set)
+        try:
             await is_readable.wait()
-            is_readable.clear()
-            with contextlib.suppress(BlockingIOError):
-                line += os.read(pipe, _READ_BYTES)
-    finally:
-        loop.remove_reader(pipe)
-    return bytes(line)
+        finally:
+            loop.remove_reader(pipe)
 
 
 def _find_root_user(spec: Mapping[str, Any]) -> tuple[int, int] | None:
