@@ -6,10 +6,11 @@ only if that is the present one.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterable, Mapping
 
 from api.types.objects import Service
 from api.types.volumeidentity import origin_of_directory, origin_of_volume
+from api.types.volumepeers import Snapshot
 from api.types.volumesets import Member, VolumeSet
 from manager.labels.volumelabels import bind_sources, volume_names
 from manager.store.view import View
@@ -43,6 +44,14 @@ def has_data(names: Collection[str], origins: Mapping[str, str], name: str, orig
     if names and name not in names:
         return False
     return not origin or origins.get(name, origin) == origin
+
+
+def is_superseded(snapshot: Snapshot, newer: Iterable[Snapshot], name: str) -> bool:
+    """Return whether the snapshot has no origin for this name, and a newer one has.
+
+    It was probably made of that newer one's data before an upgrade, so it must not pass for other data.
+    """
+    return name not in snapshot.origins and any(name in other.origins for other in newer)
 
 
 def missing_in_standby(view: View, volume_set: VolumeSet) -> list[str]:

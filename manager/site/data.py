@@ -93,8 +93,12 @@ def source_of(
         snapshots: by service name, those in the service's repository.
         owners: the IDs of the swarms that the site has had, the latest first.
     """
-    candidates = _named_sources(old, place, members, snapshots, owners)
-    return next((source for source in candidates if _has_present_data(old, place, source)), None)
+    newer: list[Snapshot] = []
+    for source in _named_sources(old, place, members, snapshots, owners):
+        if _has_present_data(old, place, source) and not origins.is_superseded(source.snapshot, newer, place.name):
+            return source
+        newer.append(source.snapshot)
+    return None
 
 
 def other_data_of(

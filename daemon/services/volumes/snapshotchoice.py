@@ -67,9 +67,15 @@ def choose(view: View | None, snapshots: Sequence[Snapshot], body: BackupBody, n
     if body.snapshot or view is None or service is None or newest.owner != swarm:
         return newest
     present = origins.of_slot(view, service, slot_of(newest, body, backup_names(view, body.name)) or 0)
-    for snapshot in reversed(candidates):
-        if _has_present_data(snapshot, present, body.volumes):
+    wanted = _wanted_names(present, body.volumes)
+    with_names = [snapshot for snapshot in candidates if not wanted or not wanted.isdisjoint(snapshot.volumes)]
+    newer: list[Snapshot] = []
+    for snapshot in reversed(with_names):
+        if _has_present_data(snapshot, newer, present, wanted):
             return snapshot
+        newer.append(snapshot)
+    if with_names:
+        newest = with_names[-1]
     if not body.replace:
         return newest  # it goes into new volumes
     raise Conflict(
@@ -78,13 +84,20 @@ def choose(view: View | None, snapshots: Sequence[Snapshot], body: BackupBody, n
     )
 
 
-def _has_present_data(snapshot: Snapshot, present: Mapping[str, str], selected: Sequence[str]) -> bool:
-    """Return whether it has some of the wanted data, and no other data under those names."""
+def _wanted_names(present: Mapping[str, str], selected: Sequence[str]) -> set[str]:
+    if selected:
+        return {name for name in selected if name in present}
     # A directory is restored into a new volume, so it replaces nothing.
     volumes = [name for name in present if not is_bind_name(name)]
-    wanted = [name for name in selected if name in present] if selected else volumes or list(present)
+    return set(volumes or present)
+
+
+def _has_present_data(
+    snapshot: Snapshot, newer: Sequence[Snapshot], present: Mapping[str, str], wanted: Collection[str]
+) -> bool:
+    """Return whether it has no other data under the wanted names."""
     common = [name for name in wanted if name in snapshot.volumes]
-    if wanted and not common:
+    if any(origins.is_superseded(snapshot, newer, name) for name in common):
         return False
     return all(origins.has_data(snapshot.volumes, snapshot.origins, name, present[name]) for name in common)
 

@@ -123,6 +123,23 @@ def test_a_restore_defaults_to_a_snapshot_of_the_present_data():
         chosen(snapshot("other", "1"))
 
 
+def test_a_snapshot_from_before_an_upgrade_does_not_pass_for_a_volume_that_was_created_again():
+    snapshots = [snapshot("legacy", "", time=-3), snapshot("yesterday", "1", time=-2)]
+    with pytest.raises(Conflict, match="pass --snapshot yesterday"):
+        chosen(*snapshots)
+    assert chosen(*snapshots, replace=False) == "yesterday"
+    assert chosen(*snapshots, snapshot="legacy") == "legacy"
+    (piece,) = coverage.of_data(site().view, {"s_db": snapshots}, ["ours"])
+    assert piece.source is None
+
+
+def test_a_snapshot_without_an_origin_counts_beside_older_ones_and_those_of_other_volumes():
+    snapshots = [snapshot("older", "1", -3), snapshot("legacy", "", -2), snapshot("left", "3", -1, volume="data18")]
+    assert chosen(*snapshots) == "legacy"
+    (piece,) = coverage.of_data(site().view, {"s_db": snapshots}, ["ours"])
+    assert piece.source.snapshot.id == "legacy"
+
+
 def test_other_snapshots_can_still_be_restored():
     assert chosen(snapshot("other", "1"), snapshot="other") == "other"
     assert chosen(snapshot("other", "1"), replace=False) == "other"
