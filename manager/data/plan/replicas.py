@@ -7,15 +7,19 @@ from __future__ import annotations
 
 from typing import Final
 
+from msgspec.structs import replace
+
 from api.types.dataplan import RefusalCode
 from api.types.datarecords import SLOT, DataRecord
 from api.types.labels import SCHEDULE
 from api.types.mountsharing import is_adopted, is_anonymous
+from api.types.swarm import ServiceSpec
 from api.types.volumelocations import SHARE_LABEL, Location
 from manager.data.places import Place, is_path, of_slot, replicas_of, shown
 from manager.data.plan import copies
 from manager.data.plan.state import Plan, Planned
 from manager.data.replicas import allows_sharing, replicas_may_share
+from manager.labels import disposable
 from manager.labels.definitions import stays_with_data
 
 _LABEL: Final = f'set the label {SHARE_LABEL}: "true"'
@@ -26,8 +30,11 @@ def established_count(plan: Plan, service: Planned) -> int:
     """Return how many replicas the service's data is known to have. New data has as many as the service asks for."""
     if service.before is None or not service.homes:
         owners = [record for place in _written(service) for record in plan.records_with(place.name)]
-        is_new = service.before is not None or not any(copies.may_have_data(plan, name) for name in _names(service))
-        return service.replicas if is_new or not owners else max(1, *(record.replicas for record in owners))
+        counts = [record.replicas for record in owners]
+        if service.before is not None:  # it has not run, but may have taken the data over at scale 0
+            counts += [service.record.replicas, replicas_of(service.before.spec)]
+        is_new = not any(copies.may_have_data(plan, name) for name in _names(service))
+        return service.replicas if is_new or not counts else max(1, *counts)
     slots = list(service.before.slots.values())
     first_created = min((slot.created_at for slot in slots), default=0)
     created_together = sum(slot.created_at == first_created for slot in slots)
@@ -40,8 +47,20 @@ def established_count(plan: Plan, service: Planned) -> int:
 def may_share(plan: Plan, service: Planned) -> bool:
     if established_count(plan, service) == 1:
         # A plain `docker` command may once have scaled a single server, which is no consent.
-        return replicas_may_share(service.spec, DataRecord(), ())
+        return replicas_may_share(_without_outdated_consent(plan, service), DataRecord(), ())
     return replicas_may_share(service.spec, service.record, service.homes)
+
+
+def _without_outdated_consent(plan: Plan, service: Planned) -> ServiceSpec:
+    """Return the spec without a sharing label that only a revision has, because releases up to 0.5.0 added it."""
+    if not plan.request.is_rollback or plan.request.is_restore:
+        return service.spec
+    owners = [name for place in _written(service) for name in plan.owners_of(place.name)]
+    names = [service.name] if service.before is not None else owners
+    if any(allows_sharing(present.spec) for present in filter(None, map(plan.view.service_named, names))):
+        return service.spec
+    labels = {name: value for name, value in service.spec.labels.items() if name != SHARE_LABEL}
+    return replace(service.spec, labels=labels)
 
 
 def check(plan: Plan, service: Planned, location: Location | None) -> None:
@@ -97,10 +116,12 @@ def _check_other_nodes(plan: Plan, service: Planned, places: list[Place]) -> Non
         return  # each node has its own copy already
     # An unguarded directory on several nodes is usually for logs, or is shared storage.
     places = [place for place in places if place.is_guarded or place.mount.type == "volume"]
+    places = [place for place in places if not disposable.covers(service.spec.labels, place.target)]
     names = [place.name for place in places if not is_adopted(place.mount) and copies.may_have_data(plan, place.name)]
     if not names:
         return
-    text = f"{shown(names[0])} is on {plan.node_names(service.homes[:1])}, and new replicas may run on other nodes"
+    homes = service.homes[:1] or copies.nodes_with_files(plan, names[0])
+    text = f"{shown(names[0])} is on {plan.node_names(homes)}, and new replicas may run on other nodes"
     sharing = "If the program supports several writers, constrain the service to that node"
     if not may_share(plan, service):
         sharing += f", and {_LABEL}"
@@ -114,6 +135,8 @@ def _check_anonymous_volumes(plan: Plan, service: Planned) -> None:
     """As under Compose, each replica has its own. Most are caches, so only a guard makes that a risk."""
     for place in _written(service):
         name = of_slot(place.name, 1)
+        if disposable.covers(service.spec.labels, place.target):
+            continue
         if is_adopted(place.mount) and service.before is not None:
             text = f"volume {name} has {place.target} of the first replica, so new replicas need other nodes"
             text += ", and start empty there. To share it, mount it as an external volume"

@@ -52,6 +52,41 @@ def test_a_guarded_volume_gets_no_second_writer(labels):
     assert not deploy(swarm, at("v", on=ON_W1, labels=labels | {SHARE_LABEL: "true"}, replicas=2)).refusals
 
 
+def test_a_rename_at_scale_0_does_not_make_the_data_new():
+    swarm = Swarm()
+    swarm.deploy({"pg": at("v", on=ON_W1, labels=MOVE)})
+    swarm.deploy({"db": at("v", on=ON_W1, labels=MOVE, replicas=0)}, ROWS, homes=())
+    assert texts(scale(swarm, 2), RefusalCode.SECOND_WRITER)
+    assert texts(deploy(swarm, at("v", on=ON_W1, labels=MOVE, replicas=2)), RefusalCode.SECOND_WRITER)
+    assert not scale(swarm, 1).refusals
+    assert not scale(swarm, 2, replace(ROWS, empty=True)).refusals
+
+
+def test_a_rollback_does_not_bring_back_the_label_of_an_earlier_release_as_consent():
+    labelled = MOVE | {SHARE_LABEL: "true"}
+    two = at("v", on=ON_W1, labels=labelled, replicas=2)
+    single = running(at("v", on=ON_W1, labels=MOVE))
+    assert texts(deploy(single, two, rollback_to=1), RefusalCode.SECOND_WRITER)
+    assert not deploy(single, two, is_restore=True).refusals
+    assert not deploy(running(at("v", on=ON_W1, labels=labelled)), two, rollback_to=1).refusals
+
+
+@pytest.mark.parametrize(("labels", "is_refused"), [({}, False), (MOVE, True)], ids=["no guard", "move"])
+def test_scaling_beside_a_service_of_the_same_stack_is_refused_only_for_guarded_data(labels, is_refused):
+    swarm = Swarm()
+    web, worker = specs_of({"web": at("v", on=ON_W1, labels=labels), "db": at("v", on=ON_W1, replicas=0)})
+    swarm.run(web, ["w1"])
+    swarm.run(worker)
+    plan = scale(swarm, 1)
+    assert bool(texts(plan, RefusalCode.SECOND_WRITER)) == is_refused
+    assert any("which s_web uses too" in text for text in plan.warnings) != is_refused
+
+
+@pytest.mark.parametrize(("paths", "is_refused"), [("true", False), ("/data", False), ("/cache", True)])
+def test_a_new_replica_may_start_without_disposable_data(paths, is_refused):
+    assert bool(scale(running(at("v", labels={"shoal.disposable": paths})), 3).refusals) == is_refused
+
+
 def test_a_guarded_directory_gets_no_second_writer():
     labels = BACKUP | {"shoal.backup.binds": "/data"}
     swarm = running(at("/srv/db", on=ON_W1, labels=labels))
