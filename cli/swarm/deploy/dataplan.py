@@ -45,8 +45,6 @@ def parse(parser: Parser, words: Sequence[str]) -> argparse.Namespace:
         parser.error(f"{prefix} needs the name of a volume, or a path")
     if "" in given.return_to_data:
         parser.error(f"{RETURN_TO_DATA} needs the name of a volume, or a path")
-    # Both name the data that the service gets. Before 0.6.0 there was only the first flag.
-    given.empty_volumes += given.return_to_data
     return given
 
 
@@ -57,8 +55,10 @@ def advice(refusals: Sequence[Refusal], *, has_other_risks: bool = False) -> str
         return ". ".join([*remedies, f"To go on without that data, pass {ALLOW_EMPTY}"])
     flags: dict[str, str] = {}
     for refusal in refusals:
-        flag = RETURN_TO_DATA if refusal.code is RefusalCode.LEFT_DATA else ALLOW_EMPTY
-        flags.setdefault(refusal.place, f"{flag}={shlex.quote(refusal.place)}")
+        if refusal.code is RefusalCode.LEFT_DATA:
+            flags.setdefault(refusal.place, f"{RETURN_TO_DATA}={shlex.quote(refusal.place)}")
+        else:  # this flag also allows a return
+            flags[refusal.place] = f"{ALLOW_EMPTY}={shlex.quote(refusal.place)}"
     is_return = all(refusal.code is RefusalCode.LEFT_DATA for refusal in refusals)
     goal = "To return to the older data" if is_return else "To go on without that data"
     return ". ".join([*remedies, f"{goal}, pass {' '.join(flags.values())}"])
@@ -79,6 +79,16 @@ def ask(client: Client, stack: Stack, request: DataRequest) -> DataPlan:
         f"nothing was deployed: {client.target.name} runs a release before 0.5.0, and this client leaves the checks of "
         "data to the manager. Run shoal node upgrade, or deploy with the client of that release"
     )
+
+
+def with_returns(request: DataRequest, plan: DataPlan, names: Sequence[str]) -> DataRequest:
+    """Return the request with the consent of `RETURN_TO_DATA`, if its plan refuses nothing but those returns.
+
+    A name in a request allows every change of that place, also an empty start, so it must not be sent before.
+    """
+    if not all(refusal.code is RefusalCode.LEFT_DATA and refusal.place in names for refusal in plan.refusals):
+        return request
+    return replace(request, allow_empty_volumes=[*request.allow_empty_volumes, *names])
 
 
 def apply_placements(data: DataPlan, stack: Stack) -> None:

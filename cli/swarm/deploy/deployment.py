@@ -184,7 +184,10 @@ class Deployment:
             allow_empty_volumes=self._given.empty_volumes,
         )
         data = dataplan.ask(self._client, stack, self._data_request)
-        self._data_request.allow_empty_volumes = [*self._given.empty_volumes, *data.harmless]
+        if self._given.return_to_data:
+            self._data_request = dataplan.with_returns(self._data_request, data, self._given.return_to_data)
+            data = dataplan.ask(self._client, stack, self._data_request)
+        self._data_request.allow_empty_volumes = [*self._data_request.allow_empty_volumes, *data.harmless]
         dataplan.apply_placements(data, stack)
         self._locations = data.locations
         self.notes += [text for text in data.warnings if text not in data.standing]

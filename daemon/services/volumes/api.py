@@ -127,9 +127,7 @@ class VolumeApi:
         if not subdirectories:
             return result
         filled, _ = await self._inventories(view, list(volumes), Query(subdirectories=subdirectories[:PATHS_MAX]))
-        # A node of release 0.5.0 responds with its volumes instead.
-        rows = [row for row in survey.directory_rows(view, filled) if "/" in row.name]
-        return result._replace(copies=[*result.copies, *rows])
+        return survey.with_subdirectories(result, subdirectories, survey.directory_rows(view, filled))
 
     async def _inventories(
         self, view: View, node_ids: Sequence[str], query: Query

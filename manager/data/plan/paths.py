@@ -19,6 +19,7 @@ from manager.data.mountindex import MountIndex
 from manager.data.places import is_path, of_slot, shown
 from manager.data.plan import copies
 from manager.data.plan.state import Plan, Planned
+from manager.labels import disposable
 
 
 class Nesting(NamedTuple):
@@ -40,15 +41,27 @@ def subdirectories(plan: Plan) -> list[str]:
 
 
 def _earlier_mounts(plan: Plan, service: Planned) -> list[RecordedMount]:
-    """Return the service's mounts so far. A new service has those of the one whose data it mounts."""
+    """Return the service's mounts so far. A renamed service has those of its predecessor."""
     if service.before is not None:
         present = {(mount.target, mount.place) for mount in records.mounts_of(service.before.spec)}
         return [mount for mount in service.record.mounts if (mount.target, mount.place) in present]
-    owners = [name for mount in service.mounts for name in plan.owners_of(mount.place)]
-    leaving = [name for name in owners if name in plan.request.leaving]
-    if leaving and plan.records[leaving[0]].image == records.image_of(service.spec):
-        return plan.records[leaving[0]].mounts
-    return service.record.mounts
+    name = _earlier_name(plan, service)
+    return service.record.mounts if name == service.name else plan.records[name].mounts
+
+
+def _earlier_name(plan: Plan, service: Planned) -> str:
+    """Return the name of the leaving service with the same image that a new one replaces, or else its own."""
+    if service.before is not None:
+        return service.name
+    image = records.image_of(service.spec)
+    leaving = [name for name in plan.request.leaving if name in plan.records and plan.records[name].image == image]
+    owners = [name for mount in service.mounts for name in plan.owners_of(mount.place) if name in leaving]
+    if owners:
+        return owners[0]
+    if service.record.mounts:
+        return service.name
+    # No volume connects the two if the same edit has changed both the volume and its path.
+    return next((name for name in leaving if any(map(plan.is_given_up, plan.records[name].mounts))), service.name)
 
 
 def _added(plan: Plan, service: Planned) -> Iterator[Nesting]:
@@ -76,6 +89,14 @@ def _targets(spec: ServiceSpec) -> set[str]:
     return {posixpath.normpath(mount.target) for mount in spec.task_template.container_spec.mounts}
 
 
+def _file_targets(spec: ServiceSpec) -> set[str]:
+    """Return the paths of its configs and secrets."""
+    container = spec.task_template.container_spec
+    paths = [posixpath.join("/", config.file.name) for config in container.configs if config.file is not None]
+    paths += [posixpath.join("/run/secrets", secret.file.name) for secret in container.secrets if secret.file]
+    return set(map(posixpath.normpath, paths))
+
+
 def _unmounted(plan: Plan, service: Planned) -> list[RecordedMount]:
     """Return the earlier mounts whose data the service no longer has at any path, not even read-only."""
     mounted = {plan.identity(of_slot(place.name, 1)) for place in service.places}
@@ -92,6 +113,7 @@ def check(
         continued: the recorded places that the other mounts continue.
     """
     dropped = [mount for mount in _unmounted(plan, service) if mount.place not in continued and plan.is_given_up(mount)]
+    dropped = _without_dispensable(plan, service, dropped)
     had = service.earlier_places | {of_slot(mount.place, 1) for mount in _earlier_mounts(plan, service)}
     gained = [mount for mount in service.mounts if of_slot(mount.place, 1) not in had]
     new_targets = {mount.target for mount in new}
@@ -108,15 +130,35 @@ def check(
     return records.continued(successor, replace(successor, left=left))
 
 
+def _without_dispensable(plan: Plan, service: Planned, dropped: Sequence[RecordedMount]) -> list[RecordedMount]:
+    """Return the dropped mounts without disposable data, and without the files that a config or a secret replaces."""
+    # The label in the new file is about the new mounts.
+    present = plan.view.service_named(_earlier_name(plan, service))
+    labels = present.spec.labels if present is not None else {}
+    files = _file_targets(service.spec)
+    return [
+        mount
+        for mount in dropped
+        if not disposable.covers(labels, mount.target)
+        if not (is_path(mount.place) and mount.target in files)
+    ]
+
+
 def _check_hidden_files(plan: Plan, service: Planned, new_targets: Collection[str]) -> None:
     for nesting in _added(plan, service):
         mount = nesting.inner
         name = of_slot(mount.place, 1)
         is_prepared = plan.has_data(name) and not mount.is_anonymous
-        if mount.target in new_targets and plan.has_data(nesting.subdirectory) and not is_prepared:
+        if mount.target not in new_targets or is_prepared or disposable.covers(service.spec.labels, mount.target):
+            continue
+        if plan.has_data(nesting.subdirectory):
             text = f"its files at {mount.target} are in {shown(of_slot(nesting.outer.place, 1))}"
             remedy = f"To keep them, move the files into a volume, and mount that at {mount.target}"
             plan.risk([service], f"{text}, but it would mount {shown(name)} over them", remedy, places=[name])
+        elif nesting.subdirectory in plan.survey.unknown:
+            outer = shown(of_slot(nesting.outer.place, 1))
+            text = f"{shown(name)} hides any files that {outer} has at {mount.target}"
+            plan.warn(service, f"{text}. Its node runs a release that cannot tell whether there are some")
 
 
 def _check_dropped(

@@ -28,6 +28,8 @@ class Survey(NamedTuple):
     """The volumes, without outdated copies, and the directories and `paths.subdirectories` that have files."""
     silent: Collection[str] = ()
     """The nodes that have not responded."""
+    unknown: Collection[str] = ()
+    """The subdirectories of volumes whose node cannot look into them."""
 
 
 @dataclass(eq=False)

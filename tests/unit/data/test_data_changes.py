@@ -45,7 +45,7 @@ def test_a_path_is_not_dropped_for_an_empty_volume_at_another_one() -> None:
     assert "its data at /data is in volume old, but it would mount volume new at /var/cache instead" in risk
     warning = "s_db: no longer writes to volume old, which keeps the data of /data"
     assert check({"db": at("new", "/var/cache")}, NEW) == ([], [warning]), "the user has filled it"
-    assert check({"pg": at("new", "/var/cache")}) == ([], [])
+    assert check({"pg": at("new", "/var/cache", image="other")}) == ([], [])
     assert check({"db": at("new", "/var/cache"), "pg": at("old")}) == ([], []), "another service continues the data"
 
 

@@ -7,14 +7,16 @@ import sys
 import pytest
 from msgspec.structs import replace
 
-from api.types.dataplan import DataRequest, DataService, RefusalCode
+from api.types.dataplan import DataPlan, DataRequest, DataService, Refusal, RefusalCode
 from api.types.labels import ANONYMOUS_LABEL
 from api.types.objects import Service, Task, TaskState, TaskStatus
-from api.types.swarm import ReplicatedJob, ServiceMode
+from api.types.swarm import ConfigReference, FileTarget, ReplicatedJob, ServiceMode
 from api.types.volumesets import VolumeSet
 from cli.swarm.deploy import dataplan
+from daemon.services.volumes import survey
 from manager.data import records
-from manager.data.plan.admit import begin
+from manager.data.plan.admit import admit, begin
+from manager.data.plan.state import Survey
 from tests.unit.data.stacks import Swarm, at, copy, specs_of, stack_of, texts
 from worker.volumes.directories import has_files_at
 
@@ -109,6 +111,72 @@ def test_a_new_mount_does_not_hide_files_of_the_volume_around_it():
     (refusal,) = refusals(swarm, nested, *filled("data", "data/17/main"))
     assert "its files at /pg/17/main are in volume data, but it would mount volume main over them" in refusal.text
     assert not refusals(swarm, nested, *filled("data"))
+
+
+@pytest.mark.parametrize(("response", "is_unknown"), [(["data"], True), (["other"], False), ([], False)])
+def test_a_new_mount_gets_a_warning_if_the_node_cannot_look_into_the_volume_around_it(response, is_unknown):
+    swarm = deployed({"/pg": "data"})
+    (spec,) = specs_of({"db": mounts({"/pg": "data", "/pg/main": "main"})})
+    responses = survey.with_subdirectories(Survey(filled("data")), ["data/main"], filled(*response))
+    plan = admit(swarm.view, responses, "s", DataRequest(services=[DataService(spec=spec)])).plan
+    assert not plan.refusals
+    assert any("hides any files that volume data has" in text for text in plan.warnings) == is_unknown
+
+
+@pytest.mark.parametrize(("path", "is_refused"), [("/app/cache", False), ("/logs", True)])
+def test_a_disposable_mount_may_hide_files(path, is_refused):
+    stack = stack_of({"db": mounts({"/app": "app", "/app/cache": "cache"}, labels={"shoal.disposable": path})})
+    plan = deployed({"/app": "app"}).admit(stack, *filled("app", "app/cache")).plan
+    assert bool(plan.refusals) == is_refused
+
+
+@pytest.mark.parametrize("name", ["db", "pg"])
+@pytest.mark.parametrize(("paths", "is_refused"), [("true", False), ("/cache", False), ("/logs", True)])
+def test_disposable_data_may_be_dropped_while_a_volume_is_added(paths, is_refused, name):
+    swarm = Swarm()
+    swarm.deploy({"db": mounts({"/cache": "cache"}, labels={"shoal.disposable": paths})})
+    assert bool(refusals(swarm, {"/uploads": "uploads"}, *filled("cache"), name=name)) == is_refused
+
+
+@pytest.mark.parametrize(("target", "is_refused"), [("/etc/app.conf", False), ("/etc/other.conf", True)])
+def test_a_config_may_replace_a_mounted_file_while_a_volume_is_added(target, is_refused):
+    stack = stack_of({"db": mounts({"/uploads": "uploads"})})
+    (spec,) = specs_of(stack)
+    config = ConfigReference(config_name="app", file=FileTarget(name=target))
+    container = replace(spec.task_template.container_spec, configs=[config])
+    stack.services[0].spec = replace(spec, task_template=replace(spec.task_template, container_spec=container))
+    plan = deployed({"/etc/app.conf": "/srv/app.conf"}).admit(stack, *filled("/srv/app.conf")).plan
+    assert bool(plan.refusals) == is_refused
+
+
+def test_a_rename_does_not_hide_a_change_of_volume_and_path():
+    swarm = deployed({"/d": "data"})
+    (refusal,) = refusals(swarm, {"/e": "new"}, *filled("data"), name="pg")
+    assert "its data at /d is in volume data, but it would mount volume new at /e instead" in refusal.text
+    other_program = stack_of({"pg": mounts({"/e": "new"}, image="other")})
+    assert not swarm.admit(other_program, *filled("data")).plan.refusals
+
+
+@pytest.mark.parametrize(
+    ("source", "name", "volumes", "is_allowed"),
+    [
+        ("old", "old", ["old", "new"], True),
+        ("old", "old", ["new"], False),
+        ("old", "new", ["old", "new"], False),
+        ("typo", "new", ["old", "new"], False),
+        ("typo", "typo", ["old", "new"], False),
+    ],
+)
+def test_the_flag_for_a_return_allows_no_empty_start(source, name, volumes, is_allowed):
+    swarm = deployed({"/data": "old"}, {"/data": "new"})
+    plan = DataPlan(refusals=refusals(swarm, {"/data": source}, *filled(*volumes)))
+    allowed = dataplan.with_returns(DataRequest(), plan, [name]).allow_empty_volumes
+    assert bool(refusals(swarm, {"/data": source}, *filled(*volumes), allow_empty_volumes=allowed)) != is_allowed
+
+
+def test_the_advice_names_the_flag_that_allows_all_changes_of_a_place():
+    both = [Refusal(code=code, text="", place="old") for code in (RefusalCode.LEFT_DATA, RefusalCode.MISSING_DATA)]
+    assert dataplan.advice(both) == "To go on without that data, pass --allow-empty-volumes=old"
 
 
 def test_a_name_for_the_anonymous_volume_of_an_earlier_release_hides_nothing_new():
