@@ -1,4 +1,4 @@
-"""What a deployment takes away: host names, published ports and backup schedules. Pure.
+"""What a deployment takes away: host names, paths, published ports and backup schedules. Pure.
 
 No alert follows such a change, because nothing is left to be checked. So the deployment itself has to say it.
 """
@@ -18,7 +18,7 @@ from cli.swarm.deploy.verdict import Address, name_port
 
 class Withdrawal(msgspec.Struct, frozen=True, kw_only=True):
     subject: str
-    """A host name, a port as `verdict.name_port` has it, or the name of a service that loses its backups."""
+    """A host name, perhaps with a path; a port as `verdict.name_port` has it; or a service that loses its backups."""
     service: str
     what: str
     """Completes "is no longer"."""
@@ -28,7 +28,8 @@ class Withdrawal(msgspec.Struct, frozen=True, kw_only=True):
         return f"{self.subject} will no longer be {self.what}"
 
     def works(self, working: Iterable[Address]) -> bool:
-        return any(self.subject in (address.host, address.name) for address in working)
+        host = self.subject.partition("/")[0]
+        return any(address.host == host or address.name == self.subject for address in working)
 
 
 def find(
@@ -37,14 +38,19 @@ def find(
     """Compares whole stacks, so what only moves to another service, as in a rename, is not listed."""
     planned = {name: spec for name, spec in present.items() if name not in removed}
     planned |= {spec.name: spec for spec in changed}
-    hosts = {host for spec in planned.values() for host in _hosts_of(spec)}
+    prefixes: dict[str, list[str]] = {}
+    for spec in planned.values():
+        for host, prefix in _list_prefixes(spec):
+            prefixes.setdefault(host, []).append(prefix)
     ports = {port for spec in planned.values() for port in _ports_of(spec)}
     backed_up = {data for spec in planned.values() if BACKUP in spec.labels for data in written(spec).values()}
     withdrawals: dict[str, Withdrawal] = {}
     for name, spec in sorted(present.items()):
-        for host in _hosts_of(spec):
-            if host not in hosts and f"*.{host.partition('.')[2]}" not in hosts:
-                withdrawals[host] = Withdrawal(subject=host, service=name, what="served")
+        for host, prefix in _list_prefixes(spec):
+            remaining = prefixes.get(host, []) + prefixes.get(f"*.{host.partition('.')[2]}", [])
+            if not any(prefix.startswith(other) for other in remaining):
+                subject = host + (prefix.rstrip("/") or "/") if remaining else host
+                withdrawals[subject] = Withdrawal(subject=subject, service=name, what="served")
         for port in _ports_of(spec):
             if port not in ports:
                 withdrawals[port] = Withdrawal(subject=port, service=name, what="published")
@@ -55,8 +61,14 @@ def find(
     return list(withdrawals.values())
 
 
-def _hosts_of(spec: ServiceSpec) -> list[str]:
-    return [host for route in httplabels.routes(spec.labels) for host in route.hosts]
+def _list_prefixes(spec: ServiceSpec) -> list[tuple[str, str]]:
+    """Returns pairs of a host name and a path. Each path ends with a slash, because `/api` does not cover `/apiary`."""
+    return [
+        (host, path.rstrip("/") + "/")
+        for route in httplabels.routes(spec.labels)
+        for host in route.hosts
+        for path in route.paths or ["/"]
+    ]
 
 
 def _ports_of(spec: ServiceSpec) -> list[str]:

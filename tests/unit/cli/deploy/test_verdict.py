@@ -52,6 +52,24 @@ def test_what_goes_away_is_named_unless_another_service_gets_it(before, after, l
     assert taken_away({"a": after}, {"a": before}) == []
 
 
+def below(path):
+    return {"labels": routed("a.test")["labels"] | {"shoal.http.path": path}}
+
+
+@pytest.mark.parametrize(
+    ("before", "after", "lines"),
+    [
+        ({"a": routed("a.test")}, {"a": below("/api")}, ["a.test/ will no longer be served"]),
+        ({"a": below("/apiary")}, {"a": below("/api")}, ["a.test/apiary will no longer be served"]),
+        ({"a": routed("a.test")}, {"a": below("/api"), "b": routed("a.test")}, []),
+        ({"a": below("/api/v1")}, {"a": below("/api")}, []),
+        ({"a": below("/api")}, {"a": routed("a.test")}, []),
+    ],
+)
+def test_a_path_that_no_route_covers_any_more_is_named(before, after, lines):
+    assert taken_away(before, after) == lines
+
+
 def test_a_host_name_that_a_wildcard_covers_stays():
     assert taken_away({"a": routed("a.shop.test")}, {"a": routed("*.shop.test")}) == []
 
