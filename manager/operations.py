@@ -199,6 +199,7 @@ class BeginRevision(Operation, frozen=True, kw_only=True):
     removed: list[str] = []
     data: DataRequest | None = None
     allow_closed_ports: bool = False
+    worked: dict[str, str] = {}
 
 
 class FinishRevision(Operation, frozen=True, kw_only=True):

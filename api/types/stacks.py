@@ -109,6 +109,9 @@ class StackRevision(Record, frozen=True, kw_only=True):
     """Its URLs and published ports, each with the state in which the deployment has left it."""
     planned: list[str] = []
     """The services that it was to create, update or remove."""
+    worked: dict[str, str] = {}
+    """Until it has a result: the addresses that worked before it, each with its service. If it is interrupted, the
+    next deployment has to give its verdict."""
     failure: Failure | None = None
 
 
@@ -129,6 +132,8 @@ class RevisionBody(Api, kw_only=True):
     data: DataRequest | None = None
     """As sent for the plan. Clients before 0.5.0 send none."""
     allow_closed_ports: bool = False
+    worked: dict[str, str] = {}
+    """As in `StackRevision`."""
 
 
 class ResultBody(Api, kw_only=True):
@@ -167,6 +172,7 @@ class RevisionView(Api, kw_only=True):
     """Only on request."""
     planned: list[str] = []
     """This and the following are as in `StackRevision`."""
+    worked: dict[str, str] = {}
     addresses: dict[str, str] = {}
     failure: Failure | None = None
 

@@ -55,6 +55,7 @@ class StackApi:
             removed=body.removed,
             data=body.data,
             allow_closed_ports=body.allow_closed_ports,
+            worked=outcome.limit_addresses(body.worked),
         )
         return int(await self._execute(stack, operation))
 
@@ -122,6 +123,7 @@ class StackApi:
                     unpromoted=unpromoted[revision.number],
                     services=revision.services if specs else [],
                     planned=revision.planned,
+                    worked=revision.worked,
                     addresses=revision.addresses,
                     failure=revision.failure,
                 )

@@ -86,6 +86,7 @@ def _begin(operation: ops.BeginRevision, batch: Batch) -> int:
     revision = replace(revision, declared=admission.declared, replaces=admission.plan.replaces)
     touched = {*(spec.name for spec in operation.services), *operation.removed}
     revision = replace(revision, planned=sorted(touched & {*planned, *(spec.name for spec in present)}))
+    revision = replace(revision, worked=operation.worked)
     added.append(replace(revision, user=lock.holder, commit=operation.commit, rollback_to=operation.rollback_to))
     # After this deployment, the services no longer show which earlier canaries were promoted. A revision that does not
     # fit into the transaction stays marked, so a rollback goes back too far rather than to a version that nobody chose.
@@ -170,6 +171,7 @@ def _finish(operation: ops.FinishRevision, batch: Batch) -> int:
         return 0  # a repeated request, after the first one has deleted the revision below
     *earlier, revision = revisions
     revision = replace(revision, result=operation.result, addresses=operation.addresses, failure=operation.failure)
+    revision = replace(revision, worked={})
     for service in history.services_of(batch.view, operation.stack):
         # At once, because the next deployment may begin before the volumes' loop looks.
         has_run = operation.result is Result.SUCCEEDED and service.spec.name in lock.accepting

@@ -231,7 +231,9 @@ FIELDS: Final[dict[str, Fields]] = {
     "stacks.Failure": Fields("NotDeployed", Reason=error, Log=own_text),
     "stacks.LockView": Fields("Holder Since ExpiresAt"),
     "stacks.RevisionView": Fields(
-        "Number Time User Commit RollbackTo Result Changed Unpromoted Services Planned Failure", Addresses=options
+        "Number Time User Commit RollbackTo Result Changed Unpromoted Services Planned Failure",
+        Addresses=options,
+        Worked=options,
     ),
     "stacks.StackHistory": Fields("Lock Revisions Present Promoted", Warnings=no_entries, Variables=hidden),
     "swarm.AppArmorOptions": Fields("Mode"),

@@ -31,7 +31,7 @@ from cli.swarm.common.services import tasks_of
 from cli.swarm.deploy import addresses, dataplan, images, leftstate, plantext, replacement, withdrawals
 from cli.swarm.deploy.changes import Changes, remove_old_versions
 from cli.swarm.deploy.handover import has_started
-from cli.swarm.deploy.interruptions import has_left_data, undo_interrupted
+from cli.swarm.deploy.interruptions import find_interrupted, has_left_data, undo_interrupted
 from cli.swarm.deploy.lock import Lock, history_of
 from cli.swarm.deploy.model import IMAGE_ID, Stack, StackService, mounts_of
 from cli.swarm.deploy.notes import digest, grouped
@@ -371,14 +371,16 @@ class Deployment:
         if confirmed is not None:
             confirmedplan.require(confirmed, plan, self._name)
         self._wait_for_jobs(changes)
-        site = SiteCheck(self._client, changes)
+        before = history_of(self._client, self._name)
+        site = SiteCheck(self._client, changes, [] if self.rollback_to else find_interrupted(before))
         has_verdict = site.has_verdict and not self._given.detach and not self._given.allow_broken_addresses
         asks = bool(self._withdrawals) and not self._given.yes and prompt.is_interactive()
         if has_verdict or asks:
             site.try_before()
         if asks:
             self._confirm_withdrawals(changes, site)
-        before = history_of(self._client, self._name) if atomic or self._successions or has_verdict else None
+        if has_verdict:
+            revision.worked = {name: address.service for name, address in site.working.items()}
         revision.services, revision.removed = changes.changed_specs(), changes.removed_names
         revision.rollback_to, revision.data = self.rollback_to, self._data_request
         revision.allow_closed_ports = self._given.allow_broken_addresses
@@ -401,7 +403,7 @@ class Deployment:
             raise Cancelled("nothing was deployed")
 
     def _apply(
-        self, changes: Changes, site: SiteCheck | None, before: StackHistory | None, *, atomic: bool
+        self, changes: Changes, site: SiteCheck | None, before: StackHistory, *, atomic: bool
     ) -> list[tuple[str, str]]:
         """Rolls out, and waits for the verdict. Returns `addresses.report`."""
         try:
@@ -450,14 +452,14 @@ class Deployment:
             self._lock.confirm()
             changes.remove(changes.removed_last)
 
-    def _failed(self, error: ShoalError, failed: Changes, before: StackHistory | None, *, atomic: bool) -> ShoalError:
+    def _failed(self, error: ShoalError, failed: Changes, before: StackHistory, *, atomic: bool) -> ShoalError:
         """Restores what has to return, and records the result. Returns the error for the user."""
         result = Result.FAILED
         lines = [error.message]
-        if before is not None and atomic:
+        if atomic:
             result, report = self._restore_all(failed, before)
             lines = [error.message.replace(CONTINUES, ""), *report]
-        elif before is not None and isinstance(error, SiteBroken):
+        elif isinstance(error, SiteBroken):
             lines += self._restore_some(failed, before, error.returning)
         else:
             lines += self._settle_removals(failed, before)
@@ -469,10 +471,10 @@ class Deployment:
         self._clean_up()
         return InvalidArgument(message)
 
-    def _settle_removals(self, failed: Changes, before: StackHistory | None) -> list[str]:
+    def _settle_removals(self, failed: Changes, before: StackHistory) -> list[str]:
         """After a failed rollout: decides on the services that it has removed or was to remove. Returns a report."""
         report = []
-        if before is not None and self._successions:
+        if self._successions:
             try:
                 report = self._undo_handovers(failed, before)
             except ShoalError as again:
@@ -485,12 +487,16 @@ class Deployment:
 
     def _restore_some(self, failed: Changes, before: StackHistory, returning: set[str]) -> list[str]:
         """After a broken address: rolls back as the managers do after a failed update. Returns a report."""
+        earlier, _ = undo_interrupted(before)
+        # What an interrupted deployment has changed returns too, unless `undo_interrupted` has had to leave it.
+        unchanged = {spec.name for spec in before.present if spec in earlier.present}
+        returning = returning - (unchanged - {*failed.changed, *failed.removed_names})
         if not returning:
             return []
         listed = ", ".join(sorted(returning))
         output.note(f"the deployment failed: restoring {listed}")
         try:
-            kept = self._restore(failed, before, untouched={*failed.current, *failed.changed} - returning)
+            kept = self._restore(failed, earlier, untouched={*failed.current, *failed.changed} - returning)
         except ShoalError as again:
             return [f"failed to restore {listed}: {again.message}"]
         restored = sorted(returning - kept.keys())

@@ -20,7 +20,7 @@ RECENT: Final = timedelta(hours=1)
 def undo_interrupted(history: StackHistory) -> tuple[StackHistory, list[str]]:
     """Returns the history with the services as they were before the deployments that have just been interrupted, and a
     report on those that are left as they are."""
-    interrupted = _find_interrupted(history)
+    interrupted = find_interrupted(history)
     earlier = history.revisions[: len(history.revisions) - len(interrupted)]
     good = next((revision for revision in reversed(earlier) if revision.result.is_good), None)
     if not interrupted or good is None:
@@ -58,7 +58,7 @@ def has_left_data(old: ServiceSpec, new: ServiceSpec) -> bool:
     return bool(old_data - new_data) and bool(new_data - old_data)
 
 
-def _find_interrupted(history: StackHistory) -> Sequence[RevisionView]:
+def find_interrupted(history: StackHistory) -> Sequence[RevisionView]:
     """Returns those at the end of the history. Both times are from the managers' clock."""
     if history.lock is None:
         return []

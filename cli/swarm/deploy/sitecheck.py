@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import contextlib
 from collections import Counter
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from functools import partial
 from http import HTTPStatus
 from typing import Final
@@ -16,6 +16,7 @@ from api.errors import InvalidArgument, NotFound, NotSupported
 from api.types.mountsharing import has_writable_data
 from api.types.readiness import UrlResponse
 from api.types.servicestatus import ServiceReport
+from api.types.stacks import RevisionView
 from api.types.swarm import PortConfig
 from api.types.swarm_views import ServiceView
 from api.wire import httplabels, publishing
@@ -50,10 +51,17 @@ class SiteBroken(InvalidArgument):
 
 
 class SiteCheck:
-    def __init__(self, client: Client, changes: Changes) -> None:
+    def __init__(self, client: Client, changes: Changes, interrupted: Sequence[RevisionView]) -> None:
+        """`interrupted`: the deployments just before this one that have had no verdict. This one completes them, so
+        their changes count as its own, and it compares with the addresses from before them."""
         self._client = client
         self._changes = changes
-        self._suspects = verdict.find_suspects(changes.changed_specs(), changes.current, changes.replaced)
+        selected = {service.spec.name for service in changes.stack.services}
+        self._interrupted = [revision for revision in interrupted if revision.worked and selected & {*revision.planned}]
+        planned = {name for revision in self._interrupted for name in revision.planned}
+        inherited = planned & selected & changes.current.keys()
+        specs = [*changes.changed_specs(), *(changes.current[name].spec for name in inherited - changes.changed)]
+        self._suspects = verdict.find_suspects(specs, changes.current, changes.replaced | inherited)
         self._has_listened: set[str] = set()
         self.working: dict[str, Address] = {}
         """By name, the addresses that worked before the rollout."""
@@ -66,6 +74,9 @@ class SiteCheck:
     def try_before(self) -> None:
         addresses = self._try_services(self._changes.current.values())
         self.working = {name: address for name, address in addresses.items() if address.works}
+        for revision in self._interrupted:
+            for name, service in revision.worked.items():
+                self.working.setdefault(name, Address(name=name, service=service, works=True))
         if self.working:
             existing = self._suspects.keys() & self._changes.current.keys()
             self._has_listened = {name for name in existing if is_listening(self._client, name)}

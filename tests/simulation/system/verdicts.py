@@ -289,6 +289,27 @@ async def atomic_restores_what_an_interrupted_deployment_has_changed(user):
     assert (await world.inspect(f"/services/{WORKER.full_name}"))["Spec"]["Labels"]["by"] == "hand"
 
 
+async def repeat_an_interrupted_deployment(user, options):
+    world, web = user.world, replace(WEB, check_interval="1s")
+    await start_with(user, web)
+    broken = replace(web, setting=2, fails=visitors.WITH_500)
+    await interrupt_deployment(user, broken)
+    assert request(world) == 500
+    output = await deploy(user, broken, options=options, status=1)
+    assert f"{URL} worked before it" in output, output
+    assert request(world) == 200
+    good = replace(web, setting=3)
+    await interrupt_deployment(user, good)
+    await deploy(user, good, options=options)
+    assert serving_settings(world, web) == {"3"}
+
+
+@case
+async def the_next_deployment_gives_the_verdict_of_an_interrupted_one(user):
+    await repeat_an_interrupted_deployment(user, [])
+    await repeat_an_interrupted_deployment(user, ["--atomic"])
+
+
 @case
 async def atomic_does_not_stop_a_migration_that_an_interrupted_deployment_has_begun(user):
     world, api = user.world, replace(API, volume="data", starts=behaviors.QUICKLY)
