@@ -74,7 +74,8 @@ def test_a_version_that_has_run_before_serves_its_other_ports_after_a_while():
         ({}, []),
         (ROUTE | {"shoal.port-check": "false"}, []),
         (ROUTE | {"shoal.http.route.a.path": "/a", "shoal.http.route.a.port": "81"}, [8000, 81]),
-        (ROUTE | {"shoal.http.redirect": "https://other.test"}, []),
+        (ROUTE | {"shoal.http.redirect": "other.test"}, []),
+        (ROUTE | {"shoal.http.host": "shop.test,www.shop.test", "shoal.http.redirect": "shop.test"}, [8000]),
         (ROUTE | {"shoal.http.maintenance": "true"}, []),
     ],
 )
