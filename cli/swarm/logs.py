@@ -55,6 +55,7 @@ def _parser() -> Parser:
     add("--since", metavar="TIME", help="a duration such as 90m or 2d, or a time such as 2026-01-31T14:00:00Z")
     add("--grep", metavar="PATTERN", help="only lines that match this regular expression")
     add("-n", "--tail", type=int, metavar="LINES", help="only the last lines of each task, before --grep")
+    add("--slot", type=int, metavar="NUMBER", help="only the lines of this replica of each service")
     add("-t", "--timestamps", action="store_true", help="print the time of each line")
     add("--access", action="store_true", help="print the HTTP proxy's log of requests instead; --tail counts for all")
     add("--json", action="store_true", help="with --access: print one JSON object for each request")
@@ -68,6 +69,8 @@ def main(words: Sequence[str]) -> str:
     since, pattern = since_of(given.since, time.time_ns()), pattern_of(given.grep)
     if given.json and not given.access:
         raise InvalidArgument("--json needs --access")
+    if given.slot is not None and (given.access or given.slot < 1):
+        raise InvalidArgument("--slot needs a number from 1, and does not work with --access")
     with connect(given, changes=False) as client:
         given.name = project.full_name(client, given.name)
         try:
@@ -149,7 +152,7 @@ def _print_removed(client: Client, given: argparse.Namespace, since: int) -> boo
     if not found.tasks:
         output.warn(*(f"cannot look for kept logs on {missing}" for missing in found.missing))
         return False
-    _Printer(timestamps=given.timestamps).print(found.lines)
+    _Printer(timestamps=given.timestamps, slot=given.slot).print(found.lines)
     _report(found.missing)
     return True
 
@@ -166,7 +169,7 @@ def _print(
     since: int,
     pattern: re.Pattern[str] | None,
 ) -> None:
-    printer, found = _Printer(timestamps=given.timestamps), None
+    printer, found = _Printer(timestamps=given.timestamps, slot=given.slot), None
     if given.since is not None or given.grep is not None:
         stack = given.name if (services[0].spec.get("Labels") or {}).get(STACK_LABEL) == given.name else ""
         stack = "" if any(service.spec["Name"] == given.name for service in services) else stack
@@ -280,11 +283,14 @@ class _Names:
 class _Printer:
     """A pipe gets the bytes as they were logged. A terminal gets no control characters."""
 
-    def __init__(self, *, timestamps: bool) -> None:
+    def __init__(self, *, timestamps: bool, slot: int | None = None) -> None:
         self._timestamps = timestamps
+        self._slot = slot
         self._colours: dict[str, str] = {}
 
     def print(self, lines: Sequence[Line]) -> None:
+        if self._slot is not None:  # a source is SERVICE.SLOT@NODE, and a service's name has no dot
+            lines = [line for line in lines if line.source.partition("@")[0].split(".")[1:2] == [str(self._slot)]]
         for source in sorted({line.source for line in lines}):
             self._colours.setdefault(source, COLOURS[len(self._colours) % len(COLOURS)])
         width, terminal = max(map(len, self._colours), default=0), sys.stdout.isatty()

@@ -53,13 +53,15 @@ def add_task_arguments(parser: Parser) -> None:
 
 
 def running_task(client: Client, given: argparse.Namespace) -> TaskView:
-    """Raises NotFound or Conflict."""
+    """Prefers a task that is healthy. One that is still starting is often the one that needs a look. Raises NotFound or
+    Conflict."""
     service = service_named(client, project.full_name(client, given.service))
     node = client.get(f"/nodes/{segment(given.node)}", NodeView).id if given.node else None
     tasks = [
         task
         for task in tasks_of(client, service.id)
-        if task.status.state == task.desired_state == "running"
+        if task.status.state in ("starting", "running")
+        and task.desired_state == "running"
         and given.slot in (None, task.slot)
         and node in (None, task.node_id)
     ]
@@ -68,4 +70,4 @@ def running_task(client: Client, given: argparse.Namespace) -> TaskView:
         if node:
             where += f" on {given.node}"
         raise Conflict(f"{service.spec['Name']} has no running task{where}: {output.program} status says why")
-    return min(tasks, key=lambda task: task.slot or 0)
+    return min(tasks, key=lambda task: (task.status.state != "running", task.slot or 0))

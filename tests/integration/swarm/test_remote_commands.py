@@ -103,6 +103,8 @@ def test_logs_of_a_stack_are_merged_filtered_and_followed(laptop):
     assert sorted(source.partition("@")[0] for source, _ in lines) == ["shop_db.1", "shop_web.1", "shop_web.2"]
     assert [text for _, text in lines] == sorted(text for _, text in lines)
     assert laptop.text("logs", "shop_db", "--since", "1ms") == ""
+    of_one_slot = laptop.text("logs", "shop_web", "--slot", "2").splitlines()
+    assert {line.partition("@")[0] for line in of_one_slot} == {"shop_web.2"}
     with laptop.started("logs", "-f", "shop", "--grep", "db started|later") as following:
         assert following.stdout.readline().endswith(b" | db started\n")
         laptop.run("exec", "shop_web", "--slot", "2", "--", "sh", "-c", "echo later >/proc/1/fd/1")
@@ -118,6 +120,22 @@ def test_exec_passes_input_output_and_status(laptop):
     )
     assert (done.stdout == data, done.stderr) == (True, f"target: {HOST}\ne\n".encode())
     assert b"shop_db, shop_web" in laptop.run("exec", "shop", status=125).stderr
+
+
+def test_exec_reaches_a_task_that_is_not_healthy_yet(laptop):
+    check = {"Test": ["CMD", "test", "-e", "/joined"], "Interval": 10**8, "StartPeriod": 600 * 10**9}
+    check["StartInterval"] = check["Interval"]
+    container = {"Image": "busybox", "Args": ["sleep", "1d"], "Init": True, "Healthcheck": check}
+    laptop.api.ok("POST", "/services/create", {"Name": "member", "TaskTemplate": {"ContainerSpec": container}})
+
+    def read_states():
+        return [task["Status"]["State"] for task in laptop.api.ok("GET", '/tasks?filters={"service":["member"]}')]
+
+    until(lambda: laptop.api.ok("GET", '/containers/json?filters={"name":["member"]}') or None, what="its container")
+    until(lambda: read_states() == ["starting"] or None, what="the start")
+    laptop.run("exec", "member", "--", "touch", "/joined")
+    until(lambda: read_states() == ["running"] or None, what="its health")
+    laptop.api.ok("DELETE", "/services/member")
 
 
 def test_exec_opens_a_shell_on_a_terminal(laptop):
