@@ -17,7 +17,7 @@ import msgspec
 
 from api.errors import InvalidArgument
 from api.types.dataplane import IngressEndpoint, Overlay, OverlayPool, OverlayPort, OverlayService, OverlayTask
-from api.types.labels import DNS, MESH
+from api.types.labels import DEPLOYED_BY, DNS, MESH
 from api.types.objects import (
     Attachment,
     NetworkAttachment,
@@ -263,7 +263,8 @@ def _as_seen(task: Task) -> object:
         task.node_id,
         on_node(task),
         _serving(task),
-        _lacks_only_port(task),
+        _is_starting(task),
+        bool(task.status.port_check),
         task.yields_to,
         max(task.desired_state, TaskState.RUNNING),
         task.networks,
@@ -289,9 +290,17 @@ def _serving(task: Task) -> bool:
     return task.status.state is TaskState.RUNNING and task.desired_state <= TaskState.RUNNING
 
 
-def _lacks_only_port(task: Task) -> bool:
-    """Whether the task would run, if the port of its route were open."""
-    return task.status.state is TaskState.STARTING and bool(task.status.port_check) and task.wanted
+def _is_starting(task: Task) -> bool:
+    return task.status.state is TaskState.STARTING and task.wanted
+
+
+def _is_named_single(view: View, task: Task) -> bool:
+    """Whether it is the only replica of a Compose service with a `hostname`, which is one of the service's names."""
+    service = view.get(Service, task.service_id)
+    if service is None or service.spec.mode.replicated is None or DEPLOYED_BY not in service.spec.labels:
+        return False
+    hostname = task.spec.container_spec.hostname
+    return service.spec.mode.replicated.replicas == 1 and bool(hostname) and OPEN not in hostname
 
 
 def _choose_serving(view: View, tasks: Sequence[Task], network_id: str) -> set[str]:
@@ -299,12 +308,13 @@ def _choose_serving(view: View, tasks: Sequence[Task], network_id: str) -> set[s
     running = {task.id for task in tasks if _serving(task)}
     if running:
         return {task.id for task in tasks if task.id in running and task.yields_to not in running}
-    # Some programs open their routed port only after they have found their peers. No request is lost to such a task,
-    # because no other one could take it.
+    # Some programs open their routed port, or become healthy, only after their peers have reached them. No request is
+    # lost to such a task, because no other one could take it.
     network = view.get(SwarmNetwork, network_id)
     if network is None or network.spec.ingress:
         return set()
-    return {task.id for task in tasks if _lacks_only_port(task)}
+    starting = filter(_is_starting, tasks)
+    return {task.id for task in starting if task.status.port_check or _is_named_single(view, task)}
 
 
 def entries_of(view: View, service_id: str) -> dict[str, OverlayService]:
