@@ -200,6 +200,7 @@ class BeginRevision(Operation, frozen=True, kw_only=True):
     data: DataRequest | None = None
     allow_closed_ports: bool = False
     worked: dict[str, str] = {}
+    ignore_majority: bool = False
 
 
 class FinishRevision(Operation, frozen=True, kw_only=True):

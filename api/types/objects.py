@@ -126,6 +126,10 @@ class NodeDescription(Record, frozen=True, kw_only=True):
         return self.container_memory_bytes or self.memory_bytes
 
 
+REPORT_NS = 10 * 10**9
+"""A node that returns reports within this time what ended while it was down."""
+
+
 class NodeState(enum.StrEnum):
     UNKNOWN = "unknown"
     DOWN = "down"

@@ -78,6 +78,10 @@ class VolumesReport(Api, kw_only=True):
     policy: str
     """The value of `shoal.volumes`; empty: tasks do not return to their home nodes."""
     homes: list[HomeReport]
+    min_serving: int = 0
+    """Of a replicated service: how many members a planned stop has to leave."""
+    serving_nodes: list[str] = []
+    """Of a replicated service: the IDs of the nodes whose members serve."""
 
 
 class WaitReport(Api, kw_only=True):

@@ -54,6 +54,8 @@ class StackLock(Record, frozen=True, kw_only=True):
     """The services whose data this revision changes."""
     allows_closed_ports: bool = False
     """A new task need not open the routed ports that its predecessor has open."""
+    ignores_majority: bool = False
+    """Members of a replicated service may be stopped, however few serve."""
 
     def is_live(self, now: int) -> bool:
         """An expiry too far ahead was set by a wrong clock, and must not block the stack."""
@@ -134,6 +136,7 @@ class RevisionBody(Api, kw_only=True):
     allow_closed_ports: bool = False
     worked: dict[str, str] = {}
     """As in `StackRevision`."""
+    ignore_majority: bool = False
 
 
 class ResultBody(Api, kw_only=True):

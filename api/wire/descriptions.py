@@ -76,6 +76,9 @@ _PLACEMENT: Final = (
     "the task keeps running if the node returns before it is replaced|its volumes are copied first",
     "fewer than {n} tasks {...}|its replacement has no node|its replacement failed",
     "its replacement is not running and healthy yet",
+    "waiting for other members|fewer than {n} members would serve after a further stop",
+    "each member needs a node of its own|waiting for the start of replica {n}, which has the restored data",
+    "no member serves, so none is known to have the present data",
     "update paused due to {...}|rollback paused due to {...}",
 )
 _VOLUMES: Final = (

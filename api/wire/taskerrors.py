@@ -15,6 +15,7 @@ from base.diskerrors import NO_SPACE
 NO_SUITABLE_NODE: Final = "no suitable node"
 INSUFFICIENT_RESOURCES: Final = "insufficient resources"
 WAITING_FOR_SERVICE: Final = "waiting for service "
+WAITING_FOR_MEMBERS: Final = "waiting for other members"
 NON_ZERO_EXIT: Final = "task: non-zero exit"
 UNHEALTHY_CONTAINER: Final = "task: dockerexec: unhealthy container"
 NO_SUCH_IMAGE: Final = "No such image"

@@ -80,7 +80,13 @@ class SiteVolumes:
         users = {member.service for members in data.places(self._old).values() for member in members}
         snapshots, errors = await self._snapshots(users if names else set())
         pieces = {}
-        for piece in coverage.of_data(self._old, snapshots, self._owners):
+        present = {
+            member
+            for place, members in data.places(self._old).items()
+            if data.current_set(new, place, members) is not None
+            for member in members
+        }
+        for piece in coverage.of_data(self._old, snapshots, self._owners, present):
             members = [use.member for use in piece.uses if not self._was_scaled_away(new, use.member)]
             if piece.place is None:
                 self._others.append(piece)

@@ -16,7 +16,7 @@ from api.types.objects import Service, Task
 from manager.data.homes import may_have_written
 from manager.data.places import replicas_of
 from manager.data.records import mounts_of
-from manager.labels.definitions import volume_policy
+from manager.labels.definitions import is_replicated, volume_policy
 from manager.labels.volumelabels import moves, volume_names
 from manager.store.view import View
 
@@ -38,7 +38,8 @@ def of_next_task(service: Service, number: int, tasks: Sequence[Task]) -> str:
         return name
     if slot is None and moves(service.spec.labels) and (volumes := volume_names(service, number)):
         return _valid(volumes[0], number)  # as release 0.4.0, whose backups store no name
-    return _valid(service.spec.name, number) if is_stable else ""
+    # The members of a cluster know each other by name.
+    return _valid(service.spec.name, number) if is_stable or is_replicated(service.spec.labels) else ""
 
 
 def recorded(service: Service, tasks: Sequence[Task]) -> Service:

@@ -20,7 +20,7 @@ from manager.data.places import shown
 from manager.data.records import record_of
 from manager.data.replicas import replicas_may_share
 from manager.data.writers import exclusive_rivals
-from manager.labels.definitions import PREFER, STAY, stays_with_data, volume_policy
+from manager.labels.definitions import PREFER, STAY, is_replicated, stays_with_data, volume_policy
 from manager.store.view import View
 
 
@@ -82,6 +82,8 @@ def limit_of(view: View, task: Task) -> NodeLimit | None:
     if task.node_id or not (follows_data or is_exclusive(task.labels)):
         return None
     service = view.get(Service, task.service_id)
+    if service is not None and is_replicated(task.labels):
+        return _apart_from_members(view, service, task)
     apart = _apart_from_replicas(view, service, task) if service is not None and follows_data else None
     writers = _apart_from_writers(view, service, task) if service is not None else None
     if writers is not None:
@@ -131,6 +133,8 @@ def _at_location(view: View, task: Task, location: DataLocation) -> NodeLimit | 
 def forbidden_nodes(view: View, service: Service, number: int) -> frozenset[str]:
     """Those on which a slot would get the volume of a replica that was created at another time, which may be a
     database. Empty if the replicas may share."""
+    if is_replicated(service.spec.labels):
+        return _nodes_of_other_members(view, service, number)
     mounts = volumes_of_all_replicas(service.spec.task_template.container_spec.mounts)
     own = service.slots.get(number)
     if own is None or not mounts or service.spec.mode.is_job or SCHEDULE in service.spec.labels:
@@ -143,6 +147,27 @@ def forbidden_nodes(view: View, service: Service, number: int) -> frozenset[str]
     # Right after a move or a failover, only the set shows where a replica is about to start.
     nodes = _nodes_of_sets(view, service, others)
     nodes.update(slot.home for slot in others.values())
+    return frozenset(node_id for node_id in nodes if view.get(Node, node_id) is not None)
+
+
+def _apart_from_members(view: View, service: Service, task: Task) -> NodeLimit | None:
+    """Two members on one node would fail together. One that has data keeps its node in any case."""
+    slot = service.slots.get(task.slot)
+    has_data = bool(slot is not None and slot.home) or bool(_nodes_of_sets(view, service, [task.slot]))
+    if has_data and view.get(Node, task.home) is not None:
+        return None
+    excluded = _nodes_of_other_members(view, service, task.slot)
+    # A restore has replaced the data there, but the node has not renamed that volume yet.
+    for volume_set in view.all(VolumeSet):
+        if any(member.service == service.spec.name for member in volume_set.members):
+            excluded |= {old.node_id for old in volume_set.old_copies if not old.set_aside}
+    return NodeLimit(excluded=excluded, alone=True, reason="each member needs a node of its own")
+
+
+def _nodes_of_other_members(view: View, service: Service, number: int) -> frozenset[str]:
+    """Includes members that were scaled away, whose volumes are still there."""
+    others = {other: slot for other, slot in service.slots.items() if other != number}
+    nodes = _nodes_of_sets(view, service, others) | {slot.home for slot in others.values()}
     return frozenset(node_id for node_id in nodes if view.get(Node, node_id) is not None)
 
 

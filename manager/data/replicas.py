@@ -10,6 +10,7 @@ from api.types.lease import is_exclusive
 from api.types.swarm import ServiceSpec
 from api.types.volumelocations import SHARE_LABEL
 from api.wire import httplabels
+from manager.labels.definitions import is_replicated
 from manager.labels.volumelabels import moves
 
 
@@ -23,6 +24,8 @@ def replicas_may_share(spec: ServiceSpec, record: DataRecord, nodes: Iterable[st
     Args:
         nodes: the node of each replica so far. Replicas that already share a node may go on doing so.
     """
+    if is_replicated(spec.labels):
+        return False
     if allows_sharing(spec) or record.replicas_share or share_a_node(nodes):
         return True
     if moves(spec.labels) or is_exclusive(spec.labels):
@@ -39,4 +42,4 @@ def share_a_node(nodes: Iterable[str]) -> bool:
 
 def has_declared_replicas(spec: ServiceSpec, record: DataRecord) -> bool:
     """Return whether the user has said that the program runs in several replicas, so that those are no fault."""
-    return record.replicas > 1 or allows_sharing(spec) or SCALE in spec.labels
+    return record.replicas > 1 or allows_sharing(spec) or SCALE in spec.labels or is_replicated(spec.labels)

@@ -14,8 +14,9 @@ from api.types.volumesets import Member, Phase, TransferKind, VolumeSet
 from api.wire.constraints import meets
 from manager.data import origins
 from manager.data.locations import forbidden_nodes, location_of_slot, new_home
-from manager.labels.definitions import stays_with_data, volume_policy
+from manager.labels.definitions import is_replicated, stays_with_data, volume_policy
 from manager.labels.volumelabels import moves, volume_names
+from manager.replication import seeds
 from manager.store.view import View
 
 
@@ -80,6 +81,11 @@ def placement(view: View, task: Task) -> Placement:
     service = view.get(Service, task.service_id) if volume_policy(task.labels) else None
     if service is None:
         return Placement(task)
+    if reason := seeds.explain_wait(view, service, task):
+        return Placement(task, reason)
+    slot = service.slots.get(task.slot)
+    if is_replicated(task.labels) and slot is not None and not slot.home:
+        task = replace(task, home="")  # the node of an earlier task has nothing that this one may start on
     volumes, moving = volume_names(service, task.slot, task.spec), moves(task.labels)
     found = find_set(view, view.all(VolumeSet), service, task.slot, volumes, task.home)
     is_bound = found is not None and binds(found, task.labels)
@@ -117,6 +123,8 @@ def ways_back(view: View, volume_set: VolumeSet, service: str) -> str:
     set that has the labels which the command needs."""
     services = [found for member in volume_set.members if (found := view.service_named(member.service)) is not None]
     services.sort(key=lambda found: found.spec.name != service)
+    if services and is_replicated(services[0].spec.labels):
+        return _ways_back_of_member(view, volume_set, services[0])
     movers = [found for found in services if moves(found.spec.labels)]
     backed_up = [found for found in services if BACKUP in found.spec.labels]
     standby = view.get(Node, volume_set.standby.node_id) if volume_set.standby is not None else None
@@ -131,6 +139,17 @@ def ways_back(view: View, volume_set: VolumeSet, service: str) -> str:
     return (
         f"{rejoin} {' or '.join(ways)}; shoal volume ls lists the copies. To start empty, create the volume on a node, "
         "and adopt it"
+    )
+
+
+def _ways_back_of_member(view: View, volume_set: VolumeSet, service: Service) -> str:
+    """A snapshot would give one member an older state than the others have."""
+    if view.get(Node, volume_set.node_id) is not None:
+        arguments = arguments_for(volume_set, service)
+        return f"To let the other members fill it, create the volume again, and run shoal volume adopt {arguments} NODE"
+    return (
+        "It starts empty on another node once a majority of the members serves. If they are lost too, scale the "
+        f"service to 0, and run shoal volume restore --replace {service.spec.name}"
     )
 
 

@@ -30,13 +30,14 @@ the name of the replaced secret or config."""
 STAY: Final = "stay"
 PREFER: Final = "prefer"
 MOVE: Final = "move"
+REPLICATED: Final = "replicated"
 
 
 def check_volumes(labels: Mapping[str, str]) -> None:
     """Raises InvalidArgument for an unknown word."""
     text = labels.get(VOLUMES)
-    if text not in (None, STAY, PREFER, MOVE):
-        raise InvalidArgument(f"label {VOLUMES}: {text!r} is not {STAY}, {PREFER} or {MOVE}")
+    if text not in (None, STAY, PREFER, MOVE, REPLICATED):
+        raise InvalidArgument(f"label {VOLUMES}: {text!r} is not {STAY}, {PREFER}, {MOVE} or {REPLICATED}")
 
 
 def check_dns(labels: Mapping[str, str]) -> None:
@@ -58,7 +59,12 @@ def volume_policy(labels: Mapping[str, str]) -> str:
 
 def stays_with_data(labels: Mapping[str, str]) -> bool:
     """Whether a task runs on the node with its volumes or nowhere."""
-    return volume_policy(labels) in (STAY, MOVE)
+    return volume_policy(labels) in (STAY, MOVE, REPLICATED)
+
+
+def is_replicated(labels: Mapping[str, str]) -> bool:
+    """Whether the replicas are copies of each other, which their program keeps in step (`manager.replication`)."""
+    return labels.get(VOLUMES) == REPLICATED
 
 
 def duration(text: str, most_ns: int) -> int | None:

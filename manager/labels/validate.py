@@ -10,14 +10,22 @@ from typing import Final, NamedTuple
 
 from api.types.labels import AFTER, BACKUP, CANARY, DISPOSABLE, DNS, MESH, PORT_CHECK, SCALE, SCHEDULE, VOLUMES
 from api.types.lease import EXCLUSIVE
-from api.types.levels import Need
+from api.types.levels import REPLICATED_LEVEL, Need
 from api.types.swarm import ServiceSpec
 from api.types.volumelocations import SHARE_LABEL
 from api.wire import httplabels, publishing, runoptions, secretenv
 from manager.autoscaler import decide as autoscaling
 from manager.cron import schedule as cron
 from manager.labels import availability, canary, dependson, disposable, exclusive, stopdelay, volumelabels
-from manager.labels.definitions import REBALANCE, check_dns, check_mesh, check_port_check, check_volumes, moves_a_minute
+from manager.labels.definitions import (
+    REBALANCE,
+    check_dns,
+    check_mesh,
+    check_port_check,
+    check_volumes,
+    is_replicated,
+    moves_a_minute,
+)
 
 
 class ServiceLabel(NamedTuple):
@@ -68,6 +76,8 @@ def needed(labels: Mapping[str, str]) -> Need:
     found = [
         Need(label.level, f"label {name}") for name in labels for label in SERVICE_LABELS if name.startswith(label.name)
     ]
+    if is_replicated(labels):
+        found.append(Need(REPLICATED_LEVEL, f"label {VOLUMES}={labels[VOLUMES]}"))
     return max(found, default=Need())
 
 

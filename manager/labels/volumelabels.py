@@ -16,7 +16,7 @@ from api.wire import backups, httplabels, templates
 from api.wire.volumenames import bind_name
 from base.clock import NS
 from manager.cron import schedule as cron
-from manager.labels.definitions import MOVE, duration, stays_with_data
+from manager.labels.definitions import MOVE, REPLICATED, duration, is_replicated, stays_with_data
 from manager.store.view import View
 
 T = TypeVar("T")
@@ -188,6 +188,8 @@ def warnings(spec: ServiceSpec, *, is_spread: bool) -> list[str]:
 def _replica_warnings(spec: ServiceSpec, *, is_spread: bool) -> list[str]:
     replicas = spec.mode.replicated.replicas if spec.mode.replicated is not None else None
     volumes = volumes_of_all_replicas(spec.task_template.container_spec.mounts)
+    if is_replicated(spec.labels):
+        return []
     if not volumes or (replicas or 0) < 2 or not stays_with_data(spec.labels) or spec.labels.get(SHARE_LABEL) == "true":
         return []
     if LOCATION_LABEL in spec.labels and not is_spread and not is_protected(spec.labels):
@@ -243,6 +245,8 @@ def check(spec: ServiceSpec) -> None:
         _named(BACKUP_REPOSITORY, backups.refuse_password, labels.get(BACKUP_REPOSITORY, ""))
         _check_binds(spec)
         _check_service(spec, BACKUP)
+    if is_replicated(labels):
+        _check_replicated(spec)
     if moves(labels):
         _check_service(spec, f"{VOLUMES}={MOVE}")
         if not _restarts(spec):
@@ -250,6 +254,19 @@ def check(spec: ServiceSpec) -> None:
                 f"label {VOLUMES}={MOVE}: a move starts the task again, which the restart condition none, jobs and "
                 f"scheduled services do not allow. Use {VOLUMES}=stay"
             )
+
+
+def _check_replicated(spec: ServiceSpec) -> None:
+    label = f"{VOLUMES}={REPLICATED}"
+    _check_service(spec, label)
+    if not _restarts(spec):
+        raise InvalidArgument(f"label {label}: members have to be restarted, so they cannot be jobs or have a schedule")
+    if any(
+        config is not None and config.order == "start-first" for config in (spec.update_config, spec.rollback_config)
+    ):
+        raise InvalidArgument(f"label {label}: two tasks would write to a member's volume. Use the order stop-first")
+    if spec.labels.get(SHARE_LABEL) == "true":
+        raise InvalidArgument(f"label {label}: each member has its own volume. Remove the label {SHARE_LABEL}")
 
 
 def _check_binds(spec: ServiceSpec) -> None:

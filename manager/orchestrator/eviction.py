@@ -27,7 +27,7 @@ from api.types.swarm import Mount, TaskSpec
 from manager.data.homes import home_of
 from manager.data.places import replicas_of
 from manager.labels import availability
-from manager.labels.definitions import stays_with_data, volume_policy
+from manager.labels.definitions import is_replicated, stays_with_data, volume_policy
 from manager.labels.volumelabels import moves
 from manager.orchestrator.restart import runs_once, stopped
 from manager.orchestrator.slots import (
@@ -78,7 +78,7 @@ class _Case(msgspec.Struct, frozen=True):
 def budget_of(context: Context, slots: Mapping[str, Slot], updating: Collection[str]) -> Budget:
     """`updating`: the slots that an update replaces in the same plan."""
     minimum = availability.min_available(context.service.spec.labels)
-    if not minimum:
+    if not minimum or is_replicated(context.service.spec.labels):  # `majority.py` has the budget of its members
         return Budget()
     stopping = () if updatestatus.starts_first(context.service) else updating
     serving = sum(

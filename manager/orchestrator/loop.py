@@ -5,6 +5,8 @@ A service is looked at after a change of itself, its tasks or its nodes, and at 
 
 from __future__ import annotations
 
+from msgspec.structs import replace
+
 from api.types.labels import STACK_LABEL
 from api.types.objects import Node, Service, Task
 from api.types.stacks import StackLock
@@ -99,9 +101,14 @@ class Orchestrator:
             return ServicePlan(plan_removal(tasks))
         start_wait = explain_wait_of_next_task(batch.view, service, batch.now)
         lock = batch.view.get(StackLock, service.spec.labels.get(STACK_LABEL, ""))
-        has_client = lock is not None and lock.is_live(batch.now)
-        allows_closed_ports = has_client and lock is not None and lock.allows_closed_ports
-        context = Context(service, nodes, batch.now, swarm_id, start_wait, has_client, allows_closed_ports)
+        context = Context(service, nodes, batch.now, swarm_id, start_wait)
+        if lock is not None and lock.is_live(batch.now):
+            context = replace(
+                context,
+                has_client=True,
+                allows_closed_ports=lock.allows_closed_ports,
+                ignores_majority=lock.ignores_majority,
+            )
         steady = self._steady[service_id] = steady_slots(context, tasks, before)
         return plan_service(context, tasks, steady.running)
 

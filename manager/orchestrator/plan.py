@@ -27,6 +27,7 @@ from manager.labels.definitions import volume_policy
 from manager.orchestrator.canaries import Targets, holds_canary, targets_of
 from manager.orchestrator.eviction import budget_of, plan_with_evictions
 from manager.orchestrator.jobs import plan_run
+from manager.orchestrator.majority import MemberBudget
 from manager.orchestrator.slots import (
     Context,
     Slot,
@@ -178,12 +179,14 @@ def _plan_replicated(context: Context, slots: dict[str, Slot], steady: Collectio
     first_slot = min((slot.number for slot in present.values()), default=0)
     targets = targets_of(replace(context, first_slot=first_slot), wanted)
     update = plan_update(targets, present)
+    if not update.roll_back:
+        targets, budget = _under(targets, update), budget_of(context, present, update.may_update)
+        member_budget = MemberBudget(context, present)
+        for key, slot in wanted.items():
+            slot_plan = plan_with_evictions(targets.of(key), slot, budget, may_update=key in update.may_update)
+            plan.add(member_budget.admit(slot, slot_plan))
+        update = replace(update, status=member_budget.explain(update.status))
     _finish(context.service, plan, update)
-    if update.roll_back:
-        return
-    targets, budget = _under(targets, update), budget_of(context, present, update.may_update)
-    for key, slot in wanted.items():
-        plan.add(plan_with_evictions(targets.of(key), slot, budget, may_update=key in update.may_update))
 
 
 def _plan_global(context: Context, slots: dict[str, Slot], plan: ServicePlan) -> None:

@@ -11,7 +11,7 @@ from typing import Final
 
 from api.types.lease import is_exclusive
 from api.types.mountsharing import is_local_volume, shared_mount
-from api.types.objects import Node, NodeState, Task, TaskState
+from api.types.objects import REPORT_NS, Node, NodeState, Task, TaskState
 from api.types.swarm import RESTART_DELAY_NS, RestartPolicy
 from api.wire.taskerrors import Failure, failure_of
 from base.clock import NS
@@ -26,8 +26,6 @@ STOP_WAIT_NS: Final = 60 * NS
 SELF_ENDED: Final = frozenset({TaskState.COMPLETE, TaskState.FAILED, TaskState.REJECTED})
 """Ended without a request to stop."""
 FAILURES: Final = frozenset({TaskState.FAILED, TaskState.REJECTED})
-REPORT_NS: Final = 10 * NS
-"""A node that returns reports within this time what ended while it was down."""
 
 
 def policy_of(task: Task) -> RestartPolicy:

@@ -60,7 +60,8 @@ class Context(msgspec.Struct, frozen=True):
     has_client: bool = False
     """A deployment of the service's stack is running, and applies its own time limit."""
     allows_closed_ports: bool = False
-    """As in the lock of that deployment."""
+    """This and the next are as in the lock of that deployment."""
+    ignores_majority: bool = False
     first_slot: int = 0
     """The number of the slot that an update replaces first. All slots of a global service have the number 0."""
 

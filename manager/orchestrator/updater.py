@@ -20,6 +20,7 @@ from api.wire.taskerrors import WAITING_FOR_SERVICE
 from base.clock import NS
 from manager import canary
 from manager.data.places import replicas_of
+from manager.labels.definitions import is_replicated
 from manager.orchestrator.canaries import Targets
 from manager.orchestrator.restart import SELF_ENDED, lost_with_node
 from manager.orchestrator.slots import Context, Slot, has_running_task, is_dirty, is_outdated, settled, standing
@@ -179,6 +180,9 @@ def _advance(
     remaining = max(config.parallelism - busy, 0) if config.parallelism else len(dirty)
     # An update may interrupt an earlier update. Slots that are starting serve nobody yet, so they are replaced first.
     order = sorted(dirty, key=lambda key: not _starting(slots[key]))
+    if is_replicated(context.service.spec.labels):
+        # A member that does not serve may always be stopped, and the update may be what repairs it.
+        order.sort(key=lambda key: has_running_task(context, slots[key]))
     if context.start_wait and not updatestatus.starts_first(context.service):
         order = [key for key in order if not has_running_task(context, slots[key])]
     return UpdatePlan(frozenset(order[:remaining]), _explain_wait(context, status, dirty), wake_at)

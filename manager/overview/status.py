@@ -30,7 +30,9 @@ from manager.cron import runs
 from manager.cron import schedule as cron
 from manager.data import homes
 from manager.labels.canary import count_of
+from manager.labels.definitions import is_replicated
 from manager.problems.rules import of_service, unprocessable
+from manager.replication import members
 from manager.site.report import time_text
 from manager.spec import updatestatus
 from manager.startup.serving import find_awaited_nodes, is_serving
@@ -77,7 +79,7 @@ def _report(view: View, stored: Service, now: int) -> ServiceReport:
         canary=_canary(service, tasks),
         schedule=_schedule(view, service, tasks, now),
         scaling=_scaling(service),
-        volumes=_volumes(view, service),
+        volumes=_volumes(view, service, now),
         waiting=_waiting(view, tasks),
         leaving=_leaving(view, tasks),
         problems=list(of_service(view, service, now)),
@@ -174,7 +176,7 @@ def _scaling(service: Service) -> ScalingReport | None:
     )
 
 
-def _volumes(view: View, service: Service) -> VolumesReport | None:
+def _volumes(view: View, service: Service, now: int) -> VolumesReport | None:
     if not homes.is_tracked(service):
         return None
     found = [
@@ -188,7 +190,12 @@ def _volumes(view: View, service: Service) -> VolumesReport | None:
         for number, slot in sorted(service.slots.items())
         if slot.home
     ]
-    return VolumesReport(policy=service.spec.labels.get(VOLUMES, ""), homes=found)
+    report = VolumesReport(policy=service.spec.labels.get(VOLUMES, ""), homes=found)
+    if is_replicated(service.spec.labels):
+        serving = members.find_serving(view.tasks_of_service(service.id), view.by_id(Node))
+        report.min_serving = members.min_serving(service.spec)
+        report.serving_nodes = sorted(task.node_id for task in serving.values() if members.is_confirmed(task, now))
+    return report
 
 
 def _state(node: Node | None) -> str:

@@ -31,7 +31,7 @@ from manager.cron import schedule as cron
 from manager.httpproxy.report import proxy_problems, service_problems
 from manager.labels import names as label_names
 from manager.labels.availability import DRAIN_TIMEOUT
-from manager.labels.definitions import MOVE, PREFER
+from manager.labels.definitions import MOVE, PREFER, is_replicated
 from manager.orchestrator.progress import progress
 from manager.problems import failures, outages, stalls
 from manager.problems.alertproblems import alert_problems
@@ -272,7 +272,8 @@ def _spare_managers(view: View, observations: Observations) -> int:
 
 
 def _hint_for_lost(view: View, node: Node) -> str:
-    if services := services_with_data(view, node.id):
+    # The other members of a replicated service have its data, and the node's removal replaces its member.
+    if services := [name for name in services_with_data(view, node.id) if not _is_replicated(view, name)]:
         hint = f"start its shoald: it has the local volumes of {', '.join(services)}"
         if commands := volume_problems.failovers(view, node.id):
             return f"{hint}. If it does not come back, {'; '.join(commands)}. A standby copy lacks the latest writes"
@@ -284,6 +285,11 @@ def _hint_for_lost(view: View, node: Node) -> str:
         )
     demote = f"docker node demote {node.shown_name}, then " if node.manager_status is not None else ""
     return f"start its shoald; if the node won't come back: {demote}docker node rm --force {node.shown_name}"
+
+
+def _is_replicated(view: View, name: str) -> bool:
+    service = view.service_named(name)
+    return service is not None and is_replicated(service.spec.labels)
 
 
 def _hint_for_flapping(view: View, node: Node) -> str:

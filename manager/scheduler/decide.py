@@ -17,13 +17,15 @@ from collections.abc import Callable, Collection, Hashable, Iterable, Mapping, S
 import msgspec
 
 from api.types.labels import BACKUP, VOLUMES
-from api.types.mountsharing import is_local_volume, writable_local_volumes
-from api.types.objects import Hold, Node, Task, TaskState
+from api.types.mountsharing import writable_local_volumes
+from api.types.objects import Hold, Node, Service, Task, TaskState
+from api.types.swarm import ServiceSpec
 from api.wire import constraints
 from api.wire.taskerrors import NO_SUITABLE_NODE, Failure, failure_of
 from base.clock import NS
 from manager.data.locations import NodeLimit
 from manager.labels.definitions import stays_with_data
+from manager.labels.volumelabels import volume_names
 from manager.scheduler.filters import DISK, PIPELINE, NodeInfo, follows, host_ports
 from manager.scheduler.load import FAILED, Totals
 from manager.spec.genericresources import GenericResourcePool
@@ -200,10 +202,16 @@ def _schedule_group(
 def _why_only_home(task: Task, node: Node) -> str:
     """Explains why only one node was considered."""
     hostname = node.shown_name
-    volumes = [mount.source for mount in task.spec.container_spec.mounts if is_local_volume(mount)]
+    volumes = _volume_names_of(task)
     data = f", which has its volume {', '.join(volumes)}" if volumes else ""
     label = f"{VOLUMES}={task.labels[VOLUMES]}" if VOLUMES in task.labels else BACKUP
     return f": the label {label} keeps the task on node {hostname}{data}"
+
+
+def _volume_names_of(task: Task) -> list[str]:
+    """The user knows a volume by the name that it has on the node, and not by its template."""
+    service = Service(id="", spec=ServiceSpec(name=task.service_name, labels=task.labels))
+    return volume_names(service, task.slot, task.spec)
 
 
 class _Checks:

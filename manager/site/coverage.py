@@ -7,7 +7,7 @@ restore would lack is named while the site still runs.
 from __future__ import annotations
 
 import posixpath
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import Final, NamedTuple
 
 from msgspec.structs import replace
@@ -23,6 +23,7 @@ from api.types.volumesets import Member
 from api.wire import templates
 from api.wire.volumenames import bind_name
 from manager.labels import disposable, volumelabels
+from manager.labels.definitions import is_replicated
 from manager.site import contents, data
 from manager.site.data import NodePlace, Source
 from manager.store.view import View
@@ -67,8 +68,13 @@ class Piece(NamedTuple):
         return sorted({use.service.spec.name for use in self.uses})
 
 
-def of_data(view: View, snapshots: Snapshots, owners: Sequence[str]) -> list[Piece]:
-    """All data that the services' mounts and images declare. `owners`: as for `data.source_of`."""
+def of_data(view: View, snapshots: Snapshots, owners: Sequence[str], present: Collection[Member] = ()) -> list[Piece]:
+    """All data that the services' mounts and images declare.
+
+    Args:
+        owners: as for `data.source_of`.
+        present: the slots whose volumes the new swarm has already.
+    """
     places = data.places(view)
     pieces = [_placed(view, place, members, snapshots, owners) for place, members in places.items()]
     placed = {(use.service.id, use.mount.target) for piece in pieces for use in piece.uses}
@@ -87,7 +93,34 @@ def of_data(view: View, snapshots: Snapshots, owners: Sequence[str]) -> list[Pie
                 pieces += _scaled_away(service, mount)
             elif not mount.read_only and not _is_scheduled(use):  # it has not started yet
                 pieces.append(_without_snapshot(_name(mount), [use]))
-    return pieces
+    return _without_copies(pieces, present)
+
+
+def _without_copies(pieces: list[Piece], present: Collection[Member]) -> list[Piece]:
+    """Of a replicated service, a restore needs one member's volumes: those that have survived, or else those with the
+    newest snapshot. The program fills the others."""
+    ranks: dict[str, list[tuple[bool, int, bool, int]]] = {}
+    for piece in filter(_is_of_member, pieces):
+        use = piece.uses[0]
+        slot = use.service.slots.get(use.slot)
+        time = piece.source.snapshot.time if piece.source is not None else -1
+        is_backed_up = slot is not None and slot.backup is not None
+        if piece.place is not None:
+            ranks.setdefault(use.service.id, []).append((use.member in present, time, is_backed_up, -use.slot))
+    seeds = {service_id: -max(own)[-1] for service_id, own in ranks.items()}
+
+    def is_needed(piece: Piece) -> bool:
+        use = piece.uses[0]
+        return use.member in present or use.slot == seeds.get(use.service.id, use.slot)
+
+    return [piece for piece in pieces if not _is_of_member(piece) or is_needed(piece)]
+
+
+def _is_of_member(piece: Piece) -> bool:
+    """Whether it is a volume that one member of a replicated service has for itself."""
+    use = piece.uses[0]
+    is_own = all(other.member == use.member for other in piece.uses)
+    return is_own and is_replicated(use.service.spec.labels) and is_local_volume(use.mount)
 
 
 def as_recorded(view: View) -> list[Piece]:

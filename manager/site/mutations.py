@@ -17,7 +17,9 @@ from api.types.volumesets import VolumeSet
 from manager import operations as ops
 from manager.data import homes
 from manager.data.locations import location_of
+from manager.labels.definitions import is_replicated
 from manager.labels.volumelabels import inherits_repository
+from manager.replication import seeds
 from manager.site.objects import labelled_nodes
 from manager.store.store import Batch, Store
 from manager.store.tables import DECODERS
@@ -140,11 +142,28 @@ def _release(operation: ops.ReleaseRestoredService, batch: Batch) -> None:
         if service.id in member_ids and member_ids.isdisjoint(held) and volume_set.node_id in restore.successors:
             batch.delete(volume_set)
     successors = restore.successors | operation.nodes
-    if (moved := homes.with_successors(service, successors)) != service:
+    moved = homes.with_successors(service, successors)
+    if is_replicated(service.spec.labels):
+        moved = _with_empty_members(view, moved, batch.now)
+    if moved != service:
         batch.put_state(moved)
     location = location_of(view, service.spec.labels)
     if location is not None and location.node_id in successors:
         batch.put(replace(location, node_id=successors[location.node_id]))
+
+
+def _with_empty_members(view: View, service: Service, now: int) -> Service:
+    """The members that have no volumes here may take any free node, once one that has the data has started."""
+    restored = {
+        number
+        for volume_set in view.all(VolumeSet)
+        if view.get(Node, volume_set.node_id) is not None
+        for member, number in services_of(view, volume_set)
+        if member.id == service.id
+    }
+    for number in service.slots.keys() - restored:
+        service = homes.with_home(service, number, "", view.tasks_of_slot(service.id, number), now)
+    return seeds.with_seed(service, min(restored)) if restored else service
 
 
 def _take_over(operation: ops.TakeOverSite, batch: Batch) -> None:

@@ -15,6 +15,7 @@ from api.errors import Conflict
 from api.types.access import ApiClient
 from api.types.alerts import AlertReceiver, AlertSettings, Mailbox
 from api.types.httpproxy import HttpCertificate, HttpConfig
+from api.types.labels import BACKUP
 from api.types.labelstate import BackupStatus, SlotStatus
 from api.types.objects import Node, Service, SwarmNetwork, TaskState, WireGuardConfig
 from api.types.secret import TYPES
@@ -23,6 +24,7 @@ from api.types.volumelocations import DataLocation
 from api.types.volumesets import Member, VolumeSet
 from api.wire.publishing import is_address
 from manager import revisions
+from manager.labels.definitions import is_replicated
 from manager.migrations.datarecords import Migration
 from manager.site import contents
 from manager.site.successors import Successors
@@ -168,6 +170,8 @@ def _service_notes(old: View, successors: Successors) -> Iterator[str]:
             yield f"{name} had failed, and runs again"
         elif contents.has_finished(old, service):
             yield f"{name} runs again, because another service waits for it"
+        if is_replicated(spec.labels) and BACKUP in spec.labels:
+            yield f"one member of {name} gets the data. The others start empty after it, and copy it"
         left_out = service.slots.keys() - contents.kept_slots(service).keys()
         for number in sorted(number for number in left_out if service.slots[number].home):
             yield f"the data of {name}.{number}, which was scaled away, is not restored: that replica would start empty"

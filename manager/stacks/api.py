@@ -56,6 +56,7 @@ class StackApi:
             data=body.data,
             allow_closed_ports=body.allow_closed_ports,
             worked=outcome.limit_addresses(body.worked),
+            ignore_majority=body.ignore_majority,
         )
         return int(await self._execute(stack, operation))
 

@@ -97,7 +97,7 @@ def _begin(operation: ops.BeginRevision, batch: Batch) -> int:
             added.append(replace(earlier, unpromoted=unpromoted[earlier.number]))
             room -= earlier.size
     accepting = [name for name, record in admission.records.items() if record.accepted is not None]
-    lock = replace(lock, allows_closed_ports=operation.allow_closed_ports)
+    lock = replace(lock, allows_closed_ports=operation.allow_closed_ports, ignores_majority=operation.ignore_majority)
     new_records = _store_records(batch, admission, _find_undone_failures(operation, batch))
     batch.put(replace(lock, revision=number, records=new_records, accepting=accepting))
     _store(batch, added)

@@ -23,6 +23,9 @@ from base.clock import NS
 from manager.data.records import stack_of
 from manager.data.volumesets import backup_secret
 from manager.labels import volumelabels as labels
+from manager.labels.definitions import is_replicated
+from manager.replication import backups as member_backups
+from manager.replication import members
 from manager.store.view import View
 from manager.volumes.targets import is_ready
 
@@ -30,6 +33,7 @@ RETRY_NS: Final = 10 * 60 * NS
 """After a failure, unless the schedule is due sooner."""
 UNCHECKED: Final = "the last check of the repository failed, so no snapshot is removed until one succeeds"
 REPLACED: Final = "another swarm has taken the site over"
+NO_MEMBER: Final = "no member serves, so none is known to have the present data"
 CHECK_RETRY_NS: Final = 3600 * NS
 TASK_WAIT_NS: Final = 2 * 60 * NS
 """How long a backup with a command waits for a task that is restarting."""
@@ -102,6 +106,10 @@ def planned(view: View, service: Service, now: int, new_id: Callable[[], str]) -
         policy = labels.backup_policy(service.spec.labels)
     except InvalidArgument:  # a time zone that this manager lacks; `manager.volumes.problems` reports it
         return service, None
+    serving = None
+    if policy is not None and is_replicated(service.spec.labels):
+        serving = members.find_serving(view.tasks_of_service(service.id), view.by_id(Node))
+        service = _with_one_member(service, serving, policy, now)
     slots, wakes = dict(service.slots), []
     for number, slot in service.slots.items():
         if policy is None:
@@ -109,6 +117,8 @@ def planned(view: View, service: Service, now: int, new_id: Callable[[], str]) -
         elif not slot.home and slot.backup is not None and slot.backup.run_id:
             # No node would ever end this run, and the site's backup waits for its turn at the repository.
             slots[number] = replace(slot, backup=_ended(slot.backup, "no node has the volumes any more", now))
+        elif serving is not None and slot.backup is None:
+            continue  # another member is backed up
         elif slot.home and _takes_part(service, slot):
             status = slot.backup or BackupStatus(since=now, started_at=now)
             if not policy.repository and (site := view.site_backup()) is not None:
@@ -122,11 +132,50 @@ def planned(view: View, service: Service, now: int, new_id: Callable[[], str]) -
                 status = started(status, slot, now, new_id())
             elif not status.run_id and check_due is not None and check_due <= now:
                 status = replace(started(status, slot, status.started_at, new_id()), checking=True)
+            is_new_backup = status.run_id and not status.checking and slot.backup is not None and not slot.backup.run_id
+            if is_new_backup and serving is not None and number not in serving and not slot.removed_at:
+                status = _ended(status, NO_MEMBER, now)
             if status.run_id and (error := _obstacle(view, service, status)):
                 status = _ended(status, error, now)
             slots[number] = replace(slot, backup=status if policy.check else replace(status, check_error=""))
             wakes.append(now + TASK_WAIT_NS if status.run_id else min(due, check_due or due))
     return (service if slots == service.slots else replace(service, slots=slots)), min(wakes, default=None)
+
+
+def _with_one_member(service: Service, serving: Collection[int], policy: labels.BackupPolicy, now: int) -> Service:
+    """For a replicated service. The status goes to a serving member only when a backup is due, so that a restart of
+    its member changes nothing."""
+    holder = member_backups.find_holder(service)
+    member = member_backups.choose_member(service, serving)
+    if holder is None:
+        if member is None:
+            return service
+        first = replace(service.slots[member], backup=BackupStatus(since=now, started_at=now))
+        return replace(service, slots=service.slots | {member: first})
+    if any(slot.backup is not None and slot.backup.run_id for slot in service.slots.values()):
+        return service
+    slot = service.slots[holder]
+    assert slot.backup is not None
+    is_due = bool(slot.backup.error) or policy.schedule.next(slot.backup.started_at) <= now
+    if member in (None, holder) or not (is_due or slot.removed_at or not slot.home):
+        return member_backups.hand_over(service, holder)
+    assert member is not None
+    # The last snapshot is of another member's volume, so this one needs its own at once.
+    service = member_backups.hand_over(service, member)
+    due = replace(service.slots[member], backup=replace(slot.backup, started_at=0))
+    return replace(service, slots=service.slots | {member: due})
+
+
+def choose_requested_member(view: View, service: Service, slot: int) -> tuple[Service, int]:
+    """For a user's backup of a replicated service: returns it with the status in that slot, and the slot. Raises
+    Conflict."""
+    if any(other.backup is not None and other.backup.run_id for other in service.slots.values()):
+        raise Conflict(f"a backup of {service.spec.name} is under way; see shoal volume ls")
+    serving = members.find_serving(view.tasks_of_service(service.id), view.by_id(Node))
+    member = slot or member_backups.choose_member(service, serving)
+    if member is None:
+        raise Conflict(f"cannot back up {service.spec.name}: {NO_MEMBER}. To choose one yourself, pass --slot")
+    return (member_backups.hand_over(service, member) if member in service.slots else service), member
 
 
 def _takes_part(service: Service, slot: SlotStatus) -> bool:

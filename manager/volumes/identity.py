@@ -232,6 +232,8 @@ def _wants(view: View, member: Member, node_id: str, names: Sequence[str]) -> bo
     """Whether the slot may still use these volumes, and has not started elsewhere."""
     service = view.service_named(member.service)
     slot = service.slots.get(member.slot) if service is not None else None
+    if slot is not None and slot.seed and not slot.home:
+        return False  # a restore has replaced that data, and its node has yet to set it aside
     return _may_use(view, member, names) and (slot is None or slot.home in ("", node_id))
 
 

@@ -30,7 +30,18 @@ from manager.store.memory import Change
 from manager.store.store import Batch, Store
 from manager.store.transitions import Component
 from manager.store.view import View
-from manager.volumes import backups, identity, leftbehind, locations, membership, orders, requests, standby, transfers
+from manager.volumes import (
+    backups,
+    identity,
+    leftbehind,
+    locations,
+    membership,
+    orders,
+    replicated,
+    requests,
+    standby,
+    transfers,
+)
 
 log = logging.getLogger(__name__)
 
@@ -178,10 +189,17 @@ class VolumeController:
     async def transfer(self, operation: ops.TransferVolumes) -> VolumeSet:
         def change(batch: Batch) -> VolumeSet:
             after = requests.with_transfer(batch.view, operation.request, batch.now, swarm_id)
+            service = batch.view.service_named(operation.request.service)
+            if service is not None and replicated.restores_all_members(batch.view, service, operation.request):
+                restore = replicated.plan_restore(batch.view, service, operation.request.slot, after, batch.now)
+                after = restore.volume_set
+                if not operation.dry_run:
+                    batch.put_state(restore.service)
+                    for removed in restore.removed_sets:
+                        batch.delete(removed)
             if operation.dry_run:
                 return after
             _put(batch, after)
-            service = batch.view.service_named(operation.request.service)
             if operation.request.adopts and service is not None and any(records.unaccepted_changes(service)):
                 batch.put_state(records.adopted(service))
             return after
@@ -249,6 +267,10 @@ def plan(
     if batch.actions:
         return now
     for stored in sets:
+        if replicated.is_replaceable(view, stored):
+            batch.put_state(replicated.without_member(view, stored, now))
+            batch.delete(stored)
+            return now
         if identity.current(stored, inventories) is not None and standby.only_blocks_a_failover(view, stored):
             for service in membership.without_homes(view, stored, now):
                 batch.put_state(service)

@@ -15,7 +15,7 @@ from api.types.volumesets import Member, OldCopyKind, TransferKind, VolumeSet
 from manager.controlapi.lookup import find_node, find_service
 from manager.data import origins
 from manager.data.volumesets import ways_back
-from manager.labels.definitions import MOVE, volume_policy
+from manager.labels.definitions import MOVE, is_replicated, volume_policy
 from manager.labels.volumelabels import moves, volume_names
 from manager.store.view import View
 from manager.volumes import backups, targets, transfers
@@ -71,6 +71,11 @@ def is_scaled_away(service: Service, slot: int) -> bool:
 
 
 def _require_label(service: Service) -> None:
+    if is_replicated(service.spec.labels):
+        raise Conflict(
+            f"the members of {service.spec.name} copy their data themselves. To move one, remove its node: it then "
+            "starts empty on another one"
+        )
     if not moves(service.spec.labels):
         raise Conflict(
             f"service {service.spec.name} does not have the label {VOLUMES}={MOVE}. Add it: "
@@ -81,6 +86,8 @@ def _require_label(service: Service) -> None:
 def _require_standby_label(view: View, service: Service) -> None:
     """For a failover. A label that is added now makes no copy of data that cannot be reached."""
     name = service.spec.name
+    if is_replicated(service.spec.labels):
+        raise Conflict(f"the members of {name} fail over by themselves. If a member's node is lost for good, remove it")
     for volume_set in view.all(VolumeSet):
         is_member = any(member.service == name for member in volume_set.members)
         if is_member and not moves(service.spec.labels) and not targets.is_intact(view, volume_set):
@@ -223,6 +230,8 @@ def with_backup(
     service = find_service(view, service_ref)
     backups.repository_of(view, service)  # raises why it has none
     backups.require_site(view)
+    if is_replicated(service.spec.labels):
+        service, slot = backups.choose_requested_member(view, service, slot)
     slots = {n: each for n, each in service.slots.items() if each.home and slot in (0, n)}
     slots = {n: each for n, each in slots.items() if not each.removed_at} or slots  # at scale 0, those that it had
     if not slots:

@@ -225,7 +225,7 @@ FIELDS: Final[dict[str, Fields]] = {
         "ID Name Mode RunningTasks DesiredTasks Rollout Canary Schedule Scaling Volumes Waiting Leaving "
         "CompletedTasks Problems Http HasServed AwaitedNodes Listens"
     ),
-    "servicestatus.VolumesReport": Fields("Policy Homes"),
+    "servicestatus.VolumesReport": Fields("Policy Homes MinServing ServingNodes"),
     "servicestatus.WaitReport": Fields("TaskID Slot Node Since Deadline", Reason=error, Hint=own_text, Cause=error),
     # Readers get the logs of all tasks. A reason may quote the output of a health check, which they do not get.
     "stacks.Failure": Fields("NotDeployed", Reason=error, Log=own_text),

@@ -57,6 +57,7 @@ def add_arguments(parser: Parser) -> None:
     add("--with-registry-auth", action="store_true", help="store your registry logins in the swarm, for nodes to pull")
     dataplan.add_arguments(parser)
     add(ALLOW_BROKEN, action="store_true", help="do not fail if a URL or port that worked gives an error or is closed")
+    add("--ignore-majority", action="store_true", help="update members of a replicated service, however few serve")
     add("-y", "--yes", action="store_true", help="do not ask before a host name or port that works is taken away")
     add("-d", "--detach", action="store_true", help="do not wait, except before a service takes over data")
     add(
@@ -384,6 +385,7 @@ class Deployment:
         revision.services, revision.removed = changes.changed_specs(), changes.removed_names
         revision.rollback_to, revision.data = self.rollback_to, self._data_request
         revision.allow_closed_ports = self._given.allow_broken_addresses
+        revision.ignore_majority = self._given.ignore_majority
         self._lock.begin(revision)
         try:
             rows = self._apply(changes, site if has_verdict else None, before, atomic=atomic)

@@ -17,7 +17,7 @@ from api.types.servicestatus import ServiceReport
 from api.types.swarm import TaskSpec
 from api.types.swarm_views import TaskView
 from api.wire.specform import normal_task
-from api.wire.taskerrors import NO_SUITABLE_NODE, WAITING_FOR_SERVICE
+from api.wire.taskerrors import NO_SUITABLE_NODE, WAITING_FOR_MEMBERS, WAITING_FOR_SERVICE
 from cli import output
 
 Json = dict[str, Any]
@@ -116,7 +116,7 @@ def judge(
     text = f"{len(up)}/{wanted} {'completed' if is_job else 'running'}"
     waiting = next((task for task in slots.values() if _state(task) not in ("running", *_ENDED)), None)
     if waiting is None:
-        if report.rollout is not None and report.rollout.message.startswith(WAITING_FOR_SERVICE):
+        if report.rollout is not None and report.rollout.message.startswith((WAITING_FOR_SERVICE, WAITING_FOR_MEMBERS)):
             text = f"{text}, {report.rollout.message}"
         return Progress(Phase.WORKING, text, last)
     error = waiting.status.err or ""

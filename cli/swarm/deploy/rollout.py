@@ -20,7 +20,7 @@ from api.types.servicestatus import PlannedChange, PlannedResult, PlanRequest, S
 from api.types.swarm import MONITOR_NS, ServiceSpec
 from api.types.swarm_views import Iteration, ServiceCreated, ServiceView, TaskView
 from api.wire import accesscontrol
-from api.wire.taskerrors import INSUFFICIENT_RESOURCES
+from api.wire.taskerrors import INSUFFICIENT_RESOURCES, WAITING_FOR_MEMBERS
 from base.clock import NS
 from cli import output
 from cli.output import printable
@@ -52,6 +52,7 @@ BESIDE_OLD_TASK: Final = (
     "an update reserves resources for the new task beside the old one. If they do not fit, set "
     "deploy.update_config.order: stop-first"
 )
+WITHOUT_MAJORITY: Final = "repair the other members. If the cluster is broken anyway, pass --ignore-majority"
 UNSCHEDULABLE_S: Final = 20.0
 ROLLBACK_S: Final = 120.0
 FIRST_START_S: Final = 60.0
@@ -488,6 +489,8 @@ class Rollout:
         for name in names:
             progress = self._watches[name].progress
             lines.append(f"{name}: {progress.text}")
+            if WAITING_FOR_MEMBERS in progress.text:
+                lines.append(f"  {WITHOUT_MAJORITY}")
             lines += [f"  {line}" for line in self._protection_after_failure(name)]
             if progress.task is not None:
                 lines += [f"  {line}" for line in explain_task(self._client, progress.task)]

@@ -148,7 +148,9 @@ def _check(state: State, node: NodeView, this_node: str, *, force: bool) -> None
 
 def _data_left(state: State, node: NodeView) -> list[str]:
     moved = state.data_on(node, "move") if node.status.state == "ready" else []
-    return sorted({*state.data_on(node), *state.unprotected_data_on(node)} - {*moved})
+    return sorted(
+        {*state.data_on(node), *state.unprotected_data_on(node)} - {*moved, *state.find_replaceable_members(node)}
+    )
 
 
 def _plan(state: State, node: NodeView, guarded: list[NodeView]) -> Iterator[str]:
@@ -159,6 +161,8 @@ def _plan(state: State, node: NodeView, guarded: list[NodeView]) -> Iterator[str
         else:
             yield f"drain {name}"
         yield from (f"  {warning}" for warning in state.drain_warnings(node))
+    if members := state.find_replaceable_members(node):
+        yield f"start its members of {', '.join(members)} empty on other nodes, where they copy the data again"
     if left := _data_left(state, node):
         yield f"leave the data of {', '.join(left)} behind"
     if is_manager(node):
@@ -178,7 +182,8 @@ def _not_drained(now: State, before: State, node: NodeView, *, force: bool) -> I
         yield f"{count} tasks to leave"
     yield from (f"the volumes of {service} to move" for service in now.data_on(node, "move"))
     if not force:
-        yield from now.regressions(before)
+        # A member gets another node only after the removal.
+        yield from now.regressions(before, before.find_replaceable_members(node))
 
 
 def _not_demoted(client: Client, node_id: str, host: Host | None) -> list[str]:

@@ -55,6 +55,8 @@ def reboot(given: argparse.Namespace) -> str:
             parts.append(f"{', '.join(stopped)} will be down meanwhile")
         if drain:
             parts += state.drain_warnings(node)
+        if not given.ignore_majority:
+            parts += [f"first wait for more {members}" for members in state.find_needed_members(node)]
         if state.loses_quorum(node):
             parts.append("the swarm cannot be changed meanwhile")
         if unprotected := state.unprotected_data_on(node):
@@ -152,8 +154,10 @@ class _Turn:
         required = not self._given.if_required or self._host.attempt(NEEDS_REBOOT).returncode == 0
         availability = interrupted or self._node.spec["Availability"]
         if required:
+            self._await_majority()
             if self._node.spec["Availability"] != "drain":
                 self._prepare(availability)
+            self._await_majority()  # a drain can take minutes
             output.note(f"{self._name}: rebooting")
             self._host.run(f"touch {_MARKER}", what="prepare the reboot")
             with contextlib.suppress(Unavailable):  # the connection may end first
@@ -166,9 +170,18 @@ class _Turn:
         output.say(f"{self._name}: {'is back' if required else 'needs no reboot'}")
         return required
 
+    def _await_majority(self) -> None:
+        if not self._given.ignore_majority:
+            try:
+                swarm.wait(lambda: swarm.read(self._client).find_needed_members(self._node), self._given.timeout)
+            except Conflict as error:
+                raise Conflict(f"{error.message}. If they are broken anyway, pass --ignore-majority") from None
+
     def _prepare(self, availability: str) -> None:
         """Without a drain, the host's shutdown takes its tasks out of the load balancers."""
-        if not self._before.needs_drain(self._node):
+        # The managers would hold a drain back for the majority's sake.
+        is_held = self._given.ignore_majority and self._before.find_needed_members(self._node)
+        if is_held or not self._before.needs_drain(self._node):
             return
         output.note(f"{self._name}: draining")
         swarm.update(self._client, self._node.id, {RESTORE: availability}, Availability="drain")

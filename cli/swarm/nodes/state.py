@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from typing import Any, Final
 
 import msgspec
@@ -15,6 +15,8 @@ from api.types.swarm_views import ManagerStatusView, NodeView, TaskView
 from cli.parser import suggestion
 
 FIREWALL: Final = "shoal.ssh.firewall"
+REPLICATED: Final = "replicated"
+"""A value of `shoal.volumes`."""
 SHORT_ID: Final = 12
 RESTORE: Final = RESTORE_AVAILABILITY_LABEL
 
@@ -100,6 +102,27 @@ class State(msgspec.Struct, frozen=True, kw_only=True):
             if any(home.node_id == node.id for home in service.volumes.homes)
         ]
 
+    def find_needed_members(self, node: NodeView) -> list[str]:
+        """Returns a text for each replicated service whose majority needs its member on the node."""
+        texts = []
+        for service in self.services:
+            volumes = service.volumes
+            if volumes is not None and node.id in volumes.serving_nodes:
+                others = len(volumes.serving_nodes) - 1
+                if others < volumes.min_serving:
+                    texts.append(f"members of {service.name} ({others} of {volumes.min_serving} serve on other nodes)")
+        return texts
+
+    def find_replaceable_members(self, node: NodeView) -> list[str]:
+        """Returns the replicated services whose member on the node would be refilled by the others."""
+        names = self.data_on(node, REPLICATED)
+        return [
+            service.name
+            for service in self.services
+            if service.name in names and service.volumes is not None
+            if len(set(service.volumes.serving_nodes) - {node.id}) >= max(service.volumes.min_serving, 1)
+        ]
+
     def only_on(self, node: NodeView) -> list[ServiceReport]:
         """The services that stop serving with the node."""
         return [
@@ -118,7 +141,7 @@ class State(msgspec.Struct, frozen=True, kw_only=True):
 
     def unprotected_data_on(self, node: NodeView) -> list[str]:
         """The services with a writable volume on the node whose tasks may start elsewhere without it."""
-        protected = self.data_on(node, "stay", "move")
+        protected = self.data_on(node, "stay", "move", REPLICATED)
         return [
             service.name
             for service in self._long_running()
@@ -135,12 +158,14 @@ class State(msgspec.Struct, frozen=True, kw_only=True):
         leaves_data = self.data_on(node, "move") or self.unprotected_data_on(node)
         return bool(movable) and any(map(is_healthy, others)) and not leaves_data
 
-    def regressions(self, before: State) -> Iterator[str]:
-        """What was healthy before, and is not now."""
+    def regressions(self, before: State, ignored: Collection[str] = ()) -> Iterator[str]:
+        """What was healthy before, and is not now. `ignored`: names of services."""
         healthy = {other.id for other in before.nodes if is_healthy(other)}
         yield from (f"node {name_of(other)}" for other in self.nodes if other.id in healthy and not is_healthy(other))
         running = {service.id: service.running_tasks for service in before.services}
         for service in self._long_running():
+            if service.name in ignored:
+                continue
             if service.running_tasks < min(service.desired_tasks, running.get(service.id, 0)):
                 reason = f": {service.waiting[0].reason}" if service.waiting else ""
                 yield f"service {service.name} ({service.running_tasks}/{service.desired_tasks}{reason})"

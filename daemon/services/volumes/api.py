@@ -40,6 +40,7 @@ from manager import operations as ops
 from manager.controlapi.lookup import find_node, find_service
 from manager.data.plan.admit import admit
 from manager.data.plan.state import Survey
+from manager.labels.definitions import is_replicated
 from manager.labels.volumelabels import MAX_FREEZE, duration_of, volume_names
 from manager.manager import Manager
 from manager.spec.peers import address_of
@@ -310,6 +311,10 @@ class VolumeApi:
     async def restore(self, body: BackupBody) -> Restored:
         _required_name(body)
         view = await self._view()
+        service = view.service_named(body.name) if view is not None else None
+        if view is not None and service is not None and is_replicated(service.spec.labels) and not body.slot:
+            snapshots = await self._snapshots(view, self._chosen_node(view, body), body)
+            body = replace(body, slot=snapshotchoice.choose_member(view, snapshots, body))
         node_id = self._chosen_node(view, body)
         if view is not None and body.replace and not body.node:
             node_id = await self._node_with_directories(view, body, node_id)

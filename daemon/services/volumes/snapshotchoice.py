@@ -54,6 +54,15 @@ def _of_removed_slots(view: View | None, body: BackupBody, snapshots: Sequence[S
     return found
 
 
+def choose_member(view: View, snapshots: Sequence[Snapshot], body: BackupBody) -> int:
+    """For a replicated service: returns the slot of the snapshot that the user has named, or else of the newest one.
+    It is 0 if there is none."""
+    swarm = _own_swarm(view, snapshots)
+    matching = [snapshot for snapshot in snapshots if snapshot.id.startswith(body.snapshot[:8])]
+    newest = max(matching, key=lambda snapshot: (snapshot.owner == swarm, snapshot.time), default=None)
+    return 0 if newest is None else slot_of(newest, body, backup_names(view, body.name)) or 0
+
+
 def choose(view: View | None, snapshots: Sequence[Snapshot], body: BackupBody, node: str) -> Snapshot:
     """Return the snapshot that the user has named, or else the newest one of the service's present data.
 

@@ -20,7 +20,7 @@ from manager.data.plan import copies
 from manager.data.plan.state import Plan, Planned
 from manager.data.replicas import allows_sharing, replicas_may_share
 from manager.labels import disposable
-from manager.labels.definitions import stays_with_data
+from manager.labels.definitions import is_replicated, stays_with_data
 
 _LABEL: Final = f'set the label {SHARE_LABEL}: "true"'
 _KEEP_ONE: Final = "A database needs one replica"
@@ -67,6 +67,8 @@ def check(plan: Plan, service: Planned, location: Location | None) -> None:
     """`location`: the one that the service has after the command."""
     if service.spec.mode.replicated is None or service.replicas < 2:
         return
+    if is_replicated(service.spec.labels):
+        return  # the label is the user's word, and gives each replica a node of its own
     common = [place for place in _written(service) if ".Task." not in place.mount.source]
     volumes = [place for place in common if place.mount.type == "volume"]
     nodes = copies.allowed(plan, [service])

@@ -105,6 +105,8 @@ class Service:
     """Of the site's check. Empty: it has none."""
     host: str = SITE
     in_maintenance: bool = False
+    replicated: bool = False
+    hostname: str = ""
 
     @property
     def full_name(self):
@@ -144,6 +146,8 @@ class Service:
             labels["shoal.schedule.overlap"] = self.overlap
         if self.moves:
             labels |= {"shoal.volumes": "move", "shoal.volumes.standby": "1m"}
+        if self.replicated:
+            labels["shoal.volumes"] = "replicated"
         if self.exclusive:
             labels["shoal.exclusive"] = "true"
         if self.backed_up:
@@ -173,6 +177,8 @@ class Service:
             entry["healthcheck"] = {"test": ["CMD", "check"], "interval": f"{CHECK_INTERVAL_S}s"}
         if dependencies := [other for other in services if other.name in self.depends_on]:
             entry["depends_on"] = {other.name: _dependency_entry(other) for other in dependencies}
+        if self.hostname:
+            entry["hostname"] = self.hostname
         if self.restart:
             entry["restart"] = self.restart
         if self.port:

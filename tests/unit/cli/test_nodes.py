@@ -41,7 +41,7 @@ def swarm(*nodes, **services):
     reports, tasks = [], []
     for name, (places, policy) in services.items():
         homes = [HomeReport(slot=1, node_id=each, node=each, node_state="ready", scaled_away=False) for each in places]
-        volumes = VolumesReport(policy=policy, homes=homes) if policy in ("stay", "move") else None
+        volumes = VolumesReport(policy=policy, homes=homes) if policy not in (None, "unlabeled") else None
         absent = dict.fromkeys(("rollout", "canary", "schedule", "scaling"))
         counts = {"running_tasks": len(places), "desired_tasks": 2}
         lists = {"waiting": [], "leaving": [], "problems": []}
@@ -60,6 +60,23 @@ def swarm(*nodes, **services):
         }
         tasks += [msgspec.convert(OBJECT | task | {"NodeID": each}, TaskView) for each in places]
     return State(nodes=list(nodes), services=reports, tasks=tasks)
+
+
+@pytest.mark.parametrize(
+    ("serving", "is_needed", "is_replaceable"),
+    [
+        (["m1", "m2", "m3"], False, True),
+        (["m1", "m2"], True, False),
+        (["m2", "m3"], False, True),
+        (["m2"], False, False),
+    ],
+)
+def test_a_node_is_needed_while_the_majority_needs_its_member(serving, is_needed, is_replaceable):
+    state = swarm(node("m1"), node("m2"), node("m3"), db=(["m1", "m2", "m3"], "replicated"))
+    state.services[0].volumes.min_serving = 2
+    state.services[0].volumes.serving_nodes = serving
+    assert bool(state.find_needed_members(state.node("m1"))) is is_needed
+    assert bool(state.find_replaceable_members(state.node("m1"))) is is_replaceable
 
 
 def test_the_leader_is_last():

@@ -230,7 +230,7 @@ async def test_each_violation_of_another_object_is_refused_on_every_path(tmp_pat
 
 async def test_every_field_of_a_revision_and_a_data_plan_has_a_class(tmp_path):
     free = {"Token", "Commit", "RollbackTo", "IsRestore", "AllowEmpty", "AllowEmptyVolumes", "ExternalVolumes"}
-    free |= {"AllowClosedPorts", "Worked"}
+    free |= {"AllowClosedPorts", "IgnoreMajority", "Worked"}
     of_service = {"Spec": spec("blog_web"), "ProjectPaths": ["/srv"]}
     of_data = {"Unselected": [spec("blog_web")], "Leaving": ["blog_web"], "Removed": ["blog_web"]}
     of_data["Counts"] = {"blog_web": 2}

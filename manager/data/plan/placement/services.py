@@ -16,7 +16,7 @@ from manager.data.plan import copies, replicas
 from manager.data.plan.copies import allowed, directories, volumes
 from manager.data.plan.placement.choices import REACH, Choices, mounts_in
 from manager.data.plan.state import Planned
-from manager.labels.definitions import STAY, stays_with_data
+from manager.labels.definitions import STAY, is_replicated, stays_with_data
 from manager.labels.volumelabels import is_protected, moves
 
 
@@ -46,7 +46,7 @@ def assign_reader(choices: Choices, service: Planned, path: str) -> None:
 def locate_replicas(choices: Choices, service: Planned) -> None:
     """Under Compose, all replicas share a named volume. Those of a protected service do so only with consent."""
     spec = service.spec
-    has_common_volume = bool(volumes_of_all_replicas(mounts_in(spec)))
+    has_common_volume = bool(volumes_of_all_replicas(mounts_in(spec))) and not is_replicated(spec.labels)
     if not has_common_volume or spec.mode.on_each_node or service.replicas < 2 or not is_protected(spec.labels):
         return
     location = choices.locations.get(spec.name)

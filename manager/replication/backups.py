@@ -1,0 +1,35 @@
+"""One member of a replicated service is backed up. Its slot is the only one with a `BackupStatus`. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+
+from msgspec.structs import replace
+
+from api.types.objects import Service
+
+
+def find_holder(service: Service) -> int | None:
+    """Returns the slot that is backed up. Several have a status if the service has just got the label."""
+    statuses = [(slot.backup.taken_at, number) for number, slot in service.slots.items() if slot.backup is not None]
+    return max(statuses)[1] if statuses else None
+
+
+def choose_member(service: Service, serving: Collection[int]) -> int | None:
+    """Returns the slot for the next backup; None if no member serves. One that does not may have outdated data, and
+    its snapshot would be the newest. The choice changes rarely, because each member has its own series of snapshots."""
+    candidates = sorted(number for number in serving if number in service.slots and service.slots[number].home)
+    holder = find_holder(service)
+    if holder in candidates:
+        return holder
+    return candidates[0] if candidates else None
+
+
+def hand_over(service: Service, member: int) -> Service:
+    """Returns the service with its status in this slot alone."""
+    holder = find_holder(service)
+    status = service.slots[holder].backup if holder is not None else None
+    slots = {
+        number: replace(slot, backup=status if number == member else None) for number, slot in service.slots.items()
+    }
+    return service if slots == service.slots else replace(service, slots=slots)

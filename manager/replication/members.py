@@ -1,0 +1,47 @@
+"""Which members of a replicated service serve, and how many have to. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+
+from api.types.objects import REPORT_NS, Node, NodeState, Service, Task, TaskState
+from api.types.swarm import ServiceSpec
+from manager.labels import availability
+
+
+def majority(spec: ServiceSpec) -> int:
+    """Returns how many members keep the program working. Two members could never be updated if both were needed, nor
+    could a single one."""
+    replicated = spec.mode.replicated
+    count = replicated.replicas if replicated is not None and replicated.replicas is not None else 1
+    return max(count - 1, 0) if count <= 2 else count // 2 + 1
+
+
+def min_serving(spec: ServiceSpec) -> int:
+    """Returns how many members a planned stop has to leave. The label is for programs with another rule, and for a
+    cluster that is broken already."""
+    if availability.MIN_AVAILABLE in spec.labels:
+        return availability.min_available(spec.labels)
+    return majority(spec)
+
+
+def find_serving(tasks: Iterable[Task], nodes: Mapping[str, Node]) -> dict[int, Task]:
+    """Returns the serving task of each slot that has one. A task that was told to stop no longer counts."""
+    serving = {}
+    for task in tasks:
+        node = nodes.get(task.node_id)
+        is_reachable = node is not None and node.status.state is not NodeState.DOWN
+        if is_reachable and task.wanted and task.status.state is TaskState.RUNNING:
+            serving[task.slot] = task
+    return serving
+
+
+def is_confirmed(task: Task, now: int) -> bool:
+    """Whether a serving task can be relied on. Directly after its node's return, its status is still the one from
+    before the outage, although the host may have lost its power."""
+    return not task.reconnected_at <= now < task.reconnected_at + REPORT_NS
+
+
+def has_majority(service: Service, tasks: Iterable[Task], nodes: Mapping[str, Node]) -> bool:
+    """Whether the members that serve have all acknowledged data, so that an empty one can copy it from them."""
+    return len(find_serving(tasks, nodes)) >= max(majority(service.spec), 1)

@@ -1,0 +1,94 @@
+"""When a member of a replicated service gives up its volumes, and starts empty. Pure."""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from api.errors import Conflict
+from api.types.objects import Node, Service
+from api.types.volumeorders import TransferRequest
+from api.types.volumesets import OldCopy, OldCopyKind, TransferKind, VolumeSet
+from manager.data.homes import with_home
+from manager.data.places import replicas_of
+from manager.labels.definitions import is_replicated
+from manager.replication import members, seeds
+from manager.store.view import View
+from manager.volumes.membership import may_run, services_of, without_homes
+
+
+def is_replaceable(view: View, volume_set: VolumeSet) -> bool:
+    """Whether the set's node was removed, and the other members can fill a new volume. Without their majority, the
+    lost volume may have the only copy of a write, and empty members could outvote the one that has the data."""
+    if volume_set.transfer is not None or view.get(Node, volume_set.node_id) is not None:
+        return False
+    services = [service for service, _ in services_of(view, volume_set)]
+    if len(services) != 1 or not is_replicated(services[0].spec.labels):
+        return False
+    return members.has_majority(services[0], view.tasks_of_service(services[0].id), view.by_id(Node))
+
+
+def without_member(view: View, volume_set: VolumeSet, now: int) -> Service:
+    """Returns the service after the loss of a replaceable set. Snapshots of that volume no longer count as the
+    service's data, so a backup is due at once."""
+    (service,) = without_homes(view, volume_set, now) or [found for found, _ in services_of(view, volume_set)]
+    slots = dict(service.slots)
+    for _, number in services_of(view, volume_set):
+        slot = slots.get(number)
+        if slot is not None and slot.backup is not None:
+            slots[number] = replace(slot, backup=replace(slot.backup, started_at=0))
+    return replace(service, slots=slots)
+
+
+class Restore(NamedTuple):
+    """The changes that go with the restore of one member."""
+
+    volume_set: VolumeSet
+    service: Service
+    removed_sets: list[VolumeSet]
+
+
+def restores_all_members(view: View, service: Service, request: TransferRequest) -> bool:
+    """An adoption repairs one member. The restore of a site has no other members' data to replace."""
+    site_restore = view.site_restore()
+    is_held = site_restore is not None and service.id in site_restore.held
+    is_restore = request.kind is TransferKind.RESTORE and not request.adopts
+    return is_restore and is_replicated(service.spec.labels) and not is_held
+
+
+def plan_restore(view: View, service: Service, seed: int, volume_set: VolumeSet, now: int) -> Restore:
+    """The other members' volumes are set aside, and not deleted. Raises Conflict while members run: they would take
+    the restored one for outdated, and overwrite it.
+
+    Args:
+        volume_set: that of the slot `seed`, with the restore as its transfer.
+    """
+    name = service.spec.name
+    tasks = view.tasks_of_service(service.id)
+    if replicas_of(service.spec) or any(may_run(task) and not task.unreachable for task in tasks):
+        raise Conflict(
+            f"a restore replaces the data of all members of {name}, so they must be stopped. Run shoal scale {name}=0, "
+            "restore, and scale it up again"
+        )
+    assert volume_set.transfer is not None
+    old_copies = list(volume_set.old_copies)
+    removed = []
+    for other in view.all(VolumeSet):
+        if other.id == volume_set.id or not any(member.service == name for member in other.members):
+            continue
+        if other.transfer is not None or len(list(services_of(view, other))) > 1:
+            raise Conflict(f"volume {', '.join(other.volumes)} of another member is in use; see shoal volume ls")
+        removed.append(other)
+        generation = max(volume_set.transfer.generation, other.epoch + 1)
+        old = OldCopy(
+            id=f"{other.id}-old",
+            kind=OldCopyKind.REPLACED,
+            node_id=other.node_id,
+            volumes=other.volumes,
+            generation=generation,
+        )
+        old_copies += [*other.old_copies, old]
+    for number in service.slots.keys() - {seed}:
+        service = with_home(service, number, "", view.tasks_of_slot(service.id, number), now)
+    return Restore(replace(volume_set, old_copies=old_copies), seeds.with_seed(service, seed), removed)

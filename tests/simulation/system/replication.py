@@ -1,0 +1,301 @@
+"""Fixed cases for `shoal.volumes=replicated`. `python -m tests.simulation.system.replication CASE` plays one, in a
+process of its own."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import json
+import random
+import sys
+from dataclasses import replace
+
+from tests.simulation.system import behaviors, lastingfaults
+from tests.simulation.system.cases import play_case
+from tests.simulation.system.degraded import SEED_WITH_A_WORKER, deploy, start_with
+from tests.simulation.system.disasters import SOURCE, back_up_site, replace_hosts
+from tests.simulation.system.project import Service
+
+WEB = Service("web", "web")
+MEMBERS = Service("db", "member", replicas=3, volume="data", replicated=True, starts=behaviors.QUICKLY, setting=1)
+BACKED_UP = replace(MEMBERS, backed_up=True)
+NAME = MEMBERS.full_name
+WAITS = "fewer than 2 members would serve"
+CASES = {}
+
+
+def case(function):
+    CASES[function.__name__] = function
+    return function
+
+
+def members(world):
+    """Returns the serving containers by slot."""
+    return {int(container.slot): container for container in world.containers(NAME) if container.serving}
+
+
+def rows_path(container):
+    return container.host.volume_path(container.data_volume) / "rows"
+
+
+def write_rows(world, text):
+    """Each member gets its own text, so that a test can tell whose data a volume has."""
+    for slot, container in members(world).items():
+        rows_path(container).write_text(f"{text} of {slot}")
+        container.host.disk.sync_file(rows_path(container))
+
+
+def read_rows(world):
+    paths = {slot: rows_path(container) for slot, container in members(world).items()}
+    return {slot: path.read_text() if path.exists() else "" for slot, path in paths.items()}
+
+
+async def shoal(world, *words, status=0):
+    command = await world.shoal(*words)
+    assert command.status == status, command.output
+    return command.output
+
+
+@contextlib.asynccontextmanager
+async def record_serving(world):
+    """Yields a list with each new set of serving slots."""
+    history = [set(members(world))]
+
+    async def watch():
+        while True:
+            if (slots := set(members(world))) != history[-1]:
+                history.append(slots)
+            await asyncio.sleep(0.1)
+
+    watcher = world.user.spawn(watch())
+    yield history
+    watcher.cancel()
+
+
+async def start_with_a_member_on_the_worker(user, service=MEMBERS):
+    """Leaves m1 free. Returns the slot of the worker's member."""
+    world = user.world
+    await world.docker("node", "update", "--availability", "pause", "m1")
+    await start_with(user, WEB, service)
+    await world.docker("node", "update", "--availability", "active", "m1")
+    write_rows(world, "rows")
+    return next(slot for slot, container in members(world).items() if container.host.name == "w1")
+
+
+async def lose_worker(user):
+    user.power_off(user.world.hosts["w1"])
+    await user.world.sleep(lastingfaults.NOTICED_S)
+
+
+async def remove_worker(user):
+    """For good, so the end of the run does not start it again."""
+    await user.world.docker("node", "rm", "--force", "w1")
+    del user.faults["power w1"], user.world.hosts["w1"]
+
+
+def break_member(world, slot):
+    world.crashing_slots[NAME] = {str(slot)}
+    world.kill(members(world)[slot])
+
+
+# --- placement and planned stops --------------------------------------------------------------------------------------
+
+
+@case
+async def members_get_their_own_nodes_and_names_and_are_updated_in_turn(user):
+    world = user.world
+    await start_with(user, WEB, replace(MEMBERS, replicas=1, replicated=False))
+    write_rows(world, "rows")
+    assert "warning" not in await deploy(user, WEB, MEMBERS)
+    nodes = {slot: container.host.name for slot, container in members(world).items()}
+    assert len(set(nodes.values())) == 3
+    assert read_rows(world) == {1: "rows of 1", 2: "", 3: ""}
+    async with record_serving(world) as history:
+        await deploy(user, WEB, replace(MEMBERS, build=2, parallelism=0))
+    assert min(map(len, history)) == 2, history
+    assert {slot: container.host.name for slot, container in members(world).items()} == nodes
+    assert sorted(container.hostname for container in members(world).values()) == [f"shop-db-{n}" for n in (1, 2, 3)]
+    assert "each member needs a node of its own" in await shoal(world, "scale", f"{NAME}=5", status=1)
+    await shoal(world, "scale", f"{NAME}=3")
+
+
+@case
+async def one_of_two_members_and_a_single_one_are_updated(user):
+    for count in (2, 1):
+        service = replace(MEMBERS, replicas=count)
+        await start_with(user, WEB, service)
+        async with record_serving(user.world) as history:
+            await deploy(user, WEB, replace(service, setting=2, parallelism=0))
+        assert min(map(len, history)) == count - 1, history
+
+
+@case
+async def an_update_waits_while_a_host_is_down(user):
+    world = user.world
+    await start_with_a_member_on_the_worker(user)
+    await lose_worker(user)
+    await deploy(user, replace(WEB, setting=2), MEMBERS, options=["--atomic"])
+    async with record_serving(world) as history:
+        output = await deploy(user, WEB, replace(MEMBERS, setting=2), options=["--timeout=60"], status=1)
+        await world.sleep(120)
+        await user.end_fault("power w1")
+        await world.sleep(90)
+    assert WAITS in output, output
+    assert "--ignore-majority" in output, output
+    assert min(map(len, history)) == 2, history
+    assert [container.env["SETTING"] for container in members(world).values()] == ["2", "2", "2"]
+
+
+@case
+async def a_flag_updates_a_broken_cluster(user):
+    world = user.world
+    await start_with_a_member_on_the_worker(user)
+    await lose_worker(user)
+    await deploy(user, WEB, replace(MEMBERS, setting=2), options=["--timeout=30"], status=1)
+    await deploy(user, WEB, replace(MEMBERS, setting=2), options=["--ignore-majority"])
+    assert [container.env["SETTING"] for container in members(world).values()] == ["2", "2"]
+
+
+@case
+async def a_member_that_does_not_serve_is_updated_first(user):
+    world = user.world
+    await start_with(user, WEB, MEMBERS)
+    break_member(world, 3)
+    await world.sleep(120)  # its restarts now wait for long
+    world.crashing_slots.clear()
+    async with record_serving(world) as history:
+        await deploy(user, WEB, replace(MEMBERS, setting=2))
+    assert min(map(len, history)) == 2, history
+
+
+@case
+async def a_drain_waits_without_a_time_limit(user):
+    world = user.world
+    slot = await start_with_a_member_on_the_worker(user)
+    break_member(world, slot % 3 + 1)
+    await world.sleep(10)
+    await world.docker("node", "update", "--availability", "drain", "w1")
+    await world.sleep(900)
+    assert slot in members(world)
+    assert WAITS in await shoal(world, "status", NAME)
+    world.crashing_slots.clear()
+    await world.sleep(120)
+    assert len(members(world)) == 2
+    assert slot not in members(world)
+    await world.docker("node", "update", "--availability", "active", "w1")
+    await world.sleep(30)
+    assert read_rows(world)[slot] == f"rows of {slot}"
+
+
+# --- lost nodes -------------------------------------------------------------------------------------------------------
+
+
+@case
+async def a_removed_member_starts_empty_only_beside_a_majority(user):
+    world = user.world
+    slot = await start_with_a_member_on_the_worker(user)
+    await lose_worker(user)
+    await world.sleep(300)
+    assert slot not in members(world), "its node may return"
+    break_member(world, slot % 3 + 1)
+    await world.sleep(10)
+    await remove_worker(user)
+    await world.sleep(120)
+    assert not [container for container in world.containers(NAME) if container.host.name == "m1"]
+    assert "once a majority of the members serves" in await shoal(world, "status", NAME)
+    world.crashing_slots.clear()
+    await world.sleep(180)
+    assert members(world)[slot].host.name == "m1"
+    assert read_rows(world) == {number: "" if number == slot else f"rows of {number}" for number in (1, 2, 3)}
+    await deploy(user, WEB, replace(MEMBERS, setting=2))
+
+
+# --- backups ----------------------------------------------------------------------------------------------------------
+
+
+async def list_backed_up(world):
+    return {snapshot["Name"] for snapshot in json.loads(await shoal(world, "volume", "backups", NAME, "--json"))}
+
+
+@case
+async def one_serving_member_is_backed_up(user):
+    world = user.world
+    await start_with(user, WEB, BACKED_UP)
+    await world.sleep(150)
+    (first,) = await list_backed_up(world)
+    break_member(world, int(first[-1]))
+    await world.sleep(150)
+    assert len(await list_backed_up(world)) == 2
+    world.crashing_slots[NAME] = {"1", "2", "3"}
+    for container in members(world).values():
+        world.kill(container)
+    await world.sleep(20)
+    count = len(world.repository.snapshots)
+    await world.sleep(150)
+    assert len(world.repository.snapshots) == count
+    assert "no member serves" in await shoal(world, "volume", "backup", NAME, status=1)
+    world.crashing_slots.clear()
+    await world.sleep(180)
+    assert len(world.repository.snapshots) > count
+
+
+@case
+async def a_restore_fills_one_member_and_sets_the_others_aside(user):
+    world = user.world
+    await start_with(user, WEB, BACKED_UP)
+    write_rows(world, "early rows")
+    seed = 2
+    await world.docker("service", "update", "--detach", "--label-add", "shoal.backup=@yearly", NAME)
+    await world.sleep(20)
+    await shoal(world, "volume", "backup", NAME, f"--slot={seed}")
+    write_rows(world, "late rows")
+    assert f"shoal scale {NAME}=0" in await shoal(world, "volume", "restore", NAME, "--replace", status=1)
+    await shoal(world, "scale", f"{NAME}=0")
+    await shoal(world, "volume", "restore", NAME, "--replace")
+    async with record_serving(world) as history:
+        await shoal(world, "scale", f"{NAME}=3")
+    assert history[1] == {seed}, history
+    assert read_rows(world) == {1: "", 2: "early rows of 2", 3: ""}
+    paths = [host.volume_path(name) / "rows" for host in world.hosts.values() for name in host.volume_names()]
+    kept = {path.read_text() for path in paths if path.exists()}
+    assert kept >= {f"late rows of {slot}" for slot in (1, 2, 3)}, kept
+
+
+@case
+async def a_restored_site_has_one_member_with_data(user):
+    world, service = user.world, replace(BACKED_UP, starts=behaviors.SETS_UP)
+    await start_with(user, WEB, service)
+    await world.sleep(70)
+    write_rows(world, "rows")
+    await world.sleep(130)
+    assert await back_up_site(user, random.Random(1))
+    assert "NOT RESTORED" not in await shoal(world, "site")
+    (backed_up,) = await list_backed_up(world)
+    seed = int(backed_up[-1])
+    await replace_hosts(user, random.Random(1), workers=0)
+    async with record_serving(world) as history:
+        await shoal(world, "site", "restore", *SOURCE, "--take-over")
+        await world.sleep(100)
+    world.is_being_restored = False
+    assert history[1] == {seed}, history
+    assert read_rows(world) == {slot: f"rows of {seed}" if slot == seed else "" for slot in (1, 2, 3)}
+    assert len({container.host.name for container in members(world).values()}) == 3
+
+
+# --- members as separate services -------------------------------------------------------------------------------------
+
+
+@case
+async def a_host_name_reaches_a_single_replica_before_it_is_healthy(user):
+    world = user.world
+    slow = Service("other", "member", starts=behaviors.SETS_UP, node="m2")
+    await deploy(user, WEB, slow, replace(slow, name="etcd", hostname="etcd-1"), options=["--detach"])
+    await world.sleep(20)
+    entries = world.hosts["m2"].networks.services.values()
+    serving = {entry.name: [task.serving for task in entry.tasks] for entry in entries if entry.aliases}
+    assert serving["shop_etcd"] == [True]
+    assert serving["shop_other"] == [False]
+
+
+if __name__ == "__main__":
+    sys.exit(play_case(CASES[sys.argv[1]], SEED_WITH_A_WORKER))

@@ -1,0 +1,14 @@
+"""A service whose replicas are copies of each other keeps its majority, and is backed up and restored as one."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.simulation.system import replication
+from tests.simulation.system.processes import play
+
+
+@pytest.mark.parametrize("case", replication.CASES)
+def test_a_case(case):
+    done = play(replication, case)
+    assert done.returncode == 0, done.stdout + done.stderr
