@@ -70,6 +70,7 @@ nav:
           - wireguard.md
           - data.md
           - volume-rules.md
+          - replicated.md
           - site-backup.md
       - Monitoring and access:
           - faults.md
@@ -112,6 +113,7 @@ nav:
           - design/ipv6.md
           - design/network.md
           - design/raft.md
+          - design/replication.md
           - design/site.md
           - design/startup.md
           - design/volumes.md
