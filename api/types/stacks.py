@@ -112,8 +112,8 @@ class StackRevision(Record, frozen=True, kw_only=True):
     planned: list[str] = []
     """The services that it was to create, update or remove."""
     worked: dict[str, str] = {}
-    """Until it has a result: the addresses that worked before it, each with its service. If it is interrupted, the
-    next deployment has to give its verdict."""
+    """The addresses that worked before it, each with its service; once it has a result, only those that it has
+    broken. A deployment that completes or repeats it compares with them."""
     failure: Failure | None = None
 
 

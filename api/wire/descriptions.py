@@ -142,6 +142,7 @@ _HTTP: Final = (
 _DEPLOYMENTS: Final = (
     "the deployment of {name} failed|{name}: failed, rolled back|{name}: rolled back|{name}: its last output",
     "{url} worked before it, and {n} s after it|port {n}/{name} worked before it, and {n} s after it",
+    "{url} is still broken|port {n}/{name} is still broken",
     "accepts connections|refuses connections|If that is intended, pass --allow-broken-addresses",
     "{name} was restored, apart from jobs and data|the rest of {name} was restored, apart from jobs and data",
     "{name}: was not restored, because it is still starting|have the new version: {names}|not deployed: {names}",

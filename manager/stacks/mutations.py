@@ -171,7 +171,8 @@ def _finish(operation: ops.FinishRevision, batch: Batch) -> int:
         return 0  # a repeated request, after the first one has deleted the revision below
     *earlier, revision = revisions
     revision = replace(revision, result=operation.result, addresses=operation.addresses, failure=operation.failure)
-    revision = replace(revision, worked={})
+    broken = {} if operation.result.is_good else operation.addresses
+    revision = replace(revision, worked={name: owner for name, owner in revision.worked.items() if name in broken})
     for service in history.services_of(batch.view, operation.stack):
         # At once, because the next deployment may begin before the volumes' loop looks.
         has_run = operation.result is Result.SUCCEEDED and service.spec.name in lock.accepting

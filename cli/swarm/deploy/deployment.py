@@ -31,7 +31,7 @@ from cli.swarm.common.services import tasks_of
 from cli.swarm.deploy import addresses, dataplan, images, leftstate, plantext, replacement, withdrawals
 from cli.swarm.deploy.changes import Changes, remove_old_versions
 from cli.swarm.deploy.handover import has_started
-from cli.swarm.deploy.interruptions import find_interrupted, has_left_data, undo_interrupted
+from cli.swarm.deploy.interruptions import find_unsettled, has_left_data, undo_interrupted
 from cli.swarm.deploy.lock import Lock, history_of
 from cli.swarm.deploy.model import IMAGE_ID, Stack, StackService, mounts_of
 from cli.swarm.deploy.notes import digest, grouped
@@ -373,7 +373,8 @@ class Deployment:
             confirmedplan.require(confirmed, plan, self._name)
         self._wait_for_jobs(changes)
         before = history_of(self._client, self._name)
-        site = SiteCheck(self._client, changes, [] if self.rollback_to else find_interrupted(before))
+        unsettled = [] if self.rollback_to else find_unsettled(before, changes.changed_specs())
+        site = SiteCheck(self._client, changes, unsettled)
         has_verdict = site.has_verdict and not self._given.detach and not self._given.allow_broken_addresses
         asks = bool(self._withdrawals) and not self._given.yes and prompt.is_interactive()
         if has_verdict or asks:
@@ -419,7 +420,7 @@ class Deployment:
         except Cancelled:
             raise
         except ShoalError as error:
-            raise self._failed(error, changes, before, atomic=atomic) from None
+            raise self._failed(error, changes, before, site, atomic=atomic) from None
 
     def _conclude(self, changes: Changes, rows: list[tuple[str, str]]) -> str:
         """Records a success, and prints the last lines but one. Returns that one."""
@@ -454,7 +455,9 @@ class Deployment:
             self._lock.confirm()
             changes.remove(changes.removed_last)
 
-    def _failed(self, error: ShoalError, failed: Changes, before: StackHistory, *, atomic: bool) -> ShoalError:
+    def _failed(
+        self, error: ShoalError, failed: Changes, before: StackHistory, site: SiteCheck | None, *, atomic: bool
+    ) -> ShoalError:
         """Restores what has to return, and records the result. Returns the error for the user."""
         result = Result.FAILED
         lines = [error.message]
@@ -465,6 +468,8 @@ class Deployment:
             lines += self._restore_some(failed, before, error.returning)
         else:
             lines += self._settle_removals(failed, before)
+        if site is not None and isinstance(error, SiteBroken) and (atomic or error.returning):
+            lines += map(output.printable, site.describe_still_broken())
         if not atomic:
             lines += leftstate.describe_kept(self._client, failed)
         message = "\n".join(lines)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from datetime import datetime, timedelta
+from itertools import takewhile
 from typing import Final
 
 from msgspec.structs import replace
@@ -20,7 +21,7 @@ RECENT: Final = timedelta(hours=1)
 def undo_interrupted(history: StackHistory) -> tuple[StackHistory, list[str]]:
     """Returns the history with the services as they were before the deployments that have just been interrupted, and a
     report on those that are left as they are."""
-    interrupted = find_interrupted(history)
+    interrupted = _find_interrupted(history)
     earlier = history.revisions[: len(history.revisions) - len(interrupted)]
     good = next((revision for revision in reversed(earlier) if revision.result.is_good), None)
     if not interrupted or good is None:
@@ -58,17 +59,30 @@ def has_left_data(old: ServiceSpec, new: ServiceSpec) -> bool:
     return bool(old_data - new_data) and bool(new_data - old_data)
 
 
-def find_interrupted(history: StackHistory) -> Sequence[RevisionView]:
-    """Returns those at the end of the history. Both times are from the managers' clock."""
+def find_unsettled(history: StackHistory, changed: Sequence[ServiceSpec]) -> list[RevisionView]:
+    """Returns the last deployments whose verdict a new one with these changes takes over: those that were interrupted,
+    and those that have broken an address, if it only repeats them. Otherwise a second run would report the broken site
+    as deployed. Any other change after a failure may be a repair, and is judged by itself."""
+    unsettled = []
+    for revision in _list_recent(history):
+        is_repeated = all(_is_same(spec, _find_spec(revision, spec.name)) for spec in changed)
+        if revision.result is not Result.INTERRUPTED and (revision.result.is_good or not is_repeated):
+            break
+        unsettled.append(revision)
+    return unsettled
+
+
+def _find_interrupted(history: StackHistory) -> list[RevisionView]:
+    return list(takewhile(lambda revision: revision.result is Result.INTERRUPTED, _list_recent(history)))
+
+
+def _list_recent(history: StackHistory) -> list[RevisionView]:
+    """The newest first. Both times are from the managers' clock."""
     if history.lock is None:
         return []
-    now = datetime.fromisoformat(history.lock.since)
-    interrupted = []
-    for revision in reversed(history.revisions):
-        if revision.result is not Result.INTERRUPTED or now - datetime.fromisoformat(revision.time) > RECENT:
-            break
-        interrupted.append(revision)
-    return interrupted
+    earliest = datetime.fromisoformat(history.lock.since) - RECENT
+    revisions = reversed(history.revisions)
+    return list(takewhile(lambda revision: datetime.fromisoformat(revision.time) >= earliest, revisions))
 
 
 def _find_spec(revision: RevisionView, name: str) -> ServiceSpec | None:

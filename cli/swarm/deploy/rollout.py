@@ -82,6 +82,8 @@ class _Watch(msgspec.Struct):
     baseline: Baseline = Baseline()
     is_awaited: bool = True
     """False for a service that the deployment leaves as it is. It holds nothing back, and cannot fail."""
+    completes_update: bool = False
+    """An earlier deployment's update was still under way, so its result is that of this deployment."""
     submitted_at: float = 0.0
     starting: list[TaskView] = []
     """Its tasks of the deployed version that have a container, and do not run yet."""
@@ -307,6 +309,7 @@ class Rollout:
         if self._deviations(view, planned) and not _is_rolled_back(view):
             raise self._overwritten(view, planned)
         watch = _Watch(identifier, view.spec["TaskTemplate"], _iteration(view), old, sent, monitor / NS, planned)
+        watch.completes_update = current is not None and current.update_state == "updating"
         return replace(watch, baseline=baseline, is_awaited=is_awaited, submitted_at=time.monotonic())
 
     def _as_stored(self, identifier: str, spec: ServiceSpec, *, built: bool) -> ServiceSpec:
@@ -417,7 +420,8 @@ class Rollout:
         watch.extra_watch_s = max(watch.extra_watch_s, extra_watch_s(report))
         watch.starting = find_starting(tasks, watch.template)
         is_patient = self._may_await_database(watch)
-        return judge(report, tasks, watch.template, watch.old, sent=watch.sent, excused=excused, is_patient=is_patient)
+        sent = watch.sent or watch.completes_update
+        return judge(report, tasks, watch.template, watch.old, sent=sent, excused=excused, is_patient=is_patient)
 
     def _may_await_database(self, watch: _Watch) -> bool:
         """Whether a new service may be exiting only because another new one has not finished its start."""

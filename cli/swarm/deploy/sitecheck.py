@@ -12,7 +12,7 @@ from typing import Final
 import msgspec
 
 from api.client.client import Client
-from api.errors import InvalidArgument, NotFound, NotSupported
+from api.errors import InvalidArgument, NotFound, NotSupported, ShoalError
 from api.types.mountsharing import has_writable_data
 from api.types.readiness import UrlResponse
 from api.types.servicestatus import ServiceReport
@@ -51,14 +51,14 @@ class SiteBroken(InvalidArgument):
 
 
 class SiteCheck:
-    def __init__(self, client: Client, changes: Changes, interrupted: Sequence[RevisionView]) -> None:
-        """`interrupted`: the deployments just before this one that have had no verdict. This one completes them, so
-        their changes count as its own, and it compares with the addresses from before them."""
+    def __init__(self, client: Client, changes: Changes, unsettled: Sequence[RevisionView]) -> None:
+        """`unsettled`: as `interruptions.find_unsettled`. Their changes count as this deployment's own, and it compares
+        with the addresses from before them."""
         self._client = client
         self._changes = changes
         selected = {service.spec.name for service in changes.stack.services}
-        self._interrupted = [revision for revision in interrupted if revision.worked and selected & {*revision.planned}]
-        planned = {name for revision in self._interrupted for name in revision.planned}
+        self._unsettled = [revision for revision in unsettled if revision.worked and selected & {*revision.planned}]
+        planned = {name for revision in self._unsettled for name in revision.planned}
         inherited = planned & selected & changes.current.keys()
         specs = [*changes.changed_specs(), *(changes.current[name].spec for name in inherited - changes.changed)]
         self._suspects = verdict.find_suspects(specs, changes.current, changes.replaced | inherited)
@@ -74,7 +74,7 @@ class SiteCheck:
     def try_before(self) -> None:
         addresses = self._try_services(self._changes.current.values())
         self.working = {name: address for name, address in addresses.items() if address.works}
-        for revision in self._interrupted:
+        for revision in self._unsettled:
             for name, service in revision.worked.items():
                 self.working.setdefault(name, Address(name=name, service=service, works=True))
         if self.working:
@@ -105,6 +105,16 @@ class SiteCheck:
             # A service of another stack may have taken an address.
             tried = [services[name] for name in owners] if owners <= services.keys() else services.values()
             pending = self._find_pending(self._try_services(tried), {address.name for address in unsure})
+
+    def describe_still_broken(self) -> list[str]:
+        """After a restoration, which may have left the cause in place."""
+        try:
+            self.await_verdict(verdict.ERROR_S)
+        except SiteBroken as error:
+            return [f"{name} is still broken: {state}" for name, state in error.addresses.items()]
+        except ShoalError:
+            pass  # the report of the failure matters more
+        return []
 
     def _find_pending(self, addresses: Mapping[str, Address], names: Collection[str]) -> list[Address]:
         return [address for name, address in addresses.items() if name in names and not address.is_off_on_purpose]

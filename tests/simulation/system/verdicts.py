@@ -311,6 +311,30 @@ async def the_next_deployment_gives_the_verdict_of_an_interrupted_one(user):
 
 
 @case
+async def a_retry_fails_while_the_site_is_still_broken_but_another_change_passes(user):
+    web = replace(WEB, calls="api", check_interval="1s")
+    await start_with(user, web, API, WORKER)
+    services = replace(web, setting=2), replace(API, setting=2, fails=visitors.WITH_500)
+    for _ in range(2):
+        output = await deploy(user, *services, WORKER, status=1)
+        assert f"{URL} is still broken" in output, output
+    await deploy(user, web, services[1], replace(WORKER, setting=2))
+    assert serving_settings(user.world, WORKER) == {"2"}
+
+
+@case
+async def the_next_deployment_reports_the_rollback_of_an_interrupted_update(user):
+    world = user.world
+    await start_with(user, WEB)
+    crashing = replace(WEB, setting=2, fails=visitors.AFTER_12_S)
+    await deploy(user, crashing, options=["--detach"])
+    await world.sleep(5)
+    output = await deploy(user, crashing, status=1)
+    assert "shop_web: failed, rolled back" in output, output
+    assert "is not ready after" not in output, output
+
+
+@case
 async def atomic_does_not_stop_a_migration_that_an_interrupted_deployment_has_begun(user):
     world, api = user.world, replace(API, volume="data", starts=behaviors.QUICKLY)
     await start_with(user, WEB, api)
