@@ -74,6 +74,7 @@ nav:
           - site-backup.md
       - Monitoring and access:
           - faults.md
+          - checks.md
           - diagnostics.md
           - metrics.md
           - records.md

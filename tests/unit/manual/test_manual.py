@@ -12,6 +12,7 @@ import pytest
 
 from lab.paths import ROOT
 from manager.labels.validate import SERVICE_LABELS
+from manager.spec.checks import CHECKS
 
 DOCS = ROOT / "docs"
 PAGES = [ROOT / "README.md", ROOT / "CHANGELOG.md", *sorted(DOCS.rglob("*.md"))]
@@ -67,6 +68,17 @@ def test_the_command_reference_is_up_to_date() -> None:
 def test_the_page_of_limits_is_up_to_date() -> None:
     text = subprocess.check_output([sys.executable, ROOT / "script/limits.py"], text=True)
     assert text == (DOCS / "limits.md").read_text(), "its first lines say how to regenerate it"
+
+
+def test_every_check_has_exactly_one_entry() -> None:
+    headings = re.findall(r"^### `(.+)`$", prose(DOCS / "checks.md"), re.MULTILINE)
+    assert sorted(headings) == sorted(CHECKS), "describe each check in script/checks.toml"
+
+
+def test_the_page_of_checks_is_up_to_date() -> None:
+    text = subprocess.check_output([sys.executable, ROOT / "script/checks.py"], text=True)
+    assert text == (DOCS / "checks.md").read_text(), "its first lines say how to regenerate it"
+    assert re.findall(r"\{.*?\}", text) == [], "a placeholder in script/checks.toml is malformed"
 
 
 def test_only_the_upgrade_page_names_releases() -> None:
