@@ -130,6 +130,14 @@ class OtherCopy(Record, frozen=True, kw_only=True):
     name: str
 
 
+class LeftOrigin(Record, frozen=True, kw_only=True):
+    """The origin of a restored volume that is no longer in its set."""
+
+    created_ns: int
+    """Of that volume. Another one with its name has other data."""
+    origin: str
+
+
 class VolumeSet(Record, frozen=True, kw_only=True):
     """Volumes that are on one node and move together: those of one slot, or of several slots that share a volume."""
 
@@ -159,6 +167,8 @@ class VolumeSet(Record, frozen=True, kw_only=True):
     """By name, the volumes of the current copy, once its node has reported them."""
     origins: dict[str, str] = {}
     """By name, the origin of each volume that a restore has created for data that is older (`manager.data.origins`)."""
+    left_origins: dict[str, LeftOrigin] = {}
+    """The same for the volumes that the members have left, to which they may return."""
     missing: dict[str, str] = {}
     """By name, what is wrong with a volume of the current copy (`api.types.volumeidentity.mismatch`)."""
     other_copies: list[OtherCopy] = []

@@ -22,6 +22,11 @@ def old_copy_name(name: str, time_ns: int, kind: str = "old") -> str:
     return with_suffix(name, f"{kind}-{datetime.fromtimestamp(time_ns // NS, UTC):%Y%m%dT%H%M%SZ}")
 
 
+def is_standby_copy_name(name: str) -> bool:
+    """Return whether a node has given this name to a standby copy that it no longer refreshes."""
+    return re.search(r"\.standby-\d{8}T\d{6}Z$", name) is not None
+
+
 def bind_name(target: str) -> str:
     """A bind mount's name in snapshots, by its path in the container: `bind-var-www-1a2b3c4d` for /var/www."""
     readable = re.sub(r"[^A-Za-z0-9]+", "-", target).strip("-")[:100]

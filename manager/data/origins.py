@@ -9,9 +9,9 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Mapping
 
 from api.types.objects import Service
-from api.types.volumeidentity import origin_of_directory, origin_of_volume
+from api.types.volumeidentity import VolumeIdentity, origin_of_directory, origin_of_volume
 from api.types.volumepeers import Snapshot
-from api.types.volumesets import Member, VolumeSet
+from api.types.volumesets import LeftOrigin, Member, VolumeSet
 from manager.labels.volumelabels import bind_sources, volume_names
 from manager.store.view import View
 
@@ -21,6 +21,26 @@ def of_set(volume_set: VolumeSet) -> dict[str, str]:
     return {
         name: volume_set.origins.get(name) or origin_of_volume(identity.created_ns)
         for name, identity in volume_set.identities.items()
+    }
+
+
+def of_restored_volumes(volume_set: VolumeSet) -> dict[str, LeftOrigin]:
+    """Return the origins that differ from a volume's creation time, also those of volumes that have left the set."""
+    present = {
+        name: LeftOrigin(created_ns=volume_set.identities[name].created_ns, origin=origin)
+        for name, origin in volume_set.origins.items()
+        if name in volume_set.identities
+    }
+    return volume_set.left_origins | present
+
+
+def remembered(sets: Iterable[VolumeSet], identities: Mapping[str, VolumeIdentity]) -> dict[str, str]:
+    """Return the origins that these sets have stored for these very volumes."""
+    return {
+        name: stored.origin
+        for volume_set in sets
+        for name, stored in of_restored_volumes(volume_set).items()
+        if name in identities and identities[name].created_ns == stored.created_ns
     }
 
 

@@ -18,6 +18,7 @@ from api.types.volumeorders import ClaimOrder
 from api.types.volumesets import OtherCopy, Phase, TransferKind, VolumeSet
 from api.wire.volumenames import old_copy_name
 from base.clock import NS
+from manager.data import origins
 from manager.data.records import is_remembered
 from manager.labels.definitions import stays_with_data, volume_policy
 from manager.store.view import View
@@ -93,12 +94,15 @@ def checked(view: View, volume_set: VolumeSet, inventories: Inventories, now: in
     # The current copy has other data now, so an old copy may be the last one of the earlier data.
     if any(identities.get(name) != recorded for name, recorded in volume_set.identities.items()):
         volume_set = replace(volume_set, old_copies=transfers.kept_for_good(volume_set))
-    origins = {
+    kept = {
         name: origin
         for name, origin in volume_set.origins.items()
         if name in identities and identities[name] == volume_set.identities.get(name)
     }
-    return replace(volume_set, identities=identities, origins=origins, missing=missing, other_mounts=mounts)
+    # A service may return to a restored volume that it has left. Its slot may have got another set in between.
+    has_new_volume = not identities.keys() <= volume_set.identities.keys()
+    kept = origins.remembered(view.all(VolumeSet) if has_new_volume else [volume_set], identities) | kept
+    return replace(volume_set, identities=identities, origins=kept, missing=missing, other_mounts=mounts)
 
 
 def _caught_up(volume_set: VolumeSet, inventory: Inventory) -> VolumeSet:

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from api.types.objects import Node, Service, Task, TaskState
 from api.types.volumesets import Member, Phase, VolumeSet
-from manager.data import records
+from manager.data import origins, records
 from manager.data.homes import has_present_volume, may_have_written, predates_data, with_home
 from manager.data.volumesets import binds, find_set
 from manager.labels.definitions import volume_policy
@@ -59,8 +59,11 @@ def _without_left_volumes(view: View, volume_set: VolumeSet) -> VolumeSet:
     left = left_volumes(view, volume_set)
     if volume_set.transfer is not None or left.isdisjoint(volume_set.volumes):
         return volume_set
+    restored = origins.of_restored_volumes(volume_set)
     return replace(
         volume_set,
+        origins={name: origin for name, origin in volume_set.origins.items() if name not in left},
+        left_origins={name: origin for name, origin in restored.items() if name in left},
         volumes=[name for name in volume_set.volumes if name not in left],
         identities={name: identity for name, identity in volume_set.identities.items() if name not in left},
         missing={name: wrong for name, wrong in volume_set.missing.items() if name not in left},
@@ -129,7 +132,12 @@ def _merged(sets: list[VolumeSet]) -> list[VolumeSet]:
         first = next((owners[key] for key in keys if key in owners), position)
         if first != position:
             joined = _joined(sets[first], each.members, each.volumes)
-            sets[first] = replace(joined, identities=each.identities | joined.identities)
+            sets[first] = replace(
+                joined,
+                identities=each.identities | joined.identities,
+                origins=each.origins | joined.origins,
+                left_origins=each.left_origins | joined.left_origins,
+            )
             sets[position] = replace(each, members=[])
         owners |= dict.fromkeys(keys, first)
     return sets

@@ -13,7 +13,7 @@ from api.types.volumelocations import NODE_IS
 from api.types.volumepeers import VolumeInfo
 from api.types.volumesets import OldCopy, OldCopyKind, Progress, Transfer, TransferKind, VolumeSet
 from api.types.volumeviews import BackupView, CopyProgress, StandbyView, SwarmVolume, TransferView
-from api.wire.volumenames import is_bind_name, old_copy_name
+from api.wire.volumenames import is_bind_name, is_standby_copy_name, old_copy_name
 from base.clock import NS, rfc3339nano
 from manager.data import origins
 from manager.labels.volumelabels import bind_sources, volume_names
@@ -92,7 +92,8 @@ def listed(view: View, inventories: Mapping[str, Sequence[VolumeInfo]]) -> list[
             if wrong := volume_set.missing.get(entry.name):
                 entry.status = f"the volume {wrong}"
         for other in volume_set.other_copies:
-            row(other.node_id, other.name).status = f"other data of {', '.join(_names(volume_set))}, not in use"
+            kind = "earlier standby copy" if is_standby_copy_name(other.name) else "other data"
+            row(other.node_id, other.name).status = f"{kind} of {', '.join(_names(volume_set))}, not in use"
         for old, name in old_copies(volume_set):
             row(old.node_id, name).status = _old(old)
     return sorted(rows.values(), key=lambda entry: (not entry.slots, entry.name, entry.node))

@@ -6,19 +6,20 @@ import pytest
 from msgspec.structs import replace
 
 from api.errors import Conflict, InvalidArgument
+from api.types.datarecords import RecordedMount
 from api.types.labelstate import BackupStatus, SlotStatus
 from api.types.objects import Cluster, Node, NodeState, NodeStatus
 from api.types.volumeidentity import Inventory, KnownVolume, Member, VolumeIdentity, origin_of_directory
 from api.types.volumeorders import StandbyOrder, TransferRequest, VolumeReport
 from api.types.volumepeers import Snapshot, VolumeInfo
-from api.types.volumesets import Standby, TransferKind, VolumeSet
+from api.types.volumesets import OtherCopy, Standby, TransferKind, VolumeSet
 from api.types.volumeviews import BackupBody
 from api.wire.volumenames import bind_name
 from base.clock import NS
 from daemon.services.volumes import listing, snapshotchoice
 from manager.data import origins
 from manager.site import coverage
-from manager.volumes import backups, identity, requests, standby, transfers
+from manager.volumes import backups, identity, membership, requests, standby, transfers
 from tests.unit.data.stacks import Swarm, at, specs_of
 from worker.volumes import jobs
 from worker.volumes.copies import Complete
@@ -103,6 +104,33 @@ def test_a_restore_and_a_move_keep_the_origin_and_a_new_volume_has_another():
         seen={"set": identity.claim_order(view, moved).version},
     )
     assert origins.of_set(identity.checked(view, moved, {"w2": inventory}, 31)) == {"data": "30"}
+
+
+@pytest.mark.parametrize("keeps_set", [True, False])
+@pytest.mark.parametrize(("returned", "origin"), [(SECOND, "1"), (VolumeIdentity(created_ns=30), "30")])
+def test_a_restored_volume_keeps_its_origin_while_the_service_has_left_it(returned, origin, keeps_set):
+    swarm = site("data2", origins={"data": "1"})
+    service = swarm.view.service_named("s_db")
+    mounts = [RecordedMount(target="/data", place="data2", left=["data"])]
+    swarm.put(replace(service, data=replace(service.data, mounts=mounts)))
+    swarm.put(replace(volume_set(swarm), volumes=["data", "data2"] if keeps_set else ["data"]))
+    for changed in membership.reconciled(swarm.view, [swarm.view.service_named("s_db")], 5, lambda: "new"):
+        swarm.put(changed)
+    present = swarm.view.get(VolumeSet, "set" if keeps_set else "new")
+    assert present.volumes == ["data2"]
+    present = replace(present, volumes=["data"])
+    seen = {present.id: identity.claim_order(swarm.view, present).version}
+    inventory = Inventory(volumes={"data": KnownVolume(identity=returned)}, seen=seen)
+    assert origins.of_set(identity.checked(swarm.view, present, {"w1": inventory}, 31)) == {"data": origin}
+
+
+@pytest.mark.parametrize(
+    ("name", "kind"), [("data.standby-20260131T120000Z", "earlier standby copy"), ("data", "other data")]
+)
+def test_the_list_tells_an_earlier_standby_copy_from_other_data(name, kind):
+    swarm = site(other_copies=[OtherCopy(node_id="w2", name=name)])
+    (row,) = [row for row in listing.listed(swarm.view, {"w2": [VolumeInfo(name=name)]}) if row.node_id == "w2"]
+    assert row.status == f"{kind} of s_db.1, not in use"
 
 
 def snapshot(name, origin, time=0, volume="data", owner="ours"):
