@@ -21,6 +21,8 @@ class RecordedMount(Record, frozen=True, kw_only=True):
     """`shoal deploy` has chosen the volume's name."""
     left: list[str] = []
     """The places that had this data before, the latest first. They lack what was written since."""
+    subpath: str | None = None
+    """The directory of the volume that is mounted; empty for all of it. None in the records of release 0.5.0."""
 
 
 class Grant(Record, frozen=True, kw_only=True):

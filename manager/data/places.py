@@ -34,6 +34,11 @@ class Place(NamedTuple):
         return posixpath.normpath(self.mount.target)
 
     @property
+    def subpath(self) -> str:
+        options = self.mount.volume_options
+        return posixpath.normpath(f"/{options.subpath}").lstrip("/") if options is not None else ""
+
+    @property
     def is_local(self) -> bool:
         """Whether each node has its own. The other places are on shared storage."""
         return self.mount.type == "bind" or is_local_volume(self.mount)

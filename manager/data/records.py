@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+import posixpath
+from collections.abc import Iterable, Iterator, Sequence
 from typing import Final
 
 from msgspec.structs import replace
@@ -17,7 +18,7 @@ from api.types.swarm import IMAGE_ID_LABEL, MONITOR_NS, ServiceSpec
 from api.types.volumelocations import DataLocation, location_id
 from api.types.volumesets import VolumeSet
 from manager.data.mountindex import MountIndex
-from manager.data.places import is_path, of_slot, replicas_of, written_places
+from manager.data.places import is_path, of_slot, places_of, replicas_of
 from manager.labels.definitions import stays_with_data
 from manager.labels.volumelabels import moves
 from manager.spec import updatestatus
@@ -27,12 +28,28 @@ KEPT_MAX: Final = 20
 """Of the places that a mount has left, and of the mounts that a spec has dropped."""
 
 
-def mounts_of(spec: ServiceSpec) -> list[RecordedMount]:
-    """Only the nodes' own disks can be asked whether they have data, so shared storage is not recorded."""
-    places = [place for place in written_places(spec) if place.is_local and ONE_OFF_LABEL not in spec.labels]
+def mounts_of(spec: ServiceSpec, recorded: Iterable[RecordedMount] = ()) -> list[RecordedMount]:
+    """Return the writable mounts, and the read-only ones at the paths of `recorded`, to which the service has written.
+
+    Only the nodes' own disks can be asked whether they have data, so shared storage is not recorded.
+    """
+    written_targets = {mount.target for mount in recorded}
     return [
-        RecordedMount(target=place.target, place=place.name, is_anonymous=is_anonymous(place.mount)) for place in places
+        RecordedMount(
+            target=place.target, place=place.name, is_anonymous=is_anonymous(place.mount), subpath=place.subpath
+        )
+        for place in places_of(spec)
+        if place.is_local and ONE_OFF_LABEL not in spec.labels
+        if not place.mount.read_only or place.target in written_targets
     ]
+
+
+def lasting(mounts: Iterable[RecordedMount], spec: ServiceSpec) -> list[RecordedMount]:
+    """Return those that stay recorded if the spec drops them: for the places that they have left, or because a tmpfs
+    has their path, so that the next volume there is compared with their data."""
+    container = spec.task_template.container_spec
+    in_memory = {posixpath.normpath(mount.target) for mount in container.mounts if mount.type == "tmpfs"}
+    return [mount for mount in mounts if mount.left or mount.target in in_memory]
 
 
 def image_of(spec: ServiceSpec) -> str:
@@ -95,7 +112,7 @@ def admitted(view: View, before: Service | None, after: Service, command: str) -
         if _strictness(spec) > _strictness(before.spec):
             # A user may add the label after a second writer, to prevent the next one.
             record = replace(record, replicas_share=False)
-    if not mounts_of(spec) and (is_new or after.data is None):
+    if not mounts_of(spec, record.mounts) and (is_new or after.data is None):
         return after
     record = _following(record, spec, accepts=False)
     if stack_of(spec):
@@ -156,7 +173,7 @@ def _following(record: DataRecord, spec: ServiceSpec, *, accepts: bool) -> DataR
     """The record with the paths that the spec adds. A path that it drops stays, so two commands cannot do what one may
     not. `accepts`: the user has named the data of the spec."""
     mounts = mounts_of(spec)
-    comparison = _Comparison(record, mounts)
+    comparison = _Comparison(record, spec)
     recorded = {mount.target: mount for mount in record.mounts}
     for mount in mounts:
         earlier = comparison.replaced_by(mount)
@@ -171,8 +188,8 @@ def _following(record: DataRecord, spec: ServiceSpec, *, accepts: bool) -> DataR
 class _Comparison:
     """Compares the mounts of a spec with a record."""
 
-    def __init__(self, record: DataRecord, mounts: Sequence[RecordedMount]) -> None:
-        mounted = {mount.place for mount in mounts}
+    def __init__(self, record: DataRecord, spec: ServiceSpec) -> None:
+        mounted = {mount.place for mount in mounts_of(spec, record.mounts)}
         self._recorded = MountIndex(record.mounts)
         self._given_up = MountIndex(mount for mount in record.mounts if mount.place not in mounted)
 
@@ -210,7 +227,7 @@ def unaccepted_changes(service: Service) -> Iterator[tuple[RecordedMount, Record
     """For each path at which the spec has other data than the record: the recorded mount, and that of the spec."""
     record = record_of(service)
     mounts = mounts_of(service.spec)
-    comparison = _Comparison(record, mounts)
+    comparison = _Comparison(record, service.spec)
     accepted = _places_by_target(record.accepted or [])
     for mount in mounts:
         is_accepted = is_same(accepted.get(mount.target, ""), mount.place)
@@ -226,7 +243,8 @@ def after_update(view: View, service: Service, *, has_run: bool) -> Service:
         return service
     wanted = [task.spec for task in view.tasks_of_service(service.id) if task.wanted]
     specs = [service.spec, *(replace(service.spec, task_template=template) for template in wanted)]
-    have_them = [_places_by_target(mounts_of(spec)) == _places_by_target(record.accepted) for spec in specs]
+    accepted = _places_by_target(record.accepted)
+    have_them = [_places_by_target(mounts_of(spec, record.accepted)) == accepted for spec in specs]
     if not any(have_them):
         # An automatic rollback keeps no previous spec, so only the tasks show what was tried.
         earlier = [replace(service.spec, task_template=task.spec) for task in view.tasks_of_service(service.id)]
@@ -234,11 +252,10 @@ def after_update(view: View, service: Service, *, has_run: bool) -> Service:
         return replace(service, data=_without_consent(record, tried))
     if not has_run or not all(have_them):
         return service
-    # A path that the file drops is remembered for the places that it has left.
     targets = {mount.target for mount in record.accepted}
     continuing = {place for mount in record.accepted for place in (mount.place, *mount.left)}
     dropped = [mount for mount in record.mounts if mount.target not in targets and mount.place not in continuing]
-    mounts = [*[mount for mount in dropped if mount.left][-KEPT_MAX:], *record.accepted]
+    mounts = [*lasting(dropped, service.spec)[-KEPT_MAX:], *record.accepted]
     return replace(service, data=replace(record, mounts=mounts, accepted=None))
 
 

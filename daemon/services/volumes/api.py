@@ -128,6 +128,8 @@ class VolumeApi:
         if not subdirectories:
             return result
         filled, _ = await self._inventories(view, list(volumes), Query(subdirectories=subdirectories[:PATHS_MAX]))
+        # A node that has responded only to the first request must not pass for one with empty subdirectories.
+        result = result._replace(silent={*result.silent, *(volumes.keys() - filled.keys())})
         return survey.with_subdirectories(result, subdirectories, survey.directory_rows(view, filled))
 
     async def _inventories(

@@ -26,6 +26,7 @@ from api.types.stacks import Result, StackRevision
 from api.types.swarm import ServiceSpec
 from api.types.volumesets import VolumeSet
 from api.types.volumeviews import SwarmVolume
+from manager.data import records
 from manager.data.locations import location_of
 from manager.data.places import is_path, of_slot, replicas_of
 from manager.data.plan import changes, copies, replicas, sharing
@@ -107,8 +108,8 @@ def _declared_record(service: Planned, count: int | None) -> DataRecord:
     if count:  # a file that only stops the service says nothing about its replicas
         record = replace(record, replicas=count)
     accepted = {mount.target: mount for mount in record.accepted or ()}
-    # A path that the file has dropped stays recorded if it has left places.
-    remaining = {mount.target: mount for mount in record.mounts if mount.target in accepted or not mount.left}
+    lasting = {mount.target for mount in records.lasting(record.mounts, service.spec)} - accepted.keys()
+    remaining = {mount.target: mount for mount in record.mounts if mount.target not in lasting}
     return replace(record, accepted=None) if remaining == accepted else record
 
 

@@ -19,7 +19,7 @@ from api.types.volumesets import VolumeSet
 from manager.data import records
 from manager.data.mountindex import MountIndex
 from manager.data.places import is_path, of_slot, replicas_of, shown, slots_of
-from manager.data.plan import copies, paths
+from manager.data.plan import copies, paths, subpaths
 from manager.data.plan.predecessors import Predecessor, Predecessors
 from manager.data.plan.state import Plan, Planned
 from manager.labels.definitions import stays_with_data
@@ -47,16 +47,20 @@ def check(plan: Plan) -> None:
 def _check_mounts(plan: Plan, service: Planned, predecessors: Predecessors) -> None:
     matches = predecessors.match(service)
     judge = _Judge(plan, service, predecessors)
+    subpath_check = subpaths.Check(plan, service)
     accepted = {}
     until_it_runs = {}
     for mount, earlier in matches:
         accepted[mount.target] = _accepted(plan, service, predecessors, mount, earlier)
         if earlier is not None:
-            judge.compare(mount, _newest_data(plan, service, mount, earlier))
+            judge.compare(mount, _newest_data(plan, service, mount, _likeliest(plan, earlier)))
+            if earlier.service == service.name or _is_renamed(plan, service, predecessors, earlier):
+                subpath_check.compare(mount, earlier)
             if earlier.mount.place in accepted[mount.target].left:
                 until_it_runs[mount.target] = replace(earlier.mount, target=mount.target)
     new = [mount for mount, earlier in matches if earlier is None]
-    continued = {earlier.mount.place for _, earlier in matches if earlier is not None}
+    compared = [option for _, earlier in matches if earlier is not None for option in (earlier, *earlier.alternatives)]
+    continued = {earlier.mount.place for earlier in compared}
     if (successor := paths.check(plan, service, new, continued)) is not None:
         accepted[successor.target] = successor
     _note_volumes_above_data(plan, service)
@@ -64,6 +68,19 @@ def _check_mounts(plan: Plan, service: Planned, predecessors: Predecessors) -> N
     if service.before is None:  # if it fails, its predecessor returns to data that was not left
         mounts = list((accepted | until_it_runs).values())
         service.record = _as_successor(plan, service, replace(service.record, mounts=mounts))
+
+
+def _is_renamed(plan: Plan, service: Planned, predecessors: Predecessors, earlier: Predecessor) -> bool:
+    return not predecessors.keeps(earlier) and plan.has_same_image(earlier.service, service.spec)
+
+
+def _likeliest(plan: Plan, earlier: Predecessor) -> Predecessor:
+    """Among several services that may have been renamed, one with an empty volume must not hide one with data."""
+    if not earlier.alternatives:
+        return earlier
+    options = [earlier, *earlier.alternatives]
+    chosen = next((option for option in options if copies.may_have_data(plan, of_slot(option.mount.place, 1))), earlier)
+    return chosen._replace(alternatives=tuple(option for option in options if option is not chosen))
 
 
 def _as_successor(plan: Plan, service: Planned, record: DataRecord) -> DataRecord:
@@ -123,7 +140,7 @@ class _Judge:
         """The targets and places that an unfinished deployment has accepted, and that the service mounts already."""
         before = self._service.before
         accepted = {mount.place for mount in self._service.record.accepted or ()}
-        mounts = records.mounts_of(before.spec) if before is not None else []
+        mounts = records.mounts_of(before.spec, self._service.mounts) if before is not None else []
         return {(mount.target, mount.place) for mount in mounts if mount.place in accepted}
 
     def compare(self, mount: RecordedMount, earlier: Predecessor) -> None:
@@ -149,7 +166,8 @@ class _Judge:
         if not earlier.is_certain:
             plan.warn(service, text)
             return False
-        plan.result.lines.append(f"change the data of {service.name} at {mount.target}: {old} -> {new}")
+        if not earlier.alternatives:
+            plan.result.lines.append(f"change the data of {service.name} at {mount.target}: {old} -> {new}")
         if (mount.target, mount.place) in self._named_before or plan.request.is_restore:
             return False  # the user has named it before, or its version has just failed
         objection = self._objection(mount, earlier.mount, slot, replicas)
@@ -157,9 +175,26 @@ class _Judge:
             if mount.place in earlier.mount.left:
                 plan.warn(service, f"{text}, which lacks what was written since")
             return False
-        text += f", which {objection.reason}. {objection.remedy}"
+        if earlier.alternatives:
+            text = f"it may continue one of several services, but it would mount {shown(new)}"
+        text += f", which {objection.reason}. {self._advice_to_choose(earlier) or objection.remedy}"
         plan.risk([service], text, places=[of_slot(mount.place, 1), new, old], code=objection.code)
         return True
+
+    def _advice_to_choose(self, earlier: Predecessor) -> str:
+        """Return it if a rename is ambiguous. The advice to mount one volume could name another service's data."""
+        if earlier.service == self._service.name or self._plan.request.is_rollback:
+            return ""
+        if earlier.alternatives:
+            options = sorted([earlier, *earlier.alternatives], key=lambda option: option.service)
+            return copies.way_to_choose((option.service, option.mount) for option in options)
+        successors = self._predecessors.possible_successors(earlier)
+        if len(successors) < 2:
+            return ""
+        return (
+            f"To keep the data, choose which of {' and '.join(successors)} continues {earlier.service}, and mount "
+            f"{shown(earlier.mount.place)} by its full name in only that service"
+        )
 
     def _objection(self, mount: RecordedMount, earlier: RecordedMount, slot: int, replicas: int) -> _Objection | None:
         """Return None for a place that the user has filled, and for a rollback from one directory to another."""
@@ -183,6 +218,8 @@ class _Judge:
             # To rename that volume in the file would change its other use too.
             remedy = copies.way_to_keep(plan, earlier)
             return _Objection(f"is the data of {owner.service} at {owner.mount.target}", remedy)
+        if mount.subpath and slot == 1 and not subpaths.has_files(plan, new, mount.subpath):
+            return _Objection(f"has no files in its subpath {mount.subpath}", remedy)
         return None if plan.has_data(new) else _Objection("is empty", remedy)
 
     def _other_use(self, mount: RecordedMount, earlier: RecordedMount) -> Predecessor | None:

@@ -122,6 +122,15 @@ def way_to_keep(plan: Plan, earlier: RecordedMount) -> str:
     return f"To keep the data, mount {shown(earlier.place)} at {earlier.target} again"
 
 
+def way_to_choose(candidates: Iterable[tuple[str, RecordedMount]]) -> str:
+    """Return the advice for a service that may continue any of these services, each with its mount."""
+    options = " or ".join(f"{shown(mount.place)} of {name}" for name, mount in candidates)
+    return (
+        f"To keep the data, choose which data this service continues, and mount that by its full name: {options}. "
+        "Give each of these to only one service"
+    )
+
+
 def quoted(name: str) -> str:
     """YAML needs quotes around a template."""
     return f'"{name}"' if SLOT in name else name

@@ -17,7 +17,7 @@ from api.types.swarm import ServiceSpec
 from manager.data import records
 from manager.data.mountindex import MountIndex
 from manager.data.places import is_path, of_slot, shown
-from manager.data.plan import copies
+from manager.data.plan import copies, subpaths
 from manager.data.plan.state import Plan, Planned
 from manager.labels import disposable
 
@@ -31,19 +31,21 @@ class Nesting(NamedTuple):
     @property
     def subdirectory(self) -> str:
         """Where the files of the inner path are without the inner mount."""
-        return f"{of_slot(self.outer.place, 1)}/{posixpath.relpath(self.inner.target, self.outer.target)}"
+        relative = posixpath.relpath(self.inner.target, self.outer.target)
+        return posixpath.join(of_slot(self.outer.place, 1), self.outer.subpath or "", relative)
 
 
 def subdirectories(plan: Plan) -> list[str]:
     """Return those about which the nodes must be asked. Each begins with the name of a volume, or is a path."""
     nestings = [nesting for service in plan.services for nesting in (*_added(plan, service), *_dropped(plan, service))]
-    return sorted({nesting.subdirectory for nesting in nestings})
+    return sorted({nesting.subdirectory for nesting in nestings} | subpaths.subdirectories(plan))
 
 
 def _earlier_mounts(plan: Plan, service: Planned) -> list[RecordedMount]:
     """Return the service's mounts so far. A renamed service has those of its predecessor."""
     if service.before is not None:
-        present = {(mount.target, mount.place) for mount in records.mounts_of(service.before.spec)}
+        mounted = records.mounts_of(service.before.spec, service.record.mounts)
+        present = {(mount.target, mount.place) for mount in mounted}
         return [mount for mount in service.record.mounts if (mount.target, mount.place) in present]
     name = _earlier_name(plan, service)
     return service.record.mounts if name == service.name else plan.records[name].mounts
@@ -51,17 +53,21 @@ def _earlier_mounts(plan: Plan, service: Planned) -> list[RecordedMount]:
 
 def _earlier_name(plan: Plan, service: Planned) -> str:
     """Return the name of the leaving service with the same image that a new one replaces, or else its own."""
+    return next(iter(_replaced_services(plan, service)), service.name)
+
+
+def _replaced_services(plan: Plan, service: Planned) -> list[str]:
+    """Return the leaving services with the same image that a new one may replace."""
     if service.before is not None:
-        return service.name
-    image = records.image_of(service.spec)
-    leaving = [name for name in plan.request.leaving if name in plan.records and plan.records[name].image == image]
+        return []
+    leaving = [name for name in plan.request.leaving if plan.has_same_image(name, service.spec)]
     owners = [name for mount in service.mounts for name in plan.owners_of(mount.place) if name in leaving]
     if owners:
-        return owners[0]
+        return owners[:1]
     if service.record.mounts:
-        return service.name
+        return []
     # No volume connects the two if the same edit has changed both the volume and its path.
-    return next((name for name in leaving if any(map(plan.is_given_up, plan.records[name].mounts))), service.name)
+    return [name for name in leaving if any(map(plan.is_given_up, plan.records[name].mounts))]
 
 
 def _added(plan: Plan, service: Planned) -> Iterator[Nesting]:
@@ -155,10 +161,22 @@ def _check_hidden_files(plan: Plan, service: Planned, new_targets: Collection[st
             text = f"its files at {mount.target} are in {shown(of_slot(nesting.outer.place, 1))}"
             remedy = f"To keep them, move the files into a volume, and mount that at {mount.target}"
             plan.risk([service], f"{text}, but it would mount {shown(name)} over them", remedy, places=[name])
+        elif copies.silent_nodes(plan, of_slot(nesting.outer.place, 1)):
+            text = f"{shown(name)} may hide files at {mount.target}, because the node with its data did not respond"
+            plan.risk([service], text, places=[name])
         elif nesting.subdirectory in plan.survey.unknown:
             outer = shown(of_slot(nesting.outer.place, 1))
             text = f"{shown(name)} hides any files that {outer} has at {mount.target}"
             plan.warn(service, f"{text}. Its node runs a release that cannot tell whether there are some")
+
+
+def _advice_to_choose(plan: Plan, service: Planned) -> str:
+    """Return it if the service may replace one of several."""
+    names = _replaced_services(plan, service)
+    if len(names) < 2 or plan.request.is_rollback:
+        return ""
+    options = [(name, mount) for name in names for mount in plan.records[name].mounts if plan.is_given_up(mount)]
+    return copies.way_to_choose(options)
 
 
 def _check_dropped(
@@ -172,7 +190,7 @@ def _check_dropped(
         if not copies.may_have_data(plan, old):
             continue
         text = f"its data at {earlier.target} is in {shown(old)}"
-        remedy = copies.way_to_keep(plan, earlier)
+        remedy = _advice_to_choose(plan, service) or copies.way_to_keep(plan, earlier)
         if nesting is not None and not plan.has_data(nesting.subdirectory):
             outer = shown(of_slot(nesting.outer.place, 1))
             plan.risk([service], f"{text}, but it would get an empty directory of {outer}. {remedy}", places=[old])

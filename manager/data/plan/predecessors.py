@@ -17,6 +17,8 @@ class Predecessor(NamedTuple):
     mount: RecordedMount
     is_certain: bool = True
     """Otherwise another program had it at this path."""
+    alternatives: tuple[Predecessor, ...] = ()
+    """The data that further services with the same image give up at this path. Any of them may be the renamed one."""
 
 
 class _Indexes:
@@ -40,6 +42,7 @@ class Predecessors:
     def __init__(self, plan: Plan) -> None:
         self._plan = plan
         self._indexes = {name: _Indexes(plan, name, record) for name, record in plan.records.items()}
+        self._new_services = [(service, MountIndex(service.mounts)) for service in plan.services if not service.before]
         self._gained_places = {
             name
             for service in plan.services
@@ -56,12 +59,24 @@ class Predecessors:
             if (mount := self._indexes[name].mounts.with_place(place)) is not None:
                 yield Predecessor(name, mount)
 
+    def possible_successors(self, earlier: Predecessor) -> list[str]:
+        """Return the new services with the image of `earlier` that mount unrecorded data at its path."""
+        plan = self._plan
+        return [
+            service.name
+            for service, mounts in self._new_services
+            if plan.has_same_image(earlier.service, service.spec)
+            if (mount := mounts.overlapping(earlier.mount.target)) is not None and not plan.owners_of(mount.place)
+        ]
+
     def match(self, service: Planned) -> list[tuple[RecordedMount, Predecessor | None]]:
         """Return each mount of the service with its predecessor. Stored facts come before the guess of a rename."""
         plan = self._plan
         # The data of a removed service with this name may have gone on under another one.
         written = plan.written_afterwards if service.before is None else plan.written_by(service.spec, service.replicas)
         own = plan.records.get(service.name, DataRecord()).mounts
+        still_mounted = {(mount.target, mount.place) for mount in service.mounts}
+        own = [mount for mount in own if (mount.target, mount.place) not in still_mounted]
         dropped = MountIndex(mount for mount in own if not plan.identities(mount.place, 1) <= written)
         matches = [(mount, self._recorded(service, mount, dropped)) for mount in service.mounts]
         if service.before is not None and all(earlier is not None for _, earlier in matches):
@@ -102,7 +117,7 @@ class Predecessors:
     def _at_same_path(self, name: str, mount: RecordedMount, service: Planned) -> RecordedMount | None:
         """The path also decides for a service that takes over from `name`, with the same program."""
         at_path = self._indexes[name].mounts.at(mount.target)
-        is_successor = service.before is None and self._plan.records[name].image == records.image_of(service.spec)
+        is_successor = service.before is None and self._plan.has_same_image(name, service.spec)
         if at_path is None or not is_successor or self._indexes[name].kept_places:
             return None
         return at_path
@@ -127,7 +142,7 @@ class Predecessors:
         for name, record in plan.records.items():
             replicas = min(record.replicas, service.replicas)
             unmounted = [mount for mount in record.mounts if mount.place not in self._indexes[name].kept_places]
-            has_same_image = record.image == records.image_of(service.spec)
+            has_same_image = plan.has_same_image(name, service.spec)
             # Another service may go on writing to data that it has shared with the renamed one.
             is_replaced = has_same_image and service.before is None and name in plan.request.leaving
             given_up = [
@@ -156,8 +171,12 @@ class _Candidate(NamedTuple):
 def _guess_rename(mount: RecordedMount, candidates: list[_Candidate]) -> Predecessor | None:
     """This is the one guess, because Compose gives a service no identity: a new mount continues the data that another
     service with the same image gives up at that path. The plan shows it, and the revision stores it."""
+    guesses: dict[str, Predecessor] = {}
     for candidate in candidates:
         earlier = candidate.given_up.overlapping(mount.target)
         if earlier is not None and (candidate.is_recent or mount.is_anonymous):
-            return Predecessor(candidate.service, earlier, candidate.has_same_image)
-    return None
+            guesses.setdefault(earlier.place, Predecessor(candidate.service, earlier, candidate.has_same_image))
+    if not guesses:
+        return None
+    first, *others = guesses.values()
+    return first._replace(alternatives=tuple(other for other in others if other.is_certain))

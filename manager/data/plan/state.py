@@ -11,6 +11,7 @@ from msgspec.structs import replace
 
 from api.types.dataplan import DataPlan, DataRequest, DataService, Refusal, RefusalCode
 from api.types.datarecords import DataRecord, RecordedMount
+from api.types.mountsharing import repository_of
 from api.types.objects import Node, Service, Task, TaskState
 from api.types.stacks import ONE_OFF_LABEL
 from api.types.swarm import ReplicatedService, ServiceSpec
@@ -46,11 +47,17 @@ class Planned:
     """The stored one at first. The steps make it the one that the deployment stores."""
     places: list[Place]
     mounts: list[RecordedMount]
-    """The places that it writes to, as a record has them."""
+    """The places that it writes to, and those that it has written and now only reads, as a record has them."""
 
     @property
     def name(self) -> str:
         return self.spec.name
+
+    @cached_property
+    def read_only_data(self) -> set[str]:
+        """The places of `mounts` that it only reads."""
+        targets = {mount.target for mount in self.mounts}
+        return {place.name for place in self.places if place.mount.read_only and place.target in targets}
 
     @cached_property
     def earlier_places(self) -> set[str]:
@@ -87,10 +94,7 @@ class Plan:
         found = {service.spec.name: records.record_of(service) for service in present}
         found |= {name: row.removed for name, row in self.removed.items() if row.removed is not None}
         # Only the history knows a service that an earlier release has removed.
-        last = records.last_deployment(self.view, self.stack)
-        if last is None:
-            return found
-        for spec in last.services:
+        for spec in self._last_specs.values():
             if self.view.service_named(spec.name) is None:
                 found.setdefault(spec.name, records.record_of_spec(spec))
         return found
@@ -101,7 +105,40 @@ class Plan:
         replicas = replicas_of(spec, replicas_of(before.spec) if before is not None else 1)
         homes = self.homes_of(before, replicas) if before is not None else []
         record = self.records.get(spec.name) or (before.data if before is not None else None) or DataRecord()
-        return Planned(given, spec, before, replicas, homes, record, places_of(spec), records.mounts_of(spec))
+        written = self._written_mounts(spec, before, record)
+        mounts = records.mounts_of(spec, [*written, *_moved_mounts(spec, written)])
+        return Planned(given, spec, before, replicas, homes, record, places_of(spec), mounts)
+
+    def _written_mounts(self, spec: ServiceSpec, before: Service | None, record: DataRecord) -> list[RecordedMount]:
+        """Return the mounts at whose paths the service has written, also under an earlier name."""
+        if before is None:
+            renamed = [name for name in self.request.leaving if self.has_same_image(name, spec)]
+            return [*record.mounts, *(mount for name in renamed for mount in self.records[name].mounts)]
+        # Release 0.5.0 and `docker` commands put other read-only data at a recorded path without changing the record.
+        known = {(mount.target, mount.place) for mount in (*record.mounts, *(record.accepted or ()))}
+        read_only = [place for place in places_of(before.spec) if place.mount.read_only]
+        replaced = {place.target for place in read_only if (place.target, place.name) not in known}
+        return [mount for mount in record.mounts if mount.target not in replaced]
+
+    def has_same_image(self, name: str, spec: ServiceSpec) -> bool:
+        """Return whether the recorded service with this name has the image of the spec, in any version."""
+        if name not in self.records:
+            return False
+        if self.records[name].image == records.image_of(spec):
+            return True
+        # A manager pins a local image if no registry confirms its name. Its record then has that of a build.
+        earlier = self.earlier_spec(name)
+        return earlier is not None and repository_of(earlier.task_template) == repository_of(spec.task_template)
+
+    def earlier_spec(self, name: str) -> ServiceSpec | None:
+        """Return the spec of a present service, or else the one that the last deployment had for it."""
+        present = self.view.service_named(name)
+        return present.spec if present is not None else self._last_specs.get(name)
+
+    @cached_property
+    def _last_specs(self) -> dict[str, ServiceSpec]:
+        last = records.last_deployment(self.view, self.stack)
+        return {spec.name: spec for spec in last.services} if last is not None else {}
 
     def _scaled_services(self) -> Iterator[DataService]:
         for name, count in self.request.counts.items():
@@ -235,6 +272,14 @@ class Plan:
         else:
             place = places[0] if places else ""
             self.result.refusals.append(Refusal(code=code, text=text, remedies=list(remedies), place=place))
+
+
+def _moved_mounts(spec: ServiceSpec, written: Sequence[RecordedMount]) -> list[RecordedMount]:
+    """Return the written data at its new paths, if the spec writes nothing. No other mount then decides its node."""
+    if written_places(spec):
+        return []
+    names = {mount.place for mount in written}
+    return [RecordedMount(target=place.target, place=place.name) for place in places_of(spec) if place.name in names]
 
 
 def _is_unfinished(task: Task) -> bool:

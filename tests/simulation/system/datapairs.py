@@ -17,7 +17,7 @@ from tests.simulation.system.user import TIMEOUT
 from tests.unit.data.pairs import grammar, model
 
 NODES = {"": "", grammar.DATA_NODE: "m1", grammar.OTHER_NODE: "m2"}
-_UNSUPPORTED = ("stack", "target", "is_writable", "has_image_volume", "second_mount", "second_service")
+_UNSUPPORTED = ("stack", "target", "is_writable", "subpath", "has_image_volume", "second_mount", "second_service")
 
 
 def can_be_simulated(file):

@@ -10,12 +10,12 @@ from msgspec.structs import replace
 from api.types.labels import VOLUMES
 from api.types.objects import Node
 from api.wire.specparts import constraints_of
-from manager.data.places import is_path, shown, written_places
+from manager.data.places import is_path, of_slot, shown, slots_of
 from manager.data.plan import copies
 from manager.data.plan.copies import directories, volumes
 from manager.data.plan.placement.choices import REACH, Choices
 from manager.data.plan.state import Planned
-from manager.labels.definitions import PREFER, STAY, stays_with_data
+from manager.labels.definitions import PREFER, STAY, stays_with_data, volume_policy
 from manager.labels.volumelabels import moves
 
 _CHOOSE: Final = "Among several copies, choose one with deploy.placement.constraints, or remove the others"
@@ -81,6 +81,9 @@ def _needs(choices: Choices, group: Sequence[Planned]) -> dict[str, set[str]]:
     names = sorted({name for service in group for name in volumes(service)})
     needs = {name: copies.nodes_with_volume(plan, name, group) for name in names}
     for service in group:
+        for name in _read_only_volumes(service):
+            if copies.has_run_with(service, name):
+                needs[name] = needs[name] & set(service.homes) or needs[name]
         # With `prefer`, the user says that its directories are shared storage.
         if not stays_with_data(service.spec.labels):
             continue
@@ -102,11 +105,21 @@ def _needs(choices: Choices, group: Sequence[Planned]) -> dict[str, set[str]]:
     return {name: nodes for name, nodes in needs.items() if nodes}
 
 
+def _read_only_volumes(service: Planned) -> set[str]:
+    """Return those that it has written, if no label keeps it with them. A file that writes nothing gets no label."""
+    places = (
+        [] if volume_policy(service.spec.labels) else [name for name in service.read_only_data if not is_path(name)]
+    )
+    return {of_slot(name, slot) for name in places for slot in slots_of(service.replicas)}
+
+
 def _has_its_data(choices: Choices, service: Planned, needs: Mapping[str, set[str]]) -> bool:
     """Whether it has run, and gets nothing that has data elsewhere."""
     homes = set(service.homes)
     if not homes or (_written_project_paths(choices, service) and not homes & choices.eligible([service])):
         return False
+    if _read_only_volumes(service) and choices.present_location(service) is None:
+        return False  # it needs a location in place of the label
     gained = [name for name in (*volumes(service), *directories(service)) if not copies.has_run_with(service, name)]
     return all(is_path(name) and needs[name] <= homes for name in gained if name in needs)
 
@@ -207,7 +220,7 @@ def _first_node(choices: Choices, group: Sequence[Planned], *, together: bool) -
 
 
 def _written_project_paths(choices: Choices, service: Planned) -> list[str]:
-    return [place.name for place in written_places(service.spec) if place.name in service.given.project_paths]
+    return [mount.place for mount in service.mounts if mount.place in service.given.project_paths]
 
 
 def _project_nodes(choices: Choices, group: Sequence[Planned]) -> set[str]:

@@ -16,7 +16,7 @@ from manager.data.plan import copies, replicas
 from manager.data.plan.copies import allowed, directories, volumes
 from manager.data.plan.placement.choices import REACH, Choices, mounts_in
 from manager.data.plan.state import Planned
-from manager.labels.definitions import STAY, is_replicated, stays_with_data
+from manager.labels.definitions import STAY, is_replicated, stays_with_data, volume_policy
 from manager.labels.volumelabels import is_protected, moves
 
 
@@ -27,17 +27,20 @@ def assign_reader(choices: Choices, service: Planned, path: str) -> None:
     writers = [other for other in writers if not moves(other.spec.labels)]
     nodes = copies.nodes_with_files(plan, path).union(*map(choices.homes, writers))
     nodes = nodes or {node for writer in writers for node in choices.eligible([writer])}
-    if plan.survey.silent:  # such a node may have the files too
+    is_own_data = path in service.read_only_data and not volume_policy(service.spec.labels)
+    # A silent node may have the files too, but not those that this service has written.
+    if plan.survey.silent and not is_own_data:
         present = choices.present_location(service)
         nodes = {present.node_id} if present is not None else eligible
     if not nodes or eligible <= nodes:
         return
     where = f"the directory {path} is on {plan.node_names(nodes)}"
+    has_read_it = service.before is not None and any(mount.source == path for mount in mounts_in(service.before.spec))
     if len(nodes & eligible) == 1 and not service.spec.mode.on_each_node:
         if choices.present_location(service) is None:
             plan.result.lines.append(f"run {service.name} on {plan.node_names(nodes & eligible)}, for {shown(path)}")
         choices.locations[service.name] = Location(name=path, node_id=min(nodes & eligible), shared=True)
-    elif nodes & eligible or (service.before and any(mount.source == path for mount in mounts_in(service.before.spec))):
+    elif nodes & eligible or (has_read_it and not is_own_data):
         plan.warn(service, f"{where}, and is empty on other nodes", is_standing=True)
     else:
         plan.risk([service], f"{where}, where the service cannot run", REACH, places=[path])

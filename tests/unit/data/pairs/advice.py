@@ -43,6 +43,8 @@ def followed(sentence, refusal, site, file, deployed):
         return _mounting(file, refusal, EXTERNAL + match[1], is_about_web)
     if match := re.search(r"mount (directory|volume) (\S+) (at \S+ )?again", sentence):
         return _mounting(file, refusal, match[2] if match[1] == "directory" else NAMED + match[2], is_about_web)
+    if match := re.search(r"mount the volume (?:without a subpath|with subpath: (\S+))", sentence):
+        return replace(file, subpath=match[1] or "")
     if "this file is outdated" in sentence:
         return deployed
     if "one replica" in sentence:

@@ -25,6 +25,7 @@ PARTS = {
     "source": ("data", "other", f"{NAMED}shop_data", f"{EXTERNAL}outside", "/srv/a", "/srv/b", ""),
     "target": (DATA, ABOVE, ELSEWHERE),
     "is_writable": (True, False),
+    "subpath": ("", "pg"),
     "has_image_volume": (False, True),
     "second_mount": ("", "logs", "other"),
     "second_service": ("", "uploads", "data", "other"),
@@ -41,6 +42,7 @@ class Mount:
     is_writable: bool = True
     is_automatic: bool = False
     """`shoal deploy` has named this volume for the image's `VOLUME`."""
+    subpath: str = ""
 
 
 @dataclass(frozen=True)
@@ -53,6 +55,7 @@ class File:
     """Of the database's first mount; empty for none."""
     target: str = DATA
     is_writable: bool = True
+    subpath: str = ""
     has_image_volume: bool = False
     """The image has a `VOLUME` at the data's path."""
     second_mount: str = ""
@@ -79,6 +82,8 @@ class File:
 
     def is_valid(self):
         """Whether the managers accept its labels. A move needs a volume, and a backup any data."""
+        if self.subpath and (not self.source or self.source.startswith("/")):
+            return False
         places = [self.place_of(mount) for mount in self.mounts_of(self.name)]
         if self.moves:
             return any(not place.startswith("/") for place in places)
@@ -90,7 +95,7 @@ class File:
     def mounts_of(self, service):
         if service == "web":
             return [Mount(self.second_service, ELSEWHERE)]
-        mounts = [Mount(self.source, self.target, self.is_writable)] if self.source else []
+        mounts = [Mount(self.source, self.target, self.is_writable, subpath=self.subpath)] if self.source else []
         if self.second_mount:
             mounts.append(Mount(self.second_mount, "/logs"))
         if self.has_image_volume and not any(mount.target == DATA for mount in mounts):
@@ -136,7 +141,7 @@ def _mount_entry(mount):
     if mount.source.startswith("/"):
         return entry | {"type": "bind", "bind": {"create_host_path": True}}
     labels = {ANONYMOUS_LABEL: mount.target} if mount.is_automatic else {}
-    return entry | {"type": "volume", "volume": {"labels": labels}}
+    return entry | {"type": "volume", "volume": {"labels": labels, "subpath": mount.subpath}}
 
 
 def near(file, distance):

@@ -14,10 +14,10 @@ def the_volume_moves_to_another_path(finding):
     return replica.node == rows.node and rows.place in places
 
 
-def the_path_is_no_longer_written(finding):
-    """The file drops a mount or makes it read-only, and adds no empty one. That also ends a cache, so it only warns."""
+def the_path_is_no_longer_mounted(finding):
+    """The file drops a mount, and adds no empty one. That also ends a cache, so it only warns."""
     replica = finding.replica
-    if replica is None or (replica.data_mount is not None and replica.data_mount.is_writable):
+    if replica is None or replica.data_mount is not None:
         return False
     first = finding.case.first
     earlier = {first.place_of(mount) for mount in first.mounts_of(first.name)}
@@ -38,7 +38,7 @@ def a_node_that_is_down_may_have_files(finding):
 
 LIMITS = (
     the_volume_moves_to_another_path,
-    the_path_is_no_longer_written,
+    the_path_is_no_longer_mounted,
     a_rollback_returns_to_a_directory,
     a_node_that_is_down_may_have_files,
 )

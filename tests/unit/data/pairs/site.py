@@ -21,6 +21,7 @@ from manager.data import records
 from manager.data.locations import location_of_slot
 from manager.data.plan.admit import admit
 from manager.data.plan.state import Survey
+from manager.labels.definitions import stays_with_data
 from tests.unit.data.pairs.grammar import DATA, DATA_NODE, ELSEWHERE, EXTERNAL, OTHER_NODE
 from tests.unit.data.stacks import NODES, Swarm, translated
 
@@ -64,6 +65,7 @@ class Replica(NamedTuple):
         if mount is None:
             return None
         subdirectory = "." if self.service == "web" else posixpath.relpath(DATA, mount.target)
+        subdirectory = posixpath.normpath(posixpath.join(mount.subpath, subdirectory))
         return Spot(self.node, self.file.place_of(mount, self.slot), subdirectory)
 
     def written_places(self):
@@ -166,8 +168,10 @@ class Site:
             slots = [f"{replica.full_name}.{replica.slot}" for replica in users]
             rows.append(SwarmVolume(name=place, node_id=node, node=node, empty=not has_files, slots=slots))
         for spot in self.last_rows.values():
-            if spot.subdirectory != "." and spot.node not in self.silent:
-                rows.append(SwarmVolume(name=f"{spot.place}/{spot.subdirectory}", node_id=spot.node, node=spot.node))
+            path = spot.subdirectory if spot.node not in self.silent else "."
+            while path not in ("", "."):
+                rows.append(SwarmVolume(name=f"{spot.place}/{path}", node_id=spot.node, node=spot.node))
+                path = posixpath.dirname(path)
         return rows
 
     def _stop(self, name):
@@ -209,7 +213,7 @@ class Site:
         constraints = service.spec.task_template.placement.constraints
         nodes = [node for node in NODES if all(text.endswith(f"=={node}") for text in constraints)]
         slot = service.slots.get(number)
-        home = slot.home if slot is not None and "shoal.volumes" in service.spec.labels else ""
+        home = slot.home if slot is not None and stays_with_data(service.spec.labels) else ""
         location = location_of_slot(self.swarm.view, service.spec.labels, number)
         if home in nodes:
             return home

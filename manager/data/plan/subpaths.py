@@ -1,0 +1,92 @@
+"""A path gets other data when its mount keeps the volume, but names another `subpath` of it. Pure."""
+
+from __future__ import annotations
+
+import posixpath
+
+from api.types.datarecords import RecordedMount
+from manager.data import records
+from manager.data.places import of_slot, shown, slots_of
+from manager.data.plan import copies
+from manager.data.plan.predecessors import Predecessor
+from manager.data.plan.state import Plan, Planned
+
+
+def subdirectories(plan: Plan) -> set[str]:
+    """Return those about which the nodes must be asked: the subpaths of the file and of the records."""
+    planned = {_subdirectory(mount) for service in plan.services for mount in service.mounts if mount.subpath}
+    earlier = {_subdirectory(mount) for name in plan.records for mount in _earlier_mounts(plan, name) if mount.subpath}
+    return planned | earlier
+
+
+def _subdirectory(mount: RecordedMount) -> str:
+    return f"{of_slot(mount.place, 1)}/{mount.subpath}"
+
+
+def _earlier_mounts(plan: Plan, name: str) -> list[RecordedMount]:
+    """Return a service's recorded mounts. Release 0.5.0 has recorded no subpaths, so those come from its spec."""
+    recorded = plan.records[name].mounts
+    spec = plan.earlier_spec(name)
+    of_spec = {(mount.target, mount.place): mount for mount in records.mounts_of(spec, recorded)} if spec else {}
+    return [of_spec.get((mount.target, mount.place), mount) for mount in recorded]
+
+
+def has_files(plan: Plan, volume: str, subpath: str) -> bool:
+    """If the node cannot look into the volume, any of its files may be in the subpath."""
+    subdirectory = f"{volume}/{subpath}"
+    if not subpath or subdirectory in plan.survey.unknown:
+        return plan.has_data(volume)
+    return plan.has_data(subdirectory)
+
+
+class Check:
+    """Decides about the mounts of one service that keep their recorded volume."""
+
+    def __init__(self, plan: Plan, service: Planned) -> None:
+        self._plan = plan
+        self._service = service
+        self._mounted = {(of_slot(place.name, 1), place.subpath) for place in service.places}
+        self._earlier: dict[str, dict[str, RecordedMount]] = {}
+        """By service, and then by path."""
+
+    def compare(self, mount: RecordedMount, predecessor: Predecessor) -> None:
+        earlier = self._with_subpath(predecessor)
+        if earlier.subpath is None or self._plan.request.is_restore or not records.is_same(earlier.place, mount.place):
+            return
+        volume = of_slot(earlier.place, 1)
+        # A further mount of the volume changes nothing, and neither does one that only moves to another path.
+        if mount.target != earlier.target and (volume, earlier.subpath) in self._mounted:
+            return
+        if _has_same_layout(earlier, mount) or not self._may_have_files(earlier):
+            return
+        remedy = f"with subpath: {earlier.subpath}" if earlier.subpath else "without a subpath"
+        text = f"its data at {earlier.target} is {_describe(earlier)}, but it would mount {_describe(mount)}"
+        if copies.silent_nodes(self._plan, volume):
+            text += ", and the node with its data did not respond"
+        self._plan.risk([self._service], f"{text}. To keep the data, mount the volume {remedy}", places=[volume])
+
+    def _with_subpath(self, predecessor: Predecessor) -> RecordedMount:
+        name = predecessor.service
+        if name not in self._earlier:
+            self._earlier[name] = {mount.target: mount for mount in _earlier_mounts(self._plan, name)}
+        return self._earlier[name].get(predecessor.mount.target, predecessor.mount)
+
+    def _may_have_files(self, earlier: RecordedMount) -> bool:
+        plan = self._plan
+        first = of_slot(earlier.place, 1)
+        # The nodes are asked only about the subpath of the first replica.
+        others = {of_slot(earlier.place, slot) for slot in slots_of(self._service.replicas)} - {first}
+        if has_files(plan, first, earlier.subpath or "") or any(map(plan.has_data, others)):
+            return True
+        return bool(copies.silent_nodes(plan, first)) or plan.identity(first) in plan.written_by_jobs
+
+
+def _has_same_layout(earlier: RecordedMount, mount: RecordedMount) -> bool:
+    """Return whether each file that both mounts show has the same path in the container."""
+    in_container = posixpath.relpath(mount.target, earlier.target)
+    return in_container == posixpath.relpath(f"/{mount.subpath}", f"/{earlier.subpath}")
+
+
+def _describe(mount: RecordedMount) -> str:
+    volume = shown(of_slot(mount.place, 1))
+    return f"the subpath {mount.subpath} of {volume}" if mount.subpath else f"the whole {volume}"
