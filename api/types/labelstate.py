@@ -131,7 +131,7 @@ class SlotStatus(Record, frozen=True, kw_only=True):
     stranded_volumes: list[str] = []
     """The slot was added to a single replica, and scaled away again. These volumes at its home have what it wrote."""
     seed: int = 0
-    """The slot that a restore has given the data of a replicated service. This one starts empty after that one."""
+    """The slot that a restore has given the data of a replicated service. This one starts empty."""
     always_stays: bool = msgspec.field(name="always_pinned", default=False)
     """Whether the slot has had a label that keeps it with its volumes since its creation."""
     has_shared_node: bool = False

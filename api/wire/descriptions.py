@@ -77,7 +77,7 @@ _PLACEMENT: Final = (
     "fewer than {n} tasks {...}|its replacement has no node|its replacement failed",
     "its replacement is not running and healthy yet",
     "waiting for other members|fewer than {n} members would serve after a further stop",
-    "each member needs a node of its own|waiting for the start of replica {n}, which has the restored data",
+    "each member needs a node of its own|waiting for the start of replica {n}, which has the data",
     "no member serves, so none is known to have the present data",
     "update paused due to {...}|rollback paused due to {...}",
 )

@@ -42,7 +42,8 @@ class MemberBudget:
         if task is None or not any(put.id == task.id and put.desired_state > TaskState.RUNNING for put in plan.puts):
             return plan
         others = [other for other in self._serving.values() if other is not task]
-        if sum(members.is_confirmed(other, self._context.now) for other in others) >= self._minimum:
+        remaining = sum(members.is_confirmed(other, self._context.now) for other in others)
+        if remaining >= self._minimum or (not others and self._is_first_member(slot)):
             del self._serving[slot.number]
             return plan
         held = SlotPlan(wake_at=self._context.now + POLL_NS)
@@ -55,6 +56,10 @@ class MemberBudget:
         if eviction != task.eviction:
             held.puts.append(replace(task, eviction=eviction))
         return held
+
+    def _is_first_member(self, slot: Slot) -> bool:
+        """Whether no other member has started yet. They may be waiting for this one's update (`replication.seeds`)."""
+        return not any(other.home for number, other in self._context.service.slots.items() if number != slot.number)
 
     def explain(self, status: UpdateStatus | None) -> UpdateStatus | None:
         """Returns the update's status after all slots have been admitted. No pending task could show the reason."""

@@ -42,6 +42,7 @@ def is_confirmed(task: Task, now: int) -> bool:
     return not task.reconnected_at <= now < task.reconnected_at + REPORT_NS
 
 
-def has_majority(service: Service, tasks: Iterable[Task], nodes: Mapping[str, Node]) -> bool:
+def has_majority(service: Service, tasks: Iterable[Task], nodes: Mapping[str, Node], now: int) -> bool:
     """Whether the members that serve have all acknowledged data, so that an empty one can copy it from them."""
-    return len(find_serving(tasks, nodes)) >= max(majority(service.spec), 1)
+    serving = find_serving(tasks, nodes).values()
+    return sum(is_confirmed(task, now) for task in serving) >= max(majority(service.spec), 1)

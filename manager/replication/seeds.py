@@ -1,6 +1,7 @@
-"""After a restore, one member has the data, and the others start empty once its program has started. Pure.
+"""Empty members start only once the program of a member with data has. Pure.
 
-Snapshots of several members are from different moments, so members that each got their own would disagree for ever.
+That is after a restore, which fills one member, and when a single replica gets further members. Otherwise the empty
+ones could form a cluster of their own, and outvote the one that has the data.
 """
 
 from __future__ import annotations
@@ -9,25 +10,43 @@ from msgspec.structs import replace
 
 from api.types.objects import Service, Task, TaskState
 from api.types.readiness import StartChecks
+from api.types.volumesets import VolumeSet
+from manager.labels.definitions import is_replicated
+from manager.spec.specequal import specs_equal
 from manager.store.view import View
 
 
 def with_seed(service: Service, seed: int) -> Service:
-    """Returns the service with all other slots waiting for this one. They have lost their homes."""
+    """Returns the service after a restore of this slot. The others have lost their homes, and must not get their
+    earlier volumes back."""
     slots = {number: replace(slot, seed=0 if number == seed else seed) for number, slot in service.slots.items()}
     return replace(service, slots=slots)
 
 
 def explain_wait(view: View, service: Service, task: Task) -> str:
     """Returns why an empty member must not start yet; empty if it may."""
-    slot = service.slots.get(task.slot)
-    if slot is None or not slot.seed or slot.home:
+    if not is_replicated(service.spec.labels):
         return ""
-    # Any other member that serves has joined the restored one, which may have failed since.
+    holders = _find_slots_with_data(view, service)
+    if not holders or task.slot in holders:
+        return ""
     for other in view.tasks_of_service(service.id):
-        if other.wanted and other.slot != task.slot and _has_program_started(other):
+        # The earlier version of a single replica may know nothing of replication.
+        may_replicate = len(holders) > 1 or specs_equal(other.spec, service.spec.task_template)
+        if other.wanted and other.slot in holders and may_replicate and _has_program_started(other):
             return ""
-    return f"waiting for the start of replica {slot.seed}, which has the restored data"
+    return f"waiting for the start of replica {min(holders)}, which has the data"
+
+
+def _find_slots_with_data(view: View, service: Service) -> set[int]:
+    """A slot's volumes get their set once they exist, or a restore has begun to fill them. So the members of a first
+    deployment, which are placed together, do not wait for each other."""
+    return {
+        member.slot
+        for volume_set in view.all(VolumeSet)
+        for member in volume_set.members
+        if member.service == service.spec.name
+    }
 
 
 def _has_program_started(task: Task) -> bool:

@@ -267,7 +267,7 @@ def plan(
     if batch.actions:
         return now
     for stored in sets:
-        if replicated.is_replaceable(view, stored):
+        if replicated.is_replaceable(view, stored, now):
             batch.put_state(replicated.without_member(view, stored, now))
             batch.delete(stored)
             return now

@@ -18,7 +18,7 @@ from manager.store.view import View
 from manager.volumes.membership import may_run, services_of, without_homes
 
 
-def is_replaceable(view: View, volume_set: VolumeSet) -> bool:
+def is_replaceable(view: View, volume_set: VolumeSet, now: int) -> bool:
     """Whether the set's node was removed, and the other members can fill a new volume. Without their majority, the
     lost volume may have the only copy of a write, and empty members could outvote the one that has the data."""
     if volume_set.transfer is not None or view.get(Node, volume_set.node_id) is not None:
@@ -26,7 +26,7 @@ def is_replaceable(view: View, volume_set: VolumeSet) -> bool:
     services = [service for service, _ in services_of(view, volume_set)]
     if len(services) != 1 or not is_replicated(services[0].spec.labels):
         return False
-    return members.has_majority(services[0], view.tasks_of_service(services[0].id), view.by_id(Node))
+    return members.has_majority(services[0], view.tasks_of_service(services[0].id), view.by_id(Node), now)
 
 
 def without_member(view: View, volume_set: VolumeSet, now: int) -> Service:

@@ -120,6 +120,17 @@ async def members_get_their_own_nodes_and_names_and_are_updated_in_turn(user):
 
 
 @case
+async def new_members_wait_for_the_update_of_the_replica_that_has_the_data(user):
+    world = user.world
+    await start_with(user, WEB, replace(MEMBERS, replicas=1, replicated=False))
+    write_rows(world, "rows")
+    async with record_serving(world) as history:
+        await deploy(user, WEB, replace(MEMBERS, build=2))
+    assert history[:3] == [{1}, set(), {1}], history
+    assert read_rows(world) == {1: "rows of 1", 2: "", 3: ""}
+
+
+@case
 async def one_of_two_members_and_a_single_one_are_updated(user):
     for count in (2, 1):
         service = replace(MEMBERS, replicas=count)

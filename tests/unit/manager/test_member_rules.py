@@ -77,8 +77,9 @@ def test_a_member_on_a_node_that_is_down_does_not_count():
     service = make_service()
     tasks = [make.task(service, slot, on=f"n{slot}") for slot in (1, 2)]
     nodes = {"n1": make.node("n1"), "n2": make.node("n2")}
-    assert members.has_majority(service, tasks, nodes)
-    assert not members.has_majority(service, tasks, nodes | {"n2": make.node("n2", state=NodeState.DOWN)})
+    assert members.has_majority(service, tasks, nodes, 100 * NS)
+    assert not members.has_majority(service, tasks, nodes | {"n2": make.node("n2", state=NodeState.DOWN)}, 100 * NS)
+    assert not members.has_majority(service, [tasks[0], replace(tasks[1], reconnected_at=99 * NS)], nodes, 100 * NS)
 
 
 @pytest.mark.parametrize(("seconds_back", "expected"), [(1, 0), (30, 1)])
