@@ -32,8 +32,9 @@ KILLED: Final = (-signal.SIGKILL, 128 + signal.SIGKILL)
 """Exit codes. bubblewrap passes its child's signal on as a shell does."""
 _PROFILE: Final = Path(__file__).with_name("shoal-sandbox.apparmor")
 _SYSTEM: Final = ("/usr", "/bin", "/lib", "/lib64", "/etc/ld.so.cache")
-_PREFIX_PARTS: Final = ("bin", "lib", "lib64", "libexec", "share/git-core", "ssl/cacert.pem")
-"""What a program outside /usr gets of the prefix that it is installed in. The prefix itself may be a home directory."""
+_PREFIX_PARTS: Final = ("bin", "lib", "lib64", "libexec", "usr", "share/git-core", "ssl/cacert.pem")
+"""What a program outside /usr gets of the prefix that it is installed in. The prefix itself may be a home directory.
+It has a `usr` if packages were unpacked there."""
 _CERTIFICATES: Final = Path("/etc/ssl/certs")
 _USER_FILES: Final = ("/etc/passwd", "/etc/group", "/etc/nsswitch.conf")
 _NETWORK_FILES: Final = (
