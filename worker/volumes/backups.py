@@ -156,7 +156,7 @@ class Backups:
         taken_at = time.time_ns()
         freeze_ns = (await replica.run_pass(Mode.FROZEN)).freeze_ns
         # A host directory has no record, so only its node and path tell it from another one.
-        sources = [f"{each.name} {each.created_ns}" for each in replica.volumes]
+        sources = [f"{volume.name} {volume.created_ns}" for volume in replica.volumes]
         sources += [f"{socket.gethostname()} {path}" for path in order.binds.values()]
         snapshot = Snapshot(
             id="",
