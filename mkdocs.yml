@@ -11,95 +11,96 @@ not_in_nav: adr/*
 nav:
   - index.md
   - Start:
-      - get-started.md
-      - installing.md
-      - concepts.md
+      - guides/get-started.md
+      - guides/installing.md
+      - guides/concepts.md
   - Ship:
-      - deploying.md
-      - command-line.md
-      - https.md
-      - secrets.md
-      - schedule.md
-      - availability.md
-      - canary-updates.md
-      - autoscaling.md
-      - ci.md
+      - guides/deploying.md
+      - guides/command-line.md
+      - guides/https.md
+      - guides/secrets.md
+      - guides/schedule.md
+      - guides/availability.md
+      - guides/canary-updates.md
+      - guides/autoscaling.md
+      - guides/ci.md
   - Keep data:
-      - volumes.md
-      - disasters.md
+      - guides/volumes.md
+      - guides/disasters.md
   - Operate:
-      - production.md
-      - nodes.md
-      - upgrading.md
-      - site-address.md
-      - alerts.md
-      - monitoring.md
-      - history.md
-      - access.md
-      - troubleshooting.md
-      - recovery.md
+      - guides/production.md
+      - guides/nodes.md
+      - guides/upgrading.md
+      - guides/site-address.md
+      - guides/alerts.md
+      - guides/monitoring.md
+      - guides/history.md
+      - guides/access.md
+      - guides/troubleshooting.md
+      - guides/recovery.md
   - Move to Shoal:
-      - from-swarm.md
-      - migrating.md
+      - guides/from-swarm.md
+      - guides/migrating.md
   - Reference:
       - General:
-          - commands.md
-          - labels.md
-          - settings.md
-          - limits.md
-          - guarantees.md
-          - unsupported.md
-          - differences.md
+          - reference/commands.md
+          - reference/labels.md
+          - reference/settings.md
+          - reference/limits.md
+          - reference/guarantees.md
+          - reference/unsupported.md
+          - reference/differences.md
           - SECURITY.md
           - PERFORMANCE.md
       - Deployments:
-          - compose.md
-          - deployments.md
-          - client.md
-          - service-options.md
-          - schedule-rules.md
-          - images.md
-          - changing-stacks.md
-          - starts.md
-          - outages.md
-          - draining.md
-          - rebalance.md
+          - reference/compose.md
+          - reference/deployments.md
+          - reference/client.md
+          - reference/service-options.md
+          - reference/schedule-rules.md
+          - reference/images.md
+          - reference/changing-stacks.md
+          - reference/starts.md
+          - reference/outages.md
+          - reference/draining.md
+          - reference/rebalance.md
       - Networks and data:
-          - http-proxy.md
-          - https-options.md
-          - wireguard.md
-          - data.md
-          - volume-rules.md
-          - replicated.md
-          - site-backup.md
+          - reference/http-proxy.md
+          - reference/https-options.md
+          - reference/wireguard.md
+          - reference/data.md
+          - reference/volume-rules.md
+          - reference/replicated.md
+          - reference/site-backup.md
       - Monitoring and access:
-          - faults.md
-          - checks.md
-          - diagnostics.md
-          - metrics.md
-          - records.md
-          - audit.md
-          - roles.md
+          - reference/faults.md
+          - reference/checks.md
+          - reference/diagnostics.md
+          - reference/metrics.md
+          - reference/records.md
+          - reference/audit.md
+          - reference/roles.md
       - Hosts:
-          - hosts.md
-          - node-commands.md
-          - managers.md
-          - small-hosts.md
-          - disk-space.md
-          - lxc.md
-          - plugins.md
-          - swarm-wide.md
+          - reference/hosts.md
+          - reference/node-commands.md
+          - reference/managers.md
+          - reference/small-hosts.md
+          - reference/disk-space.md
+          - reference/lxc.md
+          - reference/plugins.md
+          - reference/swarm-wide.md
       - Other programs:
-          - endpoints.md
-          - tools.md
+          - reference/endpoints.md
+          - reference/tools.md
       - CHANGELOG.md
+      - moved.md
   - Contributing:
       - Project:
           - ARCHITECTURE.md
-          - extending.md
-          - TESTING.md
-          - lab.md
-          - releasing.md
+          - contributing/extending.md
+          - contributing/testing.md
+          - contributing/lab.md
+          - contributing/releasing.md
           - DEPENDENCIES.md
       - Design notes:
           - design/access.md

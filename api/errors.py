@@ -67,7 +67,7 @@ class OutOfSequence(ShoalError):
 
 
 class NotSupported(ShoalError):
-    """A documented feature missing here; the message says why (docs/differences.md)."""
+    """A documented feature missing here; the message says why (docs/reference/differences.md)."""
 
 
 class Cancelled(ShoalError):

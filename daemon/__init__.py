@@ -3,7 +3,7 @@
 import os
 
 VERSION = "0.6.0"
-"""The release number, and its only source (docs/releasing.md)."""
+"""The release number, and its only source (docs/contributing/releasing.md)."""
 
 # gRPC has handlers for forks, which may crash a new process before it runs its program. No process here goes on with
 # gRPC after a fork. The library reads this when it is first used.

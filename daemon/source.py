@@ -45,7 +45,7 @@ def find_stamp(root: Path = ROOT) -> Stamp | None:
 
 
 def package_version(root: Path = ROOT) -> str:
-    """`RELEASE+TIME.NUMBER.gCOMMIT`, which pip and dpkg sort in the same way (docs/releasing.md)."""
+    """`RELEASE+TIME.NUMBER.gCOMMIT`, which pip and dpkg sort in the same way (docs/contributing/releasing.md)."""
     stamp = find_stamp(root)
     if stamp is None:
         return VERSION

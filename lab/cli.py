@@ -200,7 +200,8 @@ def scenario(lab: Lab, a: argparse.Namespace, rest: list[str]) -> int:
 
 def _parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(
-        prog="script/lab", description="Several swarm hosts on this machine, made of namespaces. See docs/lab.md."
+        prog="script/lab",
+        description="Several swarm hosts on this machine, made of namespaces. See docs/contributing/lab.md.",
     )
     parser.add_argument("--name", default="lab", help="which lab (several can run at once)")
     commands = parser.add_subparsers(required=True, metavar="COMMAND")

@@ -1,4 +1,4 @@
-"""Prints docs/checks.md, the manual's page with an entry for each check.
+"""Prints docs/reference/checks.md, the manual's page with an entry for each check.
 
 The texts are in checks.toml. The severity, level and grace period of a check come from `CHECKS`, and its thresholds
 from the constants that its rule uses. Run this script with the Python of .venv.
@@ -74,7 +74,7 @@ def join_lines(text: str) -> str:
 
 def generate_lines(texts: Texts) -> Iterator[str]:
     yield "# Checks\n"
-    yield "<!-- Generated from script/checks.toml: .venv/bin/python script/checks.py >docs/checks.md -->\n"
+    yield "<!-- Generated from script/checks.toml: .venv/bin/python script/checks.py >docs/reference/checks.md -->\n"
     yield texts.introduction.strip()
     for title, entries in texts.sections.items():
         yield f"\n## {title}"

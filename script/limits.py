@@ -1,4 +1,6 @@
-"""Prints docs/limits.md, the manual's page of limits and timeouts. Each row names the constant that has its value.
+"""Prints docs/reference/limits.md, the manual's page of limits and timeouts.
+
+Each row names the constant that has its value.
 
 Run it with the Python of .venv.
 """
@@ -197,9 +199,10 @@ SECTIONS: dict[str, list[Limit]] = {
 
 def page() -> Iterator[str]:
     yield "# Limits and timeouts\n"
-    yield "<!-- Generated: .venv/bin/python script/limits.py >docs/limits.md -->\n"
+    yield "<!-- Generated: .venv/bin/python script/limits.py >docs/reference/limits.md -->\n"
     yield "These values come from the source. Those that you can change name their flag, label or key."
-    yield "[Not supported](unsupported.md) lists missing features, and [Performance](PERFORMANCE.md) measured figures."
+    yield "[Not supported](unsupported.md) lists missing features."
+    yield "[Performance](../PERFORMANCE.md) has measured figures."
     for title, limits in SECTIONS.items():
         yield f"\n## {title}\n\n| what | limit or time |\n|---|---|"
         for limit in limits:

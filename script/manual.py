@@ -1,6 +1,6 @@
 """Generates the parts of the manual that come from the command-line parsers.
 
-    script/manual.py reference     docs/commands.md
+    script/manual.py reference     docs/reference/commands.md
     script/manual.py man           the man page shoald(8)
     script/manual.py bash          completion for bash
 
@@ -84,7 +84,7 @@ def reference() -> Iterator[str]:
         return text.replace("|", "\\|")
 
     yield "# Commands and flags\n"
-    yield "<!-- Generated: .venv/bin/python script/manual.py reference >docs/commands.md -->\n"
+    yield "<!-- Generated: .venv/bin/python script/manual.py reference >docs/reference/commands.md -->\n"
     yield "`shoald` runs the daemon, and accepts the commands of `shoal`. For everything else, use the docker CLI.\n"
     for program in with_subcommands():
         yield f"## {program.name}\n\n{program.description}\n\n```\n{program.usage}\n```\n"

@@ -1,4 +1,4 @@
-# The part of the tests that needs no real hosts. .ci/run has the whole of CI (docs/TESTING.md).
+# The part of the tests that needs no real hosts. .ci/run has the whole of CI (docs/contributing/testing.md).
 name: Test
 
 on:

@@ -1,4 +1,4 @@
-"""Roles of API clients, and the client certificates that a swarm issues (docs/roles.md)."""
+"""Roles of API clients, and the client certificates that a swarm issues (docs/reference/roles.md)."""
 
 from __future__ import annotations
 

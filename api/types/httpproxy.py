@@ -1,4 +1,4 @@
-"""The HTTP proxy (docs/http-proxy.md): what the managers store and send to nodes, and what the API returns."""
+"""The HTTP proxy (docs/reference/http-proxy.md): what managers store and send to nodes, and what the API returns."""
 
 from __future__ import annotations
 
@@ -62,7 +62,7 @@ class RateLimit(Record, frozen=True, kw_only=True):
 
 
 class HttpPolicy(Record, frozen=True, kw_only=True):
-    """What the proxy does with the requests of a route (docs/https-options.md)."""
+    """What the proxy does with the requests of a route (docs/reference/https-options.md)."""
 
     allow: tuple[str, ...] = ()
     """Subnets; empty: all clients."""

@@ -1,4 +1,7 @@
-"""The responses of `GET /swarm/status` and `POST /swarm/plan` (docs/endpoints.md). Times are RFC 3339, or empty."""
+"""The responses of `GET /swarm/status` and `POST /swarm/plan` (docs/reference/endpoints.md).
+
+Times are RFC 3339, or empty.
+"""
 
 from __future__ import annotations
 

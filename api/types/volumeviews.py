@@ -1,4 +1,7 @@
-"""Requests and responses of `/swarm/volumes` (docs/endpoints.md). Times are RFC 3339, and empty if there is none."""
+"""Requests and responses of `/swarm/volumes` (docs/reference/endpoints.md).
+
+Times are RFC 3339, and empty if there is none.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The scope of a stack's certificate, and the grants that widen it (docs/roles.md). Pure."""
+"""The scope of a stack's certificate, and the grants that widen it (docs/reference/roles.md). Pure."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The `shoal.http.*` labels of a service (docs/http-proxy.md). Pure."""
+"""The `shoal.http.*` labels of a service (docs/reference/http-proxy.md). Pure."""
 
 from __future__ import annotations
 

@@ -24,7 +24,7 @@ from api.types.since import ALWAYS, Version, life_of
 
 OLDEST: Version = (1, 24)
 NEWEST: Version = (1, 55)
-"""Clients settle on this version. docs/differences.md names the refused additions after 1.24."""
+"""Clients settle on this version. docs/reference/differences.md names the refused additions after 1.24."""
 DOCKER_RELEASE = "29.7.2"
 """The Docker release whose API is `NEWEST`. Tools compare `Version` with Docker's numbers, and some accept only three
 numbers."""

@@ -1,1 +1,1 @@
-"""TLS for the API: with the user's own files, and with the certificates that the swarm issues (docs/roles.md)."""
+"""TLS for the API: with the user's own files, or with certificates from the swarm (docs/reference/roles.md)."""

@@ -1,4 +1,4 @@
-"""The settings of a daemon that takes dockerd's place on its host (docs/migrating.md)."""
+"""The settings of a daemon that takes dockerd's place on its host (docs/guides/migrating.md)."""
 
 from __future__ import annotations
 

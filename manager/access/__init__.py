@@ -1,1 +1,1 @@
-"""The client certificates that the swarm issues (docs/roles.md)."""
+"""The client certificates that the swarm issues (docs/reference/roles.md)."""

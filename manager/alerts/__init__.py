@@ -1,1 +1,1 @@
-"""Notifications about faults (docs/faults.md)."""
+"""Notifications about faults (docs/reference/faults.md)."""

@@ -1,1 +1,1 @@
-"""Locks and history for the deployments of stacks (docs/deployments.md). Clients do the deploying."""
+"""Locks and history for the deployments of stacks (docs/reference/deployments.md). Clients do the deploying."""

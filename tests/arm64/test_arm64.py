@@ -1,4 +1,4 @@
-"""What depends on the architecture, on an arm64 kernel (`script/vm-arm64`, docs/TESTING.md)."""
+"""What depends on the architecture, on an arm64 kernel (`script/vm-arm64`, docs/contributing/testing.md)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`script/lab` as docs/lab.md tells it: every command once, and its errors."""
+"""`script/lab` as docs/contributing/lab.md tells it: every command once, and its errors."""
 
 from __future__ import annotations
 
@@ -85,7 +85,7 @@ def test_partition_and_heal() -> None:
 
 
 def test_the_dry_run_of_rebalancing_is_one_command() -> None:
-    """As docs/rebalance.md has it."""
+    """As docs/reference/rebalance.md has it."""
     assert ok("exec", "m1", "--", "shoald", "debug", "rebalance") == "[]\n"
 
 

@@ -106,7 +106,7 @@ def test_a_site_of_the_last_release_is_upgraded_and_rebooted(package, old_packag
 
 
 def test_a_floating_address_fails_no_request_while_all_nodes_reboot(package, tmp_path):
-    _, recipe, start = re.findall(r"```\n(.*?)```", (ROOT / "docs/site-address.md").read_text(), re.DOTALL)
+    _, recipe, start = re.findall(r"```\n(.*?)```", (ROOT / "docs/guides/site-address.md").read_text(), re.DOTALL)
     with contextlib.ExitStack() as stack:
         site = Site(stack, tmp_path, **dict.fromkeys(ADDRESSES, "bookworm"))
         for name, address in ADDRESSES.items():

@@ -100,7 +100,7 @@ def test_the_hosts_are_added_with_one_build(site):
 
 
 def test_the_site_of_the_guide_reaches_the_network_of_the_provider(site):
-    guide = (ROOT / "docs/get-started.md").read_text()
+    guide = (ROOT / "docs/guides/get-started.md").read_text()
     site.laptop.run("sh", "-ec", re.search(r"cd shop\n(.*?)shoal deploy", guide, re.DOTALL)[1])
     site.laptop.run("sh", "-c", "echo 'COPY index.html /www/hostname' >>Dockerfile")  # the path of `Site.get`
     (site.laptop.directory / "compose.override.yaml").write_text(OVERRIDE)

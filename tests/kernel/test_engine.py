@@ -1,4 +1,4 @@
-"""The engine on Debian's own kernel with cgroups of version 2, as users have it (`script/vm`, docs/TESTING.md)."""
+"""The engine on Debian's own kernel with cgroup v2, as users have it (`script/vm`, docs/contributing/testing.md)."""
 
 from __future__ import annotations
 

@@ -1,1 +1,1 @@
-"""What `script/test` runs, and when (docs/TESTING.md)."""
+"""What `script/test` runs, and when (docs/contributing/testing.md)."""

@@ -1,4 +1,4 @@
-"""A sample of seeds in every test run; thousands are run by hand (docs/TESTING.md)."""
+"""A sample of seeds in every test run; thousands are run by hand (docs/contributing/testing.md)."""
 
 from __future__ import annotations
 

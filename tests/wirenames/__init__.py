@@ -1,5 +1,5 @@
 """The names that other releases and users' programs depend on, pinned in `pinned.txt`.
 
 tests/unit/release/test_wire_names.py compares the code with that file. `python -m tests.wirenames` records additions;
-it never changes or removes a line. docs/extending.md describes the file.
+it never changes or removes a line. docs/contributing/extending.md describes the file.
 """

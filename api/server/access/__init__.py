@@ -1,1 +1,1 @@
-"""Who a client is, what its role allows, and what the audit log records (docs/roles.md)."""
+"""Who a client is, what its role allows, and what the audit log records (docs/reference/roles.md)."""

@@ -1,4 +1,4 @@
-"""Receivers of notifications, their settings, and silences (docs/endpoints.md)."""
+"""Receivers of notifications, their settings, and silences (docs/reference/endpoints.md)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""GET /audit (docs/endpoints.md)."""
+"""GET /audit (docs/reference/endpoints.md)."""
 
 from __future__ import annotations
 

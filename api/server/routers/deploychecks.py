@@ -1,4 +1,4 @@
-"""Endpoints with which a deployment looks at the hosts (docs/endpoints.md)."""
+"""Endpoints with which a deployment looks at the hosts (docs/reference/endpoints.md)."""
 
 from __future__ import annotations
 

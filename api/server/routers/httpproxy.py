@@ -1,4 +1,4 @@
-"""Endpoints of the HTTP proxy (docs/endpoints.md)."""
+"""Endpoints of the HTTP proxy (docs/reference/endpoints.md)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The lock and the history of a stack's deployments (docs/endpoints.md)."""
+"""The lock and the history of a stack's deployments (docs/reference/endpoints.md)."""
 
 from __future__ import annotations
 

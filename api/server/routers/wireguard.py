@@ -1,4 +1,4 @@
-"""Endpoints of WireGuard between nodes (docs/endpoints.md)."""
+"""Endpoints of WireGuard between nodes (docs/reference/endpoints.md)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`shoal deploy`: from a Compose file to a running stack (docs/deployments.md).
+"""`shoal deploy`: from a Compose file to a running stack (docs/reference/deployments.md).
 
 `stack.py` translates the output of `docker compose` into specs, with `service.py`, `container.py` and
 `mounts.py`; `document.py` reports every key that they did not read. `images.py` chooses image references. For a

@@ -123,7 +123,9 @@ class _Turn:
             output.say(f"{self._name}: already has {version}")
             return False
         if self._host.attempt('dpkg --compare-versions "$1" lt "$2"', version, installed).returncode == 0:
-            raise InvalidArgument(f"{version} is older than its {installed}. See docs/upgrading.md for downgrades")
+            raise InvalidArgument(
+                f"{version} is older than its {installed}. See docs/guides/upgrading.md for downgrades"
+            )
         check_no_skip(self._before.nodes, self._node.id, version)
         output.note(f"{self._name}: installing {version}")
         offer.install(managers_among(self._before.nodes), builder=self._builder(asked))

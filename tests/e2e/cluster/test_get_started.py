@@ -1,4 +1,4 @@
-"""The commands of docs/get-started.md and of README.md, as a reader pastes them into a terminal.
+"""The commands of docs/guides/get-started.md and of README.md, as a reader pastes them into a terminal.
 
 The hosts already run the daemon. tests/hosts/test_nodes.py and tests/integration/daemon/test_readme.py install it.
 """
@@ -94,7 +94,7 @@ def outside_services(lab, directory):
 
 def follow_the_guide(reader, stand_ins):
     """Returns the output of each block."""
-    commands = blocks("docs/get-started.md", "sh")
+    commands = blocks("docs/guides/get-started.md", "sh")
     for written, stand_in in stand_ins.items():
         assert written in "".join(commands)
         commands = [block.replace(written, stand_in) for block in commands]
@@ -109,7 +109,7 @@ def follow_the_readme(reader, added):
     for step in re.split(r"^\$ ", session, flags=re.MULTILINE)[1:]:
         command, *shown = step.splitlines()
         if command.startswith("shoal node add"):
-            assert command in "".join(blocks("docs/get-started.md", "sh")).splitlines()
+            assert command in "".join(blocks("docs/guides/get-started.md", "sh")).splitlines()
             output = added
         else:
             output = reader.paste(command)

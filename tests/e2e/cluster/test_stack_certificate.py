@@ -1,4 +1,4 @@
-"""The site of docs/get-started.md, deployed from a CI runner with a stack's certificate, through a follower."""
+"""The site of docs/guides/get-started.md, deployed from a CI runner with a stack's certificate, through a follower."""
 
 from __future__ import annotations
 
@@ -76,7 +76,9 @@ def run(tmp_path_factory):
 
 def test_the_site_is_built_deployed_rolled_back_and_removed(run):
     address = run.lab.host("m1").address
-    deploy, update = (block.replace("m1.example.com", address) for block in blocks("docs/get-started.md", "sh")[1:3])
+    deploy, update = (
+        block.replace("m1.example.com", address) for block in blocks("docs/guides/get-started.md", "sh")[1:3]
+    )
     deploy = deploy.replace("mkdir shop && cd shop\n", OVERRIDE)
     run(re.search("shoal access allow ci port:8080$", run(deploy, fails=True), re.MULTILINE)[0], "admin")
     assert "version 1" in run(deploy)

@@ -1,4 +1,4 @@
-"""The HTTP proxy on a swarm of a manager and a worker, as docs/http-proxy.md describes it."""
+"""The HTTP proxy on a swarm of a manager and a worker, as docs/reference/http-proxy.md describes it."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The recipes of docs/site-address.md, while nodes shut down, leave the swarm, or are cut off."""
+"""The recipes of docs/guides/site-address.md, while nodes shut down, leave the swarm, or are cut off."""
 
 import contextlib
 import re
@@ -25,7 +25,7 @@ pytestmark = pytest.mark.timeout(600)
 NODES = ("m1", "m2", "m3")
 FLOATING = "10.99.0.200"
 LOAD_BALANCER, FLOATING_ADDRESS, _ = re.findall(
-    r"```\n(.*?)```", (ROOT / "docs/site-address.md").read_text(), re.DOTALL
+    r"```\n(.*?)```", (ROOT / "docs/guides/site-address.md").read_text(), re.DOTALL
 )
 
 

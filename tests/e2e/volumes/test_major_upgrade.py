@@ -21,7 +21,7 @@ from tests.support.volumes import CREDENTIALS, push_postgres
 
 pytestmark = pytest.mark.timeout(900)
 
-MANUAL = (ROOT / "docs/volumes.md").read_text()
+MANUAL = (ROOT / "docs/guides/volumes.md").read_text()
 ENTRY_POINT = """\
 set -eu
 mkdir -p "$PGDATA"

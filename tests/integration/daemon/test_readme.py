@@ -1,4 +1,4 @@
-"""The README's installation, pasted on a new Debian, and a swarm that is joined by hand (docs/installing.md)."""
+"""The README's installation, pasted on a new Debian, and a swarm that is joined by hand (docs/guides/installing.md)."""
 
 from __future__ import annotations
 

@@ -30,7 +30,7 @@ def test_containers_see_the_same_as_under_compose(api: Api, project: Project) ->
         return [*project.docker("exec", container, "sh", "-c", PROBE).splitlines(), *map(str, settings)]
 
     draw = random.Random(SEED)
-    # Without these keys, a task gets the defaults that protect its host (docs/small-hosts.md).
+    # Without these keys, a task gets the defaults that protect its host (docs/reference/small-hosts.md).
     explicit = {"oom_score_adj": 1, "pids_limit": 100}
     services = {name: explicit | draw_service(draw, share=1 if name == "a" else 0.5) for name in NAMES}
     # Not drawn, because earlier releases deploy the drawn services too, and refuse an owner.

@@ -1,4 +1,4 @@
 """The whole system in one process: clients, managers and nodes, on simulated time, disks and networks.
 
-`python -m tests.simulation.system --help`; docs/TESTING.md describes it.
+`python -m tests.simulation.system --help`; docs/contributing/testing.md describes it.
 """

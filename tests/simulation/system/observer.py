@@ -1,6 +1,6 @@
 """The checkers that watch all the time. They see what a user could see: containers, disks, routes and messages.
 
-docs/guarantees.md has the guarantees. Those about a command's result are in `user.py`.
+docs/reference/guarantees.md has the guarantees. Those about a command's result are in `user.py`.
 """
 
 from __future__ import annotations

@@ -56,28 +56,46 @@ def test_every_page_is_in_the_index_and_in_the_navigation() -> None:
     assert set(re.findall(r"\]\((\S+?\.md)\)", prose(DOCS / "index.md"))) == pages - {"index.md"}
 
 
+def test_pages_named_in_code_and_scripts_exist() -> None:
+    """This covers messages, comments, and the tests that read a page but need real hosts."""
+    folders = [path.parent for path in ROOT.glob("*/__init__.py")]
+    files = [path for folder in folders for path in folder.rglob("*") if path.suffix in (".py", ".service", ".js")]
+    files += [path for path in (ROOT / "script").iterdir() if path.is_file()]
+    # The pattern skips URLs, and names of one letter, which are files in the build contexts of tests.
+    mentions = [(path, name) for path in files for name in re.findall(r"(?<!/)docs/[\w/-]{2,}\.md", path.read_text())]
+    assert mentions
+    assert [(path, name) for path, name in mentions if not (ROOT / name).exists()] == []
+
+
+@pytest.mark.parametrize("name", ["TESTING.md", "lab.md", "upgrading.md"])
+def test_pages_that_earlier_releases_print_are_listed_as_moved(name: str) -> None:
+    assert f"| `{name}` | [" in prose(DOCS / "moved.md")
+
+
 def test_every_service_label_is_in_the_reference() -> None:
-    text = prose(DOCS / "labels.md")
+    text = prose(DOCS / "reference/labels.md")
     assert [label.name for label in SERVICE_LABELS if f"`{label.name}" not in text] == []
 
 
 def test_the_command_reference_is_up_to_date() -> None:
-    assert generated("reference") == (DOCS / "commands.md").read_text(), "its first lines say how to regenerate it"
+    assert generated("reference") == (DOCS / "reference/commands.md").read_text(), (
+        "its first lines say how to regenerate it"
+    )
 
 
 def test_the_page_of_limits_is_up_to_date() -> None:
     text = subprocess.check_output([sys.executable, ROOT / "script/limits.py"], text=True)
-    assert text == (DOCS / "limits.md").read_text(), "its first lines say how to regenerate it"
+    assert text == (DOCS / "reference/limits.md").read_text(), "its first lines say how to regenerate it"
 
 
 def test_every_check_has_exactly_one_entry() -> None:
-    headings = re.findall(r"^### `(.+)`$", prose(DOCS / "checks.md"), re.MULTILINE)
+    headings = re.findall(r"^### `(.+)`$", prose(DOCS / "reference/checks.md"), re.MULTILINE)
     assert sorted(headings) == sorted(CHECKS), "describe each check in script/checks.toml"
 
 
 def test_the_page_of_checks_is_up_to_date() -> None:
     text = subprocess.check_output([sys.executable, ROOT / "script/checks.py"], text=True)
-    assert text == (DOCS / "checks.md").read_text(), "its first lines say how to regenerate it"
+    assert text == (DOCS / "reference/checks.md").read_text(), "its first lines say how to regenerate it"
     assert re.findall(r"\{.*?\}", text) == [], "a placeholder in script/checks.toml is malformed"
 
 
@@ -86,7 +104,7 @@ def test_only_the_upgrade_page_names_releases() -> None:
     numbers = re.findall(r"^## (\d\S+)", (ROOT / "CHANGELOG.md").read_text(), re.MULTILINE)
     names = "|".join(map(re.escape, [*numbers, "d4b50dd", "a0fc947", "c63706f"]))
     release = re.compile(rf"(?<![\d.])(?:{names})(?!\.?\d)")
-    assert release.search((DOCS / "upgrading.md").read_text())
+    assert release.search((DOCS / "guides/upgrading.md").read_text())
     for page in [ROOT / "README.md", *menu_pages("Start", "Contributing")]:
         if page.name not in ("upgrading.md", "CHANGELOG.md"):
             assert release.findall(page.read_text()) == [], f"{page.name}: move that to upgrading.md"
@@ -94,7 +112,7 @@ def test_only_the_upgrade_page_names_releases() -> None:
 
 def test_guides_are_short_and_deploy_with_shoal() -> None:
     guides = menu_pages("Start", "Reference")
-    assert DOCS / "deploying.md" in guides
+    assert DOCS / "guides/deploying.md" in guides
     for page in guides:
         code = "".join(re.findall(r"^ *```.*?^ *```", page.read_text(), re.MULTILINE | re.DOTALL))
         assert not re.search(r"docker (stack deploy|service create)", code), page.name
@@ -103,7 +121,9 @@ def test_guides_are_short_and_deploy_with_shoal() -> None:
 
 
 def test_the_manual_names_only_commands_and_flags_that_exist() -> None:
-    sections = re.findall(r"^## (shoal [^\n]+)\n(.*?)(?=^## )", (DOCS / "commands.md").read_text(), re.M | re.S)
+    sections = re.findall(
+        r"^## (shoal [^\n]+)\n(.*?)(?=^## )", (DOCS / "reference/commands.md").read_text(), re.M | re.S
+    )
     flags = {name: set(re.findall(r"--[\w-]+", text)) for name, text in sections}
     for page in [ROOT / "README.md", *menu_pages("Start", "Reference")]:
         for line in re.findall(r"(?:^|`|^\$ )(shoal [a-z][^`#|\n]*)", page.read_text(), re.MULTILINE):
@@ -122,7 +142,10 @@ def test_the_site_builds_with_its_menu_and_search(tmp_path: Path) -> None:
     assert re.findall(r'class="caption-text">([^<]+)', front)[:2] == ["Start", "Ship"]
     assert 'href="site.css"' in front
     indexed = {entry["location"] for entry in json.loads((tmp_path / "search/search_index.json").read_text())["docs"]}
-    assert {"concepts/#glossary", "limits/", "CHANGELOG/"} <= indexed
+    assert {"guides/concepts/#glossary", "reference/limits/", "CHANGELOG/"} <= indexed
+    for old_name in re.findall(r"^\| `(\S+)\.md`", prose(DOCS / "moved.md"), re.MULTILINE):
+        (target,) = re.findall(r'href="([^"#]+)', (tmp_path / old_name / "index.html").read_text())
+        assert (tmp_path / old_name / target / "index.html").is_file(), old_name
 
 
 @pytest.mark.parametrize(

@@ -1,4 +1,4 @@
-"""Names on the wire and on disk do not change (docs/extending.md, Pinned names)."""
+"""Names on the wire and on disk do not change (docs/contributing/extending.md, Pinned names)."""
 
 from __future__ import annotations
 

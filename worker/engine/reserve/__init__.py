@@ -1,1 +1,1 @@
-"""The memory and process IDs that containers leave to their host (docs/small-hosts.md)."""
+"""The memory and process IDs that containers leave to their host (docs/reference/small-hosts.md)."""

@@ -1,4 +1,7 @@
-"""The findings that the rules of docs/data.md allow, each with its reason. Add none that a stored fact could avoid."""
+"""The findings that the rules of docs/reference/data.md allow, each with its reason.
+
+Add none that a stored fact could avoid.
+"""
 
 from __future__ import annotations
 
