@@ -201,7 +201,7 @@ def page() -> Iterator[str]:
     yield "# Limits and timeouts\n"
     yield "<!-- Generated: .venv/bin/python script/limits.py >docs/reference/limits.md -->\n"
     yield "These values come from the source. Those that you can change name their flag, label or key."
-    yield "[Not supported](unsupported.md) lists missing features."
+    yield "[Not supported](differences.md#not-supported) lists missing features."
     yield "[Performance](../PERFORMANCE.md) has measured figures."
     for title, limits in SECTIONS.items():
         yield f"\n## {title}\n\n| what | limit or time |\n|---|---|"

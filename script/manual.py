@@ -1,6 +1,6 @@
 """Generates the parts of the manual that come from the command-line parsers.
 
-    script/manual.py reference     docs/reference/commands.md
+    script/manual.py reference     docs/reference/commands.md, which begins with script/client.md
     script/manual.py man           the man page shoald(8)
     script/manual.py bash          completion for bash
 
@@ -12,6 +12,7 @@ from __future__ import annotations
 import argparse
 import sys
 from collections.abc import Iterator
+from pathlib import Path
 from typing import NamedTuple
 
 from cli.commands import COMMANDS
@@ -86,6 +87,7 @@ def reference() -> Iterator[str]:
     yield "# Commands and flags\n"
     yield "<!-- Generated: .venv/bin/python script/manual.py reference >docs/reference/commands.md -->\n"
     yield "`shoald` runs the daemon, and accepts the commands of `shoal`. For everything else, use the docker CLI.\n"
+    yield Path(__file__).with_name("client.md").read_text()
     for program in with_subcommands():
         yield f"## {program.name}\n\n{program.description}\n\n```\n{program.usage}\n```\n"
         yield "| argument | description |\n|---|---|"

@@ -62,7 +62,7 @@ class RateLimit(Record, frozen=True, kw_only=True):
 
 
 class HttpPolicy(Record, frozen=True, kw_only=True):
-    """What the proxy does with the requests of a route (docs/reference/https-options.md)."""
+    """What the proxy does with the requests of a route (docs/reference/http-proxy.md)."""
 
     allow: tuple[str, ...] = ()
     """Subnets; empty: all clients."""

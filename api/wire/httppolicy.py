@@ -1,5 +1,5 @@
 """The `shoal.http.*` labels that say what the proxy does with a route's requests, and the secrets that they name
-(docs/reference/https-options.md). Pure."""
+(docs/reference/http-proxy.md). Pure."""
 
 from __future__ import annotations
 

@@ -85,7 +85,7 @@ def test_partition_and_heal() -> None:
 
 
 def test_the_dry_run_of_rebalancing_is_one_command() -> None:
-    """As docs/reference/rebalance.md has it."""
+    """As docs/reference/outages.md has it."""
     assert ok("exec", "m1", "--", "shoald", "debug", "rebalance") == "[]\n"
 
 
