@@ -60,14 +60,20 @@ class Limit(NamedTuple):
 SECTIONS: dict[str, list[Limit]] = {
     "Deployments": [
         Limit("a rollout, and each wait before it (`--timeout`)", "cli.swarm.deploy.deployment.TIMEOUT_S", seconds),
-        Limit("the wait for a node with room for a task", "cli.swarm.deploy.rollout.UNSCHEDULABLE_S", seconds),
-        Limit("failures of one replica that fail a new service", "cli.swarm.deploy.progress.FAILURES_MAX", count),
+        Limit("the wait for a node with room for a task", "cli.swarm.deploy.apply.rollout.UNSCHEDULABLE_S", seconds),
+        Limit("failures of one replica that fail a new service", "cli.swarm.deploy.apply.progress.FAILURES_MAX", count),
         Limit(
             "the time that a new task is watched (`update_config.monitor`)", "api.types.swarm.MONITOR_NS", nanoseconds
         ),
         Limit("what an early health check adds to that time", "manager.spec.updatestatus.EARLY_MAX_NS", nanoseconds),
-        Limit("a program's 5xx after the rollout, at a URL that worked", "cli.swarm.deploy.verdict.ERROR_S", seconds),
-        Limit("no connection, 502, 503 or 504 after the rollout", "cli.swarm.deploy.verdict.NO_CONNECTION_S", seconds),
+        Limit(
+            "a program's 5xx after the rollout, at a URL that worked", "cli.swarm.deploy.apply.verdict.ERROR_S", seconds
+        ),
+        Limit(
+            "no connection, 502, 503 or 504 after the rollout",
+            "cli.swarm.deploy.apply.verdict.NO_CONNECTION_S",
+            seconds,
+        ),
         Limit("the stack's lock after its client was killed", "api.types.stacks.LOCK_S", seconds),
         Limit("revisions that a stack keeps", "manager.stacks.history.KEPT", count),
         Limit("the specs of one revision", "manager.stacks.history.REVISION_BYTES_MAX", size),
@@ -77,7 +83,7 @@ SECTIONS: dict[str, list[Limit]] = {
         Limit("the history of a removed stack", "manager.stacks.history.REMOVED_STACK_NS", nanoseconds),
         Limit(
             "a project file or compressed directory that is copied to the nodes",
-            "cli.swarm.deploy.copies.SECRET_BYTES",
+            "cli.swarm.deploy.translate.copies.SECRET_BYTES",
             size,
         ),
         Limit("such a directory, unpacked", "api.types.swarm.DIRECTORY_BYTES_MAX", size),

@@ -22,32 +22,24 @@ from cli.parser import STACK, Parser
 from cli.swarm.common.compose import Project, references_in
 from cli.swarm.common.connection import connect
 from cli.swarm.common.retry import retried
-from cli.swarm.deploy import (
-    counts,
-    differences,
-    earlierdefaults,
-    grants,
-    hostnetworks,
-    images,
-    pruning,
-    references,
-    selection,
-    usedports,
-)
-from cli.swarm.deploy.builds import built
-from cli.swarm.deploy.changes import ALLOW_UNKNOWN_LABELS
-from cli.swarm.deploy.copies import copy_of
-from cli.swarm.deploy.dataplan import parse
+from cli.swarm.deploy import selection
+from cli.swarm.deploy.checks import differences, grants, hostnetworks, usedports
+from cli.swarm.deploy.checks.variablecheck import check_variables
+from cli.swarm.deploy.checks.variables import ALLOW_UNSET
 from cli.swarm.deploy.deployment import Deployment, add_arguments, manager_info, refusal
 from cli.swarm.deploy.lock import history_of, locked, stack_path
-from cli.swarm.deploy.lookups import ImageLookups
 from cli.swarm.deploy.model import IMAGE_ID, Stack, Workstation, service_name
-from cli.swarm.deploy.mounts import NOT_ON_NODES
-from cli.swarm.deploy.stack import translate
+from cli.swarm.deploy.plan import counts, pruning
+from cli.swarm.deploy.plan.changes import ALLOW_UNKNOWN_LABELS
+from cli.swarm.deploy.plan.dataplan import parse
 from cli.swarm.deploy.swarm import Deployed, Json, services_of
-from cli.swarm.deploy.variablecheck import check_variables
-from cli.swarm.deploy.variables import ALLOW_UNSET
-from cli.swarm.deploy.versions import versioning_of
+from cli.swarm.deploy.translate import earlierdefaults, images, references
+from cli.swarm.deploy.translate.builds import built
+from cli.swarm.deploy.translate.copies import copy_of
+from cli.swarm.deploy.translate.lookups import ImageLookups
+from cli.swarm.deploy.translate.mounts import NOT_ON_NODES
+from cli.swarm.deploy.translate.stack import translate
+from cli.swarm.deploy.translate.versions import versioning_of
 
 RESTARTED = (
     'is restarted whenever it exits, unlike under Compose. Set restart: always, or restart: "no" if it should run once'

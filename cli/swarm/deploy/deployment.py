@@ -28,21 +28,23 @@ from cli.progress import Progress
 from cli.swarm.common.polling import Poll
 from cli.swarm.common.retry import retried
 from cli.swarm.common.services import tasks_of
-from cli.swarm.deploy import addresses, dataplan, images, leftstate, plantext, replacement, withdrawals
-from cli.swarm.deploy.changes import Changes, remove_old_versions
-from cli.swarm.deploy.handover import has_started
-from cli.swarm.deploy.interruptions import find_unsettled, has_left_data, undo_interrupted
+from cli.swarm.deploy.apply import addresses, leftstate
+from cli.swarm.deploy.apply.handover import has_started
+from cli.swarm.deploy.apply.interruptions import find_unsettled, has_left_data, undo_interrupted
+from cli.swarm.deploy.apply.readback import changes_by_others
+from cli.swarm.deploy.apply.rollout import CONTINUES, Rollout
+from cli.swarm.deploy.apply.sitecheck import SiteBroken, SiteCheck, is_listening
+from cli.swarm.deploy.apply.verdict import ALLOW_BROKEN
 from cli.swarm.deploy.lock import Lock, history_of
 from cli.swarm.deploy.model import IMAGE_ID, Stack, StackService, mounts_of
 from cli.swarm.deploy.notes import digest, grouped
-from cli.swarm.deploy.readback import changes_by_others
-from cli.swarm.deploy.revert import Present, Revert, before_deployment, is_migration, with_present_protection
-from cli.swarm.deploy.rollout import CONTINUES, Rollout
+from cli.swarm.deploy.plan import dataplan, plantext, replacement, withdrawals
+from cli.swarm.deploy.plan.changes import Changes, remove_old_versions
+from cli.swarm.deploy.plan.revert import Present, Revert, before_deployment, is_migration, with_present_protection
+from cli.swarm.deploy.plan.withdrawals import Withdrawal
 from cli.swarm.deploy.selection import with_dependencies
-from cli.swarm.deploy.sitecheck import SiteBroken, SiteCheck, is_listening
 from cli.swarm.deploy.swarm import Deployed, services_of
-from cli.swarm.deploy.verdict import ALLOW_BROKEN
-from cli.swarm.deploy.withdrawals import Withdrawal
+from cli.swarm.deploy.translate import images
 
 TIMEOUT_S: Final = 600
 POLL_S: Final = 0.5

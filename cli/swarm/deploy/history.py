@@ -16,11 +16,11 @@ from cli import output
 from cli.parser import STACK, Parser
 from cli.swarm.common import project
 from cli.swarm.common.connection import connect
-from cli.swarm.deploy.addresses import format_report
-from cli.swarm.deploy.changes import remove_old_versions
-from cli.swarm.deploy.explain import LOG_PREFIX
+from cli.swarm.deploy.apply.addresses import format_report
+from cli.swarm.deploy.apply.explain import LOG_PREFIX
 from cli.swarm.deploy.lock import history_of, stack_path
-from cli.swarm.deploy.revert import target_of
+from cli.swarm.deploy.plan.changes import remove_old_versions
+from cli.swarm.deploy.plan.revert import target_of
 
 
 def main(words: Sequence[str]) -> str:

@@ -14,11 +14,11 @@ from cli import output
 from cli.parser import STACK, Parser
 from cli.swarm.common import project
 from cli.swarm.common.connection import connect
-from cli.swarm.deploy import passwords
-from cli.swarm.deploy.dataplan import parse
 from cli.swarm.deploy.deployment import Deployment, add_arguments, manager_info
 from cli.swarm.deploy.lock import history_of, locked
-from cli.swarm.deploy.revert import scaled_since, stopped_by_hand, target_of, updated_by_hand, without_canaries
+from cli.swarm.deploy.plan import passwords
+from cli.swarm.deploy.plan.dataplan import parse
+from cli.swarm.deploy.plan.revert import scaled_since, stopped_by_hand, target_of, updated_by_hand, without_canaries
 
 
 def main(words: Sequence[str]) -> str:

@@ -23,10 +23,10 @@ from cli.swarm.common.connection import connect, service_path
 from cli.swarm.common.logins import auth_header
 from cli.swarm.common.polling import Poll
 from cli.swarm.common.services import tasks_of
-from cli.swarm.deploy.lookups import local_image
+from cli.swarm.deploy.apply.progress import reason
 from cli.swarm.deploy.model import IMAGE_ID
-from cli.swarm.deploy.progress import reason
 from cli.swarm.deploy.swarm import Deployed, deployed
+from cli.swarm.deploy.translate.lookups import local_image
 from cli.swarm.oneoff import leftovers, livedata
 from cli.swarm.oneoff.spec import Overrides, one_off
 

@@ -26,10 +26,10 @@ from cli.swarm.common.connection import connect, service_path
 from cli.swarm.common.polling import Poll
 from cli.swarm.common.retry import retried
 from cli.swarm.common.services import service_named, services_named, tasks_of
-from cli.swarm.deploy import dataplan
+from cli.swarm.deploy.apply.progress import Phase, Progress, extra_watch_s, judge, same_template
+from cli.swarm.deploy.apply.rollout import UNSCHEDULABLE_S
 from cli.swarm.deploy.model import ONE_OFF
-from cli.swarm.deploy.progress import Phase, Progress, extra_watch_s, judge, same_template
-from cli.swarm.deploy.rollout import UNSCHEDULABLE_S
+from cli.swarm.deploy.plan import dataplan
 
 TIMEOUT_S: Final = 600
 TRIES: Final = 10

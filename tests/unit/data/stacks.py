@@ -11,10 +11,10 @@ from api.types.stacks import Result, StackRevision
 from api.types.swarm import NodeSpec
 from api.types.volumelocations import DataLocation, location_id
 from api.types.volumeviews import SwarmVolume
-from cli.swarm.deploy import dataplan
 from cli.swarm.deploy.model import Workstation
-from cli.swarm.deploy.stack import translate
+from cli.swarm.deploy.plan import dataplan
 from cli.swarm.deploy.swarm import Deployed
+from cli.swarm.deploy.translate.stack import translate
 from manager.data import records
 from manager.data.plan.admit import admit
 from manager.data.plan.state import Survey

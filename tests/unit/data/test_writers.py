@@ -10,7 +10,7 @@ from api.types.datarecords import Grant
 from api.types.objects import Service, UpdateStatus
 from api.types.volumelocations import SHARE_LABEL
 from api.types.volumesets import VolumeSet
-from cli.swarm.deploy import dataplan
+from cli.swarm.deploy.plan import dataplan
 from manager.data import records
 from manager.data.plan.admit import begin
 from manager.migrations.datarecords import Migration

@@ -6,7 +6,7 @@ import os
 from pathlib import Path
 
 from api.types.swarm import DIRECTORY_BYTES_MAX
-from cli.swarm.deploy.copies import SECRET_BYTES, copy_of
+from cli.swarm.deploy.translate.copies import SECRET_BYTES, copy_of
 
 
 def test_the_version_of_a_directory_follows_everything_but_times(tmp_path: Path) -> None:

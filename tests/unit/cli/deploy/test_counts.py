@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from cli.swarm.deploy import counts
+from cli.swarm.deploy.plan import counts
 from cli.swarm.deploy.swarm import Deployed, replicas_of
 from tests.unit.cli.deploy.test_translation import stack_of
 

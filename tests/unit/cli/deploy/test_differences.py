@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from api.types.network import IPAM, IPAMConfig
 from api.types.swarm import HealthCheck, Placement, ResourceRequirements, Resources
 from base.clock import NS
-from cli.swarm.deploy import differences, hostnetworks
+from cli.swarm.deploy.checks import differences, hostnetworks
 from cli.swarm.deploy.notes import grouped
 from cli.swarm.deploy.swarm import Deployed
 from manager.spec.runnable import why_no_node

@@ -9,7 +9,7 @@ import pytest
 
 from api.errors import Conflict, Unavailable
 from cli.swarm import volume, volumestart
-from cli.swarm.deploy import handover
+from cli.swarm.deploy.apply import handover
 from tests.unit.data.stacks import mounting, plan, stack_of
 
 

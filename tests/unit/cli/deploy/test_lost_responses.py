@@ -20,10 +20,10 @@ from api.server.routers import overview, plan, secret, service, task
 from api.types.secret import DependencySpec
 from api.types.swarm import ReplicatedJob, ReplicatedService, ServiceMode, ServiceSpec, UpdateConfig
 from cli.progress import Progress
-from cli.swarm.deploy.changes import Changes
+from cli.swarm.deploy.apply.rollout import Rollout
 from cli.swarm.deploy.lock import locked
 from cli.swarm.deploy.model import STACK, File, Stack, StackService
-from cli.swarm.deploy.rollout import Rollout
+from cli.swarm.deploy.plan.changes import Changes
 from cli.swarm.deploy.swarm import services_of
 from tests.unit.manager.client import NoLocalImages
 from tests.unit.manager.swarm import Swarm, service_spec

@@ -9,7 +9,8 @@ import pytest
 from api.errors import InvalidArgument
 from api.types.httpproxy import CertificateReport, RouteReport
 from api.types.readiness import Listener, NodeListeners, UrlResponse
-from cli.swarm.deploy import addresses, unset, usedports
+from cli.swarm.deploy.apply import addresses
+from cli.swarm.deploy.checks import unset, usedports
 from cli.swarm.deploy.swarm import Deployed
 from tests.unit.cli.deploy.test_translation import spec_of, stack_of
 

@@ -13,7 +13,8 @@ from api.types.swarm_views import NodeView
 from api.types.volumelocations import Location
 from api.wire import revisiondiff, specdiff
 from api.wire.specparts import with_container
-from cli.swarm.deploy import differences, plantext
+from cli.swarm.deploy.checks import differences
+from cli.swarm.deploy.plan import plantext
 from cli.swarm.deploy.swarm import Deployed
 from tests.unit.cli.deploy.test_translation import stack_of
 

@@ -12,9 +12,9 @@ from api.types.labels import ANONYMOUS_LABEL
 from api.types.stacks import Result, RevisionView, StackHistory
 from api.types.swarm import ServiceSpec
 from api.types.volumelocations import LOCATION_LABEL
-from cli.swarm.deploy import passwords
 from cli.swarm.deploy.model import IMAGE_ID
-from cli.swarm.deploy.revert import (
+from cli.swarm.deploy.plan import passwords
+from cli.swarm.deploy.plan.revert import (
     Present,
     Revert,
     scaled_since,

@@ -9,11 +9,11 @@ import pytest
 from api.errors import InvalidArgument
 from api.types.swarm import DIRECTORY, ServiceSpec
 from api.wire import templates
-from cli.swarm.deploy.document import Findings
 from cli.swarm.deploy.model import Copy, Stack, Workstation
 from cli.swarm.deploy.notes import grouped
 from cli.swarm.deploy.selection import only, with_dependencies
-from cli.swarm.deploy.stack import translate
+from cli.swarm.deploy.translate.document import Findings
+from cli.swarm.deploy.translate.stack import translate
 from manager.controlapi.validate import service_spec
 
 FILES = {"/p/public": (b"a", 0o644), "/p/private": (b"b", 0o600), "/p/other": (b"c", 0o644), "/p/empty": (b"", 0o644)}

@@ -10,10 +10,10 @@ from api.errors import NotFound, Upstream
 from api.types.auth import LIMIT_REACHED
 from api.types.swarm import ContainerSpec, ServiceSpec, TaskSpec, UpdateConfig
 from api.types.volumeviews import Images
-from cli.swarm.deploy import anonymous, earlierdefaults
-from cli.swarm.deploy.images import may_arrive_unread
-from cli.swarm.deploy.lookups import ImageLookups
 from cli.swarm.deploy.model import STACK, StackService
+from cli.swarm.deploy.translate import anonymous, earlierdefaults
+from cli.swarm.deploy.translate.images import may_arrive_unread
+from cli.swarm.deploy.translate.lookups import ImageLookups
 
 LIMIT = Upstream(LIMIT_REACHED)
 OUTAGE = Upstream("connection refused")

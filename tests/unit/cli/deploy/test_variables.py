@@ -6,8 +6,8 @@ import pytest
 
 from api.types.stacks import SetVariable
 from cli.swarm.common.envfiles import read_names
-from cli.swarm.deploy import variables
-from cli.swarm.deploy.variables import Reference, Sources
+from cli.swarm.deploy.checks import variables
+from cli.swarm.deploy.checks.variables import Reference, Sources
 
 FROM_FILE = SetVariable(name="X", file=".env")
 FROM_SHELL = SetVariable(name="X")

@@ -7,9 +7,10 @@ import io
 import pytest
 
 from cli.progress import Progress
-from cli.swarm.deploy import verdict, withdrawals
+from cli.swarm.deploy.apply import verdict
+from cli.swarm.deploy.apply.verdict import Address
+from cli.swarm.deploy.plan import withdrawals
 from cli.swarm.deploy.swarm import Deployed
-from cli.swarm.deploy.verdict import Address
 from tests.unit.cli.deploy.test_translation import stack_of
 
 DATA = {"volumes": [{"type": "bind", "source": "/srv/data", "target": "/data"}]}

@@ -9,7 +9,7 @@ import pytest
 from api.types.swarm_views import SpecView, Version
 from api.wire.references import unkeyed_names
 from cli.swarm.deploy.model import Versioning, Workstation
-from cli.swarm.deploy.stack import translate
+from cli.swarm.deploy.translate.stack import translate
 
 KINDS = pytest.mark.parametrize("kind", ["secret", "config"])
 

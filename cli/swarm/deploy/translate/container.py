@@ -15,8 +15,8 @@ from api.types.swarm import (
     Ulimit,
 )
 from api.wire import runoptions
-from cli.swarm.deploy.document import Section
 from cli.swarm.deploy.model import Workstation
+from cli.swarm.deploy.translate.document import Section
 
 _NOT_A_PLACEHOLDER: Final = re.compile(r"\{\{(?![^{}]*\.(?:Service|Node|Task)\.)")
 

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from api.types.stacks import Result, RevisionView, StackHistory
 from api.types.swarm import ServiceSpec
 from cli.swarm.deploy.model import written
-from cli.swarm.deploy.revert import has_same_tasks
+from cli.swarm.deploy.plan.revert import has_same_tasks
 
 RECENT: Final = timedelta(hours=1)
 """A version that has served for longer is what users know as the site, however its deployment has ended."""

@@ -9,11 +9,11 @@ from pathlib import Path
 from api.types.stacks import SetVariable
 from cli.swarm.common.compose import Project
 from cli.swarm.common.envfiles import read_names
-from cli.swarm.deploy import unset, variables
+from cli.swarm.deploy.checks import unset, variables
+from cli.swarm.deploy.checks.variables import ALLOW_UNSET, Comparison, Sources
 from cli.swarm.deploy.deployment import refusal
 from cli.swarm.deploy.model import Stack, service_name
 from cli.swarm.deploy.swarm import Deployed, Json
-from cli.swarm.deploy.variables import ALLOW_UNSET, Comparison, Sources
 
 
 def check_variables(

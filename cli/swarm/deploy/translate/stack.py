@@ -9,10 +9,10 @@ from typing import Any
 from api.errors import InvalidArgument
 from api.types.network import IPAM, IPAMConfig, NetworkCreate
 from api.types.swarm import NODE_NETWORKS
-from cli.swarm.deploy import service
-from cli.swarm.deploy.document import Findings, Section
-from cli.swarm.deploy.files import Files
 from cli.swarm.deploy.model import IMAGE, STACK, Stack, StackService, Workstation, tagged
+from cli.swarm.deploy.translate import service
+from cli.swarm.deploy.translate.document import Findings, Section
+from cli.swarm.deploy.translate.files import Files
 
 
 def translate(name: str, config: Mapping[str, Any], workstation: Workstation) -> tuple[Stack, Findings]:

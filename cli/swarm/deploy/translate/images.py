@@ -20,9 +20,9 @@ from api.types.swarm import HealthCheck, ServiceSpec
 from api.types.volumeviews import Images
 from api.wire.specparts import with_container
 from base.clock import rfc3339nano
-from cli.swarm.deploy.lookups import ImageLookups
 from cli.swarm.deploy.model import IMAGE, IMAGE_ID, Stack, StackService, pinned_image, tagged
 from cli.swarm.deploy.swarm import Deployed
+from cli.swarm.deploy.translate.lookups import ImageLookups
 
 _DENIED: Final = ("manifest unknown", "unauthorized", "denied", LOGIN_REFUSED)
 _PARALLEL: Final = 8

@@ -17,7 +17,7 @@ from api.types.swarm import ServiceSpec
 from api.wire import httplabels
 from base.clock import NS
 from cli.swarm.deploy.model import Stack, mounts_of
-from cli.swarm.deploy.replacement import is_periodic_or_job
+from cli.swarm.deploy.plan.replacement import is_periodic_or_job
 from cli.swarm.deploy.selection import with_dependencies
 from cli.swarm.deploy.swarm import Deployed, replicas_of
 

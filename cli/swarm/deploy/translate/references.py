@@ -8,9 +8,9 @@ from typing import Any
 from api.types.secret import Kind
 from api.wire import references
 from api.wire.references import Reference
-from cli.swarm.deploy.document import Section
-from cli.swarm.deploy.files import Files
 from cli.swarm.deploy.model import service_name
+from cli.swarm.deploy.translate.document import Section
+from cli.swarm.deploy.translate.files import Files
 
 
 def resolved(stack: str, labels: Mapping[str, str], document: Section, files: Files) -> dict[str, str]:

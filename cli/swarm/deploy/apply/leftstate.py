@@ -9,10 +9,10 @@ from api.client.client import Client
 from api.errors import ShoalError
 from api.types.stacks import Failure
 from cli import output
-from cli.swarm.deploy.changes import Changes
-from cli.swarm.deploy.explain import LOG_PREFIX
-from cli.swarm.deploy.readback import deviations
-from cli.swarm.deploy.revert import is_migration
+from cli.swarm.deploy.apply.explain import LOG_PREFIX
+from cli.swarm.deploy.apply.readback import deviations
+from cli.swarm.deploy.plan.changes import Changes
+from cli.swarm.deploy.plan.revert import is_migration
 from cli.swarm.deploy.swarm import services_of
 
 READ_S: Final = 5.0

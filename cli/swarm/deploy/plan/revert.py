@@ -25,7 +25,7 @@ from api.wire.origin import inherit_origin
 from api.wire.specform import normal_task
 from api.wire.specparts import constraints_of, with_constraints
 from cli.swarm.deploy.model import IMAGE_ID, File, Stack, StackService, mounts_of, written
-from cli.swarm.deploy.replacement import is_periodic_or_job, shares_data, shares_entrance, shares_route
+from cli.swarm.deploy.plan.replacement import is_periodic_or_job, shares_data, shares_entrance, shares_route
 from cli.swarm.deploy.selection import only
 
 _COUNTED_BY_THE_SWARM: Final = {SCALE, SCHEDULE}

@@ -35,12 +35,12 @@ from api.types.swarm import (
 )
 from api.wire import httplabels, publishing, runoptions
 from base.clock import NS
-from cli.swarm.deploy import references
-from cli.swarm.deploy.container import container_spec
-from cli.swarm.deploy.document import Section
-from cli.swarm.deploy.files import Files
 from cli.swarm.deploy.model import IMAGE, STACK, StackService, Workstation, service_name
-from cli.swarm.deploy.mounts import Mounts
+from cli.swarm.deploy.translate import references
+from cli.swarm.deploy.translate.container import container_spec
+from cli.swarm.deploy.translate.document import Section
+from cli.swarm.deploy.translate.files import Files
+from cli.swarm.deploy.translate.mounts import Mounts
 
 COMPLETED: Final = "service_completed_successfully"
 _READ_BY_COMPOSE: Final = ("profiles", "env_file", "label_file", "extends", "expose", "attach")

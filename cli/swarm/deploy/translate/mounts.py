@@ -19,9 +19,9 @@ from api.types.swarm import (
     VolumeOptions,
 )
 from base.text import size
-from cli.swarm.deploy.document import Section
-from cli.swarm.deploy.files import Files
 from cli.swarm.deploy.model import STACK, Copy, Workstation
+from cli.swarm.deploy.translate.document import Section
+from cli.swarm.deploy.translate.files import Files
 
 NOT_ON_NODES: Final = "is on this machine, not on the swarm's nodes"
 

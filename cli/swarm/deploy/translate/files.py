@@ -13,8 +13,8 @@ from api.types.secret import DependencySpec, Kind
 from api.types.swarm import ConfigReference, Driver, FileTarget, SecretReference
 from api.wire import secretenv
 from api.wire.references import KEYED, fingerprint
-from cli.swarm.deploy.document import Section
 from cli.swarm.deploy.model import SOURCE, STACK, Copy, File, Workstation
+from cli.swarm.deploy.translate.document import Section
 
 VERSION_DIGITS: Final = 12
 NAME_MAX: Final = 64

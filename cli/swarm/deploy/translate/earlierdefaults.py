@@ -20,10 +20,10 @@ from api.types.swarm import DIRECTORY, ConfigReference, FileTarget, Mount, Secre
 from api.wire import runoptions
 from api.wire.specform import normal_task
 from api.wire.specparts import with_container
-from cli.swarm.deploy import anonymous
-from cli.swarm.deploy.lookups import ImageLookups
 from cli.swarm.deploy.model import StackService, mounts_of
 from cli.swarm.deploy.swarm import Deployed, replicas_of
+from cli.swarm.deploy.translate import anonymous
+from cli.swarm.deploy.translate.lookups import ImageLookups
 
 Reference = TypeVar("Reference", SecretReference, ConfigReference)
 

@@ -12,7 +12,7 @@ import msgspec
 from api.types.servicestatus import ServiceReport
 from api.types.swarm_views import TaskView
 from api.wire.taskerrors import NO_SUITABLE_NODE
-from cli.swarm.deploy.progress import find_given_up
+from cli.swarm.deploy.apply.progress import find_given_up
 
 
 class Baseline(msgspec.Struct, frozen=True):

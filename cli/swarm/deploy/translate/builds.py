@@ -17,8 +17,8 @@ from api.client.client import Client
 from api.errors import ShoalError
 from api.types.swarm import BUILD_REPOSITORY
 from cli.swarm.common.compose import Project
-from cli.swarm.deploy.lookups import local_image
 from cli.swarm.deploy.model import tagged
+from cli.swarm.deploy.translate.lookups import local_image
 
 
 @contextlib.contextmanager

@@ -12,7 +12,7 @@ from api.types.container import ContainerBrief
 from api.types.swarm_views import NodeView, TaskView
 from api.types.victims import HOST_OUT_OF_MEMORY
 from api.wire.stdcopy import Deframer
-from cli.swarm.deploy.progress import reason
+from cli.swarm.deploy.apply.progress import reason
 
 LOG_LINES: Final = 20
 LOG_PREFIX: Final = "| "

@@ -25,13 +25,13 @@ from cli.swarm.common.connection import service_path
 from cli.swarm.common.polling import Poll
 from cli.swarm.common.retry import retried
 from cli.swarm.common.services import tasks_of
-from cli.swarm.deploy import verdict
-from cli.swarm.deploy.addresses import describe_status
-from cli.swarm.deploy.changes import Changes
-from cli.swarm.deploy.explain import read_log
+from cli.swarm.deploy.apply import verdict
+from cli.swarm.deploy.apply.addresses import describe_status
+from cli.swarm.deploy.apply.explain import read_log
+from cli.swarm.deploy.apply.verdict import ALLOW_BROKEN, Address
 from cli.swarm.deploy.model import mounts_of
+from cli.swarm.deploy.plan.changes import Changes
 from cli.swarm.deploy.swarm import Deployed, replicas_of, services_of
-from cli.swarm.deploy.verdict import ALLOW_BROKEN, Address
 
 PASSES: Final = 3
 """In a row. A single good response may come from an old task that is just leaving the proxies."""

@@ -12,8 +12,8 @@ import msgspec
 from api.types.labels import BACKUP
 from api.types.swarm import ServiceSpec
 from api.wire import httplabels
+from cli.swarm.deploy.apply.verdict import Address, name_port
 from cli.swarm.deploy.model import written
-from cli.swarm.deploy.verdict import Address, name_port
 
 
 class Withdrawal(msgspec.Struct, frozen=True, kw_only=True):

@@ -22,11 +22,11 @@ from api.types.mountsharing import holds_data, is_anonymous
 from api.types.swarm import Mount, ServiceSpec, VolumeOptions
 from api.wire.specparts import image_and_build, with_container
 from cli.swarm.common.services import tasks_of
-from cli.swarm.deploy import images
-from cli.swarm.deploy.lookups import ImageLookups
 from cli.swarm.deploy.model import STACK, StackService, mounts_of, service_name
-from cli.swarm.deploy.service import with_data
 from cli.swarm.deploy.swarm import Deployed, replicas_of
+from cli.swarm.deploy.translate import images
+from cli.swarm.deploy.translate.lookups import ImageLookups
+from cli.swarm.deploy.translate.service import with_data
 
 UNREAD: Final = "cannot read the VOLUME paths of its image, so a new task may find them empty"
 _COMPOSE: Final = "com.docker.compose"

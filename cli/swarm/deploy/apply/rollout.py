@@ -29,8 +29,7 @@ from cli.swarm.common.logins import auth_header
 from cli.swarm.common.polling import Poll
 from cli.swarm.common.retry import once, retried
 from cli.swarm.common.services import tasks_of
-from cli.swarm.deploy.changes import Changes
-from cli.swarm.deploy.excuses import (
+from cli.swarm.deploy.apply.excuses import (
     Baseline,
     describe_missing,
     find_excused_slots,
@@ -38,12 +37,13 @@ from cli.swarm.deploy.excuses import (
     needs_restart,
     take_baseline,
 )
-from cli.swarm.deploy.explain import explain_task
-from cli.swarm.deploy.handover import removed_writer, unfinished_giver, wait_for_givers, wait_for_removed_writers
+from cli.swarm.deploy.apply.explain import explain_task
+from cli.swarm.deploy.apply.handover import removed_writer, unfinished_giver, wait_for_givers, wait_for_removed_writers
+from cli.swarm.deploy.apply.progress import Phase, Progress, extra_watch_s, find_starting, judge, reason, same_template
+from cli.swarm.deploy.apply.readback import changes_by_others, deviations, with_changes_since
 from cli.swarm.deploy.model import IMAGE_ID, StackService, mounts_of
-from cli.swarm.deploy.progress import Phase, Progress, extra_watch_s, find_starting, judge, reason, same_template
-from cli.swarm.deploy.readback import changes_by_others, deviations, with_changes_since
-from cli.swarm.deploy.replacement import is_periodic_or_job
+from cli.swarm.deploy.plan.changes import Changes
+from cli.swarm.deploy.plan.replacement import is_periodic_or_job
 from cli.swarm.deploy.swarm import Json, deployed, services_of
 
 POLL_S: Final = 0.1

@@ -14,7 +14,7 @@ from api.types.labels import SCALE, SCHEDULE
 from api.types.mountsharing import has_writable_data
 from api.types.swarm import ServiceSpec
 from cli.swarm.deploy.model import IMAGE, IMAGE_ID, Stack, StackService, mounts_of
-from cli.swarm.deploy.replacement import shares_entrance
+from cli.swarm.deploy.plan.replacement import shares_entrance
 from cli.swarm.deploy.swarm import Deployed, replicas_of
 
 

@@ -23,9 +23,9 @@ from api.wire.references import files_of
 from api.wire.specdiff import differences
 from api.wire.specform import normal_task
 from cli.swarm.common.retry import once, retried
-from cli.swarm.deploy import plantext
-from cli.swarm.deploy.differences import notes_on_placement, unchanged_jobs
+from cli.swarm.deploy.checks.differences import notes_on_placement, unchanged_jobs
 from cli.swarm.deploy.model import SOURCE, STACK, File, Stack, StackService
+from cli.swarm.deploy.plan import plantext
 from cli.swarm.deploy.swarm import Deployed, replicas_of
 
 UPDATE_TRIES: Final = 5

@@ -1,0 +1,1 @@
+"""Carries out a plan, follows the rollout, and decides whether it has succeeded."""

@@ -1,0 +1,1 @@
+"""Refusals and warnings about a Compose file, before anything is changed."""

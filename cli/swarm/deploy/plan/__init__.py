@@ -1,0 +1,1 @@
+"""Compares specs with the swarm, and decides what changes in which order."""

@@ -1,0 +1,1 @@
+"""Turns a Compose file into specs, and builds and chooses their images."""
