@@ -20,8 +20,8 @@ from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 from cryptography.x509.oid import NameOID
 
 from api.errors import Unavailable
+from api.rules.logins import origin
 from api.types.swarm import ExternalCA
-from api.wire.logins import origin
 from base.tlsclient import system_context
 from ca.certificates import ROLE_PREFIX
 

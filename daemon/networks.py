@@ -11,14 +11,14 @@ from contextlib import suppress
 from msgspec import UNSET
 
 from api.errors import Conflict, Forbidden, InvalidArgument, NotFound, NotInSwarm, Unavailable
+from api.rules import addressusage
+from api.rules.esp import is_requested
 from api.server.backends import ClusterBackend, ControlBackend
 from api.server.convert.network import members, peers, services
 from api.server.convert.overlay import network_spec, node_network_view, overlay_view, unused_subnets
 from api.types.network import Network, NetworkCreate, NetworkCreated, PruneReport
 from api.types.objects import SwarmNetwork
 from api.types.swarm import NODE_NETWORKS
-from api.wire import addressusage
-from api.wire.esp import is_requested
 from api.wire.pruning import Pruning
 from base.clock import parse_time
 from worker.engine.events.bus import EventBus

@@ -15,6 +15,7 @@ from pathlib import Path
 from msgspec import UNSET
 from msgspec.structs import replace
 
+from api.rules.architectures import architecture_of
 from api.types import genericresource
 from api.types.auth import AuthConfig
 from api.types.objects import NodeDescription
@@ -32,7 +33,6 @@ from api.types.system import (
     VersionInfo,
 )
 from api.wire import versions
-from api.wire.architectures import architecture_of
 from api.wire.hosts import split_host
 from base import cpus, smallfiles, taskhealth
 from base.clock import Clock, rfc3339nano

@@ -14,11 +14,11 @@ from ipaddress import ip_address, ip_network
 from pathlib import Path
 
 from api.errors import InvalidArgument, NotFound, ShoalError
+from api.rules.ipam import AddressPools
 from api.server import tls
 from api.types.container import LogConfig
 from api.types.network import NetworkCreate
 from api.wire.hosts import split_host
-from api.wire.ipam import AddressPools
 from daemon.config.networking import named
 from daemon.config.settings import Config, network_config
 from worker.engine.containers.config.hostconfig import check_cgroup_parent

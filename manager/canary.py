@@ -11,11 +11,11 @@ from typing import Final
 from msgspec.structs import replace
 
 from api.errors import InvalidArgument
+from api.rules import httplabels, runoptions, secretenv
 from api.types.labels import CANARY, VOLUMES
 from api.types.labelstate import CanaryStatus
 from api.types.objects import Service, Task
 from api.types.swarm import ServiceSpec, UpdateConfig
-from api.wire import httplabels, runoptions, secretenv
 from manager.labels.canary import PROMOTE, applies, count_of
 from manager.spec import updatestatus
 from manager.spec.specequal import specs_equal

@@ -12,12 +12,12 @@ from collections.abc import Mapping
 
 import msgspec
 
+from api.rules import secretenv
+from api.rules.specparts import with_container
 from api.types.labels import BACKUP_SECRET
 from api.types.objects import Service
 from api.types.secret import TYPES, Config, Kind, Secret
 from api.types.swarm import ServiceSpec
-from api.wire import secretenv
-from api.wire.specparts import with_container
 from manager import revisions
 from manager.data.volumesets import backup_secret
 from manager.labels import follow

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
+from api.rules import httplabels, runoptions
 from api.types.objects import Service, Task
-from api.wire import httplabels, runoptions
 from manager import canary
 from manager.data import homes
 from manager.spec.logins import login_for

@@ -10,12 +10,12 @@ from collections.abc import Sequence
 from msgspec.structs import replace
 
 from api.errors import Conflict, InvalidArgument
+from api.rules import accesscontrol, constraints, httplabels, publishing, runoptions
+from api.rules.references import VERSION_OF
 from api.types.labels import BUILD_KEY
 from api.types.lease import is_exclusive
 from api.types.objects import Node, Service, Task, TaskState, UpdateStatus
 from api.types.swarm import PinnedImage, Placement, ServiceSpec
-from api.wire import accesscontrol, constraints, httplabels, publishing, runoptions
-from api.wire.references import VERSION_OF
 from manager import canary
 from manager.cron import runs
 from manager.cron import schedule as cron

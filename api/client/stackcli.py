@@ -18,8 +18,8 @@ from pathlib import Path
 import base
 from api.client import uiuser
 from api.errors import Cancelled, InvalidArgument, NotFound, Unavailable
+from api.rules import confirmedplan
 from api.types.audit import UI_USER_HEADER
-from api.wire import confirmedplan
 
 DEPLOY_S = 300.0
 WAIT_S = 140

@@ -15,9 +15,9 @@ from pathlib import Path
 from api.client.client import Client
 from api.client.dryrun import Change, DryRun
 from api.client.stackcli import stack
+from api.rules.specdiff import differences
 from api.types.servicestatus import PlannedChange, PlannedResult, PlanRequest
 from api.types.swarm import ServiceSpec
-from api.wire.specdiff import differences
 
 _DONE = {"create": "made", "update": "updated", "remove": "removed"}
 

@@ -18,6 +18,7 @@ from aiohttp import web
 from aiohttp.web_urldispatcher import SystemRoute, UrlMappingMatchInfo
 
 from api import errors
+from api.rules.descriptions import description
 from api.server import origins
 from api.server.access.control import AccessControl
 from api.server.access.identity import Role
@@ -28,7 +29,6 @@ from api.server.hijack import Hijacked
 from api.server.http import Route, is_admin, version_of
 from api.server.requestkeys import HEADERS, HIJACKED, IDENTITY, STREAMING, VERSION
 from api.wire import versions
-from api.wire.descriptions import description
 from base import diskerrors
 from base.supervise import TaskOwner
 

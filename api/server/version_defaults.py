@@ -9,13 +9,13 @@ from __future__ import annotations
 import msgspec
 
 from api.errors import InvalidArgument, NotSupported
+from api.rules.networkcheck import enabled
 from api.types.container import DEVICE_LIMITS, CreateBody, CreateOptions, HostConfig, UpdateBody
 from api.types.endpoint import EndpointSettings
 from api.types.mount import Mount
 from api.types.network import OPTION_IPV4, OPTION_IPV6, NetworkCreate
 from api.types.since import Version
 from api.types.swarm import BindOptions
-from api.wire.networkcheck import enabled
 
 _OUTER = ("memory", "memory_swap", "cpu_shares", "cpuset_cpus")
 """Limits that clients of API 1.24 may name outside of `HostConfig`."""

@@ -72,7 +72,7 @@ class EngineDescription(Record, frozen=True, kw_only=True):
 
 
 class SendingKey(Record, frozen=True, kw_only=True):
-    """A node's own secret: its keys for sending on encrypted networks follow from it (api/wire/esp.py). Never logged,
+    """A node's own secret: its keys for sending on encrypted networks follow from it (api/rules/esp.py). Never logged,
     and in no response of the API."""
 
     spi: int
@@ -110,7 +110,7 @@ class NodeDescription(Record, frozen=True, kw_only=True):
     """Where the other managers would connect to it as a manager; empty from earlier releases."""
     generic_resources: list[GenericResource] = []
     service_options: bool = False
-    """Whether services may have options of `docker run` here (api.wire.runoptions)."""
+    """Whether services may have options of `docker run` here (api.rules.runoptions)."""
     data_path_mtu: int = 0
     """The smallest MTU on the paths from this node to other nodes; 0 from earlier releases."""
     wireguard: WireGuardReport | None = None

@@ -1,2 +1,1 @@
-"""Sans-IO forms of the wire, common to both sides: stream frames, request heads that hijack, filters, API versions,
-address pools. Pure: bytes in, values out."""
+"""Formats that both ends of a connection use: stream frames, request heads, filters and API versions. Pure."""

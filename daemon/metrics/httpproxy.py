@@ -7,10 +7,10 @@ from typing import TYPE_CHECKING
 
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metric
 
+from api.rules import httplabels
 from api.types.httpproxy import HttpCertificate
 from api.types.objects import Node, Service
 from api.types.usage import NodeUsage
-from api.wire import httplabels
 from base.clock import NS
 
 if TYPE_CHECKING:

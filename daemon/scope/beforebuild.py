@@ -10,11 +10,11 @@ from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import suppress
 
 from api.errors import InvalidArgument
+from api.rules.grants import Need, registry_needs
 from api.server.convert.overlay import network_spec
 from api.types.access import GrantCheck, PlannedBuild
 from api.types.swarm import Mount, ServiceSpec
 from api.types.volumeviews import SwarmVolume
-from api.wire.grants import Need, registry_needs
 from daemon.scope.images import ScopedImages
 from manager.scope import references, specs
 from manager.scope.fields import needs_of

@@ -10,6 +10,7 @@ from typing import Final
 import msgspec
 from aiohttp import web
 
+from api.rules.grants import Need, Scope, check_stacks, equals_root
 from api.server.access.readers import Work
 from api.server.http import Route
 from api.server.routers.swarm_volume import SwarmVolumeBackend
@@ -21,7 +22,6 @@ from api.types.secret import Config, Secret
 from api.types.stacks import ONE_OFF_LABEL
 from api.types.swarm import IMAGE_ID_LABEL, ServiceSpec
 from api.types.volumeviews import SwarmVolume
-from api.wire.grants import Need, Scope, check_stacks, equals_root
 from daemon.scope.images import ScopedImages
 from daemon.scope.routes import RULES, Call
 from manager import canary

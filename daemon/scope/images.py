@@ -9,10 +9,10 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Final
 
+from api.rules.grants import Need, Scope, never, registry_needs
 from api.types.auth import AuthConfig
 from api.types.objects import Service
 from api.types.swarm import BUILD_REPOSITORY, ServiceSpec
-from api.wire.grants import Need, Scope, never, registry_needs
 from manager.scope.labels import PROJECT_LABEL
 from manager.scope.ownership import ImageUse, Ownership, image_of
 from manager.scope.specs import needs_of_image, specs_of_tasks

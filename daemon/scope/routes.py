@@ -10,6 +10,7 @@ import msgspec
 from aiohttp import web
 
 from api.errors import Internal, NotFound
+from api.rules.grants import Need, registry_needs
 from api.server.access.readers import Work
 from api.server.access.redact import redacted
 from api.server.access.routes import READERS, Json
@@ -24,7 +25,6 @@ from api.types.objects import Service
 from api.types.servicestatus import PlanRequest
 from api.types.swarm import BUILD_REPOSITORY
 from api.types.volumeviews import RemovalBody, SwarmVolume
-from api.wire.grants import Need, registry_needs
 from daemon.scope.beforebuild import find_needs
 from daemon.scope.images import ScopedImages
 from manager.controlapi.lookup import find_service, find_task

@@ -7,6 +7,7 @@ import asyncio
 from msgspec.structs import replace
 
 from api.errors import Conflict, InvalidArgument, NotFound, ShoalError
+from api.rules import backups
 from api.types.site import (
     DEFAULT_KEEP,
     KEEP_ALL,
@@ -22,7 +23,6 @@ from api.types.site import (
     SiteSource,
 )
 from api.types.volumeorders import Repository
-from api.wire import backups
 from daemon.services.volumes.api import VolumeApi
 from daemon.site import state
 from daemon.site.backups import check_identity

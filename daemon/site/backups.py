@@ -16,9 +16,9 @@ from typing import Final
 from msgspec.structs import replace
 
 from api.errors import Conflict, OutOfSequence, ShoalError, Unavailable
+from api.rules.logins import without_logins
 from api.types.objects import Service
 from api.types.site import SiteBackup
-from api.wire.logins import without_logins
 from base.supervise import alongside
 from daemon.site import state
 from daemon.site.host import Host, check_blob

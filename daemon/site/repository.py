@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Final
 
 from api.errors import Internal
-from api.wire.backups import RETENTION_UNITS
+from api.rules.backups import RETENTION_UNITS
 from base.clock import parse_time
 from base.text import whole
 from manager.site.snapshots import SiteSnapshot

@@ -15,12 +15,12 @@ from typing import TYPE_CHECKING
 
 from api.errors import Conflict, Internal, InvalidArgument, NotInSwarm, ShoalError, Unauthorized, Unavailable
 from api.rpc.swarm_methods import DISPATCHER_ATTACH, DISPATCHER_DETACH
+from api.rules.pools import chosen
 from api.server.backends import NOT_A_MANAGER, WORKER_NOT_A_MANAGER
 from api.types.cluster import SwarmInit, SwarmJoin
 from api.types.dispatch import AttachRequest, AttachResponse, DetachRequest
 from api.types.objects import NodeDescription
 from api.types.system import SwarmInfo
-from api.wire.pools import chosen
 from base.clock import Clock
 from base.supervise import TaskOwner
 from base.undumpable import leave_no_core

@@ -30,12 +30,12 @@ from api.client.stackcli import FILE, has_compose, shoal, stack
 from api.client.stackplan import dry_run, evaluate, lines
 from api.client.target import Target
 from api.errors import Conflict, InvalidArgument, NotFound, NotSupported, ShoalError, Unavailable, Upstream
+from api.rules import confirmedplan, revisiondiff
 from api.types.base import Api
 from api.types.labels import STACK_LABEL
 from api.types.stacks import StackHistory
 from api.types.swarm_views import SpecView
 from api.types.volumelocations import LOCATION_LABEL
-from api.wire import confirmedplan, revisiondiff
 from base.offload import Pool
 from manager.controlapi.secrets import DATA_BYTES, NAME_LENGTH_MAX
 

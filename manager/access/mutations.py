@@ -11,6 +11,7 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from api.errors import Conflict, InvalidArgument, NotFound
+from api.rules.grants import check_grant, check_stacks
 from api.types.access import (
     ADMIN,
     READER,
@@ -23,7 +24,6 @@ from api.types.access import (
     IssuedCertificate,
 )
 from api.types.objects import Meta
-from api.wire.grants import check_grant, check_stacks
 from ca.certificates import DAY_NS, create_client_root, issue_for_client
 from manager import operations as ops
 from manager.controlapi.ports import check_access_port

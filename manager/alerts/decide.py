@@ -16,12 +16,12 @@ from typing import Final, NamedTuple
 import msgspec
 from msgspec.structs import asdict, replace
 
+from api.rules.descriptions import problem_reason
+from api.rules.logins import without_logins
 from api.types.alerts import ALL, FIRING, RESOLVED, Incident, Mailbox, Message, Silence
 from api.types.labels import STACK_LABEL
 from api.types.objects import Node, Service
 from api.types.overview import DEGRADED, DOWN, FAULT, Problem, ProblemEntry, flattened
-from api.wire.descriptions import problem_reason
-from api.wire.logins import without_logins
 from base.clock import NS, rfc3339nano
 from manager.alerts.formats import title
 from manager.problems.outages import is_down

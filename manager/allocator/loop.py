@@ -10,9 +10,9 @@ from ipaddress import IPv4Address
 import msgspec
 
 from api.errors import ShoalError
+from api.rules.httplabels import on_ingress
+from api.rules.pools import address_pools
 from api.types.objects import Attachment, NetworkAttachment, Node, NodeNetwork, Service, SwarmNetwork, Task, TaskState
-from api.wire.httplabels import on_ingress
-from api.wire.pools import address_pools
 from base.ids import swarm_id
 from manager.allocator import networks as nets
 from manager.allocator import ports

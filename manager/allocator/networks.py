@@ -15,6 +15,9 @@ from itertools import chain
 import msgspec
 
 from api.errors import Conflict, InvalidArgument, ShoalError, Unavailable
+from api.rules.httplabels import on_ingress
+from api.rules.ipam import AddressPools, SubnetIndex, find_free_subnets, make_subnet, parse_address, take_subnet
+from api.rules.pools import CLOUD_POOL, address_pools
 from api.types.objects import (
     Attachment,
     Endpoint,
@@ -27,9 +30,6 @@ from api.types.objects import (
     Wire,
 )
 from api.types.swarm import INTERNAL, NODE_NETWORKS, Driver, IPAMOptions, IPAMPool, NetworkAttachmentConfig, NetworkSpec
-from api.wire.httplabels import on_ingress
-from api.wire.ipam import AddressPools, SubnetIndex, find_free_subnets, make_subnet, parse_address, take_subnet
-from api.wire.pools import CLOUD_POOL, address_pools
 from base.incremental import Merged, Seen
 from manager.allocator.reuse import Reserved, Reuse
 from manager.spec import networks6

@@ -12,6 +12,7 @@ from typing import Any, Protocol
 import msgspec
 
 from api.errors import ShoalError
+from api.rules import httplabels
 from api.types.ca import Signer
 from api.types.httpproxy import HttpReport, HttpSettingsChange
 from api.types.levels import Need, need
@@ -23,7 +24,6 @@ from api.types.servicestatus import ServiceReport
 from api.types.swarm import NetworkSpec, NodeSpec, ServiceSpec, SwarmSpec
 from api.types.tunnel import TunnelStream
 from api.types.wireguard import WireGuardChange, WireGuardStatus
-from api.wire import httplabels
 from ca.rotation import signers, waiting_for
 from manager import operations as ops
 from manager import revisions

@@ -6,11 +6,11 @@ Such a client can take a name before anyone else uses it, with a route that is i
 from __future__ import annotations
 
 from api.errors import Conflict
+from api.rules import httplabels
+from api.rules.grants import Scope
 from api.types.labels import STACK_LABEL
 from api.types.objects import Service
 from api.types.swarm import ServiceSpec
-from api.wire import httplabels
-from api.wire.grants import Scope
 from manager.revisions import needed_specs
 from manager.store.view import View
 

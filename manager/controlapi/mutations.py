@@ -11,10 +11,10 @@ from typing import Protocol, TypeVar
 import msgspec
 
 from api.errors import Conflict, InvalidArgument, NotSupported, OutOfSequence
+from api.rules.origin import keep_origin
 from api.types.ca import JoinTokens
 from api.types.objects import Cluster, Node, NodeState, Service, SwarmNetwork
 from api.types.swarm import ServiceSpec
-from api.wire.origin import keep_origin
 from base.ids import swarm_id
 from ca.autolock import new_unlock_key
 from ca.tokens import parse_token

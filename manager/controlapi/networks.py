@@ -12,12 +12,12 @@ from itertools import pairwise
 import msgspec
 
 from api.errors import Conflict, Forbidden, InvalidArgument, NotFound
+from api.rules import nodenetworks
+from api.rules.httplabels import on_ingress
+from api.rules.ipam import SubnetIndex, make_subnet
 from api.types.network import OPTION_MTU, OPTION_VXLAN_IDS
 from api.types.objects import Attachment, Service, SwarmNetwork, Task
 from api.types.swarm import NODE_NETWORKS, NetworkAttachmentConfig, NetworkSpec, ServiceSpec
-from api.wire import nodenetworks
-from api.wire.httplabels import on_ingress
-from api.wire.ipam import SubnetIndex, make_subnet
 from manager.controlapi.lookup import by_prefix
 from manager.controlapi.validate import PREDEFINED_NETWORKS, attachments
 from manager.revisions import needed_specs

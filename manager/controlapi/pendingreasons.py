@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
+from api.rules.hints import hint
 from api.types.labels import VOLUMES
 from api.types.mountsharing import writable_local_volumes
 from api.types.objects import Task, TaskState, TaskStatus, Waiting
-from api.wire.hints import hint
 from base.clock import NS
 from manager.labels.definitions import STAY, stays_with_data
 

@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from api.errors import InvalidArgument
+from api.rules import pools
 from api.types.access import ACCESS_PORT, ApiClient
 from api.types.objects import Node, Service
 from api.types.swarm import ServiceSpec
-from api.wire import pools
 from base.hostport import split
 from manager.store.view import View
 

@@ -15,15 +15,15 @@ from typing import Final, TypeVar
 import msgspec
 
 from api.errors import Conflict, InvalidArgument, NotSupported, OutOfSequence
+from api.rules import httplabels, secretenv, templates
+from api.rules.references import VERSION_OF, files_of
+from api.rules.specparts import with_container
 from api.types.labels import STACK_LABEL
 from api.types.objects import Service
 from api.types.secret import TYPES, Config, DependencySpec, Kind, Secret
 from api.types.stacks import StackRevision
 from api.types.swarm import ConfigReference, ContainerSpec, SecretReference, ServiceSpec
-from api.wire import httplabels, secretenv, templates
 from api.wire.filters import matches_labels
-from api.wire.references import VERSION_OF, files_of
-from api.wire.specparts import with_container
 from base.ids import swarm_id
 from manager import operations as ops
 from manager.controlapi.lookup import by_prefix

@@ -12,6 +12,7 @@ from typing import TypeVar
 import msgspec
 
 from api.errors import Forbidden, InvalidArgument
+from api.rules import constraints
 from api.types.base import fields_of
 from api.types.labels import BACKUP_REPOSITORY
 from api.types.swarm import (
@@ -35,7 +36,6 @@ from api.types.swarm import (
     TaskSpec,
     UpdateConfig,
 )
-from api.wire import constraints
 from base.clock import NS
 from manager.labels.definitions import moves_a_minute
 from manager.labels.validate import check_labels

@@ -15,14 +15,14 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from api.rules.constraints import meets
+from api.rules.taskerrors import has_started
 from api.types.labelstate import SlotStatus
 from api.types.lease import is_exclusive
 from api.types.mountsharing import is_adopted, is_local_volume, written_directories
 from api.types.objects import Node, Service, Task, TaskState
 from api.types.swarm import TaskSpec
 from api.types.volumelocations import LOCATION_LABEL, DataLocation
-from api.wire.constraints import meets
-from api.wire.taskerrors import has_started
 from manager.data import stranded
 from manager.data.places import SLOTS_MAX
 from manager.data.replicas import allows_sharing, share_a_node

@@ -7,6 +7,8 @@ from collections.abc import Iterable, Mapping
 import msgspec
 from msgspec.structs import replace
 
+from api.rules.constraints import meets
+from api.rules.specparts import constraints_of, with_constraints
 from api.types.labels import SCHEDULE, STACK_LABEL
 from api.types.lease import EXCLUSIVE, is_exclusive
 from api.types.mountsharing import is_adopted, volumes_of_all_replicas
@@ -14,8 +16,6 @@ from api.types.objects import Node, NodeState, Service, Task
 from api.types.swarm import ServiceSpec
 from api.types.volumelocations import LOCATION_LABEL, SHARE_LABEL, DataLocation, location_id
 from api.types.volumesets import Member, VolumeSet
-from api.wire.constraints import meets
-from api.wire.specparts import constraints_of, with_constraints
 from manager.data.places import shown
 from manager.data.records import record_of
 from manager.data.replicas import replicas_may_share

@@ -9,11 +9,11 @@ from typing import Final, NamedTuple
 from msgspec.structs import replace
 
 from api.errors import InvalidArgument
+from api.rules import templates
 from api.types.datarecords import SLOT
 from api.types.lease import is_exclusive
 from api.types.mountsharing import holds_data, is_anonymous, is_local_volume, is_persistent, place_of
 from api.types.swarm import Mount, ServiceSpec
-from api.wire import templates
 from manager.labels.volumelabels import included_binds, is_protected
 
 SLOTS_MAX: Final = 1000

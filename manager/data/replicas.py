@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+from api.rules import httplabels
 from api.types.datarecords import DataRecord
 from api.types.labels import BACKUP, SCALE
 from api.types.lease import is_exclusive
 from api.types.swarm import ServiceSpec
 from api.types.volumelocations import SHARE_LABEL
-from api.wire import httplabels
 from manager.labels.definitions import is_replicated
 from manager.labels.volumelabels import moves
 

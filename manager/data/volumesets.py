@@ -7,11 +7,11 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
+from api.rules.constraints import meets
 from api.types.labels import BACKUP, BACKUP_SECRET, STACK_LABEL
 from api.types.mountsharing import is_adopted
 from api.types.objects import Hold, Node, NodeState, Service, Task, TaskState
 from api.types.volumesets import Member, Phase, TransferKind, VolumeSet
-from api.wire.constraints import meets
 from manager.data import origins
 from manager.data.locations import forbidden_nodes, location_of_slot, new_home
 from manager.labels.definitions import is_replicated, stays_with_data, volume_policy

@@ -9,12 +9,12 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from api.errors import InvalidArgument
+from api.rules import templates
 from api.types.datarecords import DataRecord, Grant
 from api.types.lease import is_exclusive
 from api.types.mountsharing import place_of
 from api.types.objects import Service, Task, TaskState
 from api.types.swarm import ServiceSpec
-from api.wire import templates
 from manager.data.places import Place, mounted_places
 from manager.data.records import record_of
 from manager.data.replicas import allows_sharing, replicas_may_share

@@ -11,9 +11,9 @@ from collections.abc import Collection, Iterable
 
 import msgspec
 
+from api.rules.esp import is_requested, pair_key
 from api.types.dataplane import Overlay, OverlayKey
 from api.types.objects import Node, SendingKey, SwarmNetwork
-from api.wire.esp import is_requested, pair_key
 
 
 def encrypted(network: SwarmNetwork) -> bool:

@@ -16,6 +16,7 @@ from typing import NamedTuple
 import msgspec
 
 from api.errors import InvalidArgument
+from api.rules import httplabels, publishing, templates
 from api.types.dataplane import IngressEndpoint, Overlay, OverlayPool, OverlayPort, OverlayService, OverlayTask
 from api.types.labels import DEPLOYED_BY, DNS, MESH
 from api.types.objects import (
@@ -30,7 +31,6 @@ from api.types.objects import (
     TaskState,
 )
 from api.types.wireguard import WireGuardPlan
-from api.wire import httplabels, publishing, templates
 from base.gotemplate import OPEN
 from base.incremental import replaced
 from manager.dispatcher.encryption import encrypted, keys_of, may_hear, with_keys

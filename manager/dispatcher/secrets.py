@@ -7,9 +7,9 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 
+from api.rules import secretenv
 from api.types.objects import Task, TaskState
 from api.types.secret import Dependency, DependencySpec
-from api.wire import secretenv
 from manager.store.view import View
 
 

@@ -8,9 +8,9 @@ import logging
 import msgspec
 
 from api import errors
+from api.rules.logins import without_logins
 from api.types.dispatch import TaskStatusUpdate
 from api.types.objects import Task, TaskState, TaskStatus
-from api.wire.logins import without_logins
 from base.clock import NS
 from base.histogram import DurationHistogram
 from base.taskhealth import busy

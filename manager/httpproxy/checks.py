@@ -7,11 +7,11 @@ from collections.abc import Iterator
 from difflib import SequenceMatcher
 
 from api.errors import Conflict, InvalidArgument
+from api.rules import httplabels, httppolicy, publishing
+from api.rules.httplabels import HOST, PATH, PRIORITY, TLS, HttpLabels
 from api.types.httpproxy import HttpConfig
 from api.types.objects import Service
 from api.types.swarm import PortConfig, ServiceSpec
-from api.wire import httplabels, httppolicy, publishing
-from api.wire.httplabels import HOST, PATH, PRIORITY, TLS, HttpLabels
 from manager.httpproxy import dnssettings, x509
 from manager.httpproxy.retained import routes_in_force
 from manager.httpproxy.routes import config_of, page_of, routed_services, users_of

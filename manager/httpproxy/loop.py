@@ -11,8 +11,8 @@ from typing import Final, NamedTuple
 from msgspec.structs import replace
 
 from api.errors import InvalidArgument, ShoalError
+from api.rules.httplabels import ACME, INTERNAL, SECRET, dns_secret, is_acme
 from api.types.httpproxy import CONFIG_ID, HttpAccessControl, HttpCertificate, HttpConfig
-from api.wire.httplabels import ACME, INTERNAL, SECRET, dns_secret, is_acme
 from base.clock import NS
 from manager.httpproxy import renewal, x509
 from manager.httpproxy.routes import config_of, routed_services

@@ -10,8 +10,8 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from api.rules.httplabels import INTERNAL, OFF, SECRET, is_acme
 from api.types.httpproxy import AcmeOrder, HttpCertificate, HttpConfig
-from api.wire.httplabels import INTERNAL, OFF, SECRET, is_acme
 from base.backoff import backoff
 from base.clock import NS
 from manager.httpproxy.routes import routed_services

@@ -7,6 +7,8 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from api.rules import httplabels, httppolicy
+from api.rules.httplabels import INTERNAL, OFF, PORT, SECRET, TLS, HttpLabels, dns_secret, is_acme
 from api.types.httpproxy import (
     CertificateReport,
     HttpCertificate,
@@ -19,8 +21,6 @@ from api.types.httpproxy import (
 from api.types.objects import Node, NodeState, Service, TaskState
 from api.types.overview import Problem
 from api.types.usage import NodeUsage
-from api.wire import httplabels, httppolicy
-from api.wire.httplabels import INTERNAL, OFF, PORT, SECRET, TLS, HttpLabels, dns_secret, is_acme
 from base.clock import NS, rfc3339nano
 from manager.httpproxy import renewal
 from manager.httpproxy.routes import config_of, is_selected, routed_services, users_of

@@ -7,10 +7,10 @@ from ipaddress import ip_network
 
 from msgspec.structs import replace
 
+from api.rules import httplabels
+from api.rules.httplabels import HttpLabels
 from api.types.httpproxy import HttpPolicy
 from api.types.objects import Service, Task
-from api.wire import httplabels
-from api.wire.httplabels import HttpLabels
 from manager.spec import protection
 
 _ADDED = "kept_"

@@ -8,6 +8,8 @@ from collections.abc import Iterator, Mapping, Sequence
 
 from msgspec.structs import replace
 
+from api.rules import constraints, httplabels, httppolicy
+from api.rules.httplabels import HttpLabels
 from api.types.httpproxy import (
     CONFIG_ID,
     HostCertificate,
@@ -18,8 +20,6 @@ from api.types.httpproxy import (
     HttpUsers,
 )
 from api.types.objects import Node, Service, Task
-from api.wire import constraints, httplabels, httppolicy
-from api.wire.httplabels import HttpLabels
 from manager.httpproxy.retained import original_name, routes_in_force
 from manager.store.view import View
 

@@ -12,10 +12,10 @@ from urllib.parse import urlsplit
 from msgspec.structs import replace
 
 from api.errors import Conflict, InvalidArgument, NotFound
+from api.rules import constraints, httppolicy
+from api.rules.httplabels import SECRET, TLS
 from api.types.httpproxy import AcmeSettings, HttpCertificate, HttpConfig, HttpListeners, HttpSettingsChange
 from api.types.objects import Node
-from api.wire import constraints, httppolicy
-from api.wire.httplabels import SECRET, TLS
 from base.clock import timestamp
 from manager import operations as ops
 from manager.httpproxy import renewal, x509

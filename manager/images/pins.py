@@ -7,9 +7,9 @@ from collections.abc import Iterable
 from msgspec.structs import replace
 
 from api.errors import ShoalError
+from api.rules import secretenv
 from api.types.objects import Service
 from api.types.swarm import IMAGE_ID_LABEL, EndpointSpec, PinnedImage, ServiceSpec
-from api.wire import secretenv
 from manager.controlapi import validate
 from manager.revisions import newest_build
 from manager.spec.specequal import specs_equal

@@ -7,8 +7,8 @@ from collections.abc import Mapping
 from typing import Final
 
 from api.errors import InvalidArgument
+from api.rules import publishing
 from api.types.labels import BACKUP, DNS, MESH, PORT_CHECK, VOLUMES
-from api.wire import publishing
 from base.clock import parse_duration
 
 REBALANCE: Final = "shoal.rebalance"

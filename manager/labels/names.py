@@ -10,9 +10,9 @@ from difflib import get_close_matches
 from itertools import islice
 from typing import Final
 
+from api.rules import httplabels, publishing, runoptions, secretenv
 from api.types.labels import SSH
 from api.types.swarm import ServiceSpec
-from api.wire import httplabels, publishing, runoptions, secretenv
 from manager.cron import schedule as cron
 from manager.labels import canary, volumelabels
 from manager.labels.definitions import FOLLOW

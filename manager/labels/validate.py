@@ -8,12 +8,12 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import Final, NamedTuple
 
+from api.rules import httplabels, publishing, runoptions, secretenv
 from api.types.labels import AFTER, BACKUP, CANARY, DISPOSABLE, DNS, MESH, PORT_CHECK, SCALE, SCHEDULE, VOLUMES
 from api.types.lease import EXCLUSIVE
 from api.types.levels import REPLICATED_LEVEL, Need
 from api.types.swarm import ServiceSpec
 from api.types.volumelocations import SHARE_LABEL
-from api.wire import httplabels, publishing, runoptions, secretenv
 from manager.autoscaler import decide as autoscaling
 from manager.cron import schedule as cron
 from manager.labels import availability, canary, dependson, disposable, exclusive, stopdelay, volumelabels

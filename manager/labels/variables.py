@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
+from api.rules import secretenv
 from api.types.labels import STACK_LABEL
 from api.types.secret import Config, Secret
 from api.types.swarm import ServiceSpec
-from api.wire import secretenv
 from manager.store.view import View
 
 

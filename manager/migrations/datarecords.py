@@ -11,13 +11,13 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from api.rules import httplabels
 from api.types.datarecords import DataRecord, Grant, RecordedMount
 from api.types.lease import is_exclusive
 from api.types.mountsharing import is_same_program
 from api.types.objects import Service
 from api.types.stacks import StackRevision
 from api.types.swarm import ServiceSpec
-from api.wire import httplabels
 from base.clock import NS
 from manager.data import records
 from manager.data.places import Place, of_slot, replicas_of, slots_of, written_places

@@ -19,10 +19,10 @@ from typing import Final
 
 import msgspec
 
+from api.rules import constraints
 from api.types.objects import Cluster, Node, NodeState, Service, Task, TaskState
 from api.types.swarm import Placement
 from api.types.volumelocations import LOCATION_LABEL
-from api.wire import constraints
 from base.clock import NS
 from manager.data.places import replicas_of
 from manager.labels.availability import min_available

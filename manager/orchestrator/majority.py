@@ -11,8 +11,8 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from api.rules.taskerrors import WAITING_FOR_MEMBERS
 from api.types.objects import Eviction, Task, TaskState, UpdateStatus
-from api.wire.taskerrors import WAITING_FOR_MEMBERS
 from base.clock import NS
 from manager.labels.definitions import is_replicated
 from manager.orchestrator.slots import Context, Slot, SlotPlan, eviction_cause

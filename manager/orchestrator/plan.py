@@ -14,10 +14,10 @@ from typing import Final
 import msgspec
 from msgspec.structs import replace
 
+from api.rules.constraints import meets
 from api.types.lease import is_exclusive
 from api.types.objects import Node, NodeState, Service, Task, TaskState
 from api.types.swarm import Placement
-from api.wire.constraints import meets
 from base.clock import NS
 from manager import canary, fencing, revisions
 from manager.cron import runs

@@ -9,11 +9,11 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Final
 
+from api.rules.taskerrors import Failure, failure_of
 from api.types.lease import is_exclusive
 from api.types.mountsharing import is_local_volume, shared_mount
 from api.types.objects import REPORT_NS, Node, NodeState, Task, TaskState
 from api.types.swarm import RESTART_DELAY_NS, RestartPolicy
-from api.wire.taskerrors import Failure, failure_of
 from base.clock import NS
 from manager.cron.schedule import is_labelled
 from manager.fencing import fenced_at

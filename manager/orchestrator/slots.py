@@ -15,6 +15,8 @@ from typing import Final
 
 import msgspec
 
+from api.rules import httplabels
+from api.rules.constraints import meets
 from api.types.labels import PORT_CHECK
 from api.types.lease import is_exclusive
 from api.types.objects import (
@@ -31,8 +33,6 @@ from api.types.objects import (
 )
 from api.types.swarm import EndpointSpec, TaskSpec
 from api.types.volumelocations import LOCATION_LABEL
-from api.wire import httplabels
-from api.wire.constraints import meets
 from base.clock import NS
 from manager.data import homes, hostnames
 from manager.labels.definitions import stays_with_data

@@ -13,10 +13,10 @@ from typing import Final
 
 import msgspec
 
+from api.rules.taskerrors import WAITING_FOR_SERVICE
 from api.types.objects import Task, TaskState, UpdateStatus
 from api.types.readiness import PortCheck
 from api.types.swarm import UpdateConfig
-from api.wire.taskerrors import WAITING_FOR_SERVICE
 from base.clock import NS
 from manager import canary
 from manager.data.places import replicas_of

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
+from api.rules.httplabels import HttpLabels
 from api.types.objects import Service
-from api.wire.httplabels import HttpLabels
 from manager.httpproxy.routes import routed_services
 from manager.startup.serving import is_serving
 from manager.store.view import View

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+from api.rules import httplabels
 from api.types.labels import STACK_LABEL
 from api.types.objects import Node, Service, Task, TaskState
 from api.types.overview import NodeSummary, OverviewMessage, PortSummary, ServiceSummary, TaskSummary, UsageSummary
 from api.types.usage import NodeUsage
-from api.wire import httplabels
 from base.clock import NS
 from manager import canary
 from manager.controlapi.pendingreasons import waiting

@@ -16,11 +16,11 @@ import msgspec
 from msgspec.structs import replace
 
 from api.errors import Unavailable
+from api.rules import httplabels
 from api.types.httpproxy import HttpReport
 from api.types.objects import Node, Service, Task
 from api.types.overview import OverviewMessage, Problem, complete
 from api.types.servicestatus import ServiceReport
-from api.wire import httplabels
 from manager.httpproxy.report import route_report, swarm_report
 from manager.operations import Usages
 from manager.overview.status import report

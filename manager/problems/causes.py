@@ -7,11 +7,11 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from api.rules.constraints import meets
+from api.rules.taskerrors import Failure, failure_of
 from api.types.objects import Node, NodeState, Service, Task, TaskState
 from api.types.overview import DOWN, FAULT, WARNING, Problem
 from api.types.volumesets import VolumeSet
-from api.wire.constraints import meets
-from api.wire.taskerrors import Failure, failure_of
 from base.clock import NS, parse_time
 from manager.problems.planned import ends_by_itself
 from manager.spec.checks import as_down, as_warning, check_of, key

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping
 
+from api.rules import pools
 from api.types.network import OPTION_MTU
 from api.types.objects import Node, NodeState, SwarmNetwork
 from api.types.overview import Problem
 from api.types.usage import NodeUsage
 from api.types.wireguard import LINK, Phase
-from api.wire import pools
 from manager.spec.checks import node_problem
 from manager.spec.driveroptions import BETWEEN_HOSTS, PATH_MTU_MIN, inner_mtu
 from manager.spec.networks6 import MTU_MIN

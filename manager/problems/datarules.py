@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import Final
 
+from api.rules import httplabels
 from api.types.labels import DISPOSABLE, SCHEDULE
 from api.types.mountsharing import volumes_of_all_replicas
 from api.types.objects import Service, TaskState
 from api.types.overview import Problem
 from api.types.stacks import ONE_OFF_LABEL
 from api.types.volumelocations import SHARE_LABEL
-from api.wire import httplabels
 from manager.data import stranded
 from manager.data.places import Place, is_path, of_slot, shown, written_places
 from manager.data.records import record_of, stack_of, unaccepted_changes

@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import Final
 
+from api.rules.hints import hint
+from api.rules.taskerrors import Failure, failure_of, has_started
 from api.types.objects import Hold, Service, Task, TaskState
 from api.types.overview import Problem
 from api.types.stacks import ONE_OFF_LABEL
 from api.types.swarm import RESTART_DELAY_NS
-from api.wire.hints import hint
-from api.wire.taskerrors import Failure, failure_of, has_started
 from base.clock import NS
 from manager.controlapi.pendingreasons import span, with_check_output
 from manager.cron import runs

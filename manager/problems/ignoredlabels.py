@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final
 
+from api.rules.publishing import OF_NODE
 from api.types.objects import Node, Service, SwarmNetwork
 from api.types.overview import Problem
 from api.types.secret import TYPES
-from api.wire.publishing import OF_NODE
 from manager.labels import follow
 from manager.labels.definitions import FOLLOW
 from manager.labels.names import NAMESPACE, object_warnings

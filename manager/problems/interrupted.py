@@ -5,11 +5,11 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
+from api.rules import httplabels
 from api.types.labels import STACK_LABEL
 from api.types.objects import Service, SwarmNetwork
 from api.types.overview import Problem
 from api.types.stacks import Result, StackRevision
-from api.wire import httplabels
 from manager.spec.checks import swarm_problem
 from manager.stacks import history, locks
 from manager.store.view import View

@@ -6,10 +6,10 @@ from collections.abc import Collection, Iterator
 
 import msgspec
 
+from api.rules import httplabels
 from api.types.objects import Node, Service, TaskState
 from api.types.overview import Problem
 from api.types.usage import NodeUsage
-from api.wire import httplabels
 from manager.problems.datapaths import listed
 from manager.spec.checks import as_warning, service_problem, swarm_problem
 from manager.spec.underlay import underlay

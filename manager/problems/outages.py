@@ -11,10 +11,10 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from api.rules import httplabels
+from api.rules.descriptions import description
 from api.types.objects import Node, NodeState, Service, Task, TaskState, Waiting
 from api.types.overview import Problem
-from api.wire import httplabels
-from api.wire.descriptions import description
 from base.clock import NS
 from manager.controlapi.pendingreasons import waiting
 from manager.orchestrator.restart import FAILURES

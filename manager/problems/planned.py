@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
+from api.rules.constraints import meets
 from api.types.nodelabels import RESTORE_AVAILABILITY_LABEL
 from api.types.objects import Node, NodeState, Service, TaskState
 from api.types.volumesets import VolumeSet
-from api.wire.constraints import meets
 from manager.labels.volumelabels import moves
 from manager.store.view import View
 

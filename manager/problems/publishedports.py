@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 
+from api.rules.publishing import PREFIX, TAKE_PORTS, taken_ports
 from api.types.objects import Node, NodeState, Service
 from api.types.overview import Problem
 from api.types.usage import NetworkUsage, NodeUsage
-from api.wire.publishing import PREFIX, TAKE_PORTS, taken_ports
 from base.text import whole
 from manager.problems.datapaths import listed
 from manager.spec.checks import service_problem

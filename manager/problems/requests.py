@@ -15,10 +15,10 @@ from dataclasses import dataclass, field
 from itertools import takewhile
 from typing import Final, NamedTuple
 
+from api.rules import httplabels
 from api.types.objects import Service, TaskState
 from api.types.overview import Problem
 from api.types.usage import WAITS_S, ForwardedCounts, NodeUsage, ProxyUsage, RouteTraffic
-from api.wire import httplabels
 from base.clock import NS
 from manager.controlapi.pendingreasons import span
 from manager.spec.checks import service_problem

@@ -13,17 +13,17 @@ import msgspec
 from cryptography import x509
 
 from api.errors import InvalidArgument
+from api.rules import httplabels
+from api.rules.backups import refuse_password
+from api.rules.constraints import meets
+from api.rules.hints import hint as hint_for
+from api.rules.taskerrors import WAITING_FOR_SERVICE
 from api.types.labels import BACKUP_REPOSITORY, VOLUMES
 from api.types.levels import OLDEST_RELEASE
 from api.types.mountsharing import start_first_warning
 from api.types.objects import Eviction, EvictionCause, Hold, Node, NodeState, Service, Task, TaskState, Waiting
 from api.types.overview import Problem
 from api.types.usage import BACKGROUND_PROBLEMS_MAX, NodeUsage
-from api.wire import httplabels
-from api.wire.backups import refuse_password
-from api.wire.constraints import meets
-from api.wire.hints import hint as hint_for
-from api.wire.taskerrors import WAITING_FOR_SERVICE
 from base.clock import NS
 from manager.access.expiry import expiry_problems
 from manager.controlapi.pendingreasons import span, waiting

@@ -16,12 +16,12 @@ from collections.abc import Callable, Collection, Hashable, Iterable, Mapping, S
 
 import msgspec
 
+from api.rules import constraints
+from api.rules.taskerrors import NO_SUITABLE_NODE, Failure, failure_of
 from api.types.labels import BACKUP, VOLUMES
 from api.types.mountsharing import writable_local_volumes
 from api.types.objects import Hold, Node, Service, Task, TaskState
 from api.types.swarm import ServiceSpec
-from api.wire import constraints
-from api.wire.taskerrors import NO_SUITABLE_NODE, Failure, failure_of
 from base.clock import NS
 from manager.data.locations import NodeLimit
 from manager.labels.definitions import stays_with_data

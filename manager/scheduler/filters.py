@@ -8,13 +8,13 @@ from typing import Final
 
 import msgspec
 
+from api.rules import constraints, publishing, runoptions
+from api.rules.architectures import architecture_of
+from api.rules.taskerrors import INSUFFICIENT_RESOURCES
 from api.types.levels import (
     need,
 )
 from api.types.objects import Node, NodeState, Task, TaskState
-from api.wire import constraints, publishing, runoptions
-from api.wire.architectures import architecture_of
-from api.wire.taskerrors import INSUFFICIENT_RESOURCES
 from base.diskerrors import NO_SPACE
 from manager.spec.genericresources import GenericResourcePool
 from manager.spec.reservations import reservations

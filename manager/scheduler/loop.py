@@ -9,9 +9,9 @@ from functools import partial
 
 import msgspec
 
+from api.rules import publishing
 from api.types.lease import is_exclusive
 from api.types.objects import Hold, Node, Service, Task, TaskState
-from api.wire import publishing
 from base.taskhealth import isolated
 from manager import fencing
 from manager.data import locations, volumesets

@@ -10,12 +10,12 @@ from typing import Any, Final
 import msgspec
 
 from api.errors import InvalidArgument
+from api.rules.grants import GRANT_MAX, Need, host_path, never, registry_needs
 from api.types import swarm
 from api.types.base import fields_of
 from api.types.mountsharing import is_anonymous
 from api.types.network import OPTION_MTU
 from api.types.secret import DependencySpec, SecretBody
-from api.wire.grants import GRANT_MAX, Need, host_path, never, registry_needs
 from manager.controlapi.ports import check_free
 from manager.controlapi.validate import attachments
 from manager.cron.schedule import is_cronjob_image

@@ -6,11 +6,11 @@ import re
 from collections.abc import Iterator, Mapping
 from typing import Final
 
+from api.rules import httplabels, secretenv
+from api.rules.grants import Need, never
+from api.rules.references import VERSION_OF, Reference, in_labels
 from api.types.labels import STACK_LABEL
 from api.types.swarm import ServiceSpec
-from api.wire import httplabels, secretenv
-from api.wire.grants import Need, never
-from api.wire.references import VERSION_OF, Reference, in_labels
 from manager.labels import dependson
 from manager.labels.names import NAMESPACE, is_service_label
 from manager.scope import references, sizes

@@ -14,13 +14,13 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from api.errors import Forbidden
+from api.rules.grants import FIXED_PLACEHOLDER, Scope
 from api.types.access import ApiClient
 from api.types.labels import STACK_LABEL
 from api.types.objects import Service, SwarmNetwork
 from api.types.stacks import StackRevision
 from api.types.swarm import IMAGE_ID_LABEL, Mount, ServiceSpec
 from api.types.volumelocations import DataLocation
-from api.wire.grants import FIXED_PLACEHOLDER, Scope
 from manager.controlapi.hostclaims import claimed_hosts, hosts_of
 from manager.store.view import View
 

@@ -5,10 +5,10 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator
 
+from api.rules.grants import FIXED_PLACEHOLDER, Need, never
 from api.types.objects import Attachment, Service, SwarmNetwork
 from api.types.secret import Kind
 from api.types.swarm import NetworkAttachmentConfig, ServiceSpec
-from api.wire.grants import FIXED_PLACEHOLDER, Need, never
 from manager.labels.follow import stem
 from manager.scope.ownership import Ownership
 

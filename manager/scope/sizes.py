@@ -7,10 +7,10 @@ from typing import Final
 
 import msgspec
 
+from api.rules import httplabels
+from api.rules.grants import FIXED_PLACEHOLDER, Need
 from api.types.objects import SwarmNetwork
 from api.types.swarm import ContainerSpec, NetworkSpec
-from api.wire import httplabels
-from api.wire.grants import FIXED_PLACEHOLDER, Need
 from manager.scope.ownership import Ownership
 
 NETWORKS_BYTES_MAX: Final = 500_000

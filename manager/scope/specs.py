@@ -9,12 +9,12 @@ from typing import Final
 from msgspec.structs import replace
 
 from api.errors import ShoalError
+from api.rules.grants import Need, never
+from api.rules.references import in_labels
 from api.types.dataplan import DataRequest
 from api.types.objects import Service
 from api.types.secret import DependencySpec, Kind
 from api.types.swarm import EndpointSpec, NetworkSpec, ServiceSpec
-from api.wire.grants import Need, never
-from api.wire.references import in_labels
 from manager.controlapi import networks, secrets, validate
 from manager.revisions import needed_specs
 from manager.scope import references, sizes

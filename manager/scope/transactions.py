@@ -6,11 +6,11 @@ from collections.abc import Collection
 
 import msgspec
 
+from api.rules.grants import Need
 from api.types.objects import Service, SwarmNetwork
 from api.types.secret import Config, Secret
 from api.types.stacks import StackLock, StackRevision
 from api.types.volumelocations import DataLocation
-from api.wire.grants import Need
 from manager import canary
 from manager import operations as ops
 from manager.controlapi import networks, secrets

@@ -6,9 +6,9 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Iterator, Sequence
 
+from api.rules.grants import FIXED_PLACEHOLDER, Need
 from api.types.swarm import Mount
 from api.types.volumeviews import SwarmVolume
-from api.wire.grants import FIXED_PLACEHOLDER, Need
 from manager.scope.ownership import Ownership
 
 

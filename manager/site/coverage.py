@@ -13,6 +13,8 @@ from typing import Final, NamedTuple
 from msgspec.structs import replace
 
 from api.errors import InvalidArgument
+from api.rules import templates
+from api.rules.volumenames import bind_name
 from api.types.labels import BACKUP
 from api.types.mountsharing import is_local_volume, is_system_path, place_of
 from api.types.objects import Service
@@ -20,8 +22,6 @@ from api.types.site import DECLARED_DISPOSABLE, EXTERNAL, NO_BACKUP, RESTORE, SC
 from api.types.swarm import Mount
 from api.types.volumepeers import Snapshot
 from api.types.volumesets import Member
-from api.wire import templates
-from api.wire.volumenames import bind_name
 from manager.labels import disposable, volumelabels
 from manager.labels.definitions import is_replicated
 from manager.site import contents, data

@@ -8,14 +8,14 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from api.errors import Conflict
+from api.rules import templates
+from api.rules.volumenames import is_bind_name
 from api.types.mountsharing import place_of, written_directories
 from api.types.objects import Node, Service, TaskState
 from api.types.swarm import Mount
 from api.types.volumeidentity import origin_of_directory
 from api.types.volumepeers import Snapshot
 from api.types.volumesets import Member, VolumeSet
-from api.wire import templates
-from api.wire.volumenames import is_bind_name
 from manager.data import origins
 from manager.data.locations import location_of
 from manager.labels.volumelabels import bind_sources, volume_names

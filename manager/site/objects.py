@@ -12,6 +12,7 @@ from collections.abc import Iterator
 from msgspec.structs import replace
 
 from api.errors import Conflict
+from api.rules.publishing import is_address
 from api.types.access import ApiClient
 from api.types.alerts import AlertReceiver, AlertSettings, Mailbox
 from api.types.httpproxy import HttpCertificate, HttpConfig
@@ -22,7 +23,6 @@ from api.types.secret import TYPES
 from api.types.stacks import StackRevision
 from api.types.volumelocations import DataLocation
 from api.types.volumesets import Member, VolumeSet
-from api.wire.publishing import is_address
 from manager import revisions
 from manager.labels.definitions import is_replicated
 from manager.migrations.datarecords import Migration

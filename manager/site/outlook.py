@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
+from api.rules import constraints
 from api.types.labels import AFTER
 from api.types.objects import Service
-from api.wire import constraints
 from manager.cron import schedule as cron
 from manager.scheduler.restoring import suspension
 from manager.site import contents

@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final
 
+from api.rules.logins import without_logins
 from api.types.labels import BACKUP
 from api.types.overview import Problem
 from api.types.site import CHECK_HINT, NO_BACKUP, SCHEDULED, MissingData, SiteReport
-from api.wire.logins import without_logins
 from base.clock import rfc3339nano
 from manager.controlapi.pendingreasons import span
 from manager.labels.volumelabels import CHECK, inherits_repository

@@ -6,12 +6,12 @@ from collections import Counter
 from collections.abc import Mapping, Sequence
 
 from api.errors import InvalidArgument, NotFound, Unavailable
+from api.rules import constraints
+from api.rules.specparts import with_constraints
 from api.types.labels import SSH
 from api.types.objects import Node
 from api.types.swarm import ServiceSpec
 from api.types.volumelocations import DataLocation
-from api.wire import constraints
-from api.wire.specparts import with_constraints
 from manager.controlapi.lookup import find_node
 from manager.site import contents
 from manager.store.view import View

@@ -1,6 +1,6 @@
 """IPv6 on networks of the swarm: validation, a network's subnet, and the addresses. Pure.
 
-There is no second account of addresses: an IPv6 address follows from its IPv4 address (`api.wire.ipam.paired`), has the
+There is no second account of addresses: an IPv6 address follows from its IPv4 address (`api.rules.ipam.paired`), has the
 same holder, and is free again together with it.
 """
 
@@ -13,10 +13,10 @@ from ipaddress import IPv4Address, IPv6Address, IPv6Network
 import msgspec
 
 from api.errors import Forbidden, InvalidArgument, NotSupported
+from api.rules.ipam import PAIRED_PREFIX_MAX, choose_local, make_subnet6, paired
 from api.types.network import OPTION_MTU
 from api.types.objects import SwarmNetwork
 from api.types.swarm import IPAMPool, NetworkSpec
-from api.wire.ipam import PAIRED_PREFIX_MAX, choose_local, make_subnet6, paired
 from manager.spec.driveroptions import inner_mtu
 
 MTU_MIN = 1280

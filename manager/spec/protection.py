@@ -12,9 +12,9 @@ from collections.abc import Iterable, Mapping, Sequence
 
 from msgspec.structs import replace
 
+from api.rules import httplabels, publishing
 from api.types.labelstate import Relabeling
 from api.types.objects import Service, Task, TaskState
-from api.wire import httplabels, publishing
 from manager.spec.specequal import specs_equal
 
 

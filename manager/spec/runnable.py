@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from api.rules import constraints, runoptions
+from api.rules.specparts import constraints_of
 from api.types.objects import Node
 from api.types.swarm import ServiceSpec
-from api.wire import constraints, runoptions
-from api.wire.specparts import constraints_of
 from manager.spec.reservations import reservations_of
 
 

@@ -8,10 +8,10 @@ from collections.abc import Iterable
 import msgspec
 from msgspec.structs import replace
 
+from api.rules import httplabels
+from api.rules.specform import normal_task
 from api.types.objects import Service, Task
 from api.types.swarm import ServiceSpec
-from api.wire import httplabels
-from api.wire.specform import normal_task
 from manager.spec.specequal import specs_equal
 from manager.spec.updatestatus import has_turned_back
 

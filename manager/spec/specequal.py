@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
+from api.rules.specform import normal_task
 from api.types.swarm import TaskSpec
-from api.wire.specform import normal_task
 
 
 def specs_equal(one: TaskSpec, other: TaskSpec) -> bool:

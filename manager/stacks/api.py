@@ -7,12 +7,12 @@ import re
 from typing import Any, Final
 
 from api.errors import InvalidArgument
+from api.rules.references import KEYED, fingerprint
 from api.types.access import VersionKey
 from api.types.labels import STACK_LABEL
 from api.types.secret import TYPES
 from api.types.stacks import LockBody, LockView, Result, ResultBody, RevisionBody, RevisionView, StackHistory
 from api.types.swarm import ServiceSpec
-from api.wire.references import KEYED, fingerprint
 from base.clock import rfc3339nano
 from manager import operations as ops
 from manager.controlapi.control import Leader

@@ -5,11 +5,11 @@ The scheduler stores the answer in the task, and its node applies it (`worker.ex
 
 from __future__ import annotations
 
+from api.rules import httplabels
 from api.types.mountsharing import has_writable_data
 from api.types.objects import Service, Task, TaskState
 from api.types.readiness import StartChecks
 from api.types.swarm import ServiceSpec
-from api.wire import httplabels
 from manager.spec import updatestatus
 from manager.startup import versions
 from manager.store.view import View

@@ -16,9 +16,9 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
+from api.rules.taskerrors import WAITING_FOR_SERVICE
 from api.types.labels import AFTER, STACK_LABEL
 from api.types.objects import Hold, Meta, Node, Service, Task, TaskState
-from api.wire.taskerrors import WAITING_FOR_SERVICE
 from base.clock import NS
 from manager import canary
 from manager.cron import runs

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
+from api.rules.constraints import meets
+from api.rules.taskerrors import NO_SUITABLE_NODE
 from api.types.objects import Node, NodeState, Task, TaskState
-from api.wire.constraints import meets
-from api.wire.taskerrors import NO_SUITABLE_NODE
 from manager.spec.runtime import has_worked
 
 

@@ -12,11 +12,11 @@ from collections.abc import Sequence
 import msgspec
 from msgspec.structs import replace
 
+from api.rules.specform import normal_task
 from api.types.labels import DEPLOYED_BY
 from api.types.objects import Service, Task, TaskState
 from api.types.readiness import ServedVersion
 from api.types.swarm import MONITOR_NS, TaskSpec
-from api.wire.specform import normal_task
 from manager.cron import runs
 from manager.spec.updatestatus import has_turned_back
 

@@ -7,6 +7,7 @@ from typing import Any, Final, TypeAlias
 
 import msgspec
 
+from api.rules.httplabels import HOST
 from api.types.access import ApiClient, ClientAuthority
 from api.types.alerts import AlertReceiver, AlertSettings
 from api.types.httpproxy import HttpAccessControl, HttpCertificate, HttpConfig
@@ -16,7 +17,6 @@ from api.types.site import SiteBackup, SiteRestore
 from api.types.stacks import StackLock, StackRevision
 from api.types.volumelocations import DataLocation
 from api.types.volumesets import VolumeSet
-from api.wire.httplabels import HOST
 
 StoreObject: TypeAlias = (
     Cluster

@@ -6,6 +6,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import TypeVar
 
+from api.rules.grants import Scope
+from api.rules.httplabels import HOST
 from api.types.access import ApiClient, ClientAuthority
 from api.types.alerts import AlertReceiver, AlertSettings
 from api.types.httpproxy import HttpAccessControl, HttpCertificate, HttpConfig
@@ -15,8 +17,6 @@ from api.types.site import SITE_ID, SiteBackup, SiteRestore
 from api.types.stacks import StackLock, StackRevision
 from api.types.volumelocations import DataLocation
 from api.types.volumesets import VolumeSet
-from api.wire.grants import Scope
-from api.wire.httplabels import HOST
 from manager.store.addresses import AddressUse
 from manager.store.memory import Tables
 from manager.store.tables import TABLE_OF, Table, slot_key

@@ -11,6 +11,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from api.errors import Conflict, InvalidArgument
+from api.rules.backups import parse_credentials
 from api.types.labels import BACKUP
 from api.types.labelstate import BackupStatus, SlotStatus
 from api.types.objects import Node, Service, TaskState
@@ -18,7 +19,6 @@ from api.types.site import SiteBackup
 from api.types.stacks import StackRevision
 from api.types.volumeorders import BackupOrder, Repository, VolumeReport
 from api.types.volumesets import Member, Phase, VolumeSet
-from api.wire.backups import parse_credentials
 from base.clock import NS
 from manager.data.records import stack_of
 from manager.data.volumesets import backup_secret

@@ -12,11 +12,11 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from api.rules.volumenames import old_copy_name
 from api.types.objects import Node
 from api.types.volumeidentity import Claim, Inventory, Member, mismatch
 from api.types.volumeorders import ClaimOrder
 from api.types.volumesets import OtherCopy, Phase, TransferKind, VolumeSet
-from api.wire.volumenames import old_copy_name
 from base.clock import NS
 from manager.data import origins
 from manager.data.records import is_remembered

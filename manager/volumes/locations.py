@@ -8,6 +8,8 @@ from typing import Final
 from msgspec.structs import replace
 
 from api.errors import InvalidArgument
+from api.rules import templates
+from api.rules.specparts import constraints_of, with_constraints
 from api.types.labels import STACK_LABEL
 from api.types.mountsharing import is_system_path, place_of, written_directories
 from api.types.objects import Node, Service, Task, TaskState
@@ -15,8 +17,6 @@ from api.types.stacks import StackRevision
 from api.types.swarm import Mount, ServiceSpec, TaskSpec
 from api.types.volumelocations import LOCATION_LABEL, NODE_IS, DataLocation, Locations, location_id
 from api.types.volumesets import VolumeSet
-from api.wire import templates
-from api.wire.specparts import constraints_of, with_constraints
 from base.clock import NS
 from manager import revisions
 from manager.data.locations import location_of

@@ -12,13 +12,13 @@ from msgspec.structs import replace
 from api.rpc.methods import Method
 from api.rpc.server import Handler, Peer
 from api.rpc.swarm_methods import NODES, VOLUMES_REPORT
+from api.rules.logins import without_logins
 from api.types.objects import Node, Service
 from api.types.stacks import StackLock
 from api.types.volumeidentity import Inventory
 from api.types.volumelocations import LOCATION_LABEL
 from api.types.volumeorders import VolumeOrders, VolumeReport, VolumeReported
 from api.types.volumesets import Phase, VolumeSet
-from api.wire.logins import without_logins
 from base import faultpoint
 from base.clock import NS
 from base.ids import swarm_id

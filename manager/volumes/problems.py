@@ -6,13 +6,13 @@ from collections.abc import Iterator
 from typing import Final
 
 from api.errors import InvalidArgument
+from api.rules.logins import without_logins
+from api.rules.volumenames import old_copy_name
 from api.types.labels import STANDBY
 from api.types.lease import is_exclusive
 from api.types.objects import Node, Service
 from api.types.overview import Problem
 from api.types.volumesets import OldCopyKind, Standby, VolumeSet
-from api.wire.logins import without_logins
-from api.wire.volumenames import old_copy_name
 from base.clock import NS
 from manager.controlapi.pendingreasons import span
 from manager.data import origins

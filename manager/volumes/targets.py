@@ -7,12 +7,12 @@ from collections.abc import Collection, Iterable, Iterator
 
 from msgspec.structs import replace
 
+from api.rules.constraints import meets, parse, satisfied
 from api.types.labels import VOLUMES
 from api.types.lease import EXCLUSIVE
 from api.types.objects import EvictionCause, Node, NodeState, Service, Task, TaskState
 from api.types.volumelocations import SHARE_LABEL
 from api.types.volumesets import OldCopyKind, VolumeSet
-from api.wire.constraints import meets, parse, satisfied
 from manager import canary
 from manager.data.locations import removal_hint
 from manager.data.places import shown

@@ -10,9 +10,9 @@ from typing import Final
 from msgspec.structs import replace
 
 from api.errors import Conflict, NotSupported
+from api.rules.esp import is_requested
 from api.types.objects import Node, SwarmNetwork, WireGuardConfig
 from api.types.wireguard import PORT, SUBNET, Phase, WireGuardChange, check_port, checked_subnet
-from api.wire.esp import is_requested
 from manager import operations as ops
 from manager.spec.underlay import outer_address
 from manager.store.store import Batch, Store

@@ -10,6 +10,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from api.errors import Conflict
+from api.rules import pools
 from api.types.objects import Node, NodeState, WireGuardConfig
 from api.types.wireguard import (
     CONFIG_ID,
@@ -22,7 +23,6 @@ from api.types.wireguard import (
     WireGuardStatus,
     firewall_hint,
 )
-from api.wire import pools
 from manager.spec.underlay import outer_address
 from manager.store.view import View
 

@@ -24,12 +24,13 @@ from typing import Any, NamedTuple
 import pytest
 
 from api.errors import InvalidArgument
+from api.rules import backups, constraints, descriptions, httppolicy, logins, specdiff
 from api.types import lenient
 from api.types.container import ContainerConfig, HostConfig, PortBinding
 from api.types.mount import Mount
 from api.types.objects import SwarmNetwork
 from api.types.swarm import ContainerSpec, IPAMOptions, IPAMPool, NetworkSpec, ServiceSpec, TaskSpec
-from api.wire import backups, constraints, descriptions, filters, httppolicy, logins, protobuf, specdiff, stdcopy
+from api.wire import filters, protobuf, stdcopy
 from base import gotemplate, pem
 from base.clock import parse_duration, parse_time
 from manager.allocator.networks import allocate_network

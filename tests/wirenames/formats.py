@@ -11,10 +11,10 @@ from typing import Any
 from api import errors
 from api.rpc import errors as rpc_errors
 from api.rpc.methods import Method
+from api.rules import taskerrors
 from api.types import accesslog, audit, history, imagetransfer, logsearch, peers, remotecontainers, volumepeers
 from api.types.dataplane import Overlay, OverlayService
 from api.types.objects import TaskState
-from api.wire import taskerrors
 from base.diskerrors import NO_SPACE
 from ca import autolock, certificates, tls
 from cli.commands import COMMANDS

@@ -10,9 +10,9 @@ from functools import lru_cache
 from ipaddress import IPv4Network, collapse_addresses
 from pathlib import Path
 
+from api.rules.ipam import parse_routes
 from api.types.levels import LEVEL
 from api.types.objects import EngineDescription, NodeDescription
-from api.wire.ipam import parse_routes
 from base import cpus
 from base.clock import NS
 

@@ -26,6 +26,8 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from api.errors import Conflict, InvalidArgument, NotFound, NotModified
+from api.rules import publishing
+from api.rules.taskerrors import OUT_OF_MEMORY
 from api.types.container import (
     TASK_ID_LABEL,
     ContainerInspect,
@@ -43,8 +45,6 @@ from api.types.objects import Task
 from api.types.readiness import ClosedPort
 from api.types.swarm import NetworkSpec, PortConfig
 from api.types.usage import CounterSample, NetworkUsage, ProxyUsage
-from api.wire import publishing
-from api.wire.taskerrors import OUT_OF_MEMORY
 from base import cpus
 from base.clock import NS
 from base.supervise import to_its_end
@@ -164,7 +164,7 @@ class EngineAdapter:
         """
         Args:
             reach: a connection to the API of a single container.
-            options: services may have options of `docker run` (api.wire.runoptions).
+            options: services may have options of `docker run` (api.rules.runoptions).
         """
         self._options = options
         self.reach = reach

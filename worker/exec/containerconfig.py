@@ -10,6 +10,7 @@ from collections.abc import Callable, Sequence
 import msgspec
 
 from api.errors import Forbidden, InvalidArgument
+from api.rules import httplabels, publishing, runoptions
 from api.types.container import (
     CreateBody,
     Empty,
@@ -26,7 +27,6 @@ from api.types.mount import Mount as EngineMount
 from api.types.objects import Task
 from api.types.swarm import HOST_NETWORK, DNSConfig, HealthCheck, Mount, Privileges, ResourceRequirements, VolumeOptions
 from api.types.victims import oom_score_of
-from api.wire import httplabels, publishing, runoptions
 from base.clock import NS
 from worker.engine.containers.config.hostconfig import CPU_QUOTA_US_MIN, INT64_MAX, MEMORY_BYTES_MIN
 

@@ -16,13 +16,13 @@ from typing import Any, Protocol
 from msgspec.structs import replace
 
 from api.errors import Internal, ShoalError
+from api.rules.logins import without_logins
 from api.types.dataplane import OverlayChange
 from api.types.lease import is_exclusive
 from api.types.logs import LogPiece, LogsWanted
 from api.types.objects import Task, TaskState, TaskStatus
 from api.types.readiness import ClosedPort
 from api.types.usage import CounterSample, NetworkUsage, ProxyUsage
-from api.wire.logins import without_logins
 from base import diskerrors
 from base.clock import Clock
 from worker.exec import readiness

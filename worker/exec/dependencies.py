@@ -11,10 +11,10 @@ from collections.abc import Iterable, Sequence
 from msgspec.structs import replace
 
 from api.errors import NotFound, Unavailable
+from api.rules import secretenv, templates
 from api.types.objects import Task
 from api.types.secret import Dependency, Kind
 from api.types.swarm import DIRECTORY, ContainerSpec, FileTarget
-from api.wire import secretenv, templates
 from base.gotemplate import Record
 from worker.engine.containers.rootfs.secrets import SecretFile
 

@@ -14,10 +14,10 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from api.rules import httplabels
 from api.types.labels import PORT_CHECK
 from api.types.objects import Task, TaskStatus
 from api.types.readiness import ClosedPort, Listener, PortCheck
-from api.wire import httplabels
 from base import hostport
 from base.clock import NS
 

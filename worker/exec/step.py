@@ -12,11 +12,11 @@ import enum
 import msgspec
 from msgspec.structs import replace
 
+from api.rules.taskerrors import UNHEALTHY_CONTAINER, non_zero_exit
 from api.types.labels import DEPLOYED_BY, STACK_LABEL
 from api.types.objects import Task, TaskState, TaskStatus
 from api.types.readiness import ClosedPort, PortCheck, StartChecks
 from api.types.swarm import STOP_GRACE_NS, PortConfig
-from api.wire.taskerrors import UNHEALTHY_CONTAINER, non_zero_exit
 from base.clock import NS
 from worker.exec import readiness, slowstart
 from worker.exec.slowstart import FailedChecks

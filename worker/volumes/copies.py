@@ -17,10 +17,10 @@ from pathlib import Path
 import msgspec
 
 from api.errors import Conflict, InvalidArgument
+from api.rules.volumenames import old_copy_name
 from api.types.base import Record
 from api.types.volumeidentity import OLD_COPY_LABEL
 from api.types.volumepeers import VolumeInfo
-from api.wire.volumenames import old_copy_name
 from base import faultpoint
 from base.atomicfile import sync_directory, write_durably
 from base.locks import KeyedLocks

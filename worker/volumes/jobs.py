@@ -12,13 +12,13 @@ from contextlib import asynccontextmanager, suppress
 from functools import partial
 
 from api.errors import Conflict, NotFound, ShoalError
+from api.rules.volumenames import old_copy_name
 from api.types.objects import Task
 from api.types.peers import PeerAddress
 from api.types.volumeidentity import OLD_COPY_LABEL, VolumeIdentity
 from api.types.volumeorders import BackupOrder, SetAsideOrder, StandbyOrder, TransferOrder, VolumeReport
 from api.types.volumepeers import READ, Mode
 from api.types.volumesets import Progress, TransferKind
-from api.wire.volumenames import old_copy_name
 from base import diskerrors
 from base.backoff import backoff
 from base.clock import NS

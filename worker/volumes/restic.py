@@ -16,9 +16,9 @@ from typing import TypeVar
 import msgspec
 
 from api.errors import Forbidden, Internal, InvalidArgument, Upstream
+from api.rules import backups
 from api.types.volumeorders import Repository
 from api.types.volumepeers import Snapshot
-from api.wire import backups
 from base.clock import NS, parse_time
 from base.supervise import alongside
 from base.text import whole

@@ -7,10 +7,10 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from api.errors import Internal, NotFound
+from api.rules.volumenames import is_bind_name, old_copy_name
 from api.types.volumeidentity import OLD_COPY_LABEL
 from api.types.volumeorders import Repository
 from api.types.volumepeers import RestoreOrder, Snapshot
-from api.wire.volumenames import is_bind_name, old_copy_name
 from base import faultpoint
 from base.ids import swarm_id
 from base.supervise import to_its_end

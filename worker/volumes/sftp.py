@@ -14,7 +14,7 @@ from contextlib import ExitStack, asynccontextmanager, suppress
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from api.wire.backups import Credentials
+from api.rules.backups import Credentials
 from base.supervise import alongside
 from worker.engine.runtime.bubblewrap import memory_file
 from worker.volumes import programs

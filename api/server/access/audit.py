@@ -13,6 +13,7 @@ from aiohttp import web
 from msgspec.structs import replace
 
 from api.errors import Forbidden
+from api.rules.specdiff import Spec, logged_differences
 from api.server.access import summary
 from api.server.access.identity import Identity, acting_for
 from api.server.access.notes import NOTES, Notes
@@ -22,7 +23,6 @@ from api.server.http import Route, is_admin, stack_client, version_of
 from api.server.requestkeys import BODY, IDENTITY
 from api.types.audit import UI_USER_HEADER, AuditEntry
 from api.types.swarm import ServiceSpec
-from api.wire.specdiff import Spec, logged_differences
 
 log = logging.getLogger(__name__)
 HANDLER_ERROR: web.RequestKey[Exception] = web.RequestKey("handler_error", Exception)

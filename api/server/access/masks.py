@@ -6,9 +6,9 @@ import re
 from collections.abc import Callable
 from typing import Any, Final
 
+from api.rules import descriptions, logins
 from api.types.history import EVENT, PROBLEM
 from api.types.labels import BACKUP_COMMAND, BACKUP_REPOSITORY
-from api.wire import descriptions, logins
 
 HIDDEN: Final = logins.HIDDEN
 _PROGRAM: Final = re.compile(r"(?!-)[\w./+\[-]+")

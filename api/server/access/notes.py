@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 from aiohttp import web
 
-from api.wire.specdiff import Spec
+from api.rules.specdiff import Spec
 
 
 @dataclass(slots=True)

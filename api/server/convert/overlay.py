@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 from api.errors import NotSupported
+from api.rules import nodenetworks
+from api.rules.networkcheck import NEED_IPV4
 from api.server.convert.meta import head, plain
 from api.types.network import IPAM, OPTION_VXLAN_IDS, ConfigReference, Network, NetworkCreate
 from api.types.objects import NetworkAttachment, SwarmNetwork
 from api.types.swarm import INTERNAL, Driver, IPAMOptions, IPAMPool, NetworkSpec
 from api.types.swarm_views import AttachmentView, NetworkView, SpecBody
-from api.wire import nodenetworks
-from api.wire.networkcheck import NEED_IPV4
 from base.clock import rfc3339nano
 
 

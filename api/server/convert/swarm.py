@@ -12,6 +12,8 @@ from typing import Any
 from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
+from api.rules.hints import hint
+from api.rules.pools import PORT, address_pools
 from api.server.convert import specs
 from api.server.convert.meta import head, plain
 from api.server.convert.overlay import attachment_view
@@ -71,8 +73,6 @@ from api.types.swarm_views import (
     VirtualIPView,
     WaitingView,
 )
-from api.wire.hints import hint
-from api.wire.pools import PORT, address_pools
 from base.clock import rfc3339nano
 
 Signers = Mapping[str, Signer]

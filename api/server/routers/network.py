@@ -8,14 +8,14 @@ from typing import Protocol
 from aiohttp import web
 
 from api.errors import InvalidArgument, NotFound
+from api.rules import addressusage
+from api.rules.networkcheck import check_ipam, check_name
 from api.server.http import Route, empty, filters, read_json, reply, text, version_of
 from api.server.requestkeys import VERSION
 from api.server.version_defaults import endpoint, settle_network
 from api.types.endpoint import EndpointSettings
 from api.types.network import Network, NetworkConnect, NetworkCreate, NetworkCreated, NetworkDisconnect, PruneReport
-from api.wire import addressusage
 from api.wire.booleans import parse_bool
-from api.wire.networkcheck import check_ipam, check_name
 
 
 class NetworkBackend(Protocol):

@@ -9,6 +9,7 @@ import msgspec
 from aiohttp import web
 
 from api.errors import InvalidArgument
+from api.rules import accesscontrol
 from api.server.access.notes import notes_of
 from api.server.backends import ClusterBackend, ControlBackend, ImagePinner
 from api.server.connection import Connection
@@ -21,7 +22,6 @@ from api.types.mountsharing import start_first_warning
 from api.types.objects import Service
 from api.types.swarm import ServiceSpec
 from api.types.swarm_views import ServiceCreated, ServiceUpdated
-from api.wire import accesscontrol
 
 log = logging.getLogger(__name__)
 

@@ -15,12 +15,12 @@ from typing import Any
 from msgspec.structs import replace
 
 from api.errors import InvalidArgument, ShoalError, Unavailable
+from api.rules.architectures import unsupported
 from api.server.routers.background import BackgroundTasks
 from api.server.routers.recovery import Losses
 from api.types.access import ACCESS_PORT, ClientView
 from api.types.site import SiteReport
 from api.types.system import LogRotation, SelfTestResult, StalledPath, SwarmInfo, SystemInfo
-from api.wire.architectures import unsupported
 from api.wire.hosts import DEFAULT_HOST, split_host
 from cli.host.doctor import (
     background,

@@ -12,8 +12,8 @@ from typing import Any
 
 import msgspec
 
+from api.rules.iptables import WEB_PORTS
 from api.types.wireguard import LINK
-from api.wire.iptables import WEB_PORTS
 from cli.host.doctor.findings import Finding, fault, ok, warning
 from worker.engine.networks.firewall.firewalld import ZONE
 from worker.engine.networks.firewall.foreignrules import FOREIGN_CHAINS, OWN, Chain, ForeignChain

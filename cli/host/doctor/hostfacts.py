@@ -15,8 +15,8 @@ import msgspec
 from cryptography import x509
 
 from api.errors import Internal, ShoalError
+from api.rules.iptables import read_input
 from api.types.wireguard import LINK as WIREGUARD_LINK
-from api.wire.iptables import read_input
 from base import openfiles
 from base.clock import NS
 from base.programs import ProgramError, run_program

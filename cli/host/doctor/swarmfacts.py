@@ -14,11 +14,11 @@ from api.client.client import Client, Unreachable
 from api.client.responses import decode
 from api.client.target import Target
 from api.errors import ShoalError, Unavailable
+from api.rules.references import unkeyed_names
 from api.types.debug import NodeCheck
 from api.types.overview import Problem
 from api.types.swarm_views import NodeView, SpecView
 from api.types.system import RemoteManager, SystemInfo
-from api.wire.references import unkeyed_names
 from cli.host.doctor.swarm import Reached, SwarmFacts
 from manager.cluster.logfiles import logs_set_aside
 

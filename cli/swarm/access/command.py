@@ -13,6 +13,7 @@ from typing import BinaryIO, Final
 from api.client.client import Client, segment
 from api.client.responses import decode
 from api.errors import InvalidArgument, NotFound, NotSupported, ShoalError
+from api.rules.grants import check_grant, check_stacks, equals_root, is_foreign
 from api.types.access import (
     ADMIN,
     DAYS,
@@ -25,7 +26,6 @@ from api.types.access import (
     StackNeeds,
 )
 from api.types.system import SystemInfo
-from api.wire.grants import check_grant, check_stacks, equals_root, is_foreign
 from cli import output
 from cli.output import printable
 from cli.parser import Parser

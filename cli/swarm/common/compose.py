@@ -15,8 +15,8 @@ from typing import Any, Final
 
 from api.client.stackcli import docker_program
 from api.errors import InvalidArgument, NotFound
-from api.wire import references
-from api.wire.references import Reference
+from api.rules import references
+from api.rules.references import Reference
 from cli import output
 
 FILE_NAMES: Final = ("compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml")

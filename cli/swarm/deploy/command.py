@@ -10,13 +10,13 @@ from functools import cache, partial
 
 from api.client.client import Client
 from api.errors import Cancelled, InvalidArgument
+from api.rules import accesscontrol
 from api.types.labels import STACK_LABEL
 from api.types.network import Network
 from api.types.stacks import RevisionBody, StackHistory
 from api.types.swarm import ServiceSpec
 from api.types.swarm_views import NodeView, ServiceView
 from api.types.system import SystemInfo
-from api.wire import accesscontrol
 from cli import output
 from cli.parser import STACK, Parser
 from cli.swarm.common.compose import Project, references_in

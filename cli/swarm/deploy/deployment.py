@@ -12,6 +12,7 @@ from typing import Final
 
 from api.client.client import Client
 from api.errors import Cancelled, Conflict, InvalidArgument, NotInSwarm, ShoalError
+from api.rules import confirmedplan
 from api.types.dataplan import DataPlan, DataRequest, DataService, RefusalCode
 from api.types.labels import CANARY
 from api.types.mountsharing import has_writable_data
@@ -21,7 +22,6 @@ from api.types.swarm_views import TaskView
 from api.types.system import SystemInfo
 from api.types.volumelocations import Location, Locations
 from api.types.volumeviews import Images
-from api.wire import confirmedplan
 from cli import output, prompt
 from cli.parser import Parser
 from cli.progress import Progress

@@ -9,9 +9,9 @@ from msgspec.structs import replace
 
 from api.client.client import Client
 from api.errors import Conflict, InvalidArgument, NotFound
+from api.rules import revisiondiff
 from api.types.labels import STACK_LABEL
 from api.types.stacks import RevisionView, StackHistory
-from api.wire import revisiondiff
 from cli import output
 from cli.parser import STACK, Parser
 from cli.swarm.common import project

@@ -9,6 +9,8 @@ from typing import Final
 import msgspec
 
 from api.errors import InvalidArgument
+from api.rules import templates
+from api.rules.references import VERSION_OF
 from api.types.labels import STACK_LABEL
 from api.types.mountsharing import holds_data, is_local_volume
 from api.types.network import NetworkCreate
@@ -17,8 +19,6 @@ from api.types.stacks import ONE_OFF_LABEL
 from api.types.swarm import IMAGE_ID_LABEL, Mount, ServiceSpec
 from api.types.swarm_views import NodeView
 from api.types.volumelocations import Location
-from api.wire import templates
-from api.wire.references import VERSION_OF
 
 STACK: Final = STACK_LABEL
 IMAGE: Final = "com.docker.stack.image"

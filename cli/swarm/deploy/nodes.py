@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from api.errors import InvalidArgument
+from api.rules import constraints
 from api.types.objects import EngineDescription, Node, NodeDescription, NodeStatus
 from api.types.swarm import NodeSpec
 from api.types.swarm_views import NodeView
-from api.wire import constraints
 from cli.swarm.deploy.model import StackService
 from cli.swarm.deploy.swarm import replicas_of
 

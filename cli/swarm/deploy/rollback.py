@@ -6,10 +6,10 @@ from collections.abc import Sequence
 
 from api.client.client import Client
 from api.errors import InvalidArgument
+from api.rules.references import VERSION_OF
 from api.types.labels import STACK_LABEL
 from api.types.stacks import RevisionBody
 from api.types.swarm_views import SpecView
-from api.wire.references import VERSION_OF
 from cli import output
 from cli.parser import STACK, Parser
 from cli.swarm.common import project

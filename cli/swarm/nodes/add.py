@@ -14,12 +14,12 @@ from typing import Any, Final
 from api.client.client import Client
 from api.client.target import resolve
 from api.errors import Conflict, InvalidArgument, NotFound, NotInSwarm, NotSupported, ShoalError, Unavailable
+from api.rules import pools
+from api.rules.iptables import WEB_PORTS, accept_command
 from api.types.labels import SSH
 from api.types.swarm_views import ManagerStatusView, NodeView, SwarmView
 from api.types.system import SwarmInfo, SystemInfo
 from api.types.wireguard import LINK, PORT, SUBNET, WireGuardChange, WireGuardStatus
-from api.wire import pools
-from api.wire.iptables import WEB_PORTS, accept_command
 from cli import output
 from cli.swarm import wireguard
 from cli.swarm.common.connection import connect

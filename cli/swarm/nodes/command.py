@@ -8,8 +8,8 @@ from collections.abc import Callable, Sequence
 from typing import Final
 
 from api.errors import InvalidArgument
+from api.rules.pools import CLOUD_POOL
 from api.types.wireguard import PORT, SUBNET
-from api.wire.pools import CLOUD_POOL
 from cli import output
 from cli.parser import NODE, Parser
 from cli.swarm.nodes import packages, rolling

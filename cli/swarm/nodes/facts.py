@@ -9,7 +9,7 @@ from typing import Final
 
 import msgspec
 
-from api.wire.iptables import read_input
+from api.rules.iptables import read_input
 
 OLDEST: Final = {"debian": (12,), "ubuntu": (24, 4)}
 OLDEST_KERNEL: Final = (5, 15)

@@ -9,10 +9,10 @@ from typing import Final
 
 from api.client.client import Client
 from api.errors import Cancelled, Conflict, InvalidArgument, NotFound, OutOfSequence, Unavailable
+from api.rules import pools
 from api.types.labels import SSH
 from api.types.servicestatus import ServiceReport
 from api.types.swarm_views import NodeView, ServiceView, SwarmView, TaskView
-from api.wire import pools
 from cli import output, prompt
 from cli.swarm.common.polling import Poll
 from cli.swarm.common.retry import retried

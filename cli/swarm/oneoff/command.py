@@ -13,9 +13,9 @@ from typing import Final, NoReturn
 
 from api.client.client import Client
 from api.errors import InvalidArgument, NotFound, ShoalError, Unavailable
+from api.rules.taskerrors import non_zero_exit
 from api.types.servicestatus import ServiceReport
 from api.types.swarm_views import NodeView, ServiceCreated, ServiceView, TaskView
-from api.wire.taskerrors import non_zero_exit
 from cli import output
 from cli.parser import SERVICE, Parser
 from cli.swarm.common import project, terminal

@@ -16,12 +16,12 @@ from typing import Final, NamedTuple
 
 from api.client.client import Client
 from api.errors import ShoalError
+from api.rules import httplabels
 from api.types.base import Api
 from api.types.labels import BACKUP, SCHEDULE, VOLUMES
 from api.types.lease import is_exclusive
 from api.types.mountsharing import repository_of
 from api.types.swarm import ServiceSpec
-from api.wire import httplabels
 from cli.swarm.common.services import tasks_of
 from cli.swarm.deploy.model import written
 from cli.swarm.deploy.swarm import Deployed, replicas_of

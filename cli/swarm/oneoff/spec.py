@@ -8,6 +8,7 @@ from typing import Final
 import msgspec
 from msgspec.structs import replace
 
+from api.rules import runoptions, secretenv
 from api.types.swarm import (
     HealthCheck,
     Placement,
@@ -17,7 +18,6 @@ from api.types.swarm import (
     ServiceSpec,
 )
 from api.types.volumelocations import LOCATION_LABEL
-from api.wire import runoptions, secretenv
 from cli.swarm.deploy.model import ONE_OFF, STACK
 
 NAME_MAX: Final = 63

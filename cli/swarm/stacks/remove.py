@@ -10,12 +10,12 @@ from typing import Final, NamedTuple
 
 from api.client.client import Client, segment
 from api.errors import Cancelled, Conflict, Forbidden, InvalidArgument, NotFound, ShoalError
+from api.rules import confirmedplan
 from api.types.labels import STACK_LABEL
 from api.types.network import Network
 from api.types.servicestatus import PlannedChange, PlannedResult, PlanRequest
 from api.types.swarm_views import SpecView
 from api.types.volumeviews import RemovalBody, SwarmVolume, SwarmVolumes
-from api.wire import confirmedplan
 from base.text import human_size
 from cli import output
 from cli.parser import STACK, Parser

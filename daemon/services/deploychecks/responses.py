@@ -8,9 +8,9 @@ import ssl
 from typing import TYPE_CHECKING, Final
 from urllib.parse import urlsplit
 
+from api.rules import httplabels, publishing
 from api.types.objects import Node, NodeState, Service
 from api.types.readiness import UrlResponse
-from api.wire import httplabels, publishing
 
 if TYPE_CHECKING:
     from daemon.swarm.swarm import Swarm

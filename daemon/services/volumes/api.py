@@ -10,6 +10,8 @@ from collections.abc import Callable, Collection, Sequence
 from msgspec.structs import replace
 
 from api.errors import InvalidArgument, NotFound, NotInSwarm, ShoalError, Unavailable
+from api.rules import backups as settings
+from api.rules.volumenames import is_bind_name, old_copy_name
 from api.types.dataplan import DataPlan, DataRequest
 from api.types.objects import Node, Service
 from api.types.volumelocations import DataLocation, Location, Locations
@@ -28,8 +30,6 @@ from api.types.volumeviews import (
     TransferBody,
     TransferView,
 )
-from api.wire import backups as settings
-from api.wire.volumenames import is_bind_name, old_copy_name
 from base.ids import swarm_id
 from daemon.services.volumes import adoption, listing, snapshotchoice, survey
 from daemon.services.volumes.directories import require_files

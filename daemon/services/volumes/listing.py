@@ -6,6 +6,7 @@ from collections.abc import Iterator, Mapping, Sequence
 
 from msgspec.structs import replace
 
+from api.rules.volumenames import is_bind_name, is_standby_copy_name, old_copy_name
 from api.types.labels import STACK_LABEL
 from api.types.labelstate import BackupStatus
 from api.types.objects import Node, Service
@@ -13,7 +14,6 @@ from api.types.volumelocations import NODE_IS
 from api.types.volumepeers import VolumeInfo
 from api.types.volumesets import OldCopy, OldCopyKind, Progress, Transfer, TransferKind, VolumeSet
 from api.types.volumeviews import BackupView, CopyProgress, StandbyView, SwarmVolume, TransferView
-from api.wire.volumenames import is_bind_name, is_standby_copy_name, old_copy_name
 from base.clock import NS, rfc3339nano
 from manager.data import origins
 from manager.labels.volumelabels import bind_sources, volume_names

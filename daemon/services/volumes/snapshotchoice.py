@@ -6,10 +6,10 @@ from collections.abc import Collection, Mapping, Sequence
 from typing import Final
 
 from api.errors import Conflict, InvalidArgument, NotFound
+from api.rules.volumenames import is_bind_name
 from api.types.volumepeers import Snapshot
 from api.types.volumesets import VolumeSet
 from api.types.volumeviews import BackupBody
-from api.wire.volumenames import is_bind_name
 from manager.data import origins
 from manager.store.view import View
 from manager.volumes.requests import is_scaled_away

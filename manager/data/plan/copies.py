@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Sequence
 
+from api.rules import constraints
+from api.rules.specparts import constraints_of
 from api.types.datarecords import SLOT, RecordedMount
 from api.types.mountsharing import is_local_volume
 from api.types.objects import Node
 from api.types.volumelocations import DataLocation, Location, location_id
 from api.types.volumeviews import SwarmVolume
-from api.wire import constraints
-from api.wire.specparts import constraints_of
 from manager.data.locations import location_of
 from manager.data.places import is_path, of_slot, shown, slots_of
 from manager.data.plan.state import Plan, Planned

@@ -16,13 +16,13 @@ import pytest
 from aiohttp import web
 from msgspec.structs import replace
 
+from api.rules import httplabels
 from api.types.accesslog import AccessEntry, AccessQuery
 from api.types.dataplane import OverlayService
 from api.types.httpproxy import ForwardAuth, HttpPolicy
 from api.types.objects import Service, Task
 from api.types.secret import Config, DependencySpec, Secret
 from api.types.swarm import ServiceSpec, TaskSpec
-from api.wire import httplabels
 from lab.paths import HTTP_TOOLS, NEWER_HTTP_TOOLS
 from manager.httpproxy.routes import route_of
 from tests.support.manager_networks import fill

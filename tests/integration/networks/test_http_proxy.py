@@ -18,8 +18,8 @@ import pytest
 from aiohttp import web
 from msgspec.structs import replace
 
+from api.rules.httplabels import HEALTH_PATH
 from api.types.httpproxy import HttpPolicy
-from api.wire.httplabels import HEALTH_PATH
 from base.supervise import alongside
 from base.unprivileged import User
 from lab.paths import HTTP_TOOLS, NEWER_HTTP_TOOLS

@@ -17,10 +17,10 @@ from cryptography.hazmat.primitives.ciphers import Cipher, algorithms, modes
 from cryptography.hazmat.primitives.poly1305 import Poly1305
 
 from api.errors import Conflict, Internal, InvalidArgument, Upstream
+from api.rules.volumenames import bind_name
 from api.types.volumeidentity import OLD_COPY_LABEL
 from api.types.volumeorders import BackupOrder, Repository
 from api.types.volumepeers import RestoreOrder
-from api.wire.volumenames import bind_name
 from base.clock import NS
 from base.supervise import alongside
 from lab.paths import XFS_TOOLS

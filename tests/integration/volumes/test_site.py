@@ -11,6 +11,7 @@ import pytest
 from msgspec.structs import replace
 
 from api.errors import Conflict, Forbidden, InvalidArgument, NotFound, Unavailable, Upstream
+from api.rules.volumenames import bind_name
 from api.types.access import ClientBody
 from api.types.alerts import ReceiverBody, SettingsBody
 from api.types.labelstate import BackupStatus
@@ -18,7 +19,6 @@ from api.types.objects import NodeState, Service, TaskState
 from api.types.secret import DependencySpec
 from api.types.site import SiteForgetBody, SiteRestoreBody, SiteSettingsBody, SiteSource
 from api.types.swarm import GlobalService, Mount, PinnedImage, RestartPolicy, ServiceMode
-from api.wire.volumenames import bind_name
 from base.supervise import alongside
 from cli.swarm.access.context import new_key
 from daemon.services.volumes.api import VolumeApi

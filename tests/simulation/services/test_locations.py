@@ -9,6 +9,9 @@ import pytest
 from msgspec.structs import replace
 
 from api.errors import Conflict, InvalidArgument
+from api.rules import httplabels
+from api.rules.descriptions import description
+from api.rules.hints import hint
 from api.types.labels import ANONYMOUS_LABEL
 from api.types.secret import DependencySpec
 from api.types.stacks import StackRevision
@@ -18,9 +21,6 @@ from api.types.volumeorders import TransferRequest
 from api.types.volumepeers import VolumeInfo
 from api.types.volumesets import TransferKind
 from api.types.volumeviews import BackupBody, BackupView
-from api.wire import httplabels
-from api.wire.descriptions import description
-from api.wire.hints import hint
 from base.clock import NS
 from cli.swarm import volumetext
 from daemon.services.volumes import listing

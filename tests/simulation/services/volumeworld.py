@@ -13,12 +13,12 @@ from dataclasses import dataclass, field
 
 from api.errors import Unavailable
 from api.rpc.server import Peer
+from api.rules.volumenames import old_copy_name
 from api.types import lease
 from api.types.objects import TaskState
 from api.types.volumeidentity import Claim, Inventory, KnownVolume, VolumeIdentity, WatchedVolume
 from api.types.volumeorders import TransferRequest, VolumeOrders, VolumeReport
 from api.types.volumesets import Phase, Progress, TransferKind, VolumeSet
-from api.wire.volumenames import old_copy_name
 from base.clock import NS
 from manager import operations as ops
 from tests.simulation.services.scenarios import Scenario

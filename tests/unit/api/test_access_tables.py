@@ -8,6 +8,7 @@ from typing import Any
 
 import pytest
 
+from api.rules.specdiff import logged_differences
 from api.server.access import masks
 from api.server.access.redact import redacted, unclassified
 from api.server.access.routes import ADMINS, AUDITED, READERS, Unfiltered
@@ -15,7 +16,6 @@ from api.types.base import Api
 from api.types.labels import BACKUP_REPOSITORY
 from api.types.swarm import ContainerSpec, ServiceSpec, TaskSpec
 from api.types.swarm_views import ServiceView
-from api.wire.specdiff import logged_differences
 from daemon.config.settings import Config
 from daemon.daemon import Daemon
 

@@ -6,7 +6,7 @@ import random
 
 import pytest
 
-from api.wire.descriptions import description, problem_reason
+from api.rules.descriptions import description, problem_reason
 from daemon.swarm.info import risks
 
 OWN = [

@@ -5,10 +5,10 @@ from __future__ import annotations
 import msgspec
 import pytest
 
+from api.rules.hints import hint
 from api.server.convert.swarm import task_view
 from api.types.objects import Task
 from api.types.swarm import Platform
-from api.wire.hints import hint
 from manager.scheduler.filters import PIPELINE
 from tests.unit.manager import make
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from api.errors import Forbidden, InvalidArgument
+from api.rules.networkcheck import check_ipam, check_name
 from api.types.network import IPAM, IPAMConfig
-from api.wire.networkcheck import check_ipam, check_name
 
 
 @pytest.mark.parametrize(

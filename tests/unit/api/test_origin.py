@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
+from api.rules.origin import keep_origin
 from api.types.labels import DEPENDS_ON, DEPLOYED_BY
 from api.types.swarm import ReplicatedJob, ServiceMode, ServiceSpec, UpdateConfig
-from api.wire.origin import keep_origin
 
 STORED = ServiceSpec(labels={DEPLOYED_BY: "shoal", DEPENDS_ON: "db"})
 

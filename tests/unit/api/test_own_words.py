@@ -7,7 +7,7 @@ import itertools
 import re
 from collections.abc import Iterator
 
-from api.wire import descriptions
+from api.rules import descriptions
 from lab.paths import ROOT
 from manager.spec.checks import CHECKS
 
@@ -72,7 +72,7 @@ def test_no_reason_that_the_managers_write_is_hidden():
                     found[f"{path.relative_to(ROOT)}: {text}"] = is_shown(parts)
     assert len(found) > 50
     hidden = [text for text, shown in found.items() if not shown]
-    assert not hidden, "\n".join(["add these clauses to api/wire/descriptions.py:", *hidden])
+    assert not hidden, "\n".join(["add these clauses to api/rules/descriptions.py:", *hidden])
 
 
 def test_each_check_says_whether_its_reasons_quote_errors():

@@ -6,8 +6,8 @@ import msgspec
 import pytest
 
 from api.errors import InvalidArgument
+from api.rules import publishing
 from api.types.swarm import EndpointSpec, PortConfig, ServiceSpec
-from api.wire import publishing
 from manager.labels.definitions import check_mesh
 
 

@@ -5,10 +5,10 @@ from __future__ import annotations
 import pytest
 
 from api.errors import Forbidden, InvalidArgument
+from api.rules.runoptions import apply
 from api.types.container import DeviceMapping, HostConfig
 from api.types.objects import Task
 from api.types.swarm import ContainerSpec, ResourceRequirements, Resources, ServiceSpec, TaskSpec
-from api.wire.runoptions import apply
 from manager.labels.validate import check_labels
 from worker.engine.containers.config import hostconfig
 from worker.engine.runtime import users

@@ -10,8 +10,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from api.errors import InvalidArgument
+from api.rules.templates import container, expand, names
 from api.types.swarm import ContainerSpec, Driver, Mount, VolumeOptions
-from api.wire.templates import container, expand, names
 
 KNOWN = names(
     service_id="s1", service_name="web", labels={"tier": "front", "com.example.x": "dotted"}, node_id="n1",

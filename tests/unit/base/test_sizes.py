@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
+from api.rules import runoptions
 from api.types.container import HostConfig
-from api.wire import runoptions
 from base.text import size
 from daemon.config import defaults
 from worker.engine.builder.dockerfile import mountflags

@@ -7,10 +7,10 @@ import pty
 import pytest
 
 from api.errors import InvalidArgument
+from api.rules.specdiff import differences
 from api.types import lenient
 from api.types.logs import LogBatchView, LogLineView
 from api.types.swarm import ServiceSpec
-from api.wire.specdiff import differences
 from cli import output
 from cli.progress import Progress
 from cli.swarm.common.times import since_of

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from api.wire.architectures import unsupported
+from api.rules.architectures import unsupported
 
 
 @pytest.mark.parametrize(

@@ -6,6 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from api.errors import Conflict, InvalidArgument
+from api.rules.volumenames import bind_name
 from api.types.datarecords import RecordedMount
 from api.types.labelstate import BackupStatus, SlotStatus
 from api.types.objects import Cluster, Node, NodeState, NodeStatus
@@ -14,7 +15,6 @@ from api.types.volumeorders import StandbyOrder, TransferRequest, VolumeReport
 from api.types.volumepeers import Snapshot, VolumeInfo
 from api.types.volumesets import OtherCopy, Standby, TransferKind, VolumeSet
 from api.types.volumeviews import BackupBody
-from api.wire.volumenames import bind_name
 from base.clock import NS
 from daemon.services.volumes import listing, snapshotchoice
 from manager.data import origins

@@ -5,10 +5,10 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
+from api.rules.descriptions import description
 from api.types.objects import Task, TaskState, TaskStatus
 from api.types.readiness import ClosedPort, Listener, PortCheck
 from api.types.swarm import ContainerSpec, HealthCheck, TaskSpec
-from api.wire.descriptions import description
 from base.clock import NS
 from worker.exec import readiness
 from worker.exec.step import HEALTHY, Action, Observation, Phase, step

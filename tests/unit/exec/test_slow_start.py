@@ -7,11 +7,11 @@ import math
 import pytest
 from msgspec.structs import replace
 
+from api.rules.descriptions import description
+from api.rules.taskerrors import UNHEALTHY_CONTAINER
 from api.types.labels import DEPLOYED_BY, STACK_LABEL
 from api.types.objects import Task, TaskState, TaskStatus
 from api.types.readiness import StartChecks
-from api.wire.descriptions import description
-from api.wire.taskerrors import UNHEALTHY_CONTAINER
 from base.clock import NS
 from manager.controlapi.pendingreasons import with_check_output
 from worker.exec.slowstart import NO_PORT, NOT_HEALTHY, FailedChecks

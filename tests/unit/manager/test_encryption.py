@@ -5,10 +5,10 @@ from __future__ import annotations
 import msgspec
 import pytest
 
+from api.rules.esp import pair_key
 from api.types.dataplane import Overlay
 from api.types.objects import Encryption, NetworkAttachment, Node, NodeDescription, SendingKey
 from api.types.swarm import Driver
-from api.wire.esp import pair_key
 from manager.dispatcher.networks import NetworkState
 from manager.store.store import Store
 from tests.support.manager_networks import fill, network, node, task, told, wanted

@@ -9,9 +9,9 @@ import pytest
 from msgspec.structs import replace
 
 from api import errors
+from api.rules.hints import hint
 from api.types.objects import Endpoint, NodeState, Service, Task, TaskState, TaskStatus
 from api.types.swarm import EndpointSpec, PortConfig, ServiceSpec, UpdateConfig
-from api.wire.hints import hint
 from manager import operations as ops
 from manager.allocator.networks import wanted_networks
 from manager.allocator.ports import allocate, is_allocated

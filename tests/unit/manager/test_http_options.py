@@ -9,11 +9,11 @@ import pytest
 from msgspec.structs import replace
 
 from api.errors import Conflict, InvalidArgument
+from api.rules import httplabels, httppolicy
 from api.types.httpproxy import HttpAccessControl, HttpBackend, RateLimit
 from api.types.objects import NodeDescription, Service
 from api.types.secret import DependencySpec, Kind, Secret
 from api.types.swarm import ServiceSpec
-from api.wire import httplabels, httppolicy
 from base.supervise import alongside
 from manager import operations as ops
 from manager.controlapi.secrets import DependencyMutations

@@ -9,11 +9,11 @@ import pytest
 from msgspec.structs import replace
 
 from api.errors import Conflict, InvalidArgument
+from api.rules import httplabels
 from api.types.httpproxy import CONFIG_ID, HttpBackend, HttpCertificate, HttpConfig, HttpSettingsChange
 from api.types.objects import Endpoint, NodeDescription, Service
 from api.types.secret import DependencySpec
 from api.types.swarm import EndpointSpec, NetworkAttachmentConfig, NodeSpec, PortConfig, ServiceSpec
-from api.wire import httplabels
 from manager import operations as ops
 from manager.controlapi.secrets import DependencyMutations
 from manager.dispatcher.networks import NetworkState

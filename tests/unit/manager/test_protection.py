@@ -8,10 +8,10 @@ import pytest
 from msgspec.structs import replace
 
 from api.errors import InvalidArgument
+from api.rules import accesscontrol, httplabels, httppolicy
 from api.types.objects import Endpoint, Service, Task, TaskState, UpdateStatus, VirtualIP
 from api.types.secret import DependencySpec, Secret
 from api.types.swarm import EndpointSpec, PortConfig, ServiceSpec, UpdateConfig
-from api.wire import accesscontrol, httplabels, httppolicy
 from manager import operations as ops
 from manager.controlapi.secrets import DependencyMutations
 from manager.dispatcher.networks import entries_of

@@ -5,11 +5,11 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
+from api.rules import accesscontrol, httplabels
+from api.rules.references import VERSION_OF
 from api.types.objects import UpdateStatus
 from api.types.secret import DependencySpec, Secret
 from api.types.swarm import ServiceSpec
-from api.wire import accesscontrol, httplabels
-from api.wire.references import VERSION_OF
 from manager import revisions
 from tests.support import manager_networks as nets
 from tests.support.users import BCRYPT

@@ -9,9 +9,9 @@ import pytest
 from msgspec.structs import replace
 
 from api.errors import InvalidArgument
+from api.rules import constraints
 from api.types.objects import EngineDescription, Node, NodeDescription, NodeState, NodeStatus, Task, TaskState
 from api.types.swarm import Driver, Placement, PlacementPreference, Platform, SpreadOver
-from api.wire import constraints
 from base.clock import NS
 from manager.scheduler.decide import Decision, decide
 from tests.unit.manager import make

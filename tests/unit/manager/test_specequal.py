@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
+from api.rules.specdiff import differences
 from api.types.swarm import ContainerSpec, Mount, Placement, ResourceRequirements, Resources, RestartPolicy, TaskSpec
-from api.wire.specdiff import differences
 from base.clock import NS
 from manager.spec.specequal import specs_equal
 from tests.unit.manager import make

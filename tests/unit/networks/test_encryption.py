@@ -9,9 +9,9 @@ from collections.abc import Callable
 import msgspec
 import pytest
 
+from api.rules.esp import OVERHEAD_BYTES, is_requested, pair_key
 from api.types.dataplane import Overlay, OverlayKey
 from api.types.objects import SendingKey
-from api.wire.esp import OVERHEAD_BYTES, is_requested, pair_key
 from worker.engine.networks.kernel import xfrm
 from worker.engine.networks.kernel.xfrm import ANY, GUARDS, Policy, State
 from worker.engine.networks.overlay.sendingkeys import (

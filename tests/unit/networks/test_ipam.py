@@ -9,7 +9,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from api.errors import Conflict, InvalidArgument, Unavailable
-from api.wire.ipam import (
+from api.rules.ipam import (
     AddressPools,
     SubnetIndex,
     choose_subnet,

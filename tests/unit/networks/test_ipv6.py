@@ -13,9 +13,9 @@ import msgspec
 import pytest
 
 from api.errors import Conflict, Forbidden, InvalidArgument, NotSupported, Unavailable
+from api.rules.ipam import AddressPools, choose_local, make_subnet6
 from api.types.endpoint import EndpointIPAMConfig, EndpointSettings, PortBinding
 from api.types.network import IPAM, IPAMConfig, NetworkCreate
-from api.wire.ipam import AddressPools, choose_local, make_subnet6
 from base.ids import hex_id
 from tests.ports import free_port
 from tests.support.dns import answer

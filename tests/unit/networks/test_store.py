@@ -6,8 +6,8 @@ import msgspec
 import pytest
 
 from api.errors import Conflict, Forbidden, InvalidArgument, NotFound, ShoalError
+from api.rules.ipam import AddressPools
 from api.types.network import IPAM, ConfigReference, IPAMConfig, NetworkCreate
-from api.wire.ipam import AddressPools
 from base.ids import hex_id
 from worker.engine.networks.filters import matcher
 from worker.engine.networks.model import EndpointRecord, NetworkRecord, SandboxRecord

@@ -11,8 +11,8 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
+from api.rules.descriptions import description
 from api.types.wireguard import LINK, Phase, WireGuardPeer, WireGuardPlan
-from api.wire.descriptions import description
 from tests.support.waiting import eventually
 from worker.engine.networks.wireguard import link, node, peers
 

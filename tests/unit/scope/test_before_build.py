@@ -7,9 +7,9 @@ import msgspec
 import pytest
 
 from api.errors import Forbidden
+from api.rules.grants import Need, Scope
 from api.server.http import Route
 from api.types.stacks import ONE_OFF_LABEL
-from api.wire.grants import Need, Scope
 from cli.swarm.access import gitexclude
 from cli.swarm.deploy.checks.grants import planned_build
 from tests.unit.scope.world import container, merged, named, spec, world_in

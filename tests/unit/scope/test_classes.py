@@ -7,6 +7,8 @@ import pytest
 from msgspec import inspect
 
 from api.errors import Forbidden
+from api.rules import httplabels, runoptions
+from api.rules.grants import Scope
 from api.server.access.routes import ADMINS, AUDITED, READERS
 from api.server.http import Route
 from api.types.build import BuildRequest
@@ -17,8 +19,6 @@ from api.types.objects import Task
 from api.types.secret import DependencySpec, SecretBody
 from api.types.stacks import RevisionBody
 from api.types.swarm import IMAGE_ID_LABEL, NetworkSpec, PinnedImage, ServiceSpec
-from api.wire import httplabels, runoptions
-from api.wire.grants import Scope
 from daemon.scope import routes
 from manager.labels import names
 from manager.scope import labels

@@ -7,13 +7,13 @@ import msgspec
 import pytest
 
 from api.errors import Forbidden, InvalidArgument
+from api.rules.grants import Scope, equals_root
 from api.types.access import ApiClient, ClientBody
 from api.types.auth import AuthConfig
 from api.types.labels import ANONYMOUS_LABEL, BUILD_KEY
 from api.types.objects import Task, TaskState, UpdateStatus
 from api.types.secret import DependencySpec
 from api.types.swarm import IMAGE_ID_LABEL, PinnedImage
-from api.wire.grants import Scope, equals_root
 from cli.swarm.access.context import new_key
 from daemon.swarm.imagepins import _stored_login
 from manager import operations as ops

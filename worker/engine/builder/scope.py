@@ -6,9 +6,9 @@ import re
 from collections.abc import Callable, Iterable
 from typing import Any, Final, Protocol
 
+from api.rules.grants import Need, Scope, never
 from api.types.base import fields_of
 from api.types.build import BuildRequest
-from api.wire.grants import Need, Scope, never
 from worker.engine.images.model import ImageConfig
 from worker.engine.images.reference import Reference
 

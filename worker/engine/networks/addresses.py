@@ -10,8 +10,8 @@ from typing import NamedTuple
 import msgspec
 
 from api.errors import InvalidArgument, Unavailable
+from api.rules.ipam import parse_address, parse_address6
 from api.types.endpoint import EndpointIPAMConfig, EndpointSettings
-from api.wire.ipam import parse_address, parse_address6
 from worker.engine.networks.model import EndpointRecord, NetworkRecord
 from worker.engine.networks.store import NetworkStore
 

@@ -10,13 +10,13 @@ from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 
 from api.errors import Conflict, Forbidden, NotFound, Unavailable
+from api.rules import nodenetworks
 from api.types.dataplane import OverlayChange
 from api.types.endpoint import EndpointSettings
 from api.types.readiness import ClosedPort, Listener
 from api.types.swarm import NetworkSpec
 from api.types.usage import NetworkUsage
 from api.types.wireguard import WireGuardPlan
-from api.wire import nodenetworks
 from base.clock import Clock, SystemClock
 from base.locks import KeyedLocks
 from base.supervise import TaskOwner

@@ -8,9 +8,9 @@ from ipaddress import IPv4Network
 from msgspec.structs import replace
 
 from api.errors import Conflict, Forbidden
+from api.rules.ipam import mac_of, paired, parse_address
 from api.types.endpoint import EndpointIPAMConfig, EndpointSettings
 from api.types.network import OPTION_INTERFACE
-from api.wire.ipam import mac_of, paired, parse_address
 from base.ids import hex_id, short_id
 from worker.engine.networks import addresses, endpointoptions, macvlan
 from worker.engine.networks.model import (

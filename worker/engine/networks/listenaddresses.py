@@ -13,8 +13,8 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
+from api.rules import publishing
 from api.types.dataplane import Overlay, OverlayPort
-from api.wire import publishing
 from worker.engine.networks.firewall.rules import ANY, ANY6
 
 _PORT_BITS: Final = 16

@@ -19,8 +19,8 @@ from typing import TypeVar
 from msgspec.structs import replace
 
 from api.errors import InvalidArgument, ShoalError
+from api.rules.ipam import Subnet, choose_subnet, make_subnet, make_subnet6
 from api.types.network import OPTION_MTU, IPAMConfig
-from api.wire.ipam import Subnet, choose_subnet, make_subnet, make_subnet6
 from base.ids import hex_id
 from worker.engine.database.records import Delete, Put
 from worker.engine.networks import model, subnets

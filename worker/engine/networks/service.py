@@ -9,8 +9,8 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from msgspec.structs import replace
 
 from api.errors import Conflict, Forbidden, NotFound, NotSupported
+from api.rules.networkcheck import enabled
 from api.types.network import OPTION_IPV4, OPTION_IPV6, Network, NetworkCreate, NetworkCreated
-from api.wire.networkcheck import enabled
 from base.ids import hex_id
 from worker.engine.database.records import Delete, Put
 from worker.engine.networks import macvlan, model

@@ -10,9 +10,9 @@ from collections.abc import Collection, Iterable, Mapping
 from ipaddress import IPv4Address, IPv4Network, IPv6Address
 
 from api.errors import Conflict, Forbidden, InvalidArgument, NotFound, NotSupported, ShoalError
+from api.rules.ipam import AddressPools, Subnet, make_subnet, make_subnet6, parse_address, parse_address6
+from api.rules.networkcheck import NEED_IPV4, check_name
 from api.types.network import IPAM, OPTION_MTU, ConfigReference, IPAMConfig, Network, NetworkContainer, NetworkCreate
-from api.wire.ipam import AddressPools, Subnet, make_subnet, make_subnet6, parse_address, parse_address6
-from api.wire.networkcheck import NEED_IPV4, check_name
 from base.clock import rfc3339nano
 from base.ids import short_id, with_prefix
 from worker.engine.networks import configonly, macvlan, model, subnets

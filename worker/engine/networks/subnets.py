@@ -6,8 +6,7 @@ from collections.abc import Collection
 from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network
 
 from api.errors import Forbidden, InvalidArgument, NotFound, NotSupported
-from api.types.network import IPAM, IPAMConfig
-from api.wire.ipam import (
+from api.rules.ipam import (
     AddressPools,
     Subnet,
     choose_local,
@@ -17,6 +16,7 @@ from api.wire.ipam import (
     make_subnet6,
     parse_network,
 )
+from api.types.network import IPAM, IPAMConfig
 from worker.engine.networks.model import PoolRecord
 
 

@@ -9,14 +9,14 @@ from typing import Final
 
 from api.client.client import Client
 from api.errors import InvalidArgument, NotFound, NotSupported, ShoalError
+from api.rules import httplabels, publishing
+from api.rules.httppolicy import REDIRECT
 from api.types.httpproxy import CertificateReport, RouteReport
 from api.types.labels import PORT_CHECK
 from api.types.mountsharing import has_writable_data
 from api.types.readiness import UrlResponse
 from api.types.servicestatus import ServiceReport
 from api.types.swarm_views import NodeView, ServiceView
-from api.wire import httplabels, publishing
-from api.wire.httppolicy import REDIRECT
 from cli import output
 from cli.swarm.common.connection import service_path
 from cli.swarm.common.polling import Poll

@@ -9,9 +9,9 @@ from collections.abc import Sequence
 
 import msgspec
 
+from api.rules.taskerrors import NO_SUITABLE_NODE
 from api.types.servicestatus import ServiceReport
 from api.types.swarm_views import TaskView
-from api.wire.taskerrors import NO_SUITABLE_NODE
 from cli.swarm.deploy.apply.progress import find_given_up
 
 

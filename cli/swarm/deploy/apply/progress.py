@@ -11,13 +11,13 @@ from typing import Any, Final
 
 import msgspec
 
+from api.rules.specform import normal_task
+from api.rules.taskerrors import NO_SUITABLE_NODE, WAITING_FOR_MEMBERS, WAITING_FOR_SERVICE
 from api.types import lenient
 from api.types.readiness import PortCheck
 from api.types.servicestatus import ServiceReport
 from api.types.swarm import TaskSpec
 from api.types.swarm_views import TaskView
-from api.wire.specform import normal_task
-from api.wire.taskerrors import NO_SUITABLE_NODE, WAITING_FOR_MEMBERS, WAITING_FOR_SERVICE
 from cli import output
 
 Json = dict[str, Any]

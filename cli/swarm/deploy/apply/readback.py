@@ -6,10 +6,10 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from api.rules import accesscontrol
+from api.rules.specdiff import differences
 from api.types.labels import SCHEDULE
 from api.types.swarm import ServiceSpec
-from api.wire import accesscontrol
-from api.wire.specdiff import differences
 from cli.swarm.deploy.swarm import Deployed
 
 _CRONJOB: Final = "swarm.cronjob.schedule"

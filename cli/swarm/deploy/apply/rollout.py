@@ -14,13 +14,13 @@ from msgspec.structs import replace
 
 from api.client.client import Client, Unreachable
 from api.errors import Conflict, Internal, InvalidArgument, NotFound, OutOfSequence, ShoalError, Unavailable
+from api.rules import accesscontrol
+from api.rules.taskerrors import INSUFFICIENT_RESOURCES, WAITING_FOR_MEMBERS
 from api.types.labels import CANARY, SCHEDULE
 from api.types.mountsharing import has_writable_data
 from api.types.servicestatus import PlannedChange, PlannedResult, PlanRequest, ServiceReport
 from api.types.swarm import MONITOR_NS, ServiceSpec
 from api.types.swarm_views import Iteration, ServiceCreated, ServiceView, TaskView
-from api.wire import accesscontrol
-from api.wire.taskerrors import INSUFFICIENT_RESOURCES, WAITING_FOR_MEMBERS
 from base.clock import NS
 from cli import output
 from cli.output import printable

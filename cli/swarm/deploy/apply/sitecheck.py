@@ -13,13 +13,13 @@ import msgspec
 
 from api.client.client import Client
 from api.errors import InvalidArgument, NotFound, NotSupported, ShoalError
+from api.rules import httplabels, publishing
 from api.types.mountsharing import has_writable_data
 from api.types.readiness import UrlResponse
 from api.types.servicestatus import ServiceReport
 from api.types.stacks import RevisionView
 from api.types.swarm import PortConfig
 from api.types.swarm_views import ServiceView
-from api.wire import httplabels, publishing
 from cli import output
 from cli.swarm.common.connection import service_path
 from cli.swarm.common.polling import Poll

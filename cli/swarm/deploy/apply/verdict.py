@@ -12,9 +12,9 @@ from typing import Final
 
 import msgspec
 
+from api.rules import httplabels
 from api.types.mountsharing import has_writable_data
 from api.types.swarm import ServiceSpec
-from api.wire import httplabels
 from base.clock import NS
 from cli.swarm.deploy.model import Stack, mounts_of
 from cli.swarm.deploy.plan.replacement import is_periodic_or_job

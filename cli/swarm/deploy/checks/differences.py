@@ -12,11 +12,11 @@ from contextlib import suppress
 from ipaddress import IPv4Network
 from typing import Final
 
+from api.rules import httplabels, publishing
+from api.rules.httplabels import on_ingress
+from api.rules.specparts import constraints_of
 from api.types.labels import MESH, VOLUMES
 from api.types.swarm import DIRECTORY, HOST_NETWORK, HealthCheck, PortConfig, ServiceSpec
-from api.wire import httplabels, publishing
-from api.wire.httplabels import on_ingress
-from api.wire.specparts import constraints_of
 from base.clock import NS
 from cli.swarm.deploy.model import STACK, Stack, pinned_image
 from cli.swarm.deploy.nodes import possible_nodes

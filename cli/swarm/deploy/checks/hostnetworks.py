@@ -7,11 +7,11 @@ from ipaddress import ip_interface, ip_network
 from typing import Final
 
 from api.client.client import Client
+from api.rules.specparts import constraints_of, with_constraints
 from api.types.labels import VOLUMES
 from api.types.network import Network
 from api.types.volumelocations import NODE_IS
 from api.types.volumeviews import SwarmVolumes
-from api.wire.specparts import constraints_of, with_constraints
 from cli.swarm.deploy.checks.differences import uses_host_network
 from cli.swarm.deploy.model import Stack, StackService, mounts_of
 from cli.swarm.deploy.swarm import Deployed, replicas_of

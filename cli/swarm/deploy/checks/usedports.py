@@ -7,9 +7,9 @@ from ipaddress import ip_address
 
 from api.client.client import Client
 from api.errors import NotFound, NotSupported
+from api.rules import publishing
 from api.types.readiness import Listener, NodeListeners
 from api.types.swarm import PortConfig, ServiceSpec
-from api.wire import publishing
 from cli.swarm.common.retry import retried
 from cli.swarm.deploy.checks.differences import uses_host_network
 from cli.swarm.deploy.deployment import refusal

@@ -12,16 +12,16 @@ from msgspec.structs import replace
 
 from api.client.client import Client, segment
 from api.errors import InvalidArgument, NotFound, OutOfSequence, ShoalError
+from api.rules import publishing, runoptions, templates
+from api.rules.origin import inherit_origin
+from api.rules.references import files_of
+from api.rules.specdiff import differences
+from api.rules.specform import normal_task
 from api.types.labels import PORT_CHECK, SCHEDULE
 from api.types.network import Network, NetworkCreate
 from api.types.servicestatus import PlannedChange, PlannedResult, PlanRequest
 from api.types.swarm import ServiceSpec
 from api.types.swarm_views import NodeView, ServiceView, SpecView
-from api.wire import publishing, runoptions, templates
-from api.wire.origin import inherit_origin
-from api.wire.references import files_of
-from api.wire.specdiff import differences
-from api.wire.specform import normal_task
 from cli.swarm.common.retry import once, retried
 from cli.swarm.deploy.checks.differences import notes_on_placement, unchanged_jobs
 from cli.swarm.deploy.model import SOURCE, STACK, File, Stack, StackService

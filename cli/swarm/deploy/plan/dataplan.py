@@ -12,10 +12,10 @@ from msgspec.structs import replace
 
 from api.client.client import Client
 from api.errors import NotFound, NotSupported
+from api.rules.specparts import constraints_of, with_constraints
 from api.types.dataplan import DataPlan, DataRequest, Refusal, RefusalCode
 from api.types.labels import CANARY
 from api.types.volumelocations import LOCATION_LABEL
-from api.wire.specparts import constraints_of, with_constraints
 from cli.parser import Parser
 from cli.swarm.common.retry import retried
 from cli.swarm.deploy.lock import stack_path

@@ -7,9 +7,9 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
 
+from api.rules import accesscontrol
+from api.rules.accesscontrol import password_files
 from api.types.swarm import ServiceSpec
-from api.wire import accesscontrol
-from api.wire.accesscontrol import password_files
 
 
 def with_present_files(

@@ -6,12 +6,12 @@ import re
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Final
 
+from api.rules import httplabels, publishing
 from api.types.labels import CANARY, SCHEDULE, VOLUMES
 from api.types.lease import is_exclusive
 from api.types.mountsharing import has_writable_data
 from api.types.swarm import Mount, PortConfig, ServiceSpec, UpdateConfig
 from api.types.swarm_views import NodeView
-from api.wire import httplabels, publishing
 from base.text import whole
 from cli.swarm.deploy.model import IMAGE, StackService, mounts_of
 from cli.swarm.deploy.nodes import possible_nodes

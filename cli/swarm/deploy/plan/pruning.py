@@ -9,9 +9,9 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from typing import NamedTuple
 
+from api.rules import httplabels
 from api.types.labels import CANARY
 from api.types.swarm import ServiceSpec
-from api.wire import httplabels
 from cli.swarm.deploy.model import Stack
 from cli.swarm.deploy.plan.replacement import may_replace, shares_data, shares_entrance
 from cli.swarm.deploy.swarm import Deployed

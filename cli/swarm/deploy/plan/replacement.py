@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from typing import NamedTuple
 
+from api.rules import accesscontrol, httplabels
+from api.rules.httplabels import HttpLabels
 from api.types.labels import CANARY, SCHEDULE
 from api.types.mountsharing import is_same_program
 from api.types.swarm import Resources, ServiceSpec
-from api.wire import accesscontrol, httplabels
-from api.wire.httplabels import HttpLabels
 from cli.swarm.deploy.model import Stack, StackService, written
 from cli.swarm.deploy.swarm import Deployed
 

@@ -14,16 +14,16 @@ import msgspec
 from msgspec.structs import replace
 
 from api.errors import InvalidArgument, NotFound
+from api.rules import accesscontrol, httplabels, httppolicy, secretenv
+from api.rules.origin import inherit_origin
+from api.rules.specform import normal_task
+from api.rules.specparts import constraints_of, with_constraints
 from api.types.labels import AFTER, BACKUP, SCALE, SCHEDULE, VOLUMES
 from api.types.mountsharing import is_anonymous, is_persistent
 from api.types.secret import DependencySpec
 from api.types.stacks import Result, RevisionView, StackHistory
 from api.types.swarm import NODE_NETWORKS, PinnedImage, ServiceSpec
 from api.types.volumelocations import LOCATION_LABEL, NODE_IS
-from api.wire import accesscontrol, httplabels, httppolicy, secretenv
-from api.wire.origin import inherit_origin
-from api.wire.specform import normal_task
-from api.wire.specparts import constraints_of, with_constraints
 from cli.swarm.deploy.model import IMAGE_ID, File, Stack, StackService, mounts_of, written
 from cli.swarm.deploy.plan.replacement import is_periodic_or_job, shares_data, shares_entrance, shares_route
 from cli.swarm.deploy.selection import only

@@ -9,9 +9,9 @@ from collections.abc import Collection, Iterable, Mapping
 
 import msgspec
 
+from api.rules import httplabels
 from api.types.labels import BACKUP
 from api.types.swarm import ServiceSpec
-from api.wire import httplabels
 from cli.swarm.deploy.apply.verdict import Address, name_port
 from cli.swarm.deploy.model import written
 

@@ -15,12 +15,12 @@ from msgspec.structs import replace
 
 from api.client.client import Client
 from api.errors import NotFound, ShoalError
+from api.rules.specparts import image_and_build, with_container
 from api.types.base import Api
 from api.types.container import ContainerBrief, MountPoint
 from api.types.labels import ANONYMOUS_LABEL, VOLUMES
 from api.types.mountsharing import holds_data, is_anonymous
 from api.types.swarm import Mount, ServiceSpec, VolumeOptions
-from api.wire.specparts import image_and_build, with_container
 from cli.swarm.common.services import tasks_of
 from cli.swarm.deploy.model import STACK, StackService, mounts_of, service_name
 from cli.swarm.deploy.swarm import Deployed, replicas_of

@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from typing import Final
 
+from api.rules import runoptions
 from api.types.swarm import (
     AppArmorOptions,
     ContainerSpec,
@@ -14,7 +15,6 @@ from api.types.swarm import (
     SeccompOptions,
     Ulimit,
 )
-from api.wire import runoptions
 from cli.swarm.deploy.model import Workstation
 from cli.swarm.deploy.translate.document import Section
 

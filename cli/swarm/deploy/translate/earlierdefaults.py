@@ -14,12 +14,12 @@ from typing import Final, TypeVar
 from msgspec.structs import replace
 
 from api.errors import ShoalError
+from api.rules import runoptions
+from api.rules.specform import normal_task
+from api.rules.specparts import with_container
 from api.types.labels import VOLUMES
 from api.types.mountsharing import is_anonymous, is_persistent
 from api.types.swarm import DIRECTORY, ConfigReference, FileTarget, Mount, SecretReference, ServiceSpec
-from api.wire import runoptions
-from api.wire.specform import normal_task
-from api.wire.specparts import with_container
 from cli.swarm.deploy.model import StackService, mounts_of
 from cli.swarm.deploy.swarm import Deployed, replicas_of
 from cli.swarm.deploy.translate import anonymous

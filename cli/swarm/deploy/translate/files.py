@@ -9,10 +9,10 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from api.rules import secretenv
+from api.rules.references import KEYED, fingerprint
 from api.types.secret import DependencySpec, Kind
 from api.types.swarm import ConfigReference, Driver, FileTarget, SecretReference
-from api.wire import secretenv
-from api.wire.references import KEYED, fingerprint
 from cli.swarm.deploy.model import SOURCE, STACK, Copy, File, Workstation
 from cli.swarm.deploy.translate.document import Section
 

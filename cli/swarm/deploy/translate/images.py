@@ -12,13 +12,13 @@ from msgspec.structs import replace
 
 from api.client.client import Client
 from api.errors import InvalidArgument, NotFound, NotSupported, ShoalError, Upstream
+from api.rules.specparts import with_container
 from api.types.auth import LIMIT_REACHED, LOGIN_REFUSED
 from api.types.build import BuildKey
 from api.types.image import ImageBrief
 from api.types.labels import BUILD_KEY, VOLUMES
 from api.types.swarm import HealthCheck, ServiceSpec
 from api.types.volumeviews import Images
-from api.wire.specparts import with_container
 from base.clock import rfc3339nano
 from cli.swarm.deploy.model import IMAGE, IMAGE_ID, Stack, StackService, pinned_image, tagged
 from cli.swarm.deploy.swarm import Deployed

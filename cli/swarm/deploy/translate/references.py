@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
+from api.rules import references
+from api.rules.references import Reference
 from api.types.secret import Kind
-from api.wire import references
-from api.wire.references import Reference
 from cli.swarm.deploy.model import service_name
 from cli.swarm.deploy.translate.document import Section
 from cli.swarm.deploy.translate.files import Files

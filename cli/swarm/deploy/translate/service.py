@@ -8,6 +8,7 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
+from api.rules import httplabels, publishing, runoptions
 from api.types.genericresource import DiscreteResource, GenericResource
 from api.types.labels import AFTER, DEPENDS_ON, DEPLOYED_BY, DNS, VOLUMES
 from api.types.mountsharing import is_persistent, writable_local_volumes
@@ -33,7 +34,6 @@ from api.types.swarm import (
     TaskSpec,
     UpdateConfig,
 )
-from api.wire import httplabels, publishing, runoptions
 from base.clock import NS
 from cli.swarm.deploy.model import IMAGE, STACK, StackService, Workstation, service_name
 from cli.swarm.deploy.translate import references

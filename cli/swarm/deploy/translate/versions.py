@@ -5,9 +5,9 @@ from __future__ import annotations
 from functools import partial
 
 from api.client.client import Client
+from api.rules.references import unkeyed_names
 from api.types.access import VersionKey
 from api.types.swarm_views import SpecView
-from api.wire.references import unkeyed_names
 from cli.swarm.common.retry import retried
 from cli.swarm.deploy.model import SOURCE, Versioning
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 from typing import Final
 
+from api.rules.specparts import constraints_of
 from api.types.datarecords import SLOT
 from api.types.labels import SCHEDULE
 from api.types.objects import Node, NodeState
@@ -14,7 +15,6 @@ from api.types.volumelocations import (
     Location,
     location_name,
 )
-from api.wire.specparts import constraints_of
 from manager.data.locations import location_of
 from manager.data.places import is_path, replicas_of, written_places
 from manager.data.plan import copies

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import Final
 
+from api.rules.specparts import constraints_of, with_constraints
 from api.types.dataplan import RefusalCode
 from api.types.labels import VOLUMES
-from api.wire.specparts import constraints_of, with_constraints
 from manager.data.locations import location_of
 from manager.data.plan import copies
 from manager.data.plan.copies import allowed, directories, volumes

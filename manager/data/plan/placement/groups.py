@@ -7,9 +7,9 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from api.rules.specparts import constraints_of
 from api.types.labels import VOLUMES
 from api.types.objects import Node
-from api.wire.specparts import constraints_of
 from manager.data.places import is_path, of_slot, shown, slots_of
 from manager.data.plan import copies
 from manager.data.plan.copies import directories, volumes

@@ -16,6 +16,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
+from api.rules.specparts import constraints_of, image_and_build
 from api.types.dataplan import DataPlacement
 from api.types.labels import CANARY, SCHEDULE
 from api.types.lease import is_exclusive
@@ -28,7 +29,6 @@ from api.types.volumelocations import (
     location_id,
     location_name,
 )
-from api.wire.specparts import constraints_of, image_and_build
 from manager.data.places import replicas_of
 from manager.data.plan import replicas
 from manager.data.plan.copies import allowed, directories

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from api.rules.specparts import constraints_of
 from api.types.labels import VOLUMES
 from api.types.mountsharing import TIME_ZONE_FILES, volumes_of_all_replicas
 from api.types.volumelocations import (
@@ -10,7 +11,6 @@ from api.types.volumelocations import (
     location_id,
     location_name,
 )
-from api.wire.specparts import constraints_of
 from manager.data.places import is_path, shown
 from manager.data.plan import copies, replicas
 from manager.data.plan.copies import allowed, directories, volumes

@@ -6,13 +6,13 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
+from api.rules import revisiondiff, specdiff
+from api.rules.specparts import with_container
 from api.types.labels import BUILD_KEY
 from api.types.mountsharing import start_first_warning
 from api.types.swarm import IMAGE_ID_LABEL, PinnedImage
 from api.types.swarm_views import NodeView
 from api.types.volumelocations import Location
-from api.wire import revisiondiff, specdiff
-from api.wire.specparts import with_container
 from cli.swarm.deploy.checks import differences
 from cli.swarm.deploy.plan import plantext
 from cli.swarm.deploy.swarm import Deployed

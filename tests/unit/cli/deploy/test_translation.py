@@ -7,8 +7,8 @@ from typing import Any
 import pytest
 
 from api.errors import InvalidArgument
+from api.rules import templates
 from api.types.swarm import DIRECTORY, ServiceSpec
-from api.wire import templates
 from cli.swarm.deploy.model import Copy, Stack, Workstation
 from cli.swarm.deploy.notes import grouped
 from cli.swarm.deploy.selection import only, with_dependencies

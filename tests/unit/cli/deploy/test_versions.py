@@ -6,8 +6,8 @@ import hashlib
 
 import pytest
 
+from api.rules.references import unkeyed_names
 from api.types.swarm_views import SpecView, Version
-from api.wire.references import unkeyed_names
 from cli.swarm.deploy.model import Versioning, Workstation
 from cli.swarm.deploy.translate.stack import translate
 

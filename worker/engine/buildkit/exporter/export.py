@@ -12,9 +12,9 @@ import msgspec
 from msgspec.structs import replace
 
 from api.errors import InvalidArgument, NotSupported, ShoalError
+from api.rules.grants import Need
 from api.types.auth import AuthConfig
 from api.types.build import Built
-from api.wire.grants import Need
 from base.supervise import to_its_end
 from worker.engine.builder.scope import BuildScope
 from worker.engine.buildkit.contents import Contents

@@ -16,7 +16,7 @@ import os
 from pathlib import Path
 
 from api.errors import NotFound, ShoalError
-from api.wire.taskerrors import LOST
+from api.rules.taskerrors import LOST
 from worker.engine.containers.deps import Deps, Layout
 from worker.engine.containers.lifecycle.attachments import Attachments
 from worker.engine.containers.lifecycle.execs import Execs

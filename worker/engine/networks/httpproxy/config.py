@@ -21,8 +21,8 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from ipaddress import ip_network
 from typing import Final
 
+from api.rules.httplabels import HEALTH_PATH
 from api.types.httpproxy import HttpListeners
-from api.wire.httplabels import HEALTH_PATH
 from worker.engine.networks.httpproxy import forwardauth, logformat, pages, policy
 from worker.engine.networks.httpproxy.desired import Desired
 

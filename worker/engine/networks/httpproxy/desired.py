@@ -18,10 +18,10 @@ from typing import NamedTuple
 
 import msgspec
 
+from api.rules.httplabels import CHALLENGE_PATH, NO_POLICY, PATH_PATTERN
+from api.rules.httppolicy import HOST_PATTERN, SERVICE_PATTERN
 from api.types.dataplane import OverlayService
 from api.types.httpproxy import HttpBackend, HttpListeners, HttpRoute
-from api.wire.httplabels import CHALLENGE_PATH, NO_POLICY, PATH_PATTERN
-from api.wire.httppolicy import HOST_PATTERN, SERVICE_PATTERN
 from worker.engine.networks.httpproxy import policy
 
 TOKEN = re.compile(r"[A-Za-z0-9_-]{1,64}")

@@ -16,10 +16,10 @@ import msgspec
 from msgspec.structs import replace
 
 from api.errors import InvalidArgument, NotFound, ShoalError, Unavailable
+from api.rules.ipam import parse_address6
 from api.types.dispatch import AttachRequest, AttachResponse
 from api.types.endpoint import EndpointIPAMConfig, EndpointSettings
 from api.types.swarm import NetworkSpec
-from api.wire.ipam import parse_address6
 from base.ids import short_id
 from base.supervise import OnFailure, TaskOwner
 from worker.engine.interfaces import NetworkRequest

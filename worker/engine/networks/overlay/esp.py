@@ -23,9 +23,9 @@ import msgspec
 from msgspec.structs import replace
 
 from api.errors import Conflict, Internal, NotSupported, Unavailable
+from api.rules.esp import KEY_BYTES, SECRET_BYTES
 from api.types.dataplane import Overlay
 from api.types.objects import Encryption, SendingKey
-from api.wire.esp import KEY_BYTES, SECRET_BYTES
 from base.clock import Clock
 from base.offload import Pool
 from worker.engine.networks.kernel import xfrm

@@ -16,9 +16,9 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 
 import msgspec
 
+from api.rules.esp import pair, pair_key
 from api.types.dataplane import Overlay, OverlayKey
 from api.types.objects import SendingKey
-from api.wire.esp import pair, pair_key
 from worker.engine.networks.kernel.xfrm import ANY, GUARDS, Policy, State
 
 ROTATE_NS = 12 * 3600 * 1_000_000_000

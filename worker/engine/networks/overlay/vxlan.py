@@ -19,8 +19,8 @@ from pathlib import Path
 
 import msgspec
 
+from api.rules.ipam import mac_of
 from api.types.dataplane import Overlay
-from api.wire.ipam import mac_of
 from worker.engine.files.descriptors import opened
 from worker.engine.networks.kernel import links6
 from worker.engine.networks.kernel.links import all_links, index_of, make_sandbox, remove_inside

@@ -14,8 +14,8 @@ from ipaddress import ip_network
 from pathlib import Path
 
 from api.errors import Internal
+from api.rules import httplabels
 from api.types.readiness import ClosedPort, Listener
-from api.wire import httplabels
 from base.text import whole
 from worker.engine.networks.dns.etcfiles import EMBEDDED_DNS
 from worker.engine.networks.dns.files import where_found

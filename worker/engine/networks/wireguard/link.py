@@ -13,8 +13,8 @@ from pathlib import Path
 from typing import Final
 
 from api.errors import Internal, NotSupported
+from api.rules.ipam import parse_routes
 from api.types.wireguard import LINK, is_part_of
-from api.wire.ipam import parse_routes
 from base.atomicfile import write_durably
 from worker.engine.networks.kernel.links import index_of
 from worker.engine.networks.kernel.listeners import socket_address, sockets

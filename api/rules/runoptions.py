@@ -10,10 +10,10 @@ from collections.abc import Callable, Mapping
 from typing import Any, Final
 
 from api.errors import InvalidArgument
+from api.rules import runchecks
+from api.rules.publishing import words
 from api.types.container import DeviceMapping, DeviceRequest, HostConfig
 from api.types.swarm import ServiceSpec
-from api.wire import runchecks
-from api.wire.publishing import words
 from base.text import size
 
 PREFIX: Final = "shoal.run."

@@ -16,10 +16,10 @@ from functools import lru_cache
 from http import HTTPStatus
 from typing import Final
 
+from api.rules.logins import HIDDEN, without_logins
 from api.types.auth import LOGIN_REFUSED
 from api.types.objects import MISPLACED
 from api.types.victims import HOST_OUT_OF_MEMORY
-from api.wire.logins import HIDDEN, without_logins
 
 _PLACEHOLDERS: Final = {
     "{n}": r"-?\d+(?:\.\d+)?",

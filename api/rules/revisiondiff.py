@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
+from api.rules.specdiff import differences
 from api.types.base import Api
 from api.types.stacks import RevisionView
 from api.types.swarm import ServiceSpec
-from api.wire.specdiff import differences
 
 
 class Change(Api, kw_only=True):

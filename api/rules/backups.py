@@ -6,7 +6,7 @@ import re
 from typing import Final, NamedTuple
 
 from api.errors import InvalidArgument
-from api.wire.logins import LOGIN
+from api.rules.logins import LOGIN
 from base.text import decoded, whole
 
 RETENTION_UNITS: Final = ("last", "hourly", "daily", "weekly", "monthly", "yearly")

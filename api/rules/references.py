@@ -7,11 +7,11 @@ import re
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Final, NamedTuple
 
+from api.rules import secretenv
 from api.types.labels import BACKUP_SECRET
 from api.types.secret import DependencySpec
 from api.types.swarm import ServiceSpec
 from api.types.swarm_views import SpecView
-from api.wire import secretenv
 
 VERSION_OF: Final = "com.docker.stack.source"
 """On a secret or config that `shoal deploy` has created: its name without the version."""

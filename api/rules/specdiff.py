@@ -11,11 +11,11 @@ from typing import Any, Final
 
 import msgspec
 
+from api.rules.logins import HIDDEN, origin, variable_name
+from api.rules.specform import normal_service
 from api.types.base import fields_of
 from api.types.labels import BUILD_KEY
 from api.types.swarm import DIRECTORY, IMAGE_ID_LABEL, Mount, NodeSpec, PinnedImage, ServiceSpec, SwarmSpec
-from api.wire.logins import HIDDEN, origin, variable_name
-from api.wire.specform import normal_service
 
 Spec = ServiceSpec | NodeSpec | SwarmSpec
 SHOWN_MAX: Final = 100

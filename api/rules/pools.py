@@ -6,8 +6,8 @@ from collections.abc import Sequence
 from ipaddress import IPv4Network
 
 from api.errors import InvalidArgument
+from api.rules.ipam import AddressPools
 from api.types.objects import Wire
-from api.wire.ipam import AddressPools
 
 POOLS, SUBNET_SIZE = ("10.0.0.0/8",), 24
 """Docker's."""

@@ -12,11 +12,11 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
+from api.rules import httplabels, references
+from api.rules.httplabels import HttpLabels
+from api.rules.httppolicy import ALLOW, BASIC_AUTH, FORWARD_AUTH
+from api.rules.references import Reference
 from api.types.swarm import ServiceSpec
-from api.wire import httplabels, references
-from api.wire.httplabels import HttpLabels
-from api.wire.httppolicy import ALLOW, BASIC_AUTH, FORWARD_AUTH
-from api.wire.references import Reference
 
 OPTIONS: Final = (ALLOW, BASIC_AUTH, FORWARD_AUTH)
 

@@ -9,14 +9,14 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
+from api.rules import publishing
+from api.rules.taskerrors import INSUFFICIENT_RESOURCES, WAITING_FOR_SERVICE
 from api.types.auth import LOGIN_REFUSED
 from api.types.labels import AFTER, BACKUP, PORT_CHECK, STACK_LABEL, STANDBY
 from api.types.mountsharing import is_local_volume, written_directories
 from api.types.objects import Task
 from api.types.swarm import Resources
 from api.types.victims import HOST_OUT_OF_MEMORY
-from api.wire import publishing
-from api.wire.taskerrors import INSUFFICIENT_RESOURCES, WAITING_FOR_SERVICE
 
 GIB = 1 << 30
 _NODE_LABEL = "node.labels."

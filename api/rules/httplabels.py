@@ -10,10 +10,10 @@ from typing import Final, NamedTuple
 from msgspec.structs import replace
 
 from api.errors import InvalidArgument
+from api.rules import httppolicy
+from api.rules.httppolicy import HEADER, HOST_PATTERN, Options, boolean
 from api.types.httpproxy import HttpBackend, HttpPolicy
 from api.types.swarm import ServiceSpec
-from api.wire import httppolicy
-from api.wire.httppolicy import HEADER, HOST_PATTERN, Options, boolean
 from base.text import whole
 
 PREFIX: Final = "shoal.http."
