@@ -101,7 +101,7 @@ from worker.engine.plugins.authorization import AuthorizationPlugins
 from worker.tasklogs.search import LogSearcher
 
 if TYPE_CHECKING:
-    from daemon.scope.gate import ScopeGate
+    from daemon.access.stack.gate import ScopeGate
 
 log = logging.getLogger(__name__)
 HOSTS, RESOLVER = Path("/etc/hosts"), Path("/etc/resolv.conf")
@@ -291,7 +291,7 @@ class Daemon:
 
     @cached_property
     def _gate(self) -> ScopeGate:
-        from daemon.scope.gate import ScopeGate  # late: it imports the manager
+        from daemon.access.stack.gate import ScopeGate  # late: it imports the manager
 
         return ScopeGate(self._swarm.manager, self._engine.store.index, self._engine.registries, self._volumes.api)
 

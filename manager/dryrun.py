@@ -5,11 +5,11 @@ from __future__ import annotations
 from typing import Any
 
 from manager import operations as ops
+from manager.access.stack.transactions import with_scoped
 from manager.allocator.loop import Allocator
 from manager.controlapi.mutations import Mutations
 from manager.controlapi.secrets import DependencyMutations
 from manager.forward import in_scope
-from manager.scope.transactions import with_scoped
 from manager.store.store import Store
 
 

@@ -28,6 +28,7 @@ from ca.tokens import new_token
 from manager import operations as ops
 from manager import releasegate
 from manager.access import mutations as access_mutations
+from manager.access.stack.transactions import with_scoped
 from manager.alerts import mutations as alert_mutations
 from manager.alerts import relay
 from manager.alerts.loop import QUORUM_ALERTS, LeaderMailboxes, Notifier, QuorumMailboxes, heartbeats
@@ -61,7 +62,6 @@ from manager.problems.nodehealth import NodeHealth
 from manager.problems.problemlist import PROBLEM_TIMES, ProblemList
 from manager.problems.rules import Split
 from manager.scheduler.loop import Scheduler
-from manager.scope.transactions import with_scoped
 from manager.site import mutations as site_mutations
 from manager.stacks import mutations as stack_mutations
 from manager.store.store import Store

@@ -16,13 +16,13 @@ from api.types.secret import Dependency
 from api.types.swarm import Mount
 from base.clock import NS
 from base.incremental import Merged, Seen
+from manager.access.stack.tasks import confined
 from manager.dispatcher.assignments import difference, is_wanted
 from manager.dispatcher.draining import POLL_S, Draining, is_stopping
 from manager.dispatcher.networks import NetworkState, NodeInputs, NodeNetworks, network_difference, networks_of
 from manager.dispatcher.secrets import difference as payload_difference
 from manager.dispatcher.secrets import needed
 from manager.labels.stopdelay import stop_delay_ns
-from manager.scope.tasks import confined
 from manager.store.view import View
 
 TASKS_PER_MESSAGE = 500

@@ -71,7 +71,7 @@ def routes(backend: Callable[[], StackBackend], images: ImagePinner) -> list[Rou
         return reply(request, await backend().version_key(text(request, "stack"), is_admin=is_admin(request)))
 
     async def grant_check(request: web.Request) -> web.StreamResponse:
-        """Only a stack's certificate needs grants, and `daemon.scope` has refused it if one is missing."""
+        """Only a stack's certificate needs grants, and `daemon.access.stack` has refused it if one is missing."""
         backend()
         return empty()
 

@@ -15,9 +15,9 @@ from api.types.volumepeers import VolumeInfo
 from api.types.volumesets import OldCopy, OldCopyKind, Progress, Transfer, TransferKind, VolumeSet
 from api.types.volumeviews import BackupView, CopyProgress, StandbyView, SwarmVolume, TransferView
 from base.clock import NS, rfc3339nano
+from manager.access.stack.labels import PROJECT_LABEL
 from manager.data import origins
 from manager.labels.volumelabels import bind_sources, volume_names
-from manager.scope.labels import PROJECT_LABEL
 from manager.store.view import View
 from manager.volumes.locations import constrained_with
 from manager.volumes.membership import may_run

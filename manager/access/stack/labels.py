@@ -11,10 +11,10 @@ from api.rules.grants import Need, never
 from api.rules.references import VERSION_OF, Reference, in_labels
 from api.types.labels import STACK_LABEL
 from api.types.swarm import ServiceSpec
+from manager.access.stack import references, sizes
+from manager.access.stack.ownership import Ownership, stack_of
 from manager.labels import dependson
 from manager.labels.names import NAMESPACE, is_service_label
-from manager.scope import references, sizes
-from manager.scope.ownership import Ownership, stack_of
 
 FREE: Final = frozenset(
     "backup backup.check backup.command backup.keep backup.timezone backup.zone canary disposable dns drain-timeout "  # noqa: SIM905

@@ -12,7 +12,7 @@ from api.server.http import Route
 from api.types.stacks import ONE_OFF_LABEL
 from cli.swarm.access import gitexclude
 from cli.swarm.deploy.checks.grants import planned_build
-from tests.unit.scope.world import container, merged, named, spec, world_in
+from tests.unit.stackaccess.world import container, merged, named, spec, world_in
 
 pytestmark = pytest.mark.virtual_time
 CHECK = "/swarm/stacks/shop/grant-check"

@@ -13,9 +13,9 @@ from api.rules.grants import Need, Scope, never, registry_needs
 from api.types.auth import AuthConfig
 from api.types.objects import Service
 from api.types.swarm import BUILD_REPOSITORY, ServiceSpec
-from manager.scope.labels import PROJECT_LABEL
-from manager.scope.ownership import ImageUse, Ownership, image_of
-from manager.scope.specs import needs_of_image, specs_of_tasks
+from manager.access.stack.labels import PROJECT_LABEL
+from manager.access.stack.ownership import ImageUse, Ownership, image_of
+from manager.access.stack.specs import needs_of_image, specs_of_tasks
 from worker.distribution.local import parsed
 from worker.engine.builder.scope import is_built_by
 from worker.engine.images.model import BUILT_IN, Index, labels_of

@@ -14,7 +14,7 @@ from api.types.access import ClientBody, GrantsBody
 from api.types.labels import STACK_LABEL
 from api.types.volumeviews import SwarmVolume, SwarmVolumes
 from cli.swarm.access.context import new_key
-from daemon.scope.gate import ScopeGate
+from daemon.access.stack.gate import ScopeGate
 from manager import operations as ops
 from manager.store.tables import TABLES
 from tests.unit.manager.client import Client, NoLocalImages

@@ -11,7 +11,7 @@ from api.rules import httplabels
 from api.rules.grants import FIXED_PLACEHOLDER, Need
 from api.types.objects import SwarmNetwork
 from api.types.swarm import ContainerSpec, NetworkSpec
-from manager.scope.ownership import Ownership
+from manager.access.stack.ownership import Ownership
 
 NETWORKS_BYTES_MAX: Final = 500_000
 TEMPLATE_MAX: Final = 255

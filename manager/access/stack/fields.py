@@ -16,13 +16,13 @@ from api.types.base import fields_of
 from api.types.mountsharing import is_anonymous
 from api.types.network import OPTION_MTU
 from api.types.secret import DependencySpec, SecretBody
+from manager.access.stack import labels, references, sizes
+from manager.access.stack.ownership import Ownership, may_coincide, mounts_of
+from manager.access.stack.tasks import added_capabilities
+from manager.access.stack.volumes import for_mount
 from manager.controlapi.ports import check_free
 from manager.controlapi.validate import attachments
 from manager.cron.schedule import is_cronjob_image
-from manager.scope import labels, references, sizes
-from manager.scope.ownership import Ownership, may_coincide, mounts_of
-from manager.scope.tasks import added_capabilities
-from manager.scope.volumes import for_mount
 from manager.spec.logins import registry_of
 
 Rule = Callable[[Ownership, Any], Iterable[Need]]

@@ -25,14 +25,14 @@ from api.types.objects import Service
 from api.types.servicestatus import PlanRequest
 from api.types.swarm import BUILD_REPOSITORY
 from api.types.volumeviews import RemovalBody, SwarmVolume
-from daemon.scope.beforebuild import find_needs
-from daemon.scope.images import ScopedImages
+from daemon.access.stack.beforebuild import find_needs
+from daemon.access.stack.images import ScopedImages
+from manager.access.stack import specs
+from manager.access.stack.labels import PROJECT_LABEL
+from manager.access.stack.ownership import Ownership, stack_of
+from manager.access.stack.volumes import needs_of_existing
 from manager.controlapi.lookup import find_service, find_task
 from manager.controlapi.networks import find_network
-from manager.scope import specs
-from manager.scope.labels import PROJECT_LABEL
-from manager.scope.ownership import Ownership, stack_of
-from manager.scope.volumes import needs_of_existing
 from worker.engine.builder.scope import is_built_by
 from worker.engine.images.model import no_such_image
 from worker.engine.images.reference import combine, parse
@@ -57,7 +57,7 @@ async def public(call: Call) -> web.StreamResponse:
 
 
 async def by_leader(call: Call) -> web.StreamResponse:
-    """The handler acts only through operations, which `manager.scope` checks."""
+    """The handler acts only through operations, which `manager.access.stack` checks."""
     return await call.work()
 
 

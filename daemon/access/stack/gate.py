@@ -22,19 +22,19 @@ from api.types.secret import Config, Secret
 from api.types.stacks import ONE_OFF_LABEL
 from api.types.swarm import IMAGE_ID_LABEL, ServiceSpec
 from api.types.volumeviews import SwarmVolume
-from daemon.scope.images import ScopedImages
-from daemon.scope.routes import RULES, Call
+from daemon.access.stack.images import ScopedImages
+from daemon.access.stack.routes import RULES, Call
 from manager import canary
 from manager import operations as ops
+from manager.access.stack.fields import needs_of
+from manager.access.stack.ownership import Ownership, client_of, image_of, mounts_of, stack_of
+from manager.access.stack.references import new_name
+from manager.access.stack.specs import is_unchanged, specs_of_tasks
+from manager.access.stack.volumes import needs_of_mounts
 from manager.controlapi.lookup import find_service
 from manager.forward import scoping
 from manager.images.pins import with_pin
 from manager.manager import Manager
-from manager.scope.fields import needs_of
-from manager.scope.ownership import Ownership, client_of, image_of, mounts_of, stack_of
-from manager.scope.references import new_name
-from manager.scope.specs import is_unchanged, specs_of_tasks
-from manager.scope.volumes import needs_of_mounts
 from worker.distribution.local import parsed
 from worker.engine.builder.cache import build_key
 from worker.engine.images.model import Index

@@ -19,11 +19,11 @@ from api.types.objects import Task
 from api.types.secret import DependencySpec, SecretBody
 from api.types.stacks import RevisionBody
 from api.types.swarm import IMAGE_ID_LABEL, NetworkSpec, PinnedImage, ServiceSpec
-from daemon.scope import routes
+from daemon.access.stack import routes
+from manager.access.stack import labels
+from manager.access.stack.fields import FIELDS, Fields
 from manager.labels import names
-from manager.scope import labels
-from manager.scope.fields import FIELDS, Fields
-from tests.unit.scope.world import BLOG_IMAGE, PUBLIC, container, merged, named, spec, world_in
+from tests.unit.stackaccess.world import BLOG_IMAGE, PUBLIC, container, merged, named, spec, world_in
 from worker.engine.builder import scope as builds
 
 pytestmark = pytest.mark.virtual_time
@@ -152,7 +152,9 @@ def test_every_field_of_a_spec_has_a_class_and_each_rule_a_violation():
     specs = inspect.multi_type_info([ServiceSpec, NetworkSpec, DependencySpec, SecretBody])
     for struct in {struct for kind in specs for struct in structs_below(kind)} - {PinnedImage}:  # no client sets that
         fields = FIELDS.get(struct, Fields(""))
-        assert sorted([*fields.free, *fields.rules]) == sorted(struct.__struct_fields__), "see manager/scope/fields.py"
+        assert sorted([*fields.free, *fields.rules]) == sorted(struct.__struct_fields__), (
+            "see manager/access/stack/fields.py"
+        )
     restricted = {f"{struct.__name__}.{name}" for struct, fields in FIELDS.items() for name in fields.rules}
     assert restricted == {*SERVICES, *NETWORKS, *FILES}
 
@@ -161,7 +163,9 @@ def test_every_label_is_free_or_has_a_violation():
     known = {*names.NAMES, names.FOLLOW, *names.FAMILIES, *(runoptions.PREFIX + name for name in runoptions._OPTIONS)}
     known -= {runoptions.PREFIX, httplabels.ROUTE}
     restricted = set(map(labels.key_of, LABELS))
-    assert sorted(map(labels.key_of, known)) == sorted([*labels.FREE, *restricted]), "see manager/scope/labels.py"
+    assert sorted(map(labels.key_of, known)) == sorted([*labels.FREE, *restricted]), (
+        "see manager/access/stack/labels.py"
+    )
     assert restricted >= labels.NAMING
 
 
@@ -235,7 +239,7 @@ async def test_every_field_of_a_revision_and_a_data_plan_has_a_class(tmp_path):
     of_data = {"Unselected": [spec("blog_web")], "Leaving": ["blog_web"], "Removed": ["blog_web"]}
     of_data["Counts"] = {"blog_web": 2}
     fields = {name for kind in (RevisionBody, DataRequest, DataService) for name in kind.__struct_encode_fields__}
-    assert fields == {*free, *of_service, *of_data, "Services", "Data"}, "see manager/scope/specs.py"
+    assert fields == {*free, *of_service, *of_data, "Services", "Data"}, "see manager/access/stack/specs.py"
     requests = [{"Services": [{"Spec": spec(), name: value}]} for name, value in of_service.items()]
     async with world_in(tmp_path) as world:
         for data in (*requests, *({name: value} for name, value in of_data.items())):

@@ -13,11 +13,11 @@ from api.types.stacks import StackLock, StackRevision
 from api.types.volumelocations import DataLocation
 from manager import canary
 from manager import operations as ops
+from manager.access.stack import sizes, specs
+from manager.access.stack.fields import needs_of
+from manager.access.stack.ownership import ImageUse, Ownership, stack_of
 from manager.controlapi import networks, secrets
 from manager.controlapi.lookup import find_service
-from manager.scope import sizes, specs
-from manager.scope.fields import needs_of
-from manager.scope.ownership import ImageUse, Ownership, stack_of
 from manager.spec import protection
 from manager.store.store import Batch, Store, checking
 from manager.store.tables import TABLES

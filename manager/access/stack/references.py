@@ -9,8 +9,8 @@ from api.rules.grants import FIXED_PLACEHOLDER, Need, never
 from api.types.objects import Attachment, Service, SwarmNetwork
 from api.types.secret import Kind
 from api.types.swarm import NetworkAttachmentConfig, ServiceSpec
+from manager.access.stack.ownership import Ownership
 from manager.labels.follow import stem
-from manager.scope.ownership import Ownership
 
 
 def new_name(owner: Ownership, name: str) -> Iterator[Need]:

@@ -15,11 +15,11 @@ from api.types.dataplan import DataRequest
 from api.types.objects import Service
 from api.types.secret import DependencySpec, Kind
 from api.types.swarm import EndpointSpec, NetworkSpec, ServiceSpec
+from manager.access.stack import references, sizes
+from manager.access.stack.fields import needs_of
+from manager.access.stack.ownership import ImageUse, Ownership, image_of, stack_of
 from manager.controlapi import networks, secrets, validate
 from manager.revisions import needed_specs
-from manager.scope import references, sizes
-from manager.scope.fields import needs_of
-from manager.scope.ownership import ImageUse, Ownership, image_of, stack_of
 from manager.spec.specequal import specs_equal
 
 _NO_PRIVILEGES: Final = (

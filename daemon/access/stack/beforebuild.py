@@ -15,11 +15,11 @@ from api.server.convert.overlay import network_spec
 from api.types.access import GrantCheck, PlannedBuild
 from api.types.swarm import Mount, ServiceSpec
 from api.types.volumeviews import SwarmVolume
-from daemon.scope.images import ScopedImages
-from manager.scope import references, specs
-from manager.scope.fields import needs_of
-from manager.scope.ownership import Ownership, mounts_of
-from manager.scope.volumes import needs_of_mounts
+from daemon.access.stack.images import ScopedImages
+from manager.access.stack import references, specs
+from manager.access.stack.fields import needs_of
+from manager.access.stack.ownership import Ownership, mounts_of
+from manager.access.stack.volumes import needs_of_mounts
 from worker.distribution.local import parsed
 from worker.engine.builder.contexts import named_context
 from worker.engine.builder.dockerfile.budget import Budget

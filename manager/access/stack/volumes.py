@@ -9,7 +9,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from api.rules.grants import FIXED_PLACEHOLDER, Need
 from api.types.swarm import Mount
 from api.types.volumeviews import SwarmVolume
-from manager.scope.ownership import Ownership
+from manager.access.stack.ownership import Ownership
 
 
 def needs_of_existing(owner: Ownership, source: str, rows: Sequence[SwarmVolume]) -> Iterator[Need]:

@@ -18,15 +18,15 @@ from cli.swarm.access.context import new_key
 from daemon.swarm.imagepins import _stored_login
 from manager import operations as ops
 from manager.access.expiry import NOTICE_NS, expiry_problems
+from manager.access.stack.ownership import ImageUse, Ownership
+from manager.access.stack.specs import check_new_dependency
+from manager.access.stack.tasks import confined
 from manager.images.pins import with_pin
-from manager.scope.ownership import ImageUse, Ownership
-from manager.scope.specs import check_new_dependency
-from manager.scope.tasks import confined
 from manager.stacks import history
 from manager.store.transitions import Component
 from tests.support.waiting import eventually
-from tests.unit.scope.test_classes import mount
-from tests.unit.scope.world import BLOG_IMAGE, PUBLIC, container, merged, named, spec, world_in
+from tests.unit.stackaccess.test_classes import mount
+from tests.unit.stackaccess.world import BLOG_IMAGE, PUBLIC, container, merged, named, spec, world_in
 from worker.distribution.local import parsed
 
 pytestmark = pytest.mark.virtual_time
@@ -176,7 +176,7 @@ async def test_the_approval_of_a_registry_expires_and_belongs_to_one_certificate
         await world.manager.access.revoke("ci")
         await world.manager.access.add("ci", ClientBody(role="stack", stack="shop", request=new_key()[1], address="m"))
         assert not await world.gate.images("ci").is_in_registry(by_digest, None)
-        monkeypatch.setattr("daemon.scope.images.VERIFIED_S", 0)
+        monkeypatch.setattr("daemon.access.stack.images.VERIFIED_S", 0)
         assert not await images.is_in_registry(by_digest, None)
 
 
