@@ -64,6 +64,16 @@ from daemon.background import Background
 from daemon.config.settings import Config
 from daemon.debug import Debug
 from daemon.engine import Engine
+from daemon.features.accesslog import AccessLogs
+from daemon.features.audit.log import AuditLog
+from daemon.features.containers.api import SwarmWideApi
+from daemon.features.deploychecks import responses
+from daemon.features.deploychecks.listeners import SwarmListeners
+from daemon.features.history.service import SwarmHistory
+from daemon.features.history.store import HistoryStore
+from daemon.features.hostchecks.loop import HostChecks
+from daemon.features.logsearch import SwarmLogSearch
+from daemon.features.volumes.loader import SwarmVolumes
 from daemon.gc import GarbageCollection
 from daemon.listeners import (
     forget_sockets,
@@ -78,16 +88,6 @@ from daemon.networks import Networks
 from daemon.recovery import Recovery
 from daemon.reloading import LiveSettings
 from daemon.selftest import SelfTest
-from daemon.services.accesslog import AccessLogs
-from daemon.services.audit.log import AuditLog
-from daemon.services.containers.api import SwarmWideApi
-from daemon.services.deploychecks import responses
-from daemon.services.deploychecks.listeners import SwarmListeners
-from daemon.services.history.service import SwarmHistory
-from daemon.services.history.store import HistoryStore
-from daemon.services.hostchecks.loop import HostChecks
-from daemon.services.logsearch import SwarmLogSearch
-from daemon.services.volumes.loader import SwarmVolumes
 from daemon.site.loader import Site
 from daemon.swarm.executor import remove_task_containers, task_engine
 from daemon.swarm.images import SwarmImages

@@ -15,7 +15,7 @@ from api.types.debug import (
     TaskMove,
 )
 from api.types.wireguard import Phase, WireGuardReport
-from daemon.services.hostchecks.loop import HostChecks
+from daemon.features.hostchecks.loop import HostChecks
 from daemon.swarm.swarm import Swarm
 from worker.engine.networks.controller import NetworkController
 

@@ -155,13 +155,13 @@ SECTIONS: dict[str, list[Limit]] = {
         Limit("the longest silence", "manager.alerts.validate.SILENCE_MAX_S", seconds),
     ],
     "History and logs": [
-        Limit("the age of entries in the timeline", "daemon.services.history.database.KEPT_NS", nanoseconds),
-        Limit("the interval of usage samples", "daemon.services.history.usage.SAMPLE_S", seconds),
+        Limit("the age of entries in the timeline", "daemon.features.history.database.KEPT_NS", nanoseconds),
+        Limit("the interval of usage samples", "daemon.features.history.usage.SAMPLE_S", seconds),
         Limit("logs of removed tasks on a node", "worker.tasklogs.retention.LOGS_MAX", count),
         Limit("one such log, before compression", "worker.tasklogs.archive.LOG_BYTES_MAX", size),
         Limit("concurrent log searches on a node", "worker.tasklogs.search.SEARCHES_MAX", count),
         Limit("the CPU time of a log search", "worker.tasklogs.scan.CPU_S", seconds),
-        Limit("a file of the audit log", "daemon.services.audit.files.FILE_BYTES", size),
+        Limit("a file of the audit log", "daemon.features.audit.files.FILE_BYTES", size),
     ],
     "Access": [
         Limit("a client certificate's lifetime (`--days`)", "api.types.access.DAYS", days),

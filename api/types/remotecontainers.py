@@ -1,4 +1,4 @@
-"""Messages with which a manager reaches the containers of other nodes (`daemon.services.containers`)."""
+"""Messages with which a manager reaches the containers of other nodes (`daemon.features.containers`)."""
 
 from __future__ import annotations
 

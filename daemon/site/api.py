@@ -23,7 +23,7 @@ from api.types.site import (
     SiteSource,
 )
 from api.types.volumeorders import Repository
-from daemon.services.volumes.api import VolumeApi
+from daemon.features.volumes.api import VolumeApi
 from daemon.site import state
 from daemon.site.backups import check_identity
 from daemon.site.host import Host

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Final
 
 from daemon.config.settings import Config
 from daemon.engine import Engine
-from daemon.services.volumes.loader import SwarmVolumes
+from daemon.features.volumes.loader import SwarmVolumes
 from daemon.swarm.images import SwarmImages
 
 if TYPE_CHECKING:

@@ -21,7 +21,7 @@ from api.types.site import (
     SiteSnapshotView,
 )
 from api.types.volumeorders import Repository
-from daemon.services.volumes.api import VolumeApi
+from daemon.features.volumes.api import VolumeApi
 from daemon.site import state
 from daemon.site.host import Host
 from daemon.site.repository import SiteRepository

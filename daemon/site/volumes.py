@@ -18,7 +18,7 @@ from api.types.volumeorders import Repository
 from api.types.volumepeers import Snapshot
 from api.types.volumesets import Member, VolumeSet
 from api.types.volumeviews import BackupBody, PathsBody
-from daemon.services.volumes.api import PATHS_MAX, VolumeApi
+from daemon.features.volumes.api import PATHS_MAX, VolumeApi
 from daemon.site.repository import SiteRepository
 from manager.labels.volumelabels import inherits_repository
 from manager.manager import Manager

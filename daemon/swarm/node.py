@@ -113,7 +113,7 @@ class SwarmMember:
         self.error = ""
         """The reason for the manager's end."""
         self.findings: list[HostFinding] = []
-        """From `daemon.services.hostchecks`, for heartbeats."""
+        """From `daemon.features.hostchecks`, for heartbeats."""
         self._directory = directory
         self._clock = clock
         self._emit = emit

@@ -195,7 +195,7 @@ def serving_nodes(view: View, volume_set: VolumeSet) -> tuple[list[str], dict[st
     ranked, refused = rank_nodes(wanted, view.all(Node), others)
     refused = _nodes_of_other_writers(view, wanted) | refused
     # Once the node is lost, a user may have copied the directory.
-    # `daemon.services.volumes.directories` asks the target.
+    # `daemon.features.volumes.directories` asks the target.
     directory = locations.needed_directory(view, volume_set)
     if directory and is_ready(view.get(Node, volume_set.node_id)):
         refused |= {node_id: directory for node_id in ranked if node_id != volume_set.node_id}

@@ -8,7 +8,7 @@ import msgspec
 
 from base.clock import NS
 from cli.host.doctor.findings import Finding, fault, ok, warning
-from daemon.services.hostchecks import rules
+from daemon.features.hostchecks import rules
 
 DAY_NS = 24 * 3600 * NS
 GIB = 1 << 30

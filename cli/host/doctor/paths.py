@@ -6,7 +6,7 @@ from collections.abc import Iterator, Sequence
 
 from api.types.system import StalledPath
 from cli.host.doctor.findings import Finding, fault
-from daemon.services.hostchecks import rules
+from daemon.features.hostchecks import rules
 
 
 def judge(stalled: Sequence[StalledPath]) -> Iterator[Finding]:

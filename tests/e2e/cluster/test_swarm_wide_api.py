@@ -18,7 +18,7 @@ from typing import Any
 
 import pytest
 
-from daemon.services.containers.nodes import WAIT_S
+from daemon.features.containers.nodes import WAIT_S
 from lab import swarm
 from lab.lab import Lab, running
 from tests.e2e.client import Docker, Today

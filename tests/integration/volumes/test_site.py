@@ -21,7 +21,7 @@ from api.types.site import SiteForgetBody, SiteRestoreBody, SiteSettingsBody, Si
 from api.types.swarm import GlobalService, Mount, PinnedImage, RestartPolicy, ServiceMode
 from base.supervise import alongside
 from cli.swarm.access.context import new_key
-from daemon.services.volumes.api import VolumeApi
+from daemon.features.volumes.api import VolumeApi
 from daemon.site import restore as restore_module
 from daemon.site.api import SiteApi
 from daemon.site.backups import while_leading

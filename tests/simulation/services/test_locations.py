@@ -23,8 +23,8 @@ from api.types.volumesets import TransferKind
 from api.types.volumeviews import BackupBody, BackupView
 from base.clock import NS
 from cli.swarm import volumetext
-from daemon.services.volumes import listing
-from daemon.services.volumes.api import VolumeApi
+from daemon.features.volumes import listing
+from daemon.features.volumes.api import VolumeApi
 from manager import operations as ops
 from manager.configrollout import ConfigRollout
 from manager.migrations.store import migrate

@@ -59,7 +59,7 @@ from worker.engine.volumes.store import VolumeStore
 API_PORT = 2375
 HAS_SITE_BACKUP = importlib.util.find_spec("api.server.routers.site") is not None
 """The simulation also runs release 0.3.1, which has none."""
-VOLUMES_PACKAGE = "daemon.services.volumes" if HAS_SITE_BACKUP else "daemon.volumes"
+VOLUMES_PACKAGE = "daemon.features.volumes" if HAS_SITE_BACKUP else "daemon.volumes"
 """The second is its name in release 0.3.1."""
 SwarmVolumes = importlib.import_module(f"{VOLUMES_PACKAGE}.loader").SwarmVolumes
 

@@ -21,7 +21,7 @@ def routes(world, cluster):
     """The endpoints of the product, with this module in place of its sockets. Release 0.3.1 has none."""
     try:
         from api.server.routers import deploychecks
-        from daemon.services.deploychecks import responses
+        from daemon.features.deploychecks import responses
     except ImportError:
         return []
 

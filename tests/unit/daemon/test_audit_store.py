@@ -11,9 +11,9 @@ from msgspec.structs import replace
 
 from api.types.audit import AuditEntry, AuditQuery
 from base.clock import timestamp
-from daemon.services.audit import files, store
-from daemon.services.audit.files import RotatedLog
-from daemon.services.audit.store import AuditStore
+from daemon.features.audit import files, store
+from daemon.features.audit.files import RotatedLog
+from daemon.features.audit.store import AuditStore
 
 
 def entry(number: int, name: str = "shop_web", action: str = "service.update") -> AuditEntry:

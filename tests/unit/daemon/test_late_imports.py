@@ -11,7 +11,7 @@ SINGLE_HOST = ["daemon.process", "daemon.daemon"]
 WORKER = [
     "daemon.swarm.membership",
     "daemon.swarm.imagepins",
-    "daemon.services.history.recorder",
+    "daemon.features.history.recorder",
     "worker.volumes.agent",
 ]
 

@@ -8,7 +8,7 @@ from types import SimpleNamespace
 import pytest
 
 from api.errors import Unavailable
-from daemon.services.nodeservice import ask_all
+from daemon.features.nodeservice import ask_all
 
 
 @pytest.mark.virtual_time

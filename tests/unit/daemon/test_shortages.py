@@ -10,7 +10,7 @@ from api.rules.descriptions import description, problem_reason
 from api.types.container import HostConfig
 from api.types.swarm import ContainerSpec, Mount, ResourceRequirements, Resources, TaskSpec
 from api.types.victims import BUILD_STEP, HOST_OUT_OF_MEMORY, oom_score_of
-from daemon.services.hostchecks import shortages
+from daemon.features.hostchecks import shortages
 from worker.engine.containers.model import BUILD_LABEL
 
 

@@ -17,8 +17,8 @@ from api.server.access.identity import Identity, Role, lowered
 from api.server.requestkeys import IDENTITY
 from api.types.access import ROLE_HEADER
 from base.supervise import alongside
-from daemon.services.containers.api import SwarmWideApi
-from daemon.services.containers.forward import role_headers
+from daemon.features.containers.api import SwarmWideApi
+from daemon.features.containers.forward import role_headers
 
 CHUNKED = b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n"
 

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from api.types.dataplan import DataRequest, DataService
 from api.types.volumelocations import LOCATION_LABEL
-from daemon.services.volumes import survey
+from daemon.features.volumes import survey
 from manager.data import records
 from tests.unit.data.stacks import Swarm, at, copy, specs_of, stack_of, texts
 

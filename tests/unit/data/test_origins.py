@@ -16,7 +16,7 @@ from api.types.volumepeers import Snapshot, VolumeInfo
 from api.types.volumesets import OtherCopy, Standby, TransferKind, VolumeSet
 from api.types.volumeviews import BackupBody
 from base.clock import NS
-from daemon.services.volumes import listing, snapshotchoice
+from daemon.features.volumes import listing, snapshotchoice
 from manager.data import origins
 from manager.site import coverage
 from manager.volumes import backups, identity, membership, requests, standby, transfers

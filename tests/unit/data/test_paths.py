@@ -13,7 +13,7 @@ from api.types.objects import Service, Task, TaskState, TaskStatus
 from api.types.swarm import ConfigReference, FileTarget, ReplicatedJob, ServiceMode
 from api.types.volumesets import VolumeSet
 from cli.swarm.deploy.plan import dataplan
-from daemon.services.volumes import survey
+from daemon.features.volumes import survey
 from manager.data import records
 from manager.data.plan.admit import admit, begin
 from manager.data.plan.state import Survey

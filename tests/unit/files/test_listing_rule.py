@@ -17,7 +17,7 @@ ALLOWED = (
     "worker/volumes/checksums/",
     # The daemon's own files.
     "daemon/codesnapshot.py",
-    "daemon/services/history/store.py",
+    "daemon/features/history/store.py",
     "daemon/swarm/state.py",
     "worker/engine/containers/dockerpaths.py",
     "worker/engine/containers/lifecycle/restore.py",

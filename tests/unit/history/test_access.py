@@ -10,9 +10,9 @@ from api.rpc.server import Subject
 from api.rpc.swarm_methods import MANAGER, WORKER
 from base.clock import SystemClock
 from base.supervise import alongside
-from daemon.services.history.service import SwarmHistory
-from daemon.services.history.store import HistoryStore
-from daemon.services.logsearch import SwarmLogSearch
+from daemon.features.history.service import SwarmHistory
+from daemon.features.history.store import HistoryStore
+from daemon.features.logsearch import SwarmLogSearch
 from worker.engine.events.bus import EventBus
 from worker.tasklogs.search import LogSearcher
 

@@ -12,9 +12,9 @@ from api.types.swarm import ContainerSpec, PinnedImage, RestartPolicy, TaskSpec
 from api.types.volumeidentity import Member
 from api.types.volumesets import VolumeSet
 from base.clock import NS, rfc3339nano
-from daemon.services.history.entries import of_changes
-from daemon.services.history.merge import merged
-from daemon.services.history.problems import ProblemTracker
+from daemon.features.history.entries import of_changes
+from daemon.features.history.merge import merged
+from daemon.features.history.problems import ProblemTracker
 from manager.store.memory import Change
 from manager.store.view import View
 from tests.unit.manager import make

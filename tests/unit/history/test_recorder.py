@@ -7,7 +7,7 @@ import pytest
 
 from api.errors import Unavailable
 from base.clock import SystemClock
-from daemon.services.history.recorder import PROMOTION_S, record_timeline
+from daemon.features.history.recorder import PROMOTION_S, record_timeline
 
 pytestmark = pytest.mark.virtual_time
 

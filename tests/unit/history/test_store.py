@@ -7,10 +7,10 @@ from api.errors import Internal
 from api.types.history import PROBLEM, TASK, HistoryQuery, TimelineEntry, TimelineQuery, Usage
 from api.types.usage import CounterSample, RequestCounts
 from base.clock import NS, SystemClock
-from daemon.services.history import database, merge
-from daemon.services.history.database import Database
-from daemon.services.history.store import DIRECTORY, FILE, HistoryStore
-from daemon.services.history.usage import NODE, Reading, between, query_of
+from daemon.features.history import database, merge
+from daemon.features.history.database import Database
+from daemon.features.history.store import DIRECTORY, FILE, HistoryStore
+from daemon.features.history.usage import NODE, Reading, between, query_of
 
 HOUR, DAY = 3600, 86400
 NOW = 1000 * DAY

@@ -15,7 +15,7 @@ from api.types.overview import FAULT, WARNING, Problem, flattened
 from api.types.swarm import ReplicatedJob, RestartPolicy, ServiceMode
 from api.types.usage import NodeUsage, ProxyUsage
 from base.clock import NS
-from daemon.services.hostchecks import rules, shortages
+from daemon.features.hostchecks import rules, shortages
 from manager.dispatcher import absences
 from manager.orchestrator.slots import Slot, make_task
 from manager.problems.causes import grouped

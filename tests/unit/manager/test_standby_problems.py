@@ -11,7 +11,7 @@ from api.types.overview import FAULT, WARNING
 from api.types.volumesets import Member, Phase, Standby, Transfer, TransferKind, VolumeSet
 from base.clock import NS
 from cli.swarm import volumetext
-from daemon.services.volumes.listing import transfer_view
+from daemon.features.volumes.listing import transfer_view
 from manager.data.volumesets import placement
 from tests.unit.manager import make
 from tests.unit.manager.test_incidents import listed, with_labels

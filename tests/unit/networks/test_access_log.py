@@ -9,8 +9,8 @@ import pytest
 
 from api.errors import Unavailable
 from api.types.accesslog import AccessPage, AccessQuery
-from daemon.services import accesslog
-from daemon.services.accesslog import Source, merged
+from daemon.features import accesslog
+from daemon.features.accesslog import Source, merged
 from worker.engine.networks.httpproxy import logfiles
 from worker.engine.networks.httpproxy.logfiles import LogFiles
 

@@ -12,7 +12,7 @@ from api.types.objects import Service
 from api.types.swarm import ServiceSpec
 from api.types.volumepeers import Snapshot
 from api.types.volumeviews import BackupBody
-from daemon.services.volumes.snapshotchoice import MANUAL, choose
+from daemon.features.volumes.snapshotchoice import MANUAL, choose
 
 SLOTS = {1: SlotStatus(created_at=1), 2: SlotStatus(created_at=2, removed_at=3)}
 

@@ -20,7 +20,7 @@ from api.types.system import SwarmInfo
 from base.clock import NS
 from cli.host.doctor.findings import Finding, Level
 from cli.host.doctor.swarm import Reached, SwarmFacts, judge
-from daemon.services.hostchecks import rules
+from daemon.features.hostchecks import rules
 
 NOW = 1_800_000_000 * NS
 CHECK = NodeCheck(clock=None, network_lag=0, managers=[], clocks={})

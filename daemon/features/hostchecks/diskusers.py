@@ -1,0 +1,67 @@
+"""Finds out who has the space of a disk that is nearly full."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+from msgspec import UNSET
+
+from api.errors import ShoalError
+from api.types.usage import HostFinding
+from daemon.engine import Engine
+from daemon.features.hostchecks import shortages
+from daemon.features.hostchecks.meter import KILL_MEMORY_S
+
+LOOK_S: Final = 5.0
+PAUSE_S: Final = 30.0
+PAUSE_FACTOR: Final = 20
+"""Measuring reads every directory of every volume. So the pause after it is this many times as long as it took."""
+
+
+class DiskUsers:
+    def __init__(self, engine: Engine) -> None:
+        self._engine = engine
+        self._users: shortages.Amounts = {}
+
+    def findings(self) -> Iterator[HostFinding]:
+        pressure = self._engine.disk_pressure
+        cleared: dict[str, float] = {}
+        for layer in pressure.cleared:
+            if time.monotonic() - layer.at < KILL_MEMORY_S:
+                user = shortages.user_of(layer.record)
+                cleared[user] = max(cleared.get(user, 0), layer.size)
+        return shortages.disk(self._users if pressure.tight else {}, cleared)
+
+    async def run(self) -> None:
+        due = 0.0
+        while True:
+            await asyncio.sleep(LOOK_S)
+            if not self._engine.disk_pressure.tight:
+                self._users = {}
+            elif (began := time.monotonic()) >= due:
+                with suppress(ShoalError, OSError):  # the problem is reported without its users
+                    self._users = await self._measure()
+                due = time.monotonic() + max(PAUSE_S, PAUSE_FACTOR * (time.monotonic() - began))
+
+    async def _measure(self) -> shortages.Amounts:
+        usage = await self._engine.usage.of(("container", "volume", "image", "build-cache"))
+        layers = {summary.id: summary.size_rw or 0 for summary in usage.containers or ()}
+        logs = self._engine.containers.log_files()
+        log_sizes = await asyncio.to_thread(_log_sizes, [path for _, path in logs])
+        users = shortages.summed(
+            (record, layers.get(record.id, 0) + size) for (record, _), size in zip(logs, log_sizes, strict=True)
+        )
+        for volume in usage.volumes or ():
+            if volume.usage_data is not UNSET:
+                users[f"volume {volume.name}"] = volume.usage_data.size
+        return users | {"images": usage.layers_size, "the build cache": usage.builder_size}
+
+
+def _log_sizes(logs: Sequence[Path]) -> list[int]:
+    """Each with its rotated parts."""
+    return [sum(part.stat().st_size for part in log.parent.glob(f"{log.name}*")) for log in logs]

@@ -1,0 +1,64 @@
+"""What the nodes must be asked before a deployment, and their responses as the plan needs them. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+
+from api.types.dataplan import DataRequest
+from api.types.objects import Node, Service
+from api.types.volumepeers import VolumeInfo
+from api.types.volumesets import VolumeSet
+from api.types.volumeviews import SwarmVolume
+from daemon.features.volumes import listing
+from manager.data.places import is_path, of_slot, places_of, replicas_of, slots_of
+from manager.data.plan import paths
+from manager.data.plan.state import Plan, Survey
+from manager.store.view import View
+
+
+def places(view: View, stack: str, request: DataRequest) -> tuple[list[str], list[str]]:
+    """Return the volumes and directories, and the subdirectories of volumes.
+
+    Those of the deployment come first. The other services' directories may be the same under another name.
+    """
+    plan = Plan(view, Survey(), stack, request)
+    own = [(place.name, service.replicas) for service in plan.services for place in service.places]
+    own += [(mount.place, record.replicas) for record in plan.records.values() for mount in record.mounts]
+    if not own:
+        return [], []
+    subdirectories = paths.subdirectories(plan)
+    others = [(place.name, replicas_of(other.spec)) for other in view.all(Service) for place in places_of(other.spec)]
+    names = [of_slot(name, slot) for name, replicas in own for slot in slots_of(replicas)]
+    names += filter(is_path, subdirectories)
+    names += [of_slot(name, slot) for name, replicas in others if is_path(name) for slot in slots_of(replicas)]
+    return list(dict.fromkeys(names)), [name for name in subdirectories if not is_path(name) and "\0" not in name]
+
+
+def directory_rows(view: View, found: Mapping[str, Sequence[VolumeInfo]]) -> list[SwarmVolume]:
+    return [
+        SwarmVolume(name=info.name, node_id=node_id, node=view.node_name(node_id), driver=info.driver, path=info.path)
+        for node_id, directories in sorted(found.items())
+        for info in directories
+    ]
+
+
+def of_responses(
+    view: View, volumes: Mapping[str, Sequence[VolumeInfo]], directories: Mapping[str, Sequence[VolumeInfo]] | None
+) -> Survey:
+    """Both by node, for those that have responded. `directories`: None if none were asked for."""
+    outdated = set()
+    for volume_set in view.all(VolumeSet):
+        outdated |= {(copy.node_id, copy.name) for copy in volume_set.other_copies}
+        outdated |= {(old.node_id, name) for old, name in listing.old_copies(volume_set)}
+    rows = [row for row in listing.listed(view, volumes) if (row.node_id, row.name) not in outdated]
+    responded = volumes.keys() & (volumes if directories is None else directories).keys()
+    silent = [node.id for node in view.all(Node) if node.id not in responded]
+    return Survey([*rows, *directory_rows(view, directories or {})], silent)
+
+
+def with_subdirectories(survey: Survey, requested: Sequence[str], rows: Sequence[SwarmVolume]) -> Survey:
+    """Add the subdirectories that have files. A node of release 0.5.0 responds with its volumes instead."""
+    filled = [row for row in rows if "/" in row.name]
+    unsearched_volumes = {row.name for row in rows if "/" not in row.name}
+    unknown = {name for name in requested if name.partition("/")[0] in unsearched_volumes}
+    return survey._replace(copies=[*survey.copies, *filled], unknown=unknown)
