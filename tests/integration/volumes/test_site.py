@@ -34,8 +34,8 @@ from manager.store.transitions import Component
 from manager.volumes.backups import planned, repository_of
 from tests.integration.volumes.copies import node_in, volume
 from tests.integration.volumes.test_backups import damage, location, lock, order, plain_restic, template
+from tests.unit.manager.alerts.test_alert_delivery import alerts, break_service, hook
 from tests.unit.manager.swarm import CLOCK, Swarm, service_spec
-from tests.unit.manager.test_alert_delivery import alerts, break_service, hook
 from worker.volumes.restic import Restic
 
 __all__ = ["hook", "location", "template"]

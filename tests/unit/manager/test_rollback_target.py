@@ -14,7 +14,7 @@ from manager import revisions
 from tests.support import manager_networks as nets
 from tests.support.users import BCRYPT
 from tests.unit.manager import make
-from tests.unit.manager.test_protection import ADMIN, LOGIN, Site, release
+from tests.unit.manager.spec.test_protection import ADMIN, LOGIN, Site, release
 
 
 async def updating(state, first=None, second=None):

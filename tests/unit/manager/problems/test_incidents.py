@@ -21,7 +21,7 @@ from manager.orchestrator.slots import Slot, make_task
 from manager.problems.causes import grouped
 from manager.problems.rules import Observations, is_sound, judge
 from tests.unit.manager import make
-from tests.unit.manager.test_problems import DATABASE, NOW, NOW_S, changed, ended, labelled, slot_history, view
+from tests.unit.manager.problems.test_problems import DATABASE, NOW, NOW_S, changed, ended, labelled, slot_history, view
 from worker.engine.reserve.usage import cgroup_memory
 from worker.engine.runtime.cgroups import Groups
 

@@ -74,7 +74,7 @@ async def test_labels_of_secrets_and_nodes_are_problems_unless_something_reads_t
 
 def test_every_label_in_the_source_is_known() -> None:
     """A new service label belongs in `names.NAMES`; a label that Shoal sets in `names.SET_BY_SHOAL`."""
-    lines = (Path(__file__).parents[2] / "wirenames/pinned.txt").read_text().splitlines()
+    lines = (Path(__file__).parents[3] / "wirenames/pinned.txt").read_text().splitlines()
     pinned = {line.split()[1] for line in lines if line.startswith("name shoal.") and not line.endswith(".")}
     assert {name for name in pinned if not names.is_service_label(name)} == {
         "shoal.follow",

@@ -13,8 +13,8 @@ from api.rpc.swarm_methods import ALERTS_DELIVER
 from api.types.alerts import AlertReceiver, DeliverRequest, ReceiverBody, SettingsBody
 from manager.alerts import relay, senders
 from manager.manager import Manager
+from tests.unit.manager.alerts.test_alert_delivery import MESSAGE, alerts, break_service, hook
 from tests.unit.manager.swarm import Swarm, free_addr
-from tests.unit.manager.test_alert_delivery import MESSAGE, alerts, break_service, hook
 
 pytestmark = pytest.mark.virtual_time
 

@@ -23,7 +23,7 @@ from tests.support import manager_networks as nets
 from tests.support.controlapi import api, spec
 from tests.support.users import BCRYPT
 from tests.unit.manager import make
-from tests.unit.manager.test_http_options import create, routed
+from tests.unit.manager.httpproxy.test_http_options import create, routed
 
 ADMIN = {"route.admin.path": "/admin", "route.admin.basic-auth": "secret:users"}
 LOGIN = {"basic-auth": "secret:users"}

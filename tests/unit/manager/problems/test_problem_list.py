@@ -13,7 +13,7 @@ from manager.problems.rules import Observations, judge
 from manager.problems.starttimes import RETURN_NS, StartTimes
 from manager.spec.checks import node_problem, swarm_problem
 from tests.unit.manager import make
-from tests.unit.manager.test_problems import NOW, NOW_S, changed, view
+from tests.unit.manager.problems.test_problems import NOW, NOW_S, changed, view
 
 DISK = node_problem("disk", make.node("n1"), "The disk is 95% full")
 

@@ -14,8 +14,8 @@ from cli.swarm import volumetext
 from daemon.features.volumes.listing import transfer_view
 from manager.data.volumesets import placement
 from tests.unit.manager import make
-from tests.unit.manager.test_incidents import listed, with_labels
-from tests.unit.manager.test_problems import DATABASE, NOW, slot_history, view
+from tests.unit.manager.problems.test_incidents import listed, with_labels
+from tests.unit.manager.problems.test_problems import DATABASE, NOW, slot_history, view
 
 SERVICE = with_labels(DATABASE, {"shoal.volumes": "move", "shoal.volumes.standby": "1m"})
 COPY = Standby(target="n1", node_id="n1", taken_at=NOW)

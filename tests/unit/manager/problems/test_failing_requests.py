@@ -17,8 +17,8 @@ from manager.problems.causes import grouped
 from manager.problems.requests import FailingRequests
 from manager.problems.starttimes import StartTimes
 from tests.unit.manager import make
-from tests.unit.manager.test_incidents import N1, ROUTE, with_labels
-from tests.unit.manager.test_problems import NOW, view
+from tests.unit.manager.problems.test_incidents import N1, ROUTE, with_labels
+from tests.unit.manager.problems.test_problems import NOW, view
 from worker.engine.networks.httpproxy.runtimeapi import SILENT_MIN_S
 from worker.engine.networks.httpproxy.traffic import OpenRequest, Outcomes, Responses, Traffic
 

@@ -16,7 +16,7 @@ from manager.store.memory import Memory
 from manager.store.tables import TABLE_OF
 from manager.store.view import View
 from tests.unit.manager import make
-from tests.unit.manager.test_problems import NOW
+from tests.unit.manager.problems.test_problems import NOW
 
 WEB = replace(make.service(), spec=replace(make.service().spec, labels={STACK_LABEL: "shop"}))
 FIRST = history.new("shop", 1, NOW - 86400 * NS, Result.SUCCEEDED)

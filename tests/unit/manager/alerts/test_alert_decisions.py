@@ -21,7 +21,7 @@ from manager.alerts import decide, formats, validate
 from manager.problems.starttimes import StartTimes
 from manager.spec.checks import as_down, as_warning, node_problem, service_problem, swarm_problem
 from tests.unit.manager import make
-from tests.unit.manager.test_problems import NOW, view
+from tests.unit.manager.problems.test_problems import NOW, view
 
 ORIGIN = decide.Origin("prod", "m1")
 DELAY = 30 * NS

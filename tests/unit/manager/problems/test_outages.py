@@ -20,8 +20,18 @@ from manager.problems.leaderless import Contacts
 from manager.problems.rules import Observations, is_sound, judge
 from manager.problems.starttimes import StartTimes
 from tests.unit.manager import make
-from tests.unit.manager.test_incidents import GONE, JOB, N1, PINNED, ROUTE, WAITS, faults, listed, with_labels
-from tests.unit.manager.test_problems import DATABASE, NOW, NOW_S, again, changed, ended, labelled, slot_history, view
+from tests.unit.manager.problems.test_incidents import GONE, JOB, N1, PINNED, ROUTE, WAITS, faults, listed, with_labels
+from tests.unit.manager.problems.test_problems import (
+    DATABASE,
+    NOW,
+    NOW_S,
+    again,
+    changed,
+    ended,
+    labelled,
+    slot_history,
+    view,
+)
 
 SITE = with_labels(make.service(), ROUTE)
 DOWN = "The site shop.test is down"
