@@ -17,6 +17,7 @@ from api.types.volumesets import VolumeSet
 from manager import operations as ops
 from manager.data import homes
 from manager.data.locations import location_of
+from manager.data.membership import services_of
 from manager.labels.definitions import is_replicated
 from manager.labels.volumelabels import inherits_repository
 from manager.replication import seeds
@@ -26,7 +27,6 @@ from manager.store.tables import DECODERS
 from manager.store.transitions import Component
 from manager.store.view import View
 from manager.volumes.backups import refuse_rehearsal, require_site
-from manager.volumes.membership import services_of
 
 NOT_SET_UP: Final = "the site has no backup: shoal site set turns it on"
 _REPLACED: Final = (HttpConfig, HttpCertificate, AlertSettings)

@@ -19,11 +19,11 @@ from api.types.volumeorders import ClaimOrder
 from api.types.volumesets import OtherCopy, Phase, TransferKind, VolumeSet
 from base.clock import NS
 from manager.data import origins
+from manager.data.membership import left_volumes, services_of, slot_volumes
 from manager.data.records import is_remembered
 from manager.labels.definitions import stays_with_data, volume_policy
 from manager.store.view import View
 from manager.volumes import transfers
-from manager.volumes.membership import left_volumes, services_of, slot_volumes
 from manager.volumes.targets import is_ready
 
 Inventories = Mapping[str, Inventory]

@@ -24,24 +24,13 @@ from base.clock import NS
 from base.ids import swarm_id
 from base.taskhealth import RETRY_OBJECT_S
 from manager import operations as ops
-from manager.data import homes, records
+from manager.data import homes, locationrecords, membership, records
 from manager.labels.definitions import volume_policy
 from manager.store.memory import Change
 from manager.store.store import Batch, Store
 from manager.store.transitions import Component
 from manager.store.view import View
-from manager.volumes import (
-    backups,
-    identity,
-    leftbehind,
-    locations,
-    membership,
-    orders,
-    replicated,
-    requests,
-    standby,
-    transfers,
-)
+from manager.volumes import backups, identity, leftbehind, locations, orders, replicated, requests, standby, transfers
 
 log = logging.getLogger(__name__)
 
@@ -215,11 +204,11 @@ class VolumeController:
 
     async def record_locations(self, operation: ops.RecordLocations) -> None:
         def change(batch: Batch) -> None:
-            rows = locations.recorded(batch.view, operation.request)
+            rows = locationrecords.recorded(batch.view, operation.request)
             for row in rows:
                 batch.put(row)
             renewed = {row.id for row in rows}
-            for old in locations.expired(batch.view, batch.now):
+            for old in locationrecords.expired(batch.view, batch.now):
                 if old.id not in renewed and not batch.full:
                     batch.delete(old)
 
@@ -252,7 +241,7 @@ def plan(
 ) -> int | None:
     """Sets change one at a time, because the decision for one depends on the others; each change begins a new round."""
     view, now = batch.view, batch.now
-    for location in locations.first_used(view, services):
+    for location in locationrecords.first_used(view, services):
         if not batch.full:
             batch.put(location)
     copies = identity.Copies(view, inventories)

@@ -13,12 +13,12 @@ from api.types.swarm import ContainerSpec, TaskSpec
 from api.types.volumeidentity import VolumeIdentity
 from api.types.volumeorders import ServeOrder, SetAsideOrder, StandbyOrder, TransferOrder, VolumeOrders, VolumeReport
 from api.types.volumesets import OldCopy, OldCopyKind, Phase, TransferKind, VolumeSet
+from manager.data.membership import services_of
 from manager.labels.volumelabels import MAX_FREEZE, duration_of
 from manager.spec.logins import login_for
 from manager.spec.peers import address_of
 from manager.store.view import View
 from manager.volumes import backups, identity, standby, transfers
-from manager.volumes.membership import services_of
 from manager.volumes.targets import is_intact
 
 Orders = defaultdict[str, VolumeOrders]

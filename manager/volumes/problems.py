@@ -16,6 +16,7 @@ from api.types.volumesets import OldCopyKind, Standby, VolumeSet
 from base.clock import NS
 from manager.controlapi.pendingreasons import span
 from manager.data import origins
+from manager.data.membership import services_of, tasks_on_source
 from manager.data.volumesets import arguments_for, loss, ways_back
 from manager.labels import volumelabels as labels
 from manager.labels.definitions import volume_policy
@@ -23,7 +24,6 @@ from manager.spec.checks import key, service_problem
 from manager.store.view import View
 from manager.volumes import backups, standby, transfers
 from manager.volumes.locations import needed_directory
-from manager.volumes.membership import services_of, tasks_on_source
 from manager.volumes.targets import is_intact, is_ready, nodes_that_block_a_failover
 
 OVERDUE_NS: Final = 3600 * NS

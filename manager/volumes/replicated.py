@@ -11,11 +11,11 @@ from api.types.objects import Node, Service
 from api.types.volumeorders import TransferRequest
 from api.types.volumesets import OldCopy, OldCopyKind, TransferKind, VolumeSet
 from manager.data.homes import with_home
+from manager.data.membership import may_run, services_of, without_homes
 from manager.data.places import replicas_of
 from manager.labels.definitions import is_replicated
 from manager.replication import members, seeds
 from manager.store.view import View
-from manager.volumes.membership import may_run, services_of, without_homes
 
 
 def is_replaceable(view: View, volume_set: VolumeSet, now: int) -> bool:

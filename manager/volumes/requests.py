@@ -14,12 +14,12 @@ from api.types.volumeorders import TransferRequest
 from api.types.volumesets import Member, OldCopyKind, TransferKind, VolumeSet
 from manager.controlapi.lookup import find_node, find_service
 from manager.data import origins
+from manager.data.membership import may_run
 from manager.data.volumesets import ways_back
 from manager.labels.definitions import MOVE, is_replicated, volume_policy
 from manager.labels.volumelabels import moves, volume_names
 from manager.store.view import View
 from manager.volumes import backups, targets, transfers
-from manager.volumes.membership import may_run
 
 
 def with_transfer(view: View, request: TransferRequest, now: int, new_id: Callable[[], str]) -> VolumeSet:

@@ -19,10 +19,10 @@ from api.types.volumeorders import VolumeReport
 from api.types.volumesets import OldCopy, OldCopyKind, Progress, Standby, TransferKind, VolumeSet
 from base.clock import NS
 from manager.data import origins
+from manager.data.membership import services_of
 from manager.labels.volumelabels import duration_of
 from manager.store.view import View
 from manager.volumes import targets
-from manager.volumes.membership import services_of
 
 PATIENCE_NS: Final = 5 * 60 * NS
 """How long a standby node may be down, or fail to make its first copy, before another node takes over."""

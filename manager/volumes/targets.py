@@ -15,6 +15,7 @@ from api.types.volumelocations import SHARE_LABEL
 from api.types.volumesets import OldCopyKind, VolumeSet
 from manager import canary
 from manager.data.locations import removal_hint
+from manager.data.membership import may_run, services_of
 from manager.data.places import shown
 from manager.data.volumesets import loss
 from manager.data.writers import exclusive_rivals
@@ -23,7 +24,6 @@ from manager.labels.volumelabels import moves, volume_names
 from manager.scheduler.decide import rank_nodes
 from manager.store.view import View
 from manager.volumes import locations
-from manager.volumes.membership import may_run, services_of
 
 
 def is_ready(node: Node | None) -> bool:

@@ -20,11 +20,11 @@ from api.types.volumesets import OldCopy, OldCopyKind, Outcome, Phase, Transfer,
 from base.clock import NS
 from manager import fencing
 from manager.data import origins
+from manager.data.membership import services_of, tasks_on_source
 from manager.labels import availability
 from manager.labels.volumelabels import KEEP_OLD, duration_of
 from manager.store.view import View
 from manager.volumes import targets
-from manager.volumes.membership import services_of, tasks_on_source
 
 RETRY_NS: Final = 30 * NS
 """A node on which a move failed is not chosen again for this long. The time doubles with each further failure."""

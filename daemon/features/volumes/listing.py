@@ -17,10 +17,10 @@ from api.types.volumeviews import BackupView, CopyProgress, StandbyView, SwarmVo
 from base.clock import NS, rfc3339nano
 from manager.access.stack.labels import PROJECT_LABEL
 from manager.data import origins
+from manager.data.membership import may_run
 from manager.labels.volumelabels import bind_sources, volume_names
 from manager.store.view import View
 from manager.volumes.locations import constrained_with
-from manager.volumes.membership import may_run
 from manager.volumes.problems import may_take_writes
 
 UNCHECKED = "release 0.2.0 made or served this copy, so no checksums confirm it"

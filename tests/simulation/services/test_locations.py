@@ -27,8 +27,8 @@ from daemon.features.volumes import listing
 from daemon.features.volumes.api import VolumeApi
 from manager import operations as ops
 from manager.configrollout import ConfigRollout
+from manager.data import locationrecords
 from manager.migrations.store import migrate
-from manager.volumes import locations
 from tests.simulation.services import test_volume_identity
 from tests.simulation.services.scenarios import spec_of
 from tests.simulation.services.specs import LOCAL, STACK, with_constraint, with_replicas
@@ -369,8 +369,8 @@ def test_locations_are_checked_and_expire(swarm):
     locate(swarm, "n1", "unused")
     swarm.create(spec_of(STAY | AT_DATA, mount=LOCAL))
     view, now = swarm.store.view(), swarm.clock.now_ns()
-    assert locations.expired(view, now) == []
-    assert [each.name for each in locations.expired(view, now + locations.UNUSED_NS + NS)] == ["unused"]
+    assert locationrecords.expired(view, now) == []
+    assert [each.name for each in locationrecords.expired(view, now + locationrecords.UNUSED_NS + NS)] == ["unused"]
 
 
 def test_the_list_shows_the_backup_of_the_replica_that_is_left(swarm):

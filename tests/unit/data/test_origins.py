@@ -17,9 +17,9 @@ from api.types.volumesets import OtherCopy, Standby, TransferKind, VolumeSet
 from api.types.volumeviews import BackupBody
 from base.clock import NS
 from daemon.features.volumes import listing, snapshotchoice
-from manager.data import origins
+from manager.data import membership, origins
 from manager.site import coverage
-from manager.volumes import backups, identity, membership, requests, standby, transfers
+from manager.volumes import backups, identity, requests, standby, transfers
 from tests.unit.data.stacks import Swarm, at, specs_of
 from worker.volumes import jobs
 from worker.volumes.copies import Complete
