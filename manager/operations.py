@@ -262,8 +262,8 @@ class ChangeGrants(Operation, frozen=True, kw_only=True):
 
 
 class Scoped(Operation, frozen=True, kw_only=True):
-    """Another operation, for the certificate of a stack (`manager.access.stack`). A leader of release 0.4.0 would ignore a
-    further field in that one, but refuses an operation that it does not know."""
+    """Another operation, for the certificate of a stack (`manager.access.stack`). A leader of release 0.4.0 would
+    ignore a further field in that one, but refuses an operation that it does not know."""
 
     client: str
     method: str

@@ -1,7 +1,7 @@
 """IPv6 on networks of the swarm: validation, a network's subnet, and the addresses. Pure.
 
-There is no second account of addresses: an IPv6 address follows from its IPv4 address (`api.rules.ipam.paired`), has the
-same holder, and is free again together with it.
+There is no second account of addresses: an IPv6 address follows from its IPv4 address (`api.rules.ipam.paired`), has
+the same holder, and is free again together with it.
 """
 
 from __future__ import annotations
