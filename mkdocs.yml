@@ -49,6 +49,7 @@ nav:
           - reference/limits.md
           - reference/guarantees.md
           - reference/differences.md
+          - reference/earlier-releases.md
           - SECURITY.md
           - PERFORMANCE.md
       - Deployments:

@@ -99,14 +99,14 @@ def test_the_page_of_checks_is_up_to_date() -> None:
     assert re.findall(r"\{.*?\}", text) == [], "a placeholder in script/checks.toml is malformed"
 
 
-def test_only_the_upgrade_page_names_releases() -> None:
+def test_only_the_upgrade_pages_name_releases() -> None:
     """Pages for contributors are exempt: they explain code that exists for old releases."""
     numbers = re.findall(r"^## (\d\S+)", (ROOT / "CHANGELOG.md").read_text(), re.MULTILINE)
     names = "|".join(map(re.escape, [*numbers, "d4b50dd", "a0fc947", "c63706f"]))
     release = re.compile(rf"(?<![\d.])(?:{names})(?!\.?\d)")
     assert release.search((DOCS / "guides/upgrading.md").read_text())
     for page in [ROOT / "README.md", *menu_pages("Start", "Contributing")]:
-        if page.name not in ("upgrading.md", "CHANGELOG.md"):
+        if page.name not in ("upgrading.md", "earlier-releases.md", "CHANGELOG.md"):
             assert release.findall(page.read_text()) == [], f"{page.name}: move that to upgrading.md"
 
 
