@@ -58,7 +58,13 @@ def _parser() -> Parser:
     parser = Parser(
         "deploy",
         "Build the images of a Compose file, deploy it as a stack, and wait for it.",
-        ["", "shop --dry-run", "shop web --atomic", "shop -f compose.prod.yaml -H ssh://deploy@m1.example.com"],
+        [
+            "",
+            "shop --dry-run",
+            "shop web --atomic",
+            "shop -f compose.prod.yaml",
+            "shop -H ssh://deploy@m1.example.com/run/shoal/shoal.sock",
+        ],
     )
     add = parser.add_argument
     add("name", nargs="?", metavar=STACK, help="the stack's name (default: the file's name:, or the directory's)")
