@@ -40,6 +40,8 @@ log = logging.getLogger(__name__)
 GATHER_S, GATHER_MAX_S = 0.0005, 0.005
 """Delay of a new proposal for each proposal under way, and the total limit. So many concurrent proposals share messages
 and fsyncs, which cost more than the entries; a lone proposal goes at once."""
+SLOW_WRITE_TIMEOUTS = 2
+"""A write is slow once it has waited for this many election timeouts."""
 SLOW_WRITE_MEMORY_S = 60.0
 
 
@@ -209,7 +211,11 @@ class RaftNode:
         """For how long a write of the log has been waiting for the disk; 0 below two election timeouts."""
         since = self._writing_since
         waited_s = 0.0 if since is None else asyncio.get_running_loop().time() - since
-        return waited_s if waited_s >= 2 * self._config.limits.election_tick * self._config.tick_s else 0.0
+        return (
+            waited_s
+            if waited_s >= SLOW_WRITE_TIMEOUTS * self._config.limits.election_tick * self._config.tick_s
+            else 0.0
+        )
 
     def slow_write_s(self) -> float:
         """The wait of the present write, or else of the latest slow one within `SLOW_WRITE_MEMORY_S`. Otherwise 0."""

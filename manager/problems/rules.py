@@ -66,6 +66,10 @@ MEASURING_NS: Final = 40 * NS
 """For a node to find out who has filled its disk."""
 MOVE_NS: Final = 60 * NS
 """For a task that waits for the last step of its volume's move."""
+EVICTION_NS: Final = TOLERANCE_NS // 4
+"""A task may wait this long to leave its node before that is reported."""
+EVICTION_START_NS: Final = 3 * TOLERANCE_NS
+"""Replaces `EVICTION_NS` while a replacement is starting."""
 ROLLBACK_NS: Final = 24 * 60 * 60 * NS
 """For this long, an automatic rollback is reported."""
 REJOINED_NS: Final = 60 * 60 * NS
@@ -472,7 +476,7 @@ def _held_evictions(tasks: Sequence[Task], now: int) -> dict[tuple[str, Eviction
         assert task.eviction is not None
         if not task.eviction.deadline:  # it waits for its volumes, which have their own problems
             continue
-        if now - task.eviction.since > (3 * TOLERANCE_NS if starting else TOLERANCE_NS // 4):
+        if now - task.eviction.since > (EVICTION_START_NS if starting else EVICTION_NS):
             found.setdefault((task.node_id, task.eviction.cause), []).append(task.eviction)
     return found
 
