@@ -1,4 +1,4 @@
-"""`shoal deploy`: from a Compose file to a running stack (docs/deployments.md).
+"""`shoal deploy`: from a Compose file to a running stack (docs/reference/deployments.md).
 
 `translate` turns the output of `docker compose` into specs, and `checks` refuses or warns about them. For a rollback,
 `plan/revert.py` makes the specs from a revision instead.
