@@ -77,7 +77,9 @@ def cache(rights: dict[str, int], scope: str, port: int = PORT) -> str:
 
 
 @pytest.mark.parametrize(("maker", "user"), [("shoald", "dockerd"), ("dockerd", "shoald"), ("shoald", "shoald")])
-def test_a_cache_of_the_other(both: dict[str, Cli], maker: str, user: str, tmp_path: Path) -> None:
+def test_shoal_and_buildkit_use_each_others_github_actions_cache(
+    both: dict[str, Cli], maker: str, user: str, tmp_path: Path
+) -> None:
     (tmp_path / "dir").mkdir()
     for name, text in {"Dockerfile": DOCKERFILE, "a.txt": "a", "dir/b": "b", ".dockerignore": "out"}.items():
         (tmp_path / name).write_text(text)
@@ -99,7 +101,7 @@ def test_a_cache_of_the_other(both: dict[str, Cli], maker: str, user: str, tmp_p
 
 
 @pytest.mark.parametrize("name", ["shoald", "dockerd"])
-def test_without_a_service(both: dict[str, Cli], name: str, tmp_path: Path) -> None:
+def test_github_actions_cache_without_a_cache_service(both: dict[str, Cli], name: str, tmp_path: Path) -> None:
     """A build needs no cache, and fails only where a new cache was asked for without `ignore-error`."""
     (tmp_path / "Dockerfile").write_text("FROM scratch\nCOPY Dockerfile /\n")
     nobody = cache({MAIN: READ | WRITE}, "none", port=PORT + 1)

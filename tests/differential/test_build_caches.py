@@ -43,7 +43,9 @@ def both(tmp_path_factory: pytest.TempPathFactory) -> Iterator[dict[str, Cli]]:
 
 
 @pytest.mark.parametrize(("maker", "user"), [("shoald", "dockerd"), ("dockerd", "shoald")])
-def test_a_cache_of_the_other(both: dict[str, Cli], maker: str, user: str, tmp_path: Path) -> None:
+def test_shoal_and_buildkit_use_each_others_build_cache(
+    both: dict[str, Cli], maker: str, user: str, tmp_path: Path
+) -> None:
     (tmp_path / "dir").mkdir()
     for name, text in {"Dockerfile": DOCKERFILE, "a.txt": "a", "dir/b": "b", ".dockerignore": "out\ncache"}.items():
         (tmp_path / name).write_text(text)

@@ -26,7 +26,7 @@ def newest_dockerd() -> None:
         pytest.skip("there is no dockerd 28 to compare with: script/bootstrap --test --newest")
 
 
-def test_sequences_of_fixed_seeds() -> None:
+def test_generated_sequences_match_dockerd_for_fixed_seeds() -> None:
     with arena(f"{RUN}-gen", NEWEST) as (dockerd, shoald):
         both, help = duel(dockerd, shoald), read_help(dockerd)
         began, found = time.monotonic(), []

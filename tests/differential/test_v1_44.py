@@ -10,5 +10,5 @@ from tests.differential.scenario import Scenario
 
 
 @pytest.mark.parametrize("scenario", each_of(AGE))
-def test_scenario(scenario: Scenario, judge: Oracle) -> None:
+def test_scenario_gives_the_same_results_as_dockerd(scenario: Scenario, judge: Oracle) -> None:
     judge(scenario)

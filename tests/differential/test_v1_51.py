@@ -20,5 +20,5 @@ def _engine() -> None:
 
 
 @pytest.mark.parametrize("scenario", each_of(AGE))
-def test_scenario(scenario: Scenario, judge: Oracle) -> None:
+def test_scenario_gives_the_same_results_as_dockerd(scenario: Scenario, judge: Oracle) -> None:
     judge(scenario)

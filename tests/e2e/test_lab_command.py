@@ -55,7 +55,7 @@ def test_exec_gives_output_and_exit_status() -> None:
     assert script("exec", "w1", "--", "sh", "-c", "exit 9").code == 9
 
 
-def test_exec_begins_where_the_caller_is(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_exec_starts_in_the_callers_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """So that commands find the files that they are given."""
     monkeypatch.chdir(tmp_path)
     assert ok("exec", "w1", "--", "pwd") == f"{tmp_path}\n"
@@ -63,7 +63,7 @@ def test_exec_begins_where_the_caller_is(tmp_path: Path, monkeypatch: pytest.Mon
     assert ok("exec", "w1", "--", "pwd") == "/\n", "a host has a /run of its own"
 
 
-def test_hosts_have_systems_of_their_own() -> None:
+def test_lab_hosts_are_isolated_from_each_other() -> None:
     assert ok("ip", "m1") == "10.99.0.11\n"
     for kind in ("net", "mnt", "pid", "uts", "ipc", "cgroup"):
         seen = {ok("exec", host, "--", "readlink", f"/proc/self/ns/{kind}") for host in ("m1", "w1")}
@@ -95,7 +95,7 @@ def round_trip_ms(source: str, target: str) -> float:
     return float(told.rpartition("min/avg/max = ")[2].partition("/")[0])
 
 
-def test_sites_are_far_apart_until_they_are_not() -> None:
+def test_latency_between_sites_is_added_and_removed() -> None:
     try:
         ok("sites", "m1", "/", "w1", "--round-trip", "120", "--jitter", "8")
         assert "sites: m1 / w1\nbetween them: 120 ms ± 8, 0 % lost" in ok("status")
@@ -114,7 +114,7 @@ def test_sites_are_far_apart_until_they_are_not() -> None:
     assert round_trip_ms("w1", "m1") < 110
 
 
-def test_a_reader_that_has_read_enough_is_no_error() -> None:
+def test_a_closed_output_pipe_is_not_an_error() -> None:
     """As `script/lab scenario | head -1`, where the pipe has no reader any more when the second line comes."""
     done = subprocess.run(
         ["bash", "-c", f"{ROOT}/script/lab scenario | true; echo ${{PIPESTATUS[0]}}"],

@@ -11,7 +11,7 @@ from lab import cgroups
 pytestmark = pytest.mark.root
 
 
-def test_the_last_lab_takes_the_common_cgroup_away_only_when_nobody_is_moving_in() -> None:
+def test_the_last_lab_removes_the_shared_cgroup_only_if_no_lab_is_starting() -> None:
     def come_and_go(name: str) -> None:
         for _ in range(25):
             assert all(path.is_dir() for path in cgroups.create(name, "m1"))

@@ -38,7 +38,7 @@ def api() -> Iterator[Api]:
         yield found
 
 
-def test_no_mounts_and_no_settings_of_the_kernel(api: Api) -> None:
+def test_apparmor_denies_mounts_and_kernel_settings(api: Api) -> None:
     guarded = api.output("sh", "-c", TRY, host=OPEN).split("\n")
     assert [line for line in guarded if line] == [
         "mounts refused",
@@ -51,7 +51,7 @@ def test_no_mounts_and_no_settings_of_the_kernel(api: Api) -> None:
     assert "refused" not in api.output("sh", "-c", TRY, host=OPEN | {"SecurityOpt": ["apparmor=unconfined"]})
 
 
-def test_who_has_the_profile(api: Api) -> None:
+def test_which_containers_get_the_apparmor_profile(api: Api) -> None:
     assert "name=apparmor" in api.at("1.44").ok("GET", "/info")["SecurityOptions"]
     for host, label, shown in (
         ({}, "docker-default (enforce)", "docker-default"),
@@ -105,7 +105,7 @@ def old_program(family: int) -> bytes:
     return elf + struct.pack("<IIIIIIII", 1, 0, start, start, head + len(text), head + len(text), 7, 4096) + text
 
 
-def test_old_programs_have_sockets_but_not_those_of_the_kernel_s_crypto(api: Api, tmp_path: Path) -> None:
+def test_old_programs_have_sockets_but_not_those_of_the_kernels_crypto(api: Api, tmp_path: Path) -> None:
     for name, family in (("unix", socket.AF_UNIX), ("alg", socket.AF_ALG)):
         (tmp_path / name).write_bytes(old_program(family))
         (tmp_path / name).chmod(0o755)

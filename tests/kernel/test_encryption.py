@@ -198,7 +198,7 @@ def test_flushed_keys_come_back_and_nothing_leaves_in_clear(lab: Lab) -> None:
     assert wire.seen["clear"] == 0
 
 
-def test_nothing_is_left(lab: Lab) -> None:
+def test_no_encryption_state_is_left_after_removal(lab: Lab) -> None:
     Docker(lab.socket("m1")).ok("service", "rm", "web", "cli")
 
     def gone(host: str) -> bool:

@@ -87,7 +87,7 @@ def test_statistics_are_true(api: Api) -> None:
     api.ok("DELETE", f"/containers/{container}", force=1)
 
 
-def test_pause_kill_and_want_of_memory(api: Api) -> None:
+def test_pause_kill_and_out_of_memory(api: Api) -> None:
     container = api.run("frozen", "sleep", "1000")
     api.ok("POST", f"/containers/{container}/pause")
     assert api.inspect(container)["State"]["Status"] == "paused"

@@ -208,7 +208,7 @@ class Seen:
                     self.clear += MARKER in frame
 
 
-def test_what_travels_is_encrypted_and_what_is_written_is_found_again(pair: Pair) -> None:
+def test_traffic_is_encrypted_and_the_kernel_state_can_be_read_back(pair: Pair) -> None:
     with Seen(pair.hosts[1]) as seen:
         assert pair.answered()
     assert (seen.protocols, seen.clear) == ({socket.IPPROTO_ESP}, 0)
@@ -249,7 +249,7 @@ def test_changes_of_keys_lose_no_packet(pair: Pair) -> None:
     assert (lost, count > 20) == ([], True)
 
 
-def test_without_keys_nothing_leaves_and_one_flush_opens_nothing(pair: Pair) -> None:
+def test_without_keys_no_packet_is_sent_and_a_flush_allows_no_plaintext(pair: Pair) -> None:
     here = pair.hosts[0]
     with Seen(pair.hosts[1]) as seen:
         netns.call(here.path, lambda: flush(here, policies=False))
@@ -297,7 +297,7 @@ def test_packets_that_come_in_clear_are_dropped(pair: Pair) -> None:
     assert seen.clear == 1, "it was there"
 
 
-def test_nothing_stays(pair: Pair) -> None:
+def test_no_encryption_state_is_left_after_removal(pair: Pair) -> None:
     for host in pair.hosts:
         host.daemon(lambda esp, _: esp.clear())
         assert host.kernel() == Kernel()

@@ -26,7 +26,7 @@ class PinnedDocker(Docker):
         return super().environment() | {"DOCKER_API_VERSION": "1.41"}
 
 
-def test_tasks_reach_each_other_through_the_kernel_s_link():
+def test_tasks_reach_each_other_through_the_kernels_link():
     need_bridge_filter()  # a lab's hosts have no modules to load
     with running(f"t{os.getpid()}-kwg", workers=1, timeout_s=SLOW_S) as lab:
         if lab.run("m1", "ip", "link", "add", "trial", "type", "wireguard").returncode:

@@ -68,7 +68,7 @@ MUTATIONS = (
         old="return state.writes < mark.writes",
         new="return False",
         loses="the entries that a member has acknowledged and then forgotten",
-        test="tests/unit/raft/test_storage.py::test_a_log_that_was_put_back_to_an_older_state_is_found_out",
+        test="tests/unit/raft/test_storage.py::test_a_log_that_was_put_back_to_an_older_state_is_detected",
         fails_with=">.went_back",
     ),
     # Moves

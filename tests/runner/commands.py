@@ -17,7 +17,7 @@ IN_VIRTUAL_MACHINE = {
     # Without the two tests that need a fast CPU.
     "arm64": tuple(
         shlex.split(
-            "script/vm-arm64 python3 -m pytest -q --timeout 900 -k 'not statistics and not want_of_memory' "
+            "script/vm-arm64 python3 -m pytest -q --timeout 900 -k 'not statistics and not out_of_memory' "
             "tests/kernel/test_engine.py"
         )
     ),

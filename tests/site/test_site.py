@@ -32,20 +32,20 @@ ONLY = os.environ.get("SHOAL_SITE_FAULTS", "")
 """A regular expression that selects faults by name."""
 
 
-def test_short_form(capsys: pytest.CaptureFixture[str]) -> None:
+def test_site_under_faults_short_form(capsys: pytest.CaptureFixture[str]) -> None:
     run_site("nginx", [fault for fault in FAULTS if not fault.full_only], capsys)
 
 
 @pytest.mark.skipif(not packages.has_micromamba(), reason="micromamba is missing: it fetches Traefik from conda-forge")
-def test_full_form(capsys: pytest.CaptureFixture[str]) -> None:
+def test_site_under_faults_full_form(capsys: pytest.CaptureFixture[str]) -> None:
     run_site("traefik", FAULTS, capsys)
 
 
-def test_full_form_with_https(capsys: pytest.CaptureFixture[str]) -> None:
+def test_site_under_faults_full_form_with_https(capsys: pytest.CaptureFixture[str]) -> None:
     run_site(BUILTIN, HTTPS_FAULTS, capsys)
 
 
-def test_full_form_with_wireguard_and_a_worker_behind_nat(capsys: pytest.CaptureFixture[str]) -> None:
+def test_site_under_faults_full_form_with_wireguard_and_a_worker_behind_nat(capsys: pytest.CaptureFixture[str]) -> None:
     run_site("nginx", FAULTS, capsys, wireguard=True)
 
 

@@ -12,7 +12,7 @@ from tests.transcripts.harness import play, transcripts
 
 
 @pytest.mark.parametrize("path", transcripts(), ids=lambda path: path.stem)
-def test_transcript(path: Path) -> None:
+def test_cli_output_matches_its_transcript(path: Path) -> None:
     recorded = path.read_text()
     played = play(recorded)
     if os.environ.get("SHOAL_REWRITE"):

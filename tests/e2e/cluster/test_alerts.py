@@ -299,7 +299,7 @@ def test_ordinary_operation_sends_nothing(drill: Drill) -> None:
     drill.expect_silence()
 
 
-def test_incidents_of_services(drill: Drill) -> None:
+def test_alerts_for_incidents_of_services(drill: Drill) -> None:
     """With the default delay."""
     drill.alerts("set --delay 30s")
     job, minutely = "--mode=replicated-job", "--label=shoal.schedule=* * * * *"
@@ -356,7 +356,7 @@ def test_incidents_of_services(drill: Drill) -> None:
         drill.expect_resolutions(incidents)
 
 
-def test_incidents_of_hosts(drill: Drill) -> None:
+def test_alerts_for_incidents_of_hosts(drill: Drill) -> None:
     lab = drill.lab
     drill.alerts("set --delay 10s")
     drill.create("agent", "--mode=global", "--network=back", *SLEEP)
@@ -392,7 +392,7 @@ def test_incidents_of_hosts(drill: Drill) -> None:
     drill.expect_resolutions(incidents)
 
 
-def test_a_host_at_its_memory_limit(drill: Drill) -> None:
+def test_alerts_for_a_host_at_its_memory_limit(drill: Drill) -> None:
     drill.alerts("set --delay 10s")
     hierarchy = next(each for each in cgroups.hierarchies() if each.v2 or "memory" in each.options)
     limit = (
@@ -423,7 +423,7 @@ async def expect_old_state(socket: Path, picture: Path) -> None:
 
 
 @pytest.mark.timed
-def test_lost_nodes(drill: Drill, tmp_path: Path) -> None:
+def test_alerts_for_lost_nodes(drill: Drill, tmp_path: Path) -> None:
     lab = drill.lab
     drill.alerts("set --delay 10s")
     drill.create("agent", "--mode=global", "--network=back", *SLEEP)

@@ -169,7 +169,7 @@ def test_creations_settings_tokens_and_backups_are_recorded(lab: Lab) -> None:
     assert summary("swarm.back-up", "shoal", "backup", "--key-file=/run/key", "/run/backup") == []
 
 
-def test_changes_in_the_web_ui_bear_its_user(lab: Lab) -> None:
+def test_changes_in_the_web_ui_are_audited_with_their_user(lab: Lab) -> None:
     link = Swarm(lab).call("POST", "/ui/keys", {"User": "Zoë"}).value
     done = lab.run("m1", sys.executable, "-c", BROWSER, link["Address"], link["Key"], STACK, timeout_s=200)
     assert done.returncode == 0, done.stderr

@@ -95,7 +95,7 @@ def test_a_lost_leader_is_replaced(lab: Lab) -> None:
     until(lambda: settled(lab, 5, others[0]), what="a sound swarm")
 
 
-def test_nothing_calls_for_an_election(lab: Lab) -> None:
+def test_high_latency_causes_no_election(lab: Lab) -> None:
     """SHOAL_LONG=1: for ten minutes. No node is missed either."""
     until(lambda: settled(lab, 5), what="a sound swarm")
     before, began = elections(lab), time.monotonic()

@@ -120,7 +120,7 @@ def follow_the_readme(reader, added):
 
 
 @pytest.mark.timeout(1200)
-def test_get_started(lab, tmp_path):
+def test_the_commands_of_the_get_started_guide_work(lab, tmp_path):
     with outside_services(lab, tmp_path) as (roots, stand_ins):
         reader = Reader(lab, tmp_path / "laptop", roots)
         first, deployed, updated, more, secured, _, _, restored, looked, _ = follow_the_guide(reader, stand_ins)

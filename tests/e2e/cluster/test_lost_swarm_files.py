@@ -146,7 +146,7 @@ def test_a_lost_file_costs_no_container_and_no_swarm(swarms: Lab, host: str, nam
     assert containers(swarms, host) == before
 
 
-def test_every_file_is_among_those_that_are_tried(swarms: Lab) -> None:
+def test_the_lost_file_cases_cover_every_swarm_file(swarms: Lab) -> None:
     for host in HOSTS:
         directory = state_dir(swarms, host)
         names = {str(path.relative_to(directory)) for path in directory.rglob("*") if path.is_file()}

@@ -119,7 +119,7 @@ def comes_back_with(lab: Lab, host: str, acknowledged: set[str]) -> None:
     assert acknowledged <= set(cli(lab, host).ok("service", "ls", "--format", "{{.Name}}").split())
 
 
-def test_the_leaders_disk_is_full(three: Lab) -> None:
+def test_the_swarm_recovers_when_the_leaders_disk_is_full(three: Lab) -> None:
     first, others = first_and_others(three)
     cli(three, first).ok("run", "-d", "--name", "bystander", "busybox", "sleep", "1d")
     used = int(three.run(first, "df", "-k", "--output=used", "/var/lib/shoal").stdout.split()[1])
@@ -165,7 +165,7 @@ def failing_fsync(lab: Lab, host: str) -> Iterator[None]:
         tracer.wait(DEADLINE_S)
 
 
-def test_the_leaders_fsync_fails(three: Lab) -> None:
+def test_the_swarm_recovers_when_the_leaders_fsync_fails(three: Lab) -> None:
     first, others = first_and_others(three)
     with failing_fsync(three, first):
         acknowledged = write_until_it_fails(three, first, others[0], 10)
@@ -251,7 +251,7 @@ def clock_lab() -> Iterator[Lab]:
         yield lab
 
 
-def test_the_leaders_clock_jumps_by_an_hour_and_back(clock_lab: Lab) -> None:
+def test_the_swarm_recovers_when_the_leaders_clock_jumps_by_an_hour_and_back(clock_lab: Lab) -> None:
     first, others = first_and_others(clock_lab)
     docker = cli(clock_lab, others[0])
     docker.ok("service", "create", "--name", "steady", "--replicas", "3", "busybox", "sleep", "1d")
@@ -384,7 +384,7 @@ def test_certificates_of_a_minute_are_renewed_twice_under_write_load() -> None:
         assert len(ran) == 4, "no task was replaced"
 
 
-def test_five_managers_lose_two() -> None:
+def test_five_managers_survive_the_loss_of_two() -> None:
     with running(f"{RUN}-fiv", managers=5, registry=False) as lab:
         swarm.form(lab)
         names = [f"m{number}" for number in range(1, 6)]

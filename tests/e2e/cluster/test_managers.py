@@ -57,7 +57,7 @@ def test_a_paused_leader_is_replaced_and_told_so_when_it_wakes(three: Lab) -> No
     assert mark(cli(three, first)) == "paused"
 
 
-def test_a_leader_that_is_heard_by_nobody_or_hears_nobody_leads_no_more(three: Lab) -> None:
+def test_a_leader_that_cannot_send_or_cannot_receive_steps_down(three: Lab) -> None:
     for direction in ("mute", "deaf"):
         first = leader(three, "m1")
         assert first is not None
@@ -136,7 +136,7 @@ def test_the_leader_is_demoted_while_a_worker_is_promoted_and_both_change_back(t
     until_settled(three, 4, others[0])
 
 
-def test_a_manager_that_was_let_go_and_then_killed_comes_back_as_a_worker(three: Lab) -> None:
+def test_a_manager_that_is_demoted_and_then_killed_restarts_as_a_worker(three: Lab) -> None:
     """Its log went when the others let it go; the certificate that says so had not come yet."""
     docker = cli(three)
     # The last test's demotion still changes the node.
@@ -155,7 +155,7 @@ def test_a_manager_that_was_let_go_and_then_killed_comes_back_as_a_worker(three:
     until(lambda: works() and settled(three, 4), what="w1 to be a worker")
 
 
-def test_a_join_is_no_success_before_the_node_can_work(three: Lab) -> None:
+def test_a_join_succeeds_only_once_the_node_can_work(three: Lab) -> None:
     """A follower hands out the certificate, but the node does not reach the leader."""
     first = leader(three, "m1")
     assert first is not None
@@ -212,7 +212,7 @@ def root_ca(lab: Lab, host: str, command: str) -> str:
     return done.stdout
 
 
-def test_the_root_is_replaced_while_a_worker_is_off_and_the_leader_dies(three: Lab) -> None:
+def test_the_root_ca_is_rotated_while_a_worker_is_off_and_the_leader_dies(three: Lab) -> None:
     """Step by step (ca/rotation.py), and nobody is shut out at any of them."""
     first = leader(three, "m1")
     assert first is not None
@@ -252,7 +252,7 @@ def test_a_backup_of_a_live_manager_becomes_a_swarm_elsewhere(three: Lab) -> Non
     assert (refused.returncode, "stop it first" in refused.stderr) == (1, True)
 
 
-def test_the_majority_is_lost_for_good_and_one_begins_anew(three: Lab) -> None:
+def test_a_new_cluster_is_forced_after_the_majority_is_lost(three: Lab) -> None:
     docker = cli(three)
     docker.ok("service", "create", "--name", "kept", "--constraint", "node.labels.no==where", "busybox", "true")
     assert label(docker, "kept")

@@ -63,7 +63,7 @@ def told(lab: Lab, host: str, since: float) -> list[tuple[str, str, dict[str, st
     return [(each["Type"], each["Action"], each["Actor"]["Attributes"]) for each in events]
 
 
-def test_each_manager_tells_of_all_that_changes(three: Lab) -> None:
+def test_each_manager_reports_every_change(three: Lab) -> None:
     since = time.time()
     data = b64encode(b"x").decode()
     network = post(three, "/networks/create", {"Name": "seen-net", "Driver": "overlay"})["Id"]
@@ -135,7 +135,7 @@ async def told_alike(lab: Lab, wrong: dict[tuple[str, str], str]) -> None:
                 await tab.until_text(words.strip())
 
 
-async def test_page_doctor_and_metrics_tell_the_same_of_services_and_disks(three: Lab) -> None:
+async def test_web_ui_doctor_and_metrics_agree_about_services_and_disks(three: Lab) -> None:
     create(three, "crashes", BROKEN)
     create(three, "imageless", ABSENT)
     nowhere = {"ContainerSpec": SLEEPS, "Placement": {"Constraints": ["node.id==x"]}}
@@ -177,7 +177,7 @@ async def test_page_doctor_and_metrics_tell_the_same_of_services_and_disks(three
     until(lambda: "disk" not in doctor(three, "m2")[1], what="the end of the disk's warning")
 
 
-def test_another_leader_is_reported_by_those_that_are_left(three: Lab) -> None:
+def test_the_remaining_managers_report_the_new_leader(three: Lab) -> None:
     since, first = time.time(), leader(three, "m1")
     assert first is not None
     three.kill(first)
@@ -218,7 +218,7 @@ def test_the_doctor_finds_nothing_wrong_with_a_healthy_swarm(three: Lab) -> None
     assert {host: doctor(three, host) for host in (*MANAGERS, "w1")} == dict.fromkeys((*MANAGERS, "w1"), (0, {}))
 
 
-def test_the_doctor_names_who_is_gone_and_who_hangs(three: Lab) -> None:
+def test_the_doctor_names_lost_and_hanging_nodes(three: Lab) -> None:
     three.kill("w1")
     first = leader(three, "m1")
     victim = next(name for name in MANAGERS if name != first)
@@ -242,7 +242,7 @@ def test_the_doctor_names_who_is_gone_and_who_hangs(three: Lab) -> None:
         three.kill(victim, signal.SIGCONT)
 
 
-def test_the_doctor_tells_a_lost_majority(three: Lab) -> None:
+def test_the_doctor_reports_a_lost_majority(three: Lab) -> None:
     three.partition(["m1"], ["m2", "m3", "w1"])
     until(lambda: leader(three, "m1") is None, what="m1 to be without a leader")
     status, found = doctor(three, "m1")
@@ -251,7 +251,7 @@ def test_the_doctor_tells_a_lost_majority(three: Lab) -> None:
     assert sum("is unreachable" in text for text in found["managers"]) == 2
 
 
-async def test_page_doctor_and_metrics_tell_the_same_of_a_node_that_comes_and_goes(three: Lab) -> None:
+async def test_web_ui_doctor_and_metrics_agree_about_a_node_that_fails_and_returns(three: Lab) -> None:
     for _ in range(3):
         three.kill("w1")
         until(lambda: not settled(three, 4), what="w1 to be missed")

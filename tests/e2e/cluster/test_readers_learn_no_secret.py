@@ -157,7 +157,7 @@ def excerpts(body: str) -> list[str]:
     return [body[max(found.start() - 120, 0) : found.end() + 20] for found in PART.finditer(body)][:3]
 
 
-def test_no_response_to_a_reader_on_any_node(drill: Drill) -> None:
+def test_no_response_to_a_reader_on_any_node_has_a_secret(drill: Drill) -> None:
     known_to_admins = set()
     for host, path in itertools.product(HOSTS, list(paths(drill))):
         assert excerpts(reader(drill, host).http("GET", path).body.decode(errors="replace")) == [], (host, path)
@@ -168,7 +168,7 @@ def test_no_response_to_a_reader_on_any_node(drill: Drill) -> None:
     assert {("m1", path) for path in quoting} <= known_to_admins
 
 
-def test_no_line_of_the_web_uis_feed(drill: Drill) -> None:
+def test_no_line_of_the_web_uis_feed_has_a_secret(drill: Drill) -> None:
     def picture(path: Path) -> str:
         with Client(Target(f"unix://{path}")) as client:
             received = b""
@@ -183,7 +183,7 @@ def test_no_line_of_the_web_uis_feed(drill: Drill) -> None:
     assert excerpts(picture(drill.lab.socket("m1")))
 
 
-def test_no_alert_and_no_audit_entry(drill: Drill) -> None:
+def test_no_alert_and_no_audit_entry_has_a_secret(drill: Drill) -> None:
     assert excerpts(drill.sh("registry", "cat /run/alerts.jsonl")) == []
     assert excerpts(drill.sh("m1", "cat /var/lib/shoal/audit/*")) == []
 
@@ -197,7 +197,7 @@ def test_alerts_still_say_what_has_failed(drill: Drill) -> None:
     assert "the backup command exited with code 1" in reasons["db"]
 
 
-def test_a_filter_confirms_no_guess(drill: Drill) -> None:
+def test_a_reader_cannot_confirm_a_guessed_secret_with_a_filter(drill: Drill) -> None:
     command = admin(drill, "GET", "/services/db").value["Spec"]["Labels"]["shoal.backup.command"]
     path = "/services?filters=" + quote(json.dumps({"label": [f"shoal.backup.command={command}"]}))
     assert (len(admin(drill, "GET", path).value), reader(drill, "m1").http("GET", path).value) == (1, [])

@@ -35,7 +35,7 @@ def test_five_nodes_are_ready_and_one_leads(swarm_lab: Lab) -> None:
 
 
 @pytest.mark.promise("services.create.b1", "services.list.b1", "services.remove.b1", "tasks.list.b1")
-def test_a_service_spreads_scales_and_goes(swarm_lab: Lab) -> None:
+def test_a_service_is_spread_scaled_and_removed(swarm_lab: Lab) -> None:
     docker = cli(swarm_lab)
     docker.ok("service", "create", "--name", "web", "--replicas", "6", "busybox", "sleep", "1d")
     spread = wait_running(swarm_lab, "web", 6)
@@ -134,7 +134,7 @@ def test_a_join_with_a_wrong_token_is_refused(swarm_lab: Lab) -> None:
 
 
 @pytest.mark.promise("nodes.update.b7")
-def test_a_drained_node_gives_its_tasks_away(swarm_lab: Lab) -> None:
+def test_tasks_leave_a_drained_node(swarm_lab: Lab) -> None:
     docker = cli(swarm_lab)
     docker.ok("service", "create", "--name", "move", "--replicas", "5", "busybox", "sleep", "1d")
     assert "w1" in wait_running(swarm_lab, "move", 5)

@@ -98,7 +98,7 @@ def listening(lab: Lab, host: str) -> list[str]:
     "swarm.leave.b1", "swarm.leave.b2", "swarm.leave.b3", "swarm.leave.status.200", "swarm.leave.status.406",
     "swarm.leave.status.500", "swarm.leave.query.force",
 )  # fmt: skip
-def test_a_swarm_is_founded_and_left(lab: Lab, one: Docker) -> None:
+def test_swarm_init_and_leave(lab: Lab, one: Docker) -> None:
     empty: dict[str, Any] = {"Orchestration": {}, "Raft": {}, "Dispatcher": {}, "CAConfig": {}}
     answer = init(one, ListenAddr="0.0.0.0", AdvertiseAddr="", Spec=empty)
     assert answer.status == 200
@@ -128,7 +128,7 @@ def test_a_swarm_is_founded_and_left(lab: Lab, one: Docker) -> None:
     ],
 )
 @pytest.mark.promise("swarm.init.b4", "swarm.init.b6", "swarm.init.body.ListenAddr", "swarm.init.body.AdvertiseAddr")
-def test_where_a_manager_listens_and_what_it_tells(
+def test_listen_and_advertise_addresses_of_a_manager(
     lab: Lab, one: Docker, listen: str, advertise: str, addr: str
 ) -> None:
     answer = init(one, ListenAddr=listen, AdvertiseAddr=advertise)
@@ -209,7 +209,7 @@ def test_the_spec_of_a_swarm_is_changed(one: Docker) -> None:
     ],
 )
 @pytest.mark.promise("swarm.init.b9", "swarm.init.b10", "swarm.init.status.400")
-def test_what_no_swarm_is_founded_with(one: Docker, body: dict[str, Any], said: str) -> None:
+def test_swarm_init_refuses_invalid_requests(one: Docker, body: dict[str, Any], said: str) -> None:
     answer = init(one, **body)
     assert (answer.status, said in answer.message) == (400, True), answer.message
     assert state(one) == "inactive"
@@ -284,7 +284,7 @@ def test_a_join_that_fails_half_way_leaves_a_record_that_can_be_removed(lab: Lab
     assert join(two, tokens(one)["Worker"]).status == 200
 
 
-def test_a_rotated_token_lets_nobody_in(one: Docker, two: Docker) -> None:
+def test_the_old_join_token_is_refused_after_a_rotation(one: Docker, two: Docker) -> None:
     assert init(one).status == 200
     old = tokens(one)["Worker"]
     swarm = get(one, "/swarm")
@@ -319,7 +319,7 @@ def test_a_node_is_changed(one: Docker, two: Docker) -> None:
         assert (bad.status, field in bad.message) == (400, True), bad.message
 
 
-def test_a_demoted_manager_and_a_removed_node_are_what_the_swarm_says(one: Docker, two: Docker) -> None:
+def test_nodes_notice_their_own_demotion_and_removal(one: Docker, two: Docker) -> None:
     assert init(one).status == 200
     assert join(two, tokens(one)["Manager"]).status == 200
     mine = two.ok("info", "--format", "{{.Swarm.NodeID}}")
@@ -351,7 +351,7 @@ def test_a_demoted_manager_and_a_removed_node_are_what_the_swarm_says(one: Docke
     "services.inspect.status.500", "services.update.status.500", "services.remove.status.500",
     "tasks.list.status.500", "tasks.inspect.status.500",
 )  # fmt: skip
-def test_without_a_majority_there_is_no_answer_until_one_begins_again(lab: Lab, one: Docker, two: Docker) -> None:
+def test_without_a_majority_requests_fail_until_a_new_cluster_is_forced(lab: Lab, one: Docker, two: Docker) -> None:
     assert init(one).status == 200
     assert join(two, tokens(one)["Manager"]).status == 200
     until(lambda: len(_reachable(one)) == 2, what="two managers")

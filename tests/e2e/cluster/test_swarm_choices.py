@@ -114,7 +114,7 @@ def test_a_backup_of_a_swarm_with_autolock_stays_locked(single: Lab, alone: Toda
     "1.30/swarm.inspect.response.RootRotationInProgress",
     "1.30/nodes.inspect.response.Description.TLSInfo",
 )
-def test_the_root_is_replaced_by_the_docker_cli(single: Lab, alone: Today) -> None:
+def test_the_docker_cli_rotates_the_root_ca(single: Lab, alone: Today) -> None:
     init(single, alone)
     before = alone.ok("swarm", "ca")
     assert before.startswith("-----BEGIN CERTIFICATE-----")

@@ -55,7 +55,9 @@ def worker(lab: Lab) -> Iterator[sdk.DockerClient]:
     "1.30/configs.inspect.get",
     "1.30/configs.remove.delete",
 )
-def test_every_call(lab: Lab, manager: sdk.DockerClient, worker: sdk.DockerClient) -> None:
+def test_every_swarm_call_of_the_python_sdk_works(
+    lab: Lab, manager: sdk.DockerClient, worker: sdk.DockerClient
+) -> None:
     addresses = {name: host.address for name, host in lab.state().hosts.items()}
     _found(manager, addresses["m1"])
     _joined(manager, worker, addresses)

@@ -68,7 +68,7 @@ async def test_a_service_is_scaled_updated_and_rolled_back(swarm_lab: Lab, brows
         assert not tab.complaints
 
 
-async def test_an_update_tells_how_far_it_is(swarm_lab: Lab, browser: Browser) -> None:
+async def test_the_web_ui_shows_the_progress_of_an_update(swarm_lab: Lab, browser: Browser) -> None:
     swarm = Swarm(swarm_lab, "m1")
     careful = {"Parallelism": 1, "Delay": 600 * 10**9}
     made = spec("web", Mode={"Replicated": {"Replicas": 3}}, UpdateConfig=careful, RollbackConfig=careful)
@@ -94,7 +94,7 @@ async def test_an_update_tells_how_far_it_is(swarm_lab: Lab, browser: Browser) -
         assert not tab.complaints
 
 
-async def test_a_manager_that_is_gone_and_back(swarm_lab: Lab, browser: Browser) -> None:
+async def test_the_web_ui_handles_a_manager_that_stops_and_returns(swarm_lab: Lab, browser: Browser) -> None:
     swarm = Swarm(swarm_lab, "m1")
     with shown(swarm_lab.socket("m2")) as link:
         tab = await browser.open(link)

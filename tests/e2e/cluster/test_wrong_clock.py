@@ -18,7 +18,7 @@ YEAR_S = 365 * 86400
 
 
 @pytest.mark.parametrize(("host", "offset_s"), [("m1", -YEAR_S), ("w1", -YEAR_S), ("w1", YEAR_S)])
-def test_a_wrong_clock_at_boot_is_the_swarm_error(host: str, offset_s: int) -> None:
+def test_a_wrong_clock_at_boot_is_reported_as_the_swarms_error(host: str, offset_s: int) -> None:
     (library,) = (TOOLS / "root" / "usr" / "lib").glob("*/faketime/libfaketimeMT.so.1")
     env = {
         "LD_PRELOAD": str(library),

@@ -42,7 +42,7 @@ def _traces(single: Lab, docker: Docker) -> dict[str, list[str]]:
 
 
 @pytest.mark.promise("containers.create.b2", "containers.create.status.404")
-def test_unknown_image(docker: Docker) -> None:
+def test_error_for_unknown_image(docker: Docker) -> None:
     answer = docker.http("POST", "/v1.24/containers/create", {"Image": "nosuch"})
     assert (answer.status, answer.message) == (404, "No such image: nosuch:latest")
     done = docker.run("run", "--rm", "nosuch/image", "true")
@@ -51,7 +51,7 @@ def test_unknown_image(docker: Docker) -> None:
 
 
 @pytest.mark.promise("containers.create.b4", "containers.create.status.409")
-def test_name_in_use(docker: Docker) -> None:
+def test_error_for_name_in_use(docker: Docker) -> None:
     identity = docker.ok("create", "--name", "taken", "busybox", "true")
     answer = docker.http("POST", "/v1.24/containers/create?name=taken", {"Image": "busybox"})
     assert answer.status == 409
@@ -71,26 +71,26 @@ def test_name_in_use(docker: Docker) -> None:
         (b"\xff\xfe", ""),
     ],
 )
-def test_malformed_or_mistyped_json(docker: Docker, body: str | bytes, names: str) -> None:
+def test_error_for_malformed_or_mistyped_json(docker: Docker, body: str | bytes, names: str) -> None:
     answer = docker.http("POST", "/v1.24/containers/create?name=x", body)
     assert answer.status == 400
     assert names in answer.message
     assert answer.headers["content-type"].startswith("application/json")
 
 
-def test_missing_body(docker: Docker) -> None:
+def test_error_for_missing_body(docker: Docker) -> None:
     assert docker.http("POST", "/v1.24/containers/create").status == 400
     assert docker.http("POST", "/v1.24/swarm/init").status == 400
 
 
 @pytest.mark.parametrize("query", ["?filters={", "?filters=5", "?limit=x"])
 @pytest.mark.promise("containers.list.b19", "containers.list.status.400")
-def test_bad_parameters_of_a_list(docker: Docker, query: str) -> None:
+def test_error_for_bad_parameters_of_a_list(docker: Docker, query: str) -> None:
     assert docker.http("GET", f"/v1.24/containers/json{query}").status == 400
 
 
 @pytest.mark.promise("services.list.b2", "services.list.status.406", "nodes.list.b2", "nodes.list.status.406")
-def test_swarm_calls_outside_a_swarm(docker: Docker) -> None:
+def test_error_for_swarm_calls_outside_a_swarm(docker: Docker) -> None:
     for path in ("/services", "/nodes", "/tasks", "/swarm"):
         answer = docker.http("GET", f"/v1.24{path}")
         assert answer.status == 406, path
@@ -101,7 +101,7 @@ def test_swarm_calls_outside_a_swarm(docker: Docker) -> None:
 
 @pytest.mark.promise("swarm.join.b6", "swarm.join.status.400")
 @pytest.mark.parametrize("token", ["", "nonsense", "SWMTKN-1-short-short"])
-def test_join_with_a_malformed_token(docker: Docker, token: str) -> None:
+def test_error_for_join_with_a_malformed_token(docker: Docker, token: str) -> None:
     body = {"ListenAddr": "0.0.0.0:2377", "RemoteAddrs": ["10.99.0.11:2377"], "JoinToken": token}
     answer = docker.http("POST", "/v1.24/swarm/join", body)
     assert answer.status == 400
@@ -110,14 +110,14 @@ def test_join_with_a_malformed_token(docker: Docker, token: str) -> None:
 
 
 @pytest.mark.promise("general.unsupported-version.b1")
-def test_versions_out_of_range(docker: Docker) -> None:
+def test_error_for_versions_out_of_range(docker: Docker) -> None:
     new = docker.http("GET", "/v1.99/version")
     assert (new.status, "client version 1.99 is too new" in new.message) == (400, True)
     old = docker.http("GET", "/v1.2/version")
     assert (old.status, "client version 1.2 is too old" in old.message) == (400, True)
 
 
-def test_port_in_use(single: Lab, docker: Docker) -> None:
+def test_error_for_port_in_use(single: Lab, docker: Docker) -> None:
     docker.ok("run", "-d", "--name", "first", "-p", "8081:80", "busybox", "sleep", "1000")
     done = docker.run("run", "-d", "--name", "second", "-p", "8081:80", "busybox", "sleep", "1000")
     assert done.code == 125
@@ -128,7 +128,7 @@ def test_port_in_use(single: Lab, docker: Docker) -> None:
     docker.ok("start", "second")
 
 
-def test_a_port_that_another_program_holds(single: Lab, docker: Docker) -> None:
+def test_error_for_a_port_that_another_program_holds(single: Lab, docker: Docker) -> None:
     holder = single.run("m1", "sh", "-c", "busybox nc -l -p 8082 >/dev/null 2>&1 & echo $!").stdout.strip()
     try:
         done = docker.run("run", "-d", "-p", "8082:80", "busybox", "sleep", "1000")
@@ -138,7 +138,7 @@ def test_a_port_that_another_program_holds(single: Lab, docker: Docker) -> None:
         single.run("m1", "kill", holder)
 
 
-def test_a_command_that_does_not_exist(docker: Docker) -> None:
+def test_error_for_a_command_that_does_not_exist(docker: Docker) -> None:
     done = docker.run("run", "--rm", "busybox", "nosuchprogram")
     assert done.code == 127
     assert "nosuchprogram" in done.err
@@ -146,7 +146,7 @@ def test_a_command_that_does_not_exist(docker: Docker) -> None:
 
 
 @pytest.mark.promise("containers.start.status.404", "containers.stop.status.404", "containers.wait.status.404")
-def test_unknown_container(docker: Docker) -> None:
+def test_error_for_unknown_container(docker: Docker) -> None:
     for action in ("start", "stop", "kill", "wait", "restart", "pause", "unpause"):
         answer = docker.http("POST", f"/v1.24/containers/nosuch/{action}")
         assert answer.status == 404, action
@@ -155,7 +155,7 @@ def test_unknown_container(docker: Docker) -> None:
 
 
 @pytest.mark.promise("containers.start.b2", "containers.stop.b3", "containers.start.status.304")
-def test_already_started_and_already_stopped(docker: Docker) -> None:
+def test_starting_a_running_container_and_stopping_a_stopped_one(docker: Docker) -> None:
     docker.ok("run", "-d", "--name", "twice", "busybox", "sleep", "1000")
     assert docker.http("POST", "/v1.24/containers/twice/start").status == 304
     docker.ok("kill", "twice")

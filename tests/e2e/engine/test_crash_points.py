@@ -29,7 +29,7 @@ TIMES = (1, 2, 3, 4) if LONG else (1,)
 
 
 @pytest.mark.timeout(600 + 20 * len(POINTS) * len(TIMES))
-def test_a_crash_at_every_point(single: Lab, docker: Docker) -> None:
+def test_the_engine_recovers_from_every_crash_point(single: Lab, docker: Docker) -> None:
     driver = Driver(0, docker, Always())
     single.kill("m1")
     last = ""
@@ -49,13 +49,13 @@ def test_a_crash_at_every_point(single: Lab, docker: Docker) -> None:
     driver.leave_nothing()
 
 
-def test_a_point_that_there_is_not(single: Lab) -> None:
+def test_an_unknown_crash_point_is_refused(single: Lab) -> None:
     single.stop("m1")
     with pytest.raises(LabError, match="SHOAL_CRASH_AT: unknown fault point 'nowhere'"):
         single.start("m1", env={faultpoint.VARIABLE: "nowhere"})
 
 
-def test_a_macvlan_network_of_which_the_parent_is_made(single: Lab, docker: Docker) -> None:
+def test_crash_while_the_parent_link_of_a_macvlan_network_is_created(single: Lab, docker: Docker) -> None:
     single.kill("m1")
     single.start("m1", env={faultpoint.VARIABLE: "parent.made"})
     with pytest.raises((OSError, http.client.HTTPException)):

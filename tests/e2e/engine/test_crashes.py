@@ -32,7 +32,7 @@ def crashing() -> Iterator[Lab]:
 
 
 @pytest.mark.timeout(600 + 20 * ROUNDS)
-def test_crashes_at_any_moment(crashing: Lab) -> None:
+def test_the_engine_recovers_from_crashes_at_random_moments(crashing: Lab) -> None:
     docker = Docker(crashing.socket("m1"))
     users = [User(number, docker, random.Random(SEED * 1000 + number)) for number in range(USERS)]
     chance = random.Random(SEED)

@@ -103,7 +103,7 @@ def rest(link: socket.socket) -> bytes:
     ],
     ids=["a giant request line", "a giant header", "endless headers"],
 )
-def test_giant_heads(hard: Lab, head: bytes) -> None:
+def test_the_daemon_survives_huge_request_headers(hard: Lab, head: bytes) -> None:
     before = memory(hard)
     with connect(hard) as link:
         with contextlib.suppress(ConnectionError):
@@ -117,7 +117,7 @@ def test_giant_heads(hard: Lab, head: bytes) -> None:
 
 @pytest.mark.timed
 @pytest.mark.parametrize("path", ["/containers/create", "/networks/create", "/volumes/create", "/auth", "/swarm/init"])
-def test_endless_bodies(hard: Lab, path: str) -> None:
+def test_the_daemon_survives_endless_bodies(hard: Lab, path: str) -> None:
     """A JSON body that never ends is refused long before it fills the memory."""
     before = memory(hard)
     with connect(hard) as link:
@@ -138,7 +138,7 @@ STREAMS = {
 }
 
 
-def test_a_thousand_idle_streams(hard: Lab) -> None:
+def test_the_daemon_survives_a_thousand_idle_streams(hard: Lab) -> None:
     docker = Docker(hard.socket("m1"))
     docker.ok(
         "run", "-d", "--name", "quiet", "busybox", "sh", "-c", "while ! test -e /go; do sleep 0.1; done; echo gone"
@@ -169,7 +169,7 @@ def test_a_thousand_idle_streams(hard: Lab) -> None:
     )
 
 
-def test_a_log_line_of_a_hundred_megabytes(hard: Lab) -> None:
+def test_the_daemon_survives_a_log_line_of_a_hundred_megabytes(hard: Lab) -> None:
     docker = Docker(hard.socket("m1"))
     before = memory(hard)
     command = "head -c 100000000 /dev/zero | tr '\\0' x; echo; echo end"
@@ -189,7 +189,7 @@ def test_a_log_line_of_a_hundred_megabytes(hard: Lab) -> None:
 
 
 @pytest.mark.timed
-def test_a_fork_bomb(hard: Lab) -> None:
+def test_the_daemon_survives_a_fork_bomb(hard: Lab) -> None:
     docker = Docker(hard.socket("m1"))
     bomb = "bomb() { bomb | bomb & }; while true; do bomb; done"
     docker.ok("run", "-d", "--name", "bomb", "--pids-limit", "40", "--cpu-quota", "50000", "busybox", "sh", "-c", bomb)

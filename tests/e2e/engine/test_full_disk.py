@@ -48,7 +48,7 @@ def states(docker: Docker) -> dict[str, str]:
     return {row["Names"]: row["State"] for row in docker.rows("ps", "-a")}
 
 
-def test_a_full_disk(host: Lab) -> None:
+def test_the_daemon_survives_a_full_disk(host: Lab) -> None:
     docker = Docker(host.socket("m1"))
     docker.ok("network", "create", "own")
     for name in ("stopped", "killed", "paused", "removed", "kept"):

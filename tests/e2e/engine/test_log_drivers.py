@@ -98,7 +98,7 @@ def test_lines_of_a_container_that_ended_without_daemon_are_sent(single: Lab, do
         docker.ok("rm", "brief")
 
 
-def test_gelf(single: Lab, docker: Docker, tmp_path: Path) -> None:
+def test_the_gelf_log_driver_delivers_lines(single: Lab, docker: Docker, tmp_path: Path) -> None:
     label = ["--label", "tier=db"]
     with small(single, tmp_path, "gelf-udp", GELF_PORT) as udp, small(single, tmp_path, "gelf-tcp", GELF_PORT) as tcp:
         address = f"udp://127.0.0.1:{GELF_PORT}"
@@ -118,7 +118,7 @@ def test_gelf(single: Lab, docker: Docker, tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("ack", ["true", "false"])
-def test_fluentd(single: Lab, docker: Docker, tmp_path: Path, ack: str) -> None:
+def test_the_fluentd_log_driver_delivers_lines(single: Lab, docker: Docker, tmp_path: Path, ack: str) -> None:
     with small(single, tmp_path, "fluentd", FLUENTD_PORT) as receiver:
         script = COUNT % 150 if ack == "true" else INGRESS_SANDBOX % (100, 150)
         run(docker, "flow", f"echo begin; echo trouble >&2; {script}", "-e", "COLOR=red", driver="fluentd",

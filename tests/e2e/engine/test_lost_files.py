@@ -107,7 +107,7 @@ RECORDS = [
 ]
 
 
-def test_the_records_of_an_engine_may_be_lost(host: Lab) -> None:
+def test_the_engine_starts_after_its_records_are_lost(host: Lab) -> None:
     docker = Docker(host.socket("m1"))
     before = told(docker)
     assert before["containers"]["/web"][1]
@@ -119,7 +119,7 @@ def test_the_records_of_an_engine_may_be_lost(host: Lab) -> None:
 
 @pytest.mark.skipif(not LONG, reason="several minutes: each file takes four starts (SHOAL_LONG=1)")
 @pytest.mark.timeout(3600)
-def test_any_file_may_be_lost(host: Lab) -> None:
+def test_the_engine_starts_after_the_loss_of_any_file(host: Lab) -> None:
     """Files that users wrote or images brought are not ours to guard. An image without its configuration is missing
     until that blob is back."""
     docker = Docker(host.socket("m1"))
@@ -141,7 +141,7 @@ def test_any_file_may_be_lost(host: Lab) -> None:
     assert told(docker) == before
 
 
-def test_containers_that_nothing_describes_run_on_until_an_operator_ends_them(host: Lab) -> None:
+def test_containers_without_records_keep_running_until_an_operator_stops_them(host: Lab) -> None:
     """The records are lost with their mirror copies, as on a host that has only ever run an earlier release."""
     docker = Docker(host.socket("m1"))
     web = docker.http("GET", "/v1.24/containers/web/json").value

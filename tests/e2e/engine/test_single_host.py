@@ -72,7 +72,7 @@ def test_a_published_port_is_reachable_from_everywhere(single: Lab, docker: Dock
 
 
 @pytest.mark.promise("containers.list.b1", "containers.list.b2", "containers.stop.b1", "containers.remove.b1")
-def test_the_life_of_a_container(docker: Docker) -> None:
+def test_lifecycle_of_a_container(docker: Docker) -> None:
     identity = docker.ok("run", "-d", "--name", "life", "busybox", "sh", "-c", "trap 'exit 5' TERM; sleep 1000 & wait")
     assert len(identity) == 64
     assert [row["Names"] for row in docker.rows("ps")] == ["life"]
@@ -116,7 +116,7 @@ def test_logs_are_kept_and_followed(docker: Docker) -> None:
 
 
 @pytest.mark.promise("exec.start.b3", "exec.start.b4")
-def test_exec(docker: Docker) -> None:
+def test_exec_runs_a_command_in_a_container(docker: Docker) -> None:
     docker.ok("run", "-d", "--name", "box", "busybox", "sleep", "1000")
     done = docker.run("exec", "box", "sh", "-c", "echo in; echo bad >&2; exit 4")
     assert (done.code, done.out, done.err) == (4, "in\n", "bad\n")
@@ -227,7 +227,7 @@ def test_version_info_ping(single: Lab, docker: Docker) -> None:
     assert docker.http("HEAD", "/_ping").status == 200
 
 
-def test_events_tell_the_story_in_order(docker: Docker) -> None:
+def test_events_arrive_in_order(docker: Docker) -> None:
     since = docker.ok("run", "--rm", "busybox", "date", "+%s")
     docker.ok("run", "--name", "told", "busybox", "true")
     docker.ok("rm", "told")
@@ -246,7 +246,7 @@ def test_a_volume_outlives_its_container(docker: Docker) -> None:
     assert "data" not in docker.ok("volume", "ls", "-q").split()
 
 
-def test_many_at_once_leave_nothing(single: Lab, docker: Docker) -> None:
+def test_many_concurrent_containers_leave_nothing_behind(single: Lab, docker: Docker) -> None:
     def kernel() -> dict[str, str]:
         pid = single.host("m1").daemon.pid  # type: ignore[union-attr]
         mounts = Path(f"/proc/{pid}/mounts").read_text().splitlines()

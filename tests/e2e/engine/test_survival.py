@@ -138,7 +138,7 @@ def test_execs_outlive_their_daemon(single: Lab, docker: Docker) -> None:
     ]
 
 
-def test_killed_again_and_again_the_daemon_comes_back(single: Lab, docker: Docker) -> None:
+def test_killed_repeatedly_the_daemon_comes_back(single: Lab, docker: Docker) -> None:
     """kill -9 in the middle of creating and removing containers leaves records that agree with the kernel."""
     for attempt in range(5):
         with docker.start("run", "-d", "--name", f"mid{attempt}", "busybox", "sleep", "1000") as client:

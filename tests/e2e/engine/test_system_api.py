@@ -56,7 +56,7 @@ VERSION: dict[str, Kinds] = {
     "misc.info.response.SystemStatus[][]",
     *(f"misc.info.b{n}" for n in range(1, 7)),
 )
-def test_info(docker: Docker) -> None:
+def test_response_of_the_info_endpoint(docker: Docker) -> None:
     docker.ok("run", "-d", "--name", "runs", "busybox", "sleep", "99")
     docker.ok("run", "-d", "--name", "paused", "busybox", "sleep", "99")
     docker.ok("pause", "paused")
@@ -82,7 +82,7 @@ def test_info(docker: Docker) -> None:
 
 
 @pytest.mark.promise(*promises("misc.version", VERSION), "misc.version.b1", "misc.version.b2", "misc.version.b3")
-def test_version(docker: Docker) -> None:
+def test_response_of_the_version_endpoint(docker: Docker) -> None:
     answer = docker.http("GET", "/v1.24/version")
     assert answer.status == 200
     assert_fields(answer.value, VERSION)
@@ -116,7 +116,7 @@ def test_ping_versions_and_unknown_pages(docker: Docker) -> None:
 
 
 @pytest.mark.promise("general.content-length.b1")
-def test_bodies_by_length_and_by_chunks(single: Lab) -> None:
+def test_request_bodies_with_content_length_and_chunked_encoding(single: Lab) -> None:
     """A Content-Length is what a POST should carry; a client that sends chunks is understood, too."""
     body = b'{"Name": "counted"}'
     heads = (
@@ -137,7 +137,7 @@ def test_bodies_by_length_and_by_chunks(single: Lab) -> None:
     "further.docker-run.status.404",
     "general.rest-and-hijack.b2",
 )
-def test_docker_run_by_hand(docker: Docker) -> None:
+def test_the_steps_of_docker_run_as_api_requests(docker: Docker) -> None:
     """The steps that the document gives for `docker run`, as a client makes them."""
     missing = docker.http("POST", "/v1.24/containers/create", {"Image": "nosuch:1", "Cmd": ["true"]})
     assert (missing.status, "No such image: nosuch:1" in missing.message) == (404, True)
@@ -178,7 +178,7 @@ def test_docker_run_pulls_what_is_missing_and_shows_the_id(docker: Docker) -> No
 
 
 @pytest.mark.promise("further.cors.b1", "further.cors.b2", "further.cors.b3", "further.cors.b4", "general.listen.b2")
-def test_cors_labels_and_a_listener_of_ones_own(docker: Docker, tmp_path: Path) -> None:
+def test_daemon_options_for_cors_labels_and_a_custom_listener(docker: Docker, tmp_path: Path) -> None:
     origin = {"Origin": "http://foo.bar"}
     plain = docker.http("GET", "/v1.24/info", **origin)
     assert not [name for name in plain.headers if name.startswith("access-control")]

@@ -65,7 +65,7 @@ def answer(lab: Lab, host: str, port: int) -> str:
     return lab.run("switch", "curl", "-sm2", f"http://{lab.host(host).address}:{port}/hostname").stdout.strip()
 
 
-def test_overlays_names_and_the_routing_mesh(lab: Lab, docker: Docker) -> None:
+def test_overlays_names_and_the_routing_mesh_in_a_user_namespace(lab: Lab, docker: Docker) -> None:
     assert lab.run("w1", "cat", "/proc/self/uid_map").stdout.split() == ["0", str(hosts.FIRST_ID), str(hosts.IDS)]
     docker.ok("network", "create", "-d", "overlay", "--attachable", "back")
     docker.ok("secret", "create", "word", "-", stdin="open")
@@ -117,7 +117,7 @@ def test_an_owner_outside_the_namespace_is_named(docker: Docker) -> None:
     assert f"uid {hosts.IDS} is not mapped" in done.stderr.decode()
 
 
-def test_limits_and_devices(docker: Docker) -> None:
+def test_limits_and_devices_in_a_user_namespace(docker: Docker) -> None:
     flags = ["--ulimit", "memlock=-1", "--oom-score-adj", "-500", "--domainname", "example.test", "-m", "64m"]
     script = "head -c 3 /dev/other | wc -c; cat /proc/sys/kernel/domainname /proc/sys/net/core/somaxconn"
     flags += ["--device", "/dev/zero:/dev/other", "--sysctl", "net.core.somaxconn=77"]

@@ -9,7 +9,7 @@ from tests.integration.shoald import running
 from tests.support.image_api import built
 
 
-def test_an_archive_of_today_in_dockerd() -> None:
+def test_dockerd_loads_a_saved_archive_in_the_current_format() -> None:
     with running() as api, dockerd(f"{RUN}-archives") as lab:
         now, socket = api.at("1.44"), lab.socket("m1")
         built(now, "FROM busybox", "RUN echo 1 >/one", "LABEL a=1", t="travels:v1")

@@ -32,7 +32,7 @@ def containers(docker: Docker) -> list[str]:
 class TestOutput:
     @pytest.mark.promise(f"{BUILD}.b1", f"{BUILD}.b3", f"{BUILD}.b5", f"{BUILD}.b7", f"{BUILD}.status.200",
                          f"{BUILD}.response.stream")  # fmt: skip
-    def test_each_step_until_the_id(self, docker: Docker) -> None:
+    def test_build_output_has_each_step_and_the_image_id(self, docker: Docker) -> None:
         built = build(docker, context(ANSWER, {"answer": "42\n"}))
         assert built.status == 200
         assert all(set(message) == {"stream"} for message in built.messages)
@@ -45,7 +45,7 @@ class TestOutput:
 
     @pytest.mark.promise(f"{BUILD}.b2", f"{BUILD}.body._stream")
     @pytest.mark.parametrize("mode", ["w", "w:gz", "w:bz2", "w:xz"])
-    def test_compressions(self, docker: Docker, mode: str) -> None:
+    def test_compressed_build_contexts(self, docker: Docker, mode: str) -> None:
         built = build(docker, context("FROM busybox\nCOPY x /x\n", {"x": mode}, mode=mode))
         assert run(docker, built.image, "cat", "/x") == mode
 
@@ -80,13 +80,13 @@ class TestOutput:
         assert told in built.error
 
     @pytest.mark.promise(f"{BUILD}.status.500")
-    def test_a_registry_that_can_not_be_reached(self, docker: Docker) -> None:
+    def test_a_registry_that_cannot_be_reached(self, docker: Docker) -> None:
         built = build(docker, b"", {"remote": "http://127.0.0.1:1/x"})
         assert built.status == 500
         assert built.error.startswith("error downloading remote context http://127.0.0.1:1/x: ")
 
     @pytest.mark.promise(f"{BUILD}.b8")
-    def test_a_client_that_leaves_ends_it(self, docker: Docker) -> None:
+    def test_a_client_disconnect_cancels_the_build(self, docker: Docker) -> None:
         connection = begin(docker, context("FROM busybox\nRUN echo here; sleep 600\n"), {}, {})
         answer = connection.getresponse()
         while b'"here' not in answer.readline():  # what it writes, not what its step is
@@ -101,7 +101,7 @@ class TestOutput:
 
 class TestParameters:
     @pytest.mark.promise(f"{BUILD}.b4", f"{BUILD}.query.dockerfile")
-    def test_dockerfile(self, docker: Docker) -> None:
+    def test_build_parameter_dockerfile(self, docker: Docker) -> None:
         files = {"sub/": "", "sub/Other": "FROM busybox\nENV which=other\n"}
         built = build(docker, context("FROM busybox\n", files), {"dockerfile": "sub/Other"})
         assert "which=other" in docker.inspect(built.image)["Config"]["Env"]
@@ -111,7 +111,7 @@ class TestParameters:
         assert outside.status == 400
 
     @pytest.mark.promise(f"{BUILD}.b10", f"{BUILD}.b11", f"{BUILD}.query.t")
-    def test_t(self, docker: Docker) -> None:
+    def test_build_parameter_t_tags_the_image(self, docker: Docker) -> None:
         built = build(docker, context("FROM busybox\nENV t=1\n"), {"t": ["one", "two:v2", "localhost:5000/three"]})
         names = {"one:latest", "two:v2", "localhost:5000/three:latest"}
         assert set(docker.inspect(built.image)["RepoTags"]) == names
@@ -121,13 +121,13 @@ class TestParameters:
         docker.ok("rmi", *names)
 
     @pytest.mark.promise(f"{BUILD}.b16", f"{BUILD}.query.q")
-    def test_q(self, docker: Docker) -> None:
+    def test_build_parameter_q_suppresses_output(self, docker: Docker) -> None:
         built = build(docker, context("FROM busybox\nRUN echo loud\n"), {"q": "1"})
         (message,) = built.messages
         assert docker.inspect(str(message["stream"]).strip())["Id"] == str(message["stream"]).strip()
 
     @pytest.mark.promise(f"{BUILD}.b17", f"{BUILD}.query.nocache")
-    def test_nocache(self, docker: Docker) -> None:
+    def test_build_parameter_nocache(self, docker: Docker) -> None:
         archive = context("FROM busybox\nRUN cat /proc/sys/kernel/random/uuid > /id\n")
         first = build(docker, archive, {"nocache": "1"})
         again = build(docker, archive)
@@ -138,7 +138,7 @@ class TestParameters:
         assert anew.image != first.image
 
     @pytest.mark.promise(f"{BUILD}.b18", f"{BUILD}.query.pull")
-    def test_pull(self, docker: Docker) -> None:
+    def test_build_parameter_pull(self, docker: Docker) -> None:
         archive = context("FROM busybox\n")
         assert not any("status" in message for message in build(docker, archive).messages)
         pulled = build(docker, archive, {"pull": "1"})
@@ -149,7 +149,7 @@ class TestParameters:
                          f"{BUILD}.query.cpushares", f"{BUILD}.query.cpusetcpus", f"{BUILD}.query.cpuperiod",
                          f"{BUILD}.query.cpuquota", f"{BUILD}.query.shmsize", f"{BUILD}.b21",
                          f"{BUILD}.b23")  # fmt: skip
-    def test_limits_of_the_containers_that_rm_keeps(self, docker: Docker) -> None:
+    def test_build_limits_apply_to_intermediate_containers(self, docker: Docker) -> None:
         archive = context("FROM busybox\nRUN df -k /dev/shm | tail -1\n")
         limits = {"memory": "67108864", "memswap": "-1", "cpushares": "512", "cpusetcpus": "0", "cpuperiod": "50000",
                   "cpuquota": "25000", "shmsize": "8388608"}  # fmt: skip
@@ -166,7 +166,7 @@ class TestParameters:
         assert build(docker, archive, {"cpuquota": "much"}).status == 400
 
     @pytest.mark.promise(f"{BUILD}.b20", f"{BUILD}.query.forcerm")
-    def test_forcerm(self, docker: Docker) -> None:
+    def test_build_parameter_forcerm(self, docker: Docker) -> None:
         archive = context("FROM busybox\nRUN exit 1\n")
         build(docker, archive, {"forcerm": "1", "rm": "0"})
         assert containers(docker) == []
@@ -175,7 +175,7 @@ class TestParameters:
         docker.ok("rm", kept)
 
     @pytest.mark.promise(f"{BUILD}.b22", f"{BUILD}.query.buildargs")
-    def test_buildargs(self, docker: Docker) -> None:
+    def test_build_parameter_buildargs(self, docker: Docker) -> None:
         text = "FROM busybox\nARG WHO=nobody\nENV GREETING=hello-$WHO\nRUN echo $WHO > /who\n"
         built = build(docker, context(text), {"buildargs": json.dumps({"WHO": "you", "EXTRA": "1"})})
         assert run(docker, built.image, "sh", "-c", "cat /who; echo $GREETING-$WHO") == "you\nhello-you-"
@@ -187,12 +187,12 @@ class TestParameters:
         assert "build args" in bad.error
 
     @pytest.mark.promise(f"{BUILD}.b24", f"{BUILD}.query.labels")
-    def test_labels(self, docker: Docker) -> None:
+    def test_build_parameter_labels(self, docker: Docker) -> None:
         text = "FROM busybox\nLABEL a=file b=file\n"
         built = build(docker, context(text), {"labels": json.dumps({"b": "$HOME", "c": "x y"})})
         assert docker.inspect(built.image)["Config"]["Labels"] == {"a": "file", "b": "$HOME", "c": "x y"}
 
-    def test_target(self, docker: Docker) -> None:
+    def test_build_parameter_target(self, docker: Docker) -> None:
         text = "FROM busybox AS one\nENV stage=1\nFROM busybox\nRUN exit 1\n"
         built = build(docker, context(text), {"target": "ONE"})
         assert "stage=1" in docker.inspect(built.image)["Config"]["Env"]
@@ -200,7 +200,7 @@ class TestParameters:
             "failed to reach build target two in Dockerfile"
         )
 
-    def test_networkmode(self, docker: Docker) -> None:
+    def test_build_parameter_networkmode(self, docker: Docker) -> None:
         built = build(docker, context("FROM busybox\nRUN ls /sys/class/net\n"), {"networkmode": "none", "nocache": "1"})
         assert "eth0" not in built.text
         assert built.image
@@ -222,7 +222,7 @@ class TestRemote:
 
     @pytest.mark.promise(f"{BUILD}.b9", f"{BUILD}.b12", f"{BUILD}.b13", f"{BUILD}.b14", f"{BUILD}.b15",
                          f"{BUILD}.query.remote")  # fmt: skip
-    def test_every_kind(self, docker: Docker, site: str) -> None:
+    def test_build_with_every_kind_of_instruction(self, docker: Docker, site: str) -> None:
         def remote(path: str, **query: str) -> Built:
             return build(docker, b"", {"remote": f"{site}/{path}", **query})
 
@@ -256,7 +256,7 @@ class TestRemote:
         missing = build(docker, context(f"FROM busybox\nADD {site}/missing /x\n"))
         assert missing.error.startswith(f'ADD failed: Get "{site}/missing": 404')
 
-    def test_add_a_repository(self, docker: Docker, site: str) -> None:
+    def test_add_from_a_git_repository(self, docker: Docker, site: str) -> None:
         text = f"FROM busybox\nADD {site}/project.git /new\nADD --keep-git-dir {site}/project.git#v1:sub /old\n"
         text += f"ADD --keep-git-dir=true {site}/project.git#v1 /whole/\n"
         built = build(docker, context(text))

@@ -33,7 +33,7 @@ def container(docker: Docker) -> str:
     f"{COMMIT}.query.tag", f"{COMMIT}.query.comment", f"{COMMIT}.query.author", f"{COMMIT}.response.Id",
     "images.history.response.[].Comment",
 )  # fmt: skip
-def test_the_changes_of_a_container(docker: Docker, container: str) -> None:
+def test_commit_saves_the_changes_of_a_container(docker: Docker, container: str) -> None:
     answer = commit(docker, "container=source&repo=made&tag=v1&comment=a+message&author=Me+%3Cme%40example.com%3E")
     assert answer.status == 201
     image = docker.inspect("made:v1")
@@ -51,13 +51,13 @@ def test_the_changes_of_a_container(docker: Docker, container: str) -> None:
 
 
 @pytest.mark.promise(f"{COMMIT}.b6", f"{COMMIT}.status.404")
-def test_an_unknown_container(docker: Docker) -> None:
+def test_commit_of_an_unknown_container(docker: Docker) -> None:
     answer = commit(docker, "container=nobody")
     assert (answer.status, answer.message) == (404, "No such container: nobody")
 
 
 @pytest.mark.promise(f"{COMMIT}.b5", f"{COMMIT}.query.changes")
-def test_changes(docker: Docker, container: str) -> None:
+def test_commit_parameter_changes(docker: Docker, container: str) -> None:
     changes = ["ENV A=1 B=$A", "CMD echo hello", "EXPOSE 80/udp", "LABEL k=v", "USER nobody", "WORKDIR /tmp",
                "VOLUME /data", "ONBUILD RUN true", "STOPSIGNAL SIGUSR1"]  # fmt: skip
     docker.ok("commit", *[word for change in changes for word in ("-c", change)], "source", "changed")
@@ -80,7 +80,7 @@ def test_changes(docker: Docker, container: str) -> None:
     f"{COMMIT}.body.Cmd", f"{COMMIT}.body.Labels", f"{COMMIT}.body.WorkingDir", f"{COMMIT}.body.NetworkDisabled",
     f"{COMMIT}.body.ExposedPorts",
 )  # fmt: skip
-def test_a_configuration_of_ones_own(docker: Docker, container: str) -> None:
+def test_commit_with_a_custom_configuration(docker: Docker, container: str) -> None:
     body = {
         "Hostname": "host1", "Domainname": "example.com", "User": "1:1", "AttachStdin": True, "AttachStdout": True,
         "AttachStderr": True, "Tty": True, "OpenStdin": True, "StdinOnce": True, "Env": None, "Cmd": ["date"],
@@ -95,7 +95,7 @@ def test_a_configuration_of_ones_own(docker: Docker, container: str) -> None:
 
 
 @pytest.mark.promise(f"{COMMIT}.b4", f"{COMMIT}.query.pause")
-def test_pause(docker: Docker) -> None:
+def test_commit_parameter_pause(docker: Docker) -> None:
     docker.ok("run", "-d", "--name", "running", "busybox", "sleep", "600")
     # From the beginning on: the client may be slower to listen than we are to commit.
     with docker.start("events", "--since", "1", "--filter", "container=running", "--format", "{{.Action}}") as events:
@@ -115,7 +115,7 @@ def test_pause(docker: Docker) -> None:
 
 @pytest.mark.promise("misc.auth.b1", "misc.auth.body.username", "misc.auth.body.password",
                      "misc.auth.body.serveraddress", "misc.auth.status.500")  # fmt: skip
-def test_log_in(single: Lab, docker: Docker) -> None:
+def test_registry_login(single: Lab, docker: Docker) -> None:
     with basic_registry(single, "m1", "SHOAL-SECRET-s3cret") as registry:
         login = {"username": "user", "password": "SHOAL-SECRET-s3cret", "serveraddress": registry}
         good = docker.http("POST", "/v1.24/auth", login)
@@ -148,7 +148,7 @@ class TestImages:
     @pytest.mark.promise("images.list.b5", "images.list.b15", "images.list.query.filters",
                          "images.list.response.[].Labels", "images.list.response.[].ParentId",
                          "images.inspect.response.RepoDigests[]")  # fmt: skip
-    def test_list(self, docker: Docker) -> None:
+    def test_image_list(self, docker: Docker) -> None:
         built = build(docker, context("FROM busybox\nENV only=this\n"), {"t": "listed"})
         filters = json.dumps({"reference": ["listed"]})
         (row,) = docker.http("GET", f"/v1.24/images/json?filters={filters.replace(' ', '')}").value
@@ -163,7 +163,7 @@ class TestImages:
         assert [digest.partition(":")[0] for digest in digests] == ["busybox@sha256"]
 
     @pytest.mark.promise("images.remove.query.noprune")
-    def test_noprune(self, docker: Docker) -> None:
+    def test_image_removal_with_noprune(self, docker: Docker) -> None:
         archive = context("FROM busybox\nENV first=1\nENV second=1\n")
         for query, left in (("?noprune=1", 1), ("", 0)):
             build(docker, archive, {"t": "pruned"})

@@ -74,7 +74,7 @@ def interrupted(lab: Lab, docker: Docker, argv: list[str], delay_s: float, stdin
 
 
 @pytest.mark.parametrize("delay_s", DELAYS_S)
-def test_a_build(single: Lab, docker: Docker, delay_s: float) -> None:
+def test_daemon_crash_during_a_build(single: Lab, docker: Docker, delay_s: float) -> None:
     interrupted(single, docker, ["build", "--no-cache", "-t", "crashed", "-"], delay_s, BUILD)
     check_nothing_dangles(single, docker)
     built = build(docker, BUILD, {"t": "crashed"})
@@ -84,7 +84,7 @@ def test_a_build(single: Lab, docker: Docker, delay_s: float) -> None:
 
 
 @pytest.mark.parametrize("before", ["", "VOLUME /data\n"])
-def test_a_step_that_runs(single: Lab, docker: Docker, before: str) -> None:
+def test_daemon_crash_during_a_running_build_step(single: Lab, docker: Docker, before: str) -> None:
     """Its container is written down only if it has a volume, and its image not yet."""
     volumes = docker.ok("volume", "ls", "-q")
     with subprocess.Popen(
@@ -107,7 +107,7 @@ def test_a_step_that_runs(single: Lab, docker: Docker, before: str) -> None:
 
 
 @pytest.mark.parametrize("delay_s", DELAYS_S[:2])
-def test_a_load_and_a_removal(single: Lab, docker: Docker, tmp_path: Path, delay_s: float) -> None:
+def test_daemon_crash_during_a_load_and_a_removal(single: Lab, docker: Docker, tmp_path: Path, delay_s: float) -> None:
     build(docker, BUILD, {"t": "loaded"})
     docker.ok("save", "loaded", "-o", str(tmp_path / "loaded.tar"))
     interrupted(single, docker, ["rmi", "loaded"], delay_s / 10, b"")
@@ -123,7 +123,7 @@ def test_a_load_and_a_removal(single: Lab, docker: Docker, tmp_path: Path, delay
 
 
 @pytest.mark.parametrize("delay_s", DELAYS_S[:2])
-def test_a_pull(single: Lab, docker: Docker, delay_s: float) -> None:
+def test_daemon_crash_during_a_pull(single: Lab, docker: Docker, delay_s: float) -> None:
     docker.run("rmi", "busybox")
     interrupted(single, docker, ["pull", "busybox"], delay_s / 4, b"")
     check_nothing_dangles(single, docker)
@@ -133,7 +133,7 @@ def test_a_pull(single: Lab, docker: Docker, delay_s: float) -> None:
 
 
 @pytest.mark.parametrize("point", POINTS)
-def test_a_pull_for_a_container_that_ends_at_a_point(single: Lab, docker: Docker, point: str) -> None:
+def test_crash_points_of_a_pull_for_a_new_container(single: Lab, docker: Docker, point: str) -> None:
     image = f"10.99.0.250:5000/mine/{point}:v1"  # of a layer that no other image has
     assert build(docker, context(f"FROM busybox\nCOPY file /{point}\n", {"file": point}), {"t": image}).image
     docker.ok("push", "-q", image)

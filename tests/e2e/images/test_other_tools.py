@@ -52,7 +52,9 @@ def test_skopeo_reads_and_writes(docker: Docker, skopeo: list[str], tmp_path: Pa
         docker.ok("rmi", name)
 
 
-def test_the_registry_of_skopeo_and_ours_is_one(single: Lab, docker: Docker, skopeo: list[str], tmp_path: Path) -> None:
+def test_skopeo_and_shoal_exchange_images_through_a_registry(
+    single: Lab, docker: Docker, skopeo: list[str], tmp_path: Path
+) -> None:
     """What we push, skopeo finds whole in the registry."""
     registry = f"{single.host('registry').address}:5000"
     docker.ok("tag", "busybox", f"{registry}/pushed:v1")

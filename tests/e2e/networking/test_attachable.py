@@ -33,7 +33,7 @@ class Attachment:
 
 
 @pytest.mark.promise("1.25/networks.create.body.Attachable")
-def test_containers_of_all_hosts_meet_on_an_attachable_overlay(swarm_lab: Lab) -> None:
+def test_containers_of_all_hosts_reach_each_other_on_an_attachable_overlay(swarm_lab: Lab) -> None:
     m1, w1, w2 = (Today(swarm_lab.socket(host)) for host in ("m1", "w1", "w2"))
     m1.ok("network", "create", "-d", "overlay", "--attachable", "shared")
     web(swarm_lab, "web", "--network", "shared", replicas=1)

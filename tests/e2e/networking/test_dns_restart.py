@@ -92,7 +92,7 @@ def test_a_client_that_keeps_its_port_reaches_a_server_with_new_sockets(single: 
     assert single.run("m1", *inside(web, ASK)).stderr == ""
 
 
-def test_a_container_with_many_questions_does_not_delay_another(single: Lab, docker: Docker, web: int) -> None:
+def test_a_container_with_many_dns_queries_does_not_delay_another(single: Lab, docker: Docker, web: int) -> None:
     docker.ok("run", "-d", "--name", "busy", "--network", "named", "busybox", "sleep", "1d")
     try:
         argv = single.command("m1", inside(docker.inspect("busy")["State"]["Pid"], BUSY))

@@ -35,7 +35,7 @@ def served(lab: Lab, *hosts: str) -> None:
 
 
 @pytest.mark.promise("1.29/networks.create.body.Ingress", "1.29/networks.remove.ingress")
-def test_the_mesh_works_on_an_ingress_network_of_ones_own(swarm_lab: Lab, today: Today) -> None:
+def test_the_mesh_works_on_a_custom_ingress_network(swarm_lab: Lab, today: Today) -> None:
     where = ("--constraint", "node.hostname==w1", "-p", f"{PORT}:80", "--stop-grace-period", "100ms")
     today.ok("service", "create", "-d", "--name", "web", *where, "busybox", "sh", "-c", SERVE)
     served(swarm_lab, "w1", "w2")

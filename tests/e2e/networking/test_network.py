@@ -166,7 +166,7 @@ def test_traffic_goes_on_while_daemons_restart(swarm_lab: Lab, net: str) -> None
 
 
 @pytest.mark.timed
-def test_what_others_delete_is_put_back(swarm_lab: Lab, net: str) -> None:
+def test_network_state_that_other_programs_delete_is_restored(swarm_lab: Lab, net: str) -> None:
     web(swarm_lab, "web", "--network", net, "-p", "8083:80", replicas=5)
     inside = clients(swarm_lab, net)
     assert swarm_lab.run("w1", "nft", "flush", "ruleset").returncode == 0
@@ -206,7 +206,7 @@ def test_nothing_of_a_network_is_left(swarm_lab: Lab) -> None:
         wait_left_over(swarm_lab, host, NOTHING)
 
 
-def test_an_exhausted_pool_is_said_and_waited_for(swarm_lab: Lab) -> None:
+def test_an_exhausted_address_pool_is_reported_and_tasks_wait(swarm_lab: Lab) -> None:
     docker = cli(swarm_lab)
     docker.ok("network", "create", "-d", "overlay", "--subnet", "10.78.0.0/29", "small")
     try:

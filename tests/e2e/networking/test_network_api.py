@@ -108,7 +108,7 @@ def tasks_of(docker: Docker, service: str, state: str = "running") -> list[dict[
     "services.update.body.EndpointSpec.Ports.PublishedPort",
     "services.update.body.EndpointSpec.Ports.TargetPort",
 )
-def test_places_and_endpoints_field_by_field(single: Lab, docker: Docker) -> None:
+def test_fields_of_network_attachments_and_endpoints(single: Lab, docker: Docker) -> None:
     docker.ok("swarm", "init", "--advertise-addr", single.host("m1").address)
     try:
         ids = {}
@@ -132,7 +132,7 @@ def test_places_and_endpoints_field_by_field(single: Lab, docker: Docker) -> Non
     docker.ok("network", "rm", "docker_gwbridge")
 
 
-def test_a_prune_leaves_a_node_its_way_to_the_world(single: Lab, docker: Docker) -> None:
+def test_a_prune_keeps_the_gateway_bridge(single: Lab, docker: Docker) -> None:
     def pruned() -> list[str] | None:
         return docker.http("POST", "/v1.44/networks/prune").value["NetworksDeleted"]
 

@@ -63,7 +63,7 @@ def cut_off(lab: Lab, host: str) -> Iterator[None]:
         lab.heal()
 
 
-def test_a_node_cut_off_is_right_again_after(served: Lab) -> None:
+def test_the_networks_of_a_node_recover_after_a_partition(served: Lab) -> None:
     """5, 15, 30 and 120 seconds in turn, while the rest of the swarm changes."""
     for turn in range(rounds(1, 50)):
         host, seconds = ("w1", "w2")[turn % 2], (5, 15, 30, 120)[turn % 4]

@@ -105,7 +105,7 @@ def updating(lab: Lab, via: str) -> bool:
     return answer.status == 200 and any(task["DesiredState"] == "shutdown" for task in answer.value)
 
 
-def test_an_idle_connection_lives(swarm_lab: Lab, net: str) -> None:
+def test_an_idle_connection_stays_open(swarm_lab: Lab, net: str) -> None:
     """Times shortened: 120 s for an established connection stand for the kernel's five days, one second for all the
     other states of TCP. So an idle time of three seconds is survived only if nothing on the way, by the VIP or by the
     mesh and its gate, takes the connection for anything but established."""

@@ -197,7 +197,7 @@ def test_defaults_and_refusals_of_create(docker: Docker) -> None:
 
 
 @pytest.mark.promise("networks.create.b8", "networks.create.body.Internal")
-def test_an_internal_network_leads_nowhere(single: Lab, docker: Docker) -> None:
+def test_an_internal_network_has_no_outside_access(single: Lab, docker: Docker) -> None:
     assert create(docker, Name="inside", Internal=True).status == 201
     assert create(docker, Name="outside").status == 201
     for name in ("inside", "outside"):
@@ -257,7 +257,7 @@ def test_connect_and_disconnect(docker: Docker) -> None:
     "networks.disconnect.b4",
     "networks.disconnect.status.403",
 )
-def test_networks_of_the_swarm_are_not_for_connect(single: Lab, docker: Docker) -> None:
+def test_connect_is_refused_for_swarm_networks(single: Lab, docker: Docker) -> None:
     docker.ok("run", "-d", "--name", "one", "busybox", "sleep", "99")
     docker.ok("swarm", "init", "--advertise-addr", single.host("m1").address)
     try:
@@ -286,7 +286,7 @@ def test_networks_of_the_swarm_are_not_for_connect(single: Lab, docker: Docker) 
     "networks.list.query.filters.name",
     "networks.list.query.filters.type",
 )
-def test_filters(docker: Docker) -> None:
+def test_network_list_filters(docker: Docker) -> None:
     blue = create(docker, Name="blue", Labels={"tier": "gold"}).value["Id"]
     create(docker, Name="green", Labels={"tier": "tin"})
 

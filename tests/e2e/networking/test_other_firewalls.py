@@ -118,7 +118,7 @@ def test_containers_reach_others_and_are_reached_beside_a_dockerd(both: Both) ->
     both.ours.ok("network", "rm", "own")
 
 
-def test_what_the_other_program_says_keeps_its_meaning(both: Both) -> None:
+def test_firewall_rules_of_another_program_stay_in_effect(both: Both) -> None:
     """Its containers are no nearer to ours than before, and its users' rules count for ours, too."""
     address = both.theirs.ok("inspect", "-f", "{{.NetworkSettings.IPAddress}}", "hidden")
     assert both.lab.run("m1", "curl", "-sf", f"http://{address}/hostname").returncode == 0
@@ -140,7 +140,7 @@ def test_what_the_other_program_says_keeps_its_meaning(both: Both) -> None:
         "iptables -P FORWARD ACCEPT; sleep 0.5; iptables -I FORWARD 1 -j REJECT",
     ],
 )
-def test_the_way_is_open_again_within_a_second(both: Both, disturbance: str) -> None:
+def test_blocked_forwarding_is_repaired_within_a_second(both: Both, disturbance: str) -> None:
     both.iptables(disturbance)
     assert both.is_reached(within_s=BACK_S)
     assert both.reaches_out(outside(both), within_s=BACK_S)

@@ -80,7 +80,7 @@ def relays(lab: Lab, host: str) -> list[int]:
     return [int(pid) for pid in lab.run(host, "pgrep", "-f", "proxy/main.py").stdout.split()]
 
 
-def test_the_server_learns_the_client_s_address_through_every_node(swarm_lab: Lab) -> None:
+def test_the_server_learns_the_clients_address_through_every_node(swarm_lab: Lab) -> None:
     app(swarm_lab, "web", *PROXY, "--constraint", "node.hostname==w1", replicas=1, proxied=True)
     for host in HOSTS:
         wait_told(swarm_lab, host)
@@ -100,7 +100,7 @@ def test_the_server_learns_the_client_s_address_through_every_node(swarm_lab: La
         assert relays(swarm_lab, host) == []
 
 
-def test_the_label_comes_and_goes_with_updates(swarm_lab: Lab) -> None:
+def test_updates_add_and_remove_the_proxy_protocol_label(swarm_lab: Lab) -> None:
     app(swarm_lab, "web", "-p", f"{PORT}:80", replicas=1, proxied=True)
     for _ in range(2):
         with Talk(swarm_lab, "m1", swarm_lab.host("w1").address) as talk:

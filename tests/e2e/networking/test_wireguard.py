@@ -112,7 +112,7 @@ def no_failed_request(lab):
     assert all(each["good"] for each in results)
 
 
-def test_it_stays_off_if_a_node_cannot_use_it(lab):
+def test_wireguard_stays_off_if_a_node_cannot_use_it(lab):
     lab.provide_wireguard("m1")
     (hosts.host_run(lab.name, "w1") / "lab/bin").mkdir(parents=True, exist_ok=True)
     (broken := hosts.host_run(lab.name, "w1") / "lab/bin/wg").write_text("#!/bin/sh\necho broken >&2; exit 1\n")
@@ -123,7 +123,7 @@ def test_it_stays_off_if_a_node_cannot_use_it(lab):
     assert accepts_plain_vxlan(lab)
 
 
-def test_turning_it_on_fails_no_request_and_hides_the_traffic(lab):
+def test_enabling_wireguard_fails_no_request_and_encrypts_the_traffic(lab):
     lab.provide_wireguard("w1")
     with no_failed_request(lab):
         assert "WireGuard is on" in wireguard(lab, "on")
@@ -135,7 +135,7 @@ def test_turning_it_on_fails_no_request_and_hides_the_traffic(lab):
     assert not any(key in each.read_bytes() for each in [*managers_files, lab.log("w1")])
 
 
-def test_it_outlives_the_daemon_and_its_rules_are_repaired(lab):
+def test_wireguard_outlives_the_daemon_and_its_rules_are_repaired(lab):
     lab.kill("w1")
     assert not is_readable(lab)
     lab.start("w1")
@@ -173,7 +173,7 @@ def test_a_worker_behind_nat_is_relayed_and_loses_access_when_it_is_removed(lab)
     until(lambda: f"{behind['Address']}/32" not in peers(), what="the peer to be removed")
 
 
-def test_it_is_turned_on_again_if_a_firewall_drops_plain_vxlan(lab):
+def test_wireguard_is_enabled_again_if_a_firewall_drops_plain_vxlan(lab):
     rule = 'type filter hook input priority 0; iifname != "shoal-wg" udp dport 4789 drop;'
     nft(lab, "w1", f"table inet provider {{ chain input {{ {rule} }}; }}")
     try:
@@ -184,7 +184,7 @@ def test_it_is_turned_on_again_if_a_firewall_drops_plain_vxlan(lab):
         nft(lab, "w1", "delete table inet provider")
 
 
-def test_turning_it_off_fails_no_request(lab):
+def test_disabling_wireguard_fails_no_request(lab):
     with no_failed_request(lab):
         assert wireguard(lab, "off") == "WireGuard is off\n"
     assert is_readable(lab)

@@ -21,7 +21,7 @@ def listed(today: Today, name: str) -> str:
     "1.41/services.inspect.response.JobStatus", "1.41/tasks.inspect.response.JobIteration",
     "1.41/services.list.query.status", "1.41/services.list.response.[].ServiceStatus",
 )  # fmt: skip
-def test_jobs_run_to_their_end_and_again(swarm_lab: Lab) -> None:
+def test_jobs_complete_and_can_run_again(swarm_lab: Lab) -> None:
     today = Today(swarm_lab.socket("m2"))
     job = ("service", "create", "--mode", "replicated-job", "--name", "sum", "busybox", "true")
     today.ok(*job[:-2], "--replicas", "5", "--max-concurrent", "2", *job[-2:])  # returns when all is done

@@ -81,7 +81,7 @@ def update(api: Api, name: str, image: str) -> None:
     api.ok("POST", f"/services/{name}/update", found["Spec"], version=found["Version"]["Index"])
 
 
-def test_dokploy(lab: Lab, sh: Shell) -> None:
+def test_the_platform_dokploy_works(lab: Lab, sh: Shell) -> None:
     api = Api(lab.socket("m1"), version="")  # dockerode names no version
     sh("""
 docker network create --driver overlay --attachable panel
@@ -123,7 +123,7 @@ curl -fsS --retry 9 --retry-all-errors 127.0.0.1:3000/hostname 127.0.0.1/hostnam
     sh("docker service rm shop panel panel-db; docker rm -f panel-proxy")
 
 
-def test_caprover(lab: Lab) -> None:
+def test_the_platform_caprover_works(lab: Lab) -> None:
     api = Api(lab.socket("m1"), version="1.44")
     assert int(api.ok("GET", "/version")["Version"].partition(".")[0]) >= 25
     api.ok("POST", "/networks/create", {"Name": "captain", "Driver": "overlay", "CheckDuplicate": True})
@@ -163,7 +163,7 @@ def test_caprover(lab: Lab) -> None:
     api.ok("DELETE", "/services/srv-captain--blog")
 
 
-def test_coolify(sh: Shell) -> None:
+def test_the_platform_coolify_works(sh: Shell) -> None:
     """It runs apps with Compose on single hosts."""
     assert int(sh("docker version --format '{{.Server.Version}}'").partition(".")[0]) >= 24
     assert "Swarm: active" in sh("docker info 2>/dev/null")

@@ -64,7 +64,7 @@ def shoald_plan(lab: Lab, file: Path, stack: str, status: int = 0) -> list[str]:
     return done.stdout.splitlines()
 
 
-def test_stacks_as_people_have_them_run_and_move_only_what_changed(
+def test_public_stacks_run_and_a_redeployment_replaces_only_what_changed(
     today: Today, swarm_lab: Lab, tmp_path: Path
 ) -> None:
     for name in NAMES:

@@ -46,7 +46,7 @@ def seen(lab: Lab, host: str) -> str:
     return Today(lab.socket(host)).ok("exec", container, "sh", "-c", script).replace("\n", "")
 
 
-def test_files_of_a_stack_through_crashes(stack: Today, swarm_lab: Lab, tmp_path: Path) -> None:
+def test_secret_and_config_files_survive_crashes(stack: Today, swarm_lab: Lab, tmp_path: Path) -> None:
     others = {kind: stack.ok(kind, "ls", "-q").split() for kind in ("secret", "config")}  # the swarm is shared
     swarm_lab.kill("w2")
     swarm_lab.start("w2", env={faultpoint.VARIABLE: "files.handed"})

@@ -341,7 +341,7 @@ def test_a_task_that_no_node_can_take_says_why_and_runs_when_one_can(one: Swarm)
 
 @pytest.mark.promise(*named(*(f"TaskTemplate.Resources.{part}.{field}" for part in ("Limits", "Reservations")
                               for field in ("CPU", "Memory")), entries=("services.update",)))  # fmt: skip
-def test_an_update_may_name_resources_in_its_own_words(one: Swarm) -> None:
+def test_an_update_accepts_the_older_field_names_of_resources(one: Swarm) -> None:
     one.create(spec("worded"))
     one.running("worded")
     resources = {"Limits": {"CPU": NS // 4, "Memory": 48 * MIB}, "Reservations": {"CPU": NS // 8, "Memory": 16 * MIB}}
@@ -391,7 +391,7 @@ def test_the_login_reaches_the_node_that_pulls(one: Swarm) -> None:
                      "tasks.list.b6", "tasks.list.b7", "tasks.list.b8", "tasks.list.b10", "tasks.list.query.filters",
                      *(f"tasks.list.query.filters.{name}" for name in
                        ("id", "name", "service", "node", "label", "desired-state")))  # fmt: skip
-def test_filters(one: Swarm) -> None:
+def test_service_and_task_list_filters(one: Swarm) -> None:
     for name, labels in [("alpha", {"kind": "a", "both": ""}), ("beta", {"kind": "b", "both": ""})]:
         one.create(spec(name, Labels=labels))
     (alpha,), (beta,) = one.running("alpha"), one.running("beta")
@@ -525,7 +525,7 @@ def test_a_bind_of_a_missing_path_names_it(one: Swarm) -> None:
     assert task["NodeID"]
 
 
-def test_scaling_to_nothing_and_back(one: Swarm) -> None:
+def test_scaling_to_zero_and_back(one: Swarm) -> None:
     one.create(spec("tide", Mode={"Replicated": {"Replicas": 4}}))
     one.running("tide", 4)
     for replicas in (0, 3):
@@ -535,7 +535,7 @@ def test_scaling_to_nothing_and_back(one: Swarm) -> None:
     one.until(lambda: len(one.docker.ok("ps", "-aq", "--filter", label).split()) == 3, "tide", "three containers")
 
 
-def test_removed_and_created_again_at_once(one: Swarm) -> None:
+def test_a_service_is_removed_and_created_again_at_once(one: Swarm) -> None:
     for _ in range(20):
         one.create(spec("phoenix", Mode={"Replicated": {"Replicas": 2}}))
         one.remove("phoenix")

@@ -34,7 +34,7 @@ def leader_and_other(lab: Lab) -> tuple[str, str]:
     return first, next(name for name in ("m1", "m2", "m3") if name != first)
 
 
-def test_no_run_by_the_clock_is_doubled_or_lost_with_the_leader(swarm_lab: Lab) -> None:
+def test_a_leader_change_neither_repeats_nor_skips_a_scheduled_run(swarm_lab: Lab) -> None:
     first, other = leader_and_other(swarm_lab)
     today = Today(swarm_lab.socket(other))
     job = ("--mode", "replicated-job", "--name", "ticks", "--label", "shoal.schedule=*/4 * * * * *")
@@ -150,7 +150,7 @@ def test_a_published_port_moves_with_its_address_and_answers_by_ipv6(swarm_lab: 
 
 
 @pytest.mark.heartbeat("2s")  # heartbeats carry the usage
-def test_busy_tasks_get_company_while_the_leader_is_killed(swarm_lab: Lab) -> None:
+def test_a_busy_service_scales_up_while_the_leader_is_killed(swarm_lab: Lab) -> None:
     first, other = leader_and_other(swarm_lab)
     today = Today(swarm_lab.socket(other))
     busy = ("--limit-cpu", "0.05", "busybox", "sh", "-c", "while :; do :; done")

@@ -25,7 +25,7 @@ CONTEXT = "com.docker.swarm.node.id={},com.docker.swarm.service.id={},com.docker
     "1.25/services.logs.get",
     "1.29/tasks.logs.get",
 )
-def test_every_line_says_whose_it_is(swarm_lab: Lab) -> None:
+def test_every_log_line_names_its_task(swarm_lab: Lab) -> None:
     today, swarm = Today(swarm_lab.socket("m2")), Swarm(swarm_lab, "m2")
     script = "echo one; echo two >&2; sleep 1d"
     create = ("service", "create", "--detach", "--name")
@@ -105,7 +105,7 @@ def open_logs(lab: Lab) -> int:
     return found
 
 
-def test_who_follows_hears_all_at_once_whoever_leads(swarm_lab: Lab, tmp_path: Path) -> None:
+def test_followed_logs_arrive_promptly_across_leader_changes(swarm_lab: Lab, tmp_path: Path) -> None:
     swarm = Swarm(swarm_lab)
     led = leader(swarm_lab, "m1")
     via = next(host for host in ("m1", "m2", "m3") if host != led)

@@ -127,7 +127,7 @@ def test_a_global_service_runs_on_each_node(client: sdk.DockerClient) -> None:
         service.scale(2)
 
 
-def test_errors_are_the_kinds_that_users_catch(client: sdk.DockerClient) -> None:
+def test_errors_raise_the_expected_sdk_exceptions(client: sdk.DockerClient) -> None:
     client.services.create("busybox", args=SLEEP, name="taken", mode=ServiceMode("replicated", replicas=0))
     for call, status in (
         (lambda: client.services.create("busybox", name="taken"), 409),
@@ -171,7 +171,7 @@ def test_nodes_are_listed_labelled_and_drained(client: sdk.DockerClient) -> None
     assert worker.update({"Role": "worker", "Availability": "active", "Labels": {}}) is True
 
 
-def test_the_swarm_tells_of_itself(client: sdk.DockerClient) -> None:
+def test_the_sdk_inspects_the_swarm(client: sdk.DockerClient) -> None:
     client.swarm.reload()
     assert client.swarm.attrs["Spec"]["Name"] == "default"
     assert client.swarm.attrs["JoinTokens"]["Worker"].startswith("SWMTKN-1-")

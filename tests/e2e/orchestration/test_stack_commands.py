@@ -79,7 +79,7 @@ def shop(tmp_path_factory):
         yield found
 
 
-def test_commands_mean_the_stack_of_the_directory(shop):
+def test_commands_default_to_the_stack_of_the_current_directory(shop):
     assert shop.shoal("ls").splitlines()[1].split()[:3] == ["shop", "3", "2/2"]
     assert [line.split()[:3] for line in shop.shoal("ps", "db").splitlines()[1:]] == [["shop_db.1", "w1", "running"]]
     assert ("shop_web" in shop.shoal("ps"), "other" in shop.shoal("ps")) == (True, False)

@@ -91,7 +91,7 @@ def test_a_container_has_all_that_its_stack_says(today: Today, swarm_lab: Lab, t
     "1.29/services.create.body.UpdateConfig.Order",
     "1.29/services.create.body.RollbackConfig.Order",
 )
-def test_a_service_rolls_over_and_back_without_a_failed_request(today: Today, swarm_lab: Lab) -> None:
+def test_update_and_rollback_fail_no_request(today: Today, swarm_lab: Lab) -> None:
     swarm = Swarm(swarm_lab, "m2")
 
     def update(*what: str, state: str) -> None:

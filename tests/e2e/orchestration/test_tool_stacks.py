@@ -56,7 +56,7 @@ def told(lab: Lab, url: str) -> Any:
     return until(look, what=f"an answer of {url}", interval_s=0.5)
 
 
-def test_the_tools_of_a_swarm_do_their_work(tools: Today, swarm_lab: Lab) -> None:
+def test_common_swarm_tools_work(tools: Today, swarm_lab: Lab) -> None:
     def all_settled() -> bool:
         return all(settled(tools, name) for name in NAMES if name != "cronjob")
 

@@ -57,7 +57,7 @@ def use(docker: Docker, name: str) -> None:
     assert docker.http("DELETE", f"/v1.24/plugins/{name}").status == 200
 
 
-def test_both_ways(dockerd: Lab, shoald: Docker) -> None:
+def test_plugins_are_exchanged_with_dockerd_in_both_directions(dockerd: Lab, shoald: Docker) -> None:
     theirs = Docker(dockerd.socket("m1"))
     name = f"{REGISTRY}:5000/acme/ours"
     make(shoald, name)

@@ -71,7 +71,7 @@ def test_a_monitor_that_dies_takes_its_plugin_with_it_once(single: Lab, docker: 
         assert single.run("m1", "kill", "-0", str(before)).returncode != 0
 
 
-def test_it_outlives_its_daemon(single: Lab, docker: Docker) -> None:
+def test_a_plugin_outlives_the_daemon(single: Lab, docker: Docker) -> None:
     with installed(docker):
         before = process(single, docker)
         docker.ok("run", "-d", "--name", "user", "--volume-driver", NAME, "-v", "vv:/v", "busybox", "sleep", "99")
@@ -96,7 +96,7 @@ def test_it_outlives_its_daemon(single: Lab, docker: Docker) -> None:
         plugins.check(single, docker)
 
 
-def test_after_a_power_loss_it_is_there_before_its_containers(single: Lab, docker: Docker) -> None:
+def test_after_a_power_loss_a_plugin_starts_before_its_containers(single: Lab, docker: Docker) -> None:
     with installed(docker):
         command = ["sh", "-c", "echo x >>/v/f; sleep 99"]
         docker.ok("run", "-d", "--name", "user", "--restart", "always", "--volume-driver", NAME, "-v", "vv:/v",
@@ -173,7 +173,7 @@ def test_the_engine_is_killed_while_containers_come_and_go(single: Lab, docker: 
             assert users == len(running), f"round {number} (seed {SEED}), killed after {delay:.3f} s"
 
 
-def test_a_crash_while_one_is_made(single: Lab, docker: Docker) -> None:
+def test_daemon_crash_while_a_plugin_is_created(single: Lab, docker: Docker) -> None:
     create(docker, NAME)
     assert docker.http("DELETE", f"/v1.24/plugins/{NAME}").status == 200
     spool = plugins.data(single) / "incoming/left"
@@ -186,7 +186,7 @@ def test_a_crash_while_one_is_made(single: Lab, docker: Docker) -> None:
 
 
 @pytest.mark.parametrize("point", POINTS)
-def test_enabling_ends_at_a_point(single: Lab, docker: Docker, point: str) -> None:
+def test_crash_points_of_enabling_a_plugin(single: Lab, docker: Docker, point: str) -> None:
     publish(docker)
     assert docker.http(*PULL).status == 200
     single.kill("m1")
@@ -204,7 +204,7 @@ def test_enabling_ends_at_a_point(single: Lab, docker: Docker, point: str) -> No
 
 
 @pytest.mark.parametrize("point", ["records.plugins.before", "records.plugins.after"])
-def test_an_upgrade_ends_at_a_point(single: Lab, docker: Docker, point: str) -> None:
+def test_crash_points_of_a_plugin_upgrade(single: Lab, docker: Docker, point: str) -> None:
     """The plugin is the one or the other, whole, and can be upgraded again."""
     publish(docker, f"{NAME}:2", Description="the second")
     create(docker, NAME)

@@ -93,7 +93,7 @@ def _no_plugins(single: Lab, docker: Docker) -> Iterator[None]:
     "plugins.pull.query.name",
     *(f"plugins.pull.b{number}" for number in (1, 3, 7)),
 )
-def test_from_the_registry_to_its_end(single: Lab, docker: Docker) -> None:
+def test_plugin_lifecycle_from_pull_to_removal(single: Lab, docker: Docker) -> None:
     args = {"Name": "args", "Description": "", "Settable": ["value"], "Value": ["unused"]}
     publish(docker, Network={"Type": "host"}, Args=args)
     assert docker.http("GET", "/v1.24/plugins").value == []
@@ -131,7 +131,7 @@ def test_from_the_registry_to_its_end(single: Lab, docker: Docker) -> None:
     assert docker.http("GET", "/v1.24/plugins").value == []
 
 
-def test_its_volumes_in_containers(single: Lab, docker: Docker) -> None:
+def test_containers_use_plugin_volumes(single: Lab, docker: Docker) -> None:
     with installed(docker):
         assert FULL in docker.ok("info", "--format", "{{.Plugins.Volume}}")
         docker.ok("volume", "create", "-d", NAME, "-o", "tmpfs=1", "ram")
@@ -171,7 +171,7 @@ def test_its_volumes_in_containers(single: Lab, docker: Docker) -> None:
     "plugins.inspect.b3",
     *(f"plugins.pull.b{number}" for number in (2, 5, 6)),
 )
-def test_refusals(docker: Docker) -> None:
+def test_invalid_plugin_requests_are_refused(docker: Docker) -> None:
     unknown = [("GET", ""), ("GET", "/json"), ("POST", "/enable"), ("POST", "/disable"), ("DELETE", ""),
                ("POST", "/push")]  # fmt: skip
     for method, rest in unknown:
@@ -226,7 +226,7 @@ def test_a_registry_with_a_password(single: Lab, docker: Docker) -> None:
         assert inspect(docker, name)["Tag"] == "latest"
 
 
-def test_what_can_be_set(docker: Docker) -> None:
+def test_plugin_settings_can_be_changed(docker: Docker) -> None:
     create(docker, NAME)
 
     def setting(*wishes: str) -> tuple[int, str]:
@@ -258,7 +258,7 @@ def test_what_can_be_set(docker: Docker) -> None:
         ({"Linux": {"Devices": [{"Path": "/dev/none"}]}}, 500, "/dev/none"),
     ],
 )
-def test_what_can_not_be_enabled(
+def test_plugins_that_cannot_be_enabled(
     single: Lab, docker: Docker, config: dict[str, object], status: int, text: str
 ) -> None:
     create(docker, NAME, **config)

@@ -71,7 +71,7 @@ def test_data_that_a_new_service_does_not_have_is_a_fault_until_it_is_removed(la
     api.remove(name)
 
 
-def test_a_constraint_and_a_command_move_them_and_a_new_service_finds_them(lab):
+def test_a_constraint_and_a_command_move_volumes_and_a_new_service_finds_them(lab):
     writer = Writer(lab, "travels")
     writer.create(MOVE | {"shoal.volumes.keep-old": "0s"}, "node.hostname == w1")
     (task,) = writer.api.running("travels")

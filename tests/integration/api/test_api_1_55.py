@@ -22,7 +22,7 @@ pytestmark = [pytest.mark.root, pytest.mark.api_version("1.55")]
     "1.52/containers.list.response.[].Health", "1.52/containers.stats.response.os_type",
     "1.52/containers.create.response.Warnings.PortBindings",
 )  # fmt: skip
-def test_containers(api: Api) -> None:
+def test_containers_at_api_1_55(api: Api) -> None:
     plain = api.run()
     api.run(Healthcheck={"Test": ["CMD", "false"], "Interval": 10**7, "Retries": 1})
 
@@ -93,7 +93,7 @@ def test_grpc_on_the_socket(images: Api, tmp_path: Path) -> None:
         ("application/x-ndjson;q=0", "application/json", b"{"),
     ],
 )
-def test_events(api: Api, accept: str, kind: str, start: bytes) -> None:
+def test_events_at_api_1_55(api: Api, accept: str, kind: str, start: bytes) -> None:
     began = time.time()
     api.create()
     answer = api("GET", "/events", headers={"Accept": accept}, since=f"{began:.9f}", until=f"{time.time():.9f}")
@@ -102,7 +102,7 @@ def test_events(api: Api, accept: str, kind: str, start: bytes) -> None:
 
 
 @pytest.mark.promise("1.52/misc.df.response.ImageUsage", "1.52/misc.df.query.verbose")
-def test_disk_usage(api: Api) -> None:
+def test_disk_usage_at_api_1_55(api: Api) -> None:
     api.ok("POST", "/volumes/create", {"Name": "unused"})
     ended = api.run("", "sh", "-c", "head -c 1000 /dev/zero | tee /v/f >/f", host={"Binds": ["used:/v"]})
     api.ok("POST", f"/containers/{ended}/wait")

@@ -114,7 +114,7 @@ def post(api: Api, path: str, body: Any, **query: str) -> Any:
     return answer
 
 
-def test_containers(api: Api) -> None:
+def test_hostile_text_in_containers(api: Api) -> None:
     base = {"Image": "busybox", "Cmd": ["true"], "HostConfig": {}}
     for way, odd in cases(CreateBody, 300):
         if way in (("Image",), ("HostConfig", "Runtime")) or (way[-1] == "VolumeDriver" and odd == "0"):
@@ -128,7 +128,7 @@ def test_containers(api: Api) -> None:
     assert not list(Path("/").glob("odd-escape*"))
 
 
-def test_execs_and_updates(api: Api) -> None:
+def test_hostile_text_in_execs_and_updates(api: Api) -> None:
     container = api.run()
     for way, odd in cases(ExecBody, 60):
         answer = post(api, f"/containers/{container}/exec", merged({"Cmd": ["true"]}, placed(way, odd)))
@@ -139,7 +139,7 @@ def test_execs_and_updates(api: Api) -> None:
         post(api, f"/containers/{container}/update", placed(way, odd))
 
 
-def test_networks_and_volumes(api: Api) -> None:
+def test_hostile_text_in_networks_and_volumes(api: Api) -> None:
     container = api.run()
     for way, odd in cases(NetworkCreate, 200):
         answer = post(api, "/networks/create", merged({"Name": "odd"}, placed(way, odd)))
@@ -218,7 +218,7 @@ FILTERS = {
 PRUNED = ("containers", "images", "networks", "volumes", "build")
 
 
-def test_names_queries_and_filters(api: Api) -> None:
+def test_hostile_text_in_names_queries_and_filters(api: Api) -> None:
     api.run("one", "sh", "-c", "trap exit TERM; while :; do sleep 0.1; done")  # a time of -1 waits for ever
     quoted = [urllib.parse.quote(odd, errors="surrogatepass", safe="") for odd in ODD]
     requests = [template.replace("{}", odd) for template in PATHS for odd in quoted]

@@ -32,7 +32,7 @@ def test_an_attachment_ends_after_its_container(api: Api) -> None:
         assert (state["Status"], state["ExitCode"]) == ("exited", 3)
 
 
-def test_a_wait_ends_with_the_run_whatever_follows(api: Api) -> None:
+def test_wait_returns_when_the_container_exits_whatever_happens_next(api: Api) -> None:
     container = api.run("", "sh", "-c", "sleep 0.3; exit 4", host={"RestartPolicy": {"Name": "always"}})
     for _ in range(2):  # the second wait may come while it is between two runs
         assert api.ok("POST", f"/containers/{container}/wait") == {"StatusCode": 4}
@@ -58,7 +58,7 @@ def test_a_commit_succeeds_whatever_the_program_does(api: Api) -> None:
 @pytest.mark.parametrize(
     ("created", "started", "framed"), [(True, False, True), (True, True, False), (False, True, False)]
 )
-def test_who_starts_an_exec_says_how_its_output_comes(api: Api, created: bool, started: bool, framed: bool) -> None:
+def test_the_exec_start_request_chooses_the_output_format(api: Api, created: bool, started: bool, framed: bool) -> None:
     container = api.run()
     wish = {"AttachStdout": True, "Cmd": ["sh", "-c", "test -t 1 && echo tty || echo none"], "Tty": created}
     made = api.ok("POST", f"/containers/{container}/exec", wish)["Id"]
@@ -67,7 +67,7 @@ def test_who_starts_an_exec_says_how_its_output_comes(api: Api, created: bool, s
     assert body == (b"\1\0\0\0\0\0\0" + bytes([len(text)]) + text if framed else text)
 
 
-def test_lists_of_what_runs_and_of_what_was_built_on_an_image(api: Api) -> None:
+def test_container_lists_filter_by_state_and_ancestor_image(api: Api) -> None:
     first = api.run("first")
     ended = api.run("ended", "true")
     api.ok("POST", f"/containers/{ended}/wait")
@@ -103,12 +103,12 @@ def test_what_the_engine_mounts_is_not_replaced(api: Api) -> None:
     assert api.exec(container, "cat", "/etc/hosts") == (0, before)
 
 
-def test_a_pattern_does_not_hold_the_daemon(api: Api) -> None:
+def test_a_filter_pattern_cannot_stall_the_daemon(api: Api) -> None:
     """With backtracking, the match would take centuries."""
     api.create("a" * 60 + "b")
     assert api.ok("GET", "/containers/json", all=1, filters={"name": ["^/?(a+)+$"]}) == []
 
 
-def test_credentials_that_cannot_be_read_are_none(api: Api) -> None:
+def test_unreadable_credentials_are_ignored(api: Api) -> None:
     answer = api("POST", "/images/create", headers={"X-Registry-Auth": "{not base64"}, fromImage="127.0.0.1:9/x")
     assert "X-Registry-Auth" not in answer.body.decode()

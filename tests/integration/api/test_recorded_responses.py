@@ -48,7 +48,7 @@ def test_answers_are_as_recorded(told: dict[str, Answers], noun: str) -> None:
     assert not found, "\n".join(found)
 
 
-def test_each_correction_is_of_some_answer() -> None:
+def test_each_correction_applies_to_a_recorded_response() -> None:
     answers = [answer for noun in NOUNS for answer in read(noun).items()]
     for correction in corrections():
         assert any(correction.applies(*answer) for answer in answers), correction.answers

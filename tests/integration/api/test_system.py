@@ -40,7 +40,7 @@ def test_a_version_that_is_too_new(api: Api) -> None:
 
 
 @pytest.mark.promise("1.39/misc.ping.headers.Builder-Version")
-def test_the_builder_to_use(api: Api) -> None:
+def test_the_advertised_builder_version(api: Api) -> None:
     """The classic one: buildx would ask for sessions."""
     assert api("GET", "/_ping").headers["builder-version"] == "1"
 
@@ -53,7 +53,7 @@ def test_the_builder_to_use(api: Api) -> None:
     *(f"1.41/misc.info.response.{name}" for name in ("ClusterStore", "ClusterAdvertise", "SystemStatus")),
     *(f"1.41/misc.info.response.{name}" for name in ("CgroupVersion", "OSVersion")),
 )  # fmt: skip
-def test_info(api: Api) -> None:
+def test_response_of_the_info_endpoint(api: Api) -> None:
     info, older, first = (api.at(version).ok("GET", "/info") for version in ("1.44", "1.40", "1.24"))
     assert (info["SecurityOptions"], first["SecurityOptions"]) == (["name=seccomp,profile=builtin"], ["seccomp"])
     assert (info["Isolation"], info["GenericResources"]) == ("", None)
@@ -75,7 +75,7 @@ def test_info(api: Api) -> None:
 
 
 @pytest.mark.promise("1.41/misc.info.response.DefaultAddressPools", "1.39/misc.info.response.Warnings")
-def test_settings_that_info_tells() -> None:
+def test_info_reports_the_daemons_settings() -> None:
     flags = ("--default-address-pool", "base=10.201.0.0/16,size=24", "-H", "tcp://0.0.0.0:2399")
     with running(*flags) as api:
         info = api.at("1.44").ok("GET", "/info")
@@ -89,7 +89,7 @@ def test_settings_that_info_tells() -> None:
     "1.25/misc.version.response.MinAPIVersion", "1.35/misc.version.response.Components",
     "1.35/misc.version.response.Platform", "1.35/misc.version.response.Platform.Name",
 )  # fmt: skip
-def test_version(api: Api) -> None:
+def test_response_of_the_version_endpoint(api: Api) -> None:
     found = api.ok("GET", "/version")
     engine, runtime, shoal = found["Components"]
     info = api.ok("GET", "/info")
@@ -111,7 +111,7 @@ def test_version(api: Api) -> None:
     "1.36/misc.events.response.events.container.exec_die", "1.41/misc.events.response.events.image.prune",
     "1.41/misc.events.response.events.builder.prune",
 )  # fmt: skip
-def test_events(api: Api) -> None:
+def test_response_of_the_events_endpoint(api: Api) -> None:
     began = time.time()
     container = api.run("web")
     assert api.exec(container, "sh", "-c", "exit 3")[0] == 3

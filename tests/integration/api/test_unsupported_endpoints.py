@@ -16,6 +16,6 @@ pytestmark = [pytest.mark.root, pytest.mark.api_version("1.44")]
         ("DELETE", "/containers/one/checkpoints/two", "checkpoints"),
     ],
 )
-def test_it_is_refused_by_name(api: Api, method: str, path: str, words: str) -> None:
+def test_an_unsupported_endpoint_is_refused_by_name(api: Api, method: str, path: str, words: str) -> None:
     answer = api(method, path)
     assert (answer.status, words in answer.message) == (501, True), answer.message

@@ -29,7 +29,7 @@ def test_aliases_are_those_that_were_asked_for(newest: Api) -> None:
 
 
 @pytest.mark.promise("1.45/images.inspect.response.ContainerConfig", "1.45/images.inspect.response.Container")
-def test_an_image_tells_no_more_of_the_container_behind_it(newest: Api) -> None:
+def test_image_inspect_omits_the_container_fields(newest: Api) -> None:
     gone = {"ContainerConfig", "Container"}
     assert not gone & newest.ok("GET", "/images/busybox/json").keys()
     for older in ("1.24", "1.44", ""):
@@ -49,7 +49,7 @@ def on(api: Api, networks: dict[str, Any], *command: str) -> str:
 @pytest.mark.promise(
     "1.46/containers.create.body.NetworkingConfig.EndpointsConfig.<network>.DriverOpts.sysctls",
 )
-def test_a_link_has_the_name_and_the_settings_that_were_asked_for(newest: Api) -> None:
+def test_an_interface_has_the_requested_name_and_settings(newest: Api) -> None:
     newest.ok("POST", "/networks/create", {"Name": "own"})
     options = {f"{ENDPOINT}.ifname": "web", f"{ENDPOINT}.sysctls": "net.ipv4.conf.IFNAME.log_martians=1"}
     wish = {"own": {"DriverOpts": options}, "bridge": {}}
@@ -66,7 +66,7 @@ def test_a_link_has_the_name_and_the_settings_that_were_asked_for(newest: Api) -
     assert "/proc/sys/net/ipv4/conf/eth0/nosuch" in newest("POST", f"/containers/{missing}/start").message
 
 
-def test_the_way_to_the_world_leads_by_the_network_of_the_highest_priority(newest: Api) -> None:
+def test_the_default_route_uses_the_network_with_the_highest_priority(newest: Api) -> None:
     for name, subnet in (("a", "10.91.0.0/24"), ("b", "10.92.0.0/24")):
         newest.ok("POST", "/networks/create", {"Name": name, "IPAM": {"Config": [{"Subnet": subnet}]}})
     container = newest.run("", host={"NetworkMode": "a"})
@@ -80,7 +80,7 @@ def test_the_way_to_the_world_leads_by_the_network_of_the_highest_priority(newes
         assert "via 10.91.0.1" in newest.exec(container, *route)[1]
 
 
-def test_ways_to_the_world_that_a_network_may_have(newest: Api) -> None:
+def test_gateway_modes_of_a_network(newest: Api) -> None:
     mode = f"{BRIDGE}.gateway_mode_ipv4"
     for value, internal, status in (
         ("nat", False, 201),
@@ -116,7 +116,7 @@ def test_ways_to_the_world_that_a_network_may_have(newest: Api) -> None:
         ({"nobody.reads": "this"}, 201),
     ],
 )
-def test_options_of_a_network_count_or_are_refused(newest: Api, options: dict[str, str], status: int) -> None:
+def test_network_options_take_effect_or_are_refused(newest: Api, options: dict[str, str], status: int) -> None:
     wish = {"Name": "own", "Options": options}
     assert newest("POST", "/networks/create", wish).status == status
 
@@ -191,7 +191,7 @@ def test_a_new_container_has_priorities_since_1_48(newest: Api) -> None:
         assert on(newest.at(version), wish, "ip", "route", "show", "default").split()[4] == link
 
 
-def test_settings_of_a_link_may_stand_among_those_of_the_container(newest: Api) -> None:
+def test_interface_sysctls_may_be_among_the_containers_sysctls(newest: Api) -> None:
     """dockerd refuses that since 1.48. Here such commands go on working."""
     setting = "net.ipv4.conf.eth0.log_martians"
     for version in (NEWEST, "1.47"):
@@ -212,7 +212,7 @@ def test_what_is_reported_since_1_48(newest: Api) -> None:
 
 
 @pytest.mark.promise("1.46/containers.list.response.[].HostConfig.Annotations")
-def test_the_list_tells_of_annotations(newest: Api) -> None:
+def test_the_container_list_has_annotations(newest: Api) -> None:
     newest.create("noted", host={"Annotations": {"a": "b"}})
     newest.create("plain")
     listed = {version: newest.at(version).ok("GET", "/containers/json", all=1) for version in (NEWEST, "1.45")}
@@ -227,7 +227,7 @@ def test_the_list_tells_of_annotations(newest: Api) -> None:
     "1.49/misc.info.response.RegistryConfig.AllowNondistributableArtifactsHostnames",
     "1.50/misc.info.response.BridgeNfIptables", "1.50/misc.info.response.BridgeNfIp6tables",
 )  # fmt: skip
-def test_info(newest: Api) -> None:
+def test_response_of_the_info_endpoint(newest: Api) -> None:
     info, older = newest.ok("GET", "/info"), newest.at("1.48").ok("GET", "/info")
     assert (info["FirewallBackend"], "FirewallBackend" in older) == ({"Driver": "nftables"}, False)
     assert {name for name in older if name not in info} == {"BridgeNfIptables", "BridgeNfIp6tables"}

@@ -16,7 +16,7 @@ pytestmark = pytest.mark.root
 
 
 @pytest.mark.promise("1.30/images.build.response.aux")
-def test_programs_are_reported_the_image(images: Api) -> None:
+def test_the_build_reports_the_image_id_to_clients(images: Api) -> None:
     steps = ("FROM busybox AS one", "LABEL a=1", "FROM busybox", "LABEL a=2")
     told = [message["aux"]["ID"] for message in built(images, *steps, t="two") if "aux" in message]
     assert told[1:] == [images.ok("GET", "/images/two/json")["Id"]]
@@ -27,7 +27,7 @@ def test_programs_are_reported_the_image(images: Api) -> None:
 @pytest.mark.promise(
     "1.25/images.build.query.networkmode", "1.28/images.build.query.extrahosts", "1.29/images.build.query.target"
 )
-def test_what_steps_see(images: Api) -> None:
+def test_the_environment_of_build_steps(images: Api) -> None:
     steps = ("FROM busybox AS first", "RUN ls /sys/class/net; cat /etc/hosts", "FROM first", "RUN false")
     said = built(images, *steps, target="first", networkmode="none", extrahosts="far:10.9.8.7")
     output = "".join(message.get("stream", "") for message in said)
@@ -86,7 +86,7 @@ def test_images_as_cache(images: Api) -> None:
 
 
 @pytest.mark.promise("1.32/images.build.query.platform", "1.42/images.create.platform-of-import")
-def test_a_platform(images: Api) -> None:
+def test_build_for_a_platform(images: Api) -> None:
     def architecture(api: Api, name: str) -> str:
         found = api.ok("GET", f"/images/{name}/json")
         return "/".join(filter(None, (found["Os"], found["Architecture"], found.get("Variant"))))
@@ -109,7 +109,7 @@ def test_a_platform(images: Api) -> None:
     "1.25/images.build.query.squash", "1.25/images.build.query.securityopt", "1.38/images.build.query.version",
     "1.40/images.build.query.outputs", "1.25/images.build.status.400",
 )  # fmt: skip
-def test_what_this_builder_can_not_do_is_refused(images: Api) -> None:
+def test_what_this_builder_cannot_do_is_refused(images: Api) -> None:
     def status(api: Api, file: bytes = b"FROM busybox", **query: object) -> tuple[int, str]:
         answer = api("POST", "/build", tar(Dockerfile=file), **query)
         return answer.status, "" if answer.status == 200 else answer.message
@@ -131,7 +131,7 @@ def test_what_this_builder_can_not_do_is_refused(images: Api) -> None:
     "1.39/images.build-prune.query.filters.until", "1.39/images.build-prune.query.filters.id",
     "1.39/images.build-prune.response.CachesDeleted",
 )  # fmt: skip
-def test_a_cache_that_is_emptied(images: Api) -> None:
+def test_pruning_the_build_cache(images: Api) -> None:
     steps = ("FROM busybox", "LABEL a=1", "LABEL a=2")
 
     def cached() -> int:

@@ -109,7 +109,7 @@ def test_a_saved_image_names_only_the_image_one_step_below_it(api: Api) -> None:
     assert parents("busybox", "one") == {"busybox:latest": None, "one:latest": ids["busybox"]}
 
 
-def test_a_command_that_can_t_start_leaves_no_error_behind(api: Api) -> None:
+def test_a_command_that_cannot_start_leaves_no_error_behind(api: Api) -> None:
     """The build has given up its output by then, and nobody asks what became of it."""
     dockerfile = b'FROM busybox\nSHELL ["/nosuch"]\nRUN x\n'
     for _ in range(3):

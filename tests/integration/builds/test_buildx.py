@@ -42,7 +42,7 @@ def docker(images: Api, home: Path) -> Cli:
     return Cli(images, home)
 
 
-def test_a_build_and_the_next(images: Api, docker: Cli, home: Path) -> None:
+def test_a_first_build_and_a_rebuild(images: Api, docker: Cli, home: Path) -> None:
     options = ("--progress=plain", "--build-arg=A=b", "--label=l=m", "-t", "made", "-t", "made:2", str(home / "c"))
     code, said = docker.told("build", *options)
     assert code == 0, said
@@ -63,7 +63,7 @@ def test_a_build_and_the_next(images: Api, docker: Cli, home: Path) -> None:
     assert "a=b" in docker.told("build", "--no-cache", *options)[1]
 
 
-def test_an_image_that_is_the_same_each_time(images: Api, docker: Cli, home: Path) -> None:
+def test_a_build_is_reproducible(images: Api, docker: Cli, home: Path) -> None:
     """The base's history keeps its dates, as with dockerd."""
     build = ("build", "-q", "--build-arg=SOURCE_DATE_EPOCH=1000000", str(home / "c"))
     first = docker(*build).strip()
@@ -78,7 +78,7 @@ def test_an_image_that_is_the_same_each_time(images: Api, docker: Cli, home: Pat
     assert (code, "invalid SOURCE_DATE_EPOCH: 'noon'" in said) == (1, True)
 
 
-def test_several_platforms(images: Api, docker: Cli, home: Path) -> None:
+def test_build_for_several_platforms(images: Api, docker: Cli, home: Path) -> None:
     (home / "c/Dockerfile").write_text("FROM scratch\nARG TARGETARCH\nCOPY file /$TARGETARCH\n")
     code, said = docker.told("build", "--platform=linux/amd64,linux/s390x", "--load", "-t", "both", str(home / "c"))
     assert code == 0, said
@@ -129,7 +129,7 @@ echo '{"predicateType": "https://spdx.dev/Document", "predicate": {"name": "seen
 """
 
 
-def test_what_an_image_is_made_of(docker: Cli, home: Path) -> None:
+def test_a_build_exports_its_sbom_and_provenance(docker: Cli, home: Path) -> None:
     (home / "scanner").mkdir()
     (home / "scanner/Dockerfile").write_text('FROM busybox\nCOPY --chmod=755 scan /\nCMD ["/scan"]\n')
     (home / "scanner/scan").write_text(SCAN)
@@ -185,7 +185,7 @@ def test_a_failure_shows_its_lines(docker: Cli) -> None:
     assert code == 0, said
 
 
-def test_contexts_from_elsewhere(docker: Cli, home: Path) -> None:
+def test_remote_build_contexts(docker: Cli, home: Path) -> None:
     dockerfile = b"FROM busybox\nCOPY file /\nRUN cat /file\n"
     archive = files({"Dockerfile": dockerfile, "file": b"of the archive"})
     for context in (archive, gzip.compress(archive)):
@@ -230,7 +230,7 @@ def test_a_client_that_leaves_ends_its_build(images: Api, docker: Cli, home: Pat
     until(lambda: images.ok("GET", "/containers/json", all=1, filters={"label": [BUILD_LABEL]}) == [])
 
 
-def test_several_at_once(images: Api, docker: Cli, home: Path) -> None:
+def test_concurrent_builds(images: Api, docker: Cli, home: Path) -> None:
     """compose and bake send all of their builds on one connection."""
     services = {name: {"build": {"context": "c", "args": {"A": name}}, "command": "cat /c/file"} for name in "xyz"}
     (home / "compose.yaml").write_text(json.dumps({"name": "several", "services": services}))
@@ -287,7 +287,7 @@ def test_the_builder_and_its_cache(docker: Cli, home: Path) -> None:
 
 
 @pytest.mark.promise("1.31/misc.session.post", "1.39/misc.session.stable", "1.40/misc.grpc.post")
-def test_connections_are_taken_over(images: Api) -> None:
+def test_buildx_connections_are_hijacked(images: Api) -> None:
     session = f"{UPGRADE}X-Docker-Expose-Session-Uuid: one\r\n"
     for api in (images, images.at("1.40"), images.at("")):
         for path, head in (("/session", session), ("/grpc", UPGRADE)):

@@ -148,7 +148,7 @@ async def buildx(images: ImageService, tmp_path: Path) -> AsyncIterator[Buildx]:
     assert list((tmp_path / "work").iterdir()) == []
 
 
-async def test_what_only_the_client_has(buildx: Buildx) -> None:
+async def test_a_build_uses_resources_that_only_the_client_has(buildx: Buildx) -> None:
     key = Ed25519PrivateKey.generate().private_bytes(Encoding.PEM, PrivateFormat.OpenSSH, NoEncryption())
     (buildx.home / "key").write_bytes(key)
     (buildx.home / "key").chmod(0o600)
@@ -184,7 +184,7 @@ async def test_what_only_the_client_has(buildx: Buildx) -> None:
     }
 
 
-async def test_its_directories(buildx: Buildx) -> None:
+async def test_a_build_reads_the_clients_directories(buildx: Buildx) -> None:
     context, more = buildx.home / "context", buildx.home / "more"
     for directory in (context / "kept", context / "left", more):
         directory.mkdir(parents=True)
@@ -217,7 +217,7 @@ async def test_its_directories(buildx: Buildx) -> None:
     }
 
 
-async def test_what_is_asked(buildx: Buildx) -> None:
+async def test_buildx_options_reach_the_build_request(buildx: Buildx) -> None:
     asked: list[BuildRequest] = []
 
     async def note(request: BuildRequest, client: Client) -> None:
@@ -254,7 +254,7 @@ async def test_targets_that_build_on_targets(buildx: Buildx) -> None:
     assert "error" not in out.lower()
 
 
-async def test_outputs(buildx: Buildx, images: ImageService) -> None:
+async def test_build_outputs(buildx: Buildx, images: ImageService) -> None:
     home = buildx.home
     await buildx("build", "-o", "files", ".")
     assert (home / "files/file").read_bytes() == b"content"
@@ -501,7 +501,7 @@ async def test_the_provenance_of_files(buildx: Buildx) -> None:
         ("--provenance=filename=../x", "invalid filename"),
     ],
 )
-async def test_attestations_that_can_t_be(buildx: Buildx, argument: str, words: str) -> None:
+async def test_impossible_attestations_are_refused(buildx: Buildx, argument: str, words: str) -> None:
     with pytest.raises(AssertionError, match=words):
         await buildx("build", argument, ".")
 

@@ -17,7 +17,7 @@ BUILDX = TOOLS / "newest/usr/libexec/docker/cli-plugins/docker-buildx"
 
 
 @pytest.mark.skipif(not BUILDX.exists(), reason="needs script/bootstrap --test --newest")
-def test_what_was_built(images: Api, tmp_path: Path) -> None:
+def test_the_build_history_lists_past_builds(images: Api, tmp_path: Path) -> None:
     environment = {"PATH": os.environ["PATH"], "HOME": str(tmp_path), "DOCKER_HOST": f"unix://{images.path}"}
 
     def buildx(*argv: str, code: int = 0) -> str:

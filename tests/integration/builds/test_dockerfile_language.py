@@ -36,7 +36,7 @@ def refused(api: Api, dockerfile: str) -> str:
     return str(last.get("error") or last["message"])
 
 
-def test_documents(images: Api, tmp_path) -> None:
+def test_heredocs(images: Api, tmp_path) -> None:
     said = build(
         images,
         """FROM busybox
@@ -70,14 +70,14 @@ EOF
     assert not on_host.exists()
 
 
-def test_triggers_with_documents(images: Api) -> None:
+def test_onbuild_triggers_with_heredocs(images: Api) -> None:
     build(images, "FROM busybox\nONBUILD RUN <<E\necho triggered\nE\nONBUILD COPY <<E /f\ntext\nE", t="base")
     said = build(images, "FROM base\nRUN cat /f")
     assert "triggered\n" in said
     assert "text\n" in said
 
 
-def test_what_is_copied(images: Api) -> None:
+def test_options_of_copy_select_the_files(images: Api) -> None:
     said = build(
         images,
         """FROM busybox AS base
@@ -123,7 +123,7 @@ LABEL name=${FILE##*/} base=${FILE%.tar*} other=${FILE/x/y} need="${FILE:?no fil
     assert "NONE: what a pity" in refused(images, 'FROM busybox\nENV A="${NONE:?what a pity}"')
 
 
-def test_mounts(images: Api) -> None:
+def test_mounts_of_run_steps(images: Api) -> None:
     said = build(
         images,
         """FROM busybox AS other
@@ -199,7 +199,7 @@ def test_triggers_that_double_a_variable_end_at_a_limit(images: Api) -> None:
     assert "its variables expand to more than 64 MiB" in answer.body.decode()
 
 
-def test_a_client_that_is_asked() -> None:
+def test_a_build_requests_data_from_the_clients_session() -> None:
     with tempfile.TemporaryDirectory(prefix="solved-") as place:  # short: sockets lie in it
         argv = [*APART, sys.executable, "-m", "tests.integration.solved_builds", place]
         done = subprocess.run(argv, capture_output=True, text=True, timeout=DEADLINE_S)
@@ -255,7 +255,7 @@ def test_a_client_that_is_asked() -> None:
     assert (seen["left"], seen["found"]) == ([], []), "no directory of a build stays, and no secret reaches a disk"
 
 
-def test_builds_at_once_share_their_steps(images: Api) -> None:
+def test_concurrent_builds_share_their_steps(images: Api) -> None:
     steps = "FROM busybox\nRUN cat /proc/sys/kernel/random/uuid >/id; sleep 0.3\nRUN cat /id"
     with ThreadPoolExecutor(3) as threads:
         said = list(threads.map(lambda name: build(images, steps, t=name), ("one", "two", "three")))

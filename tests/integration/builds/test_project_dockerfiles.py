@@ -71,7 +71,7 @@ def builds(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Builds]:
         yield Builds(api.at("1.44"), tmp_path_factory.mktemp("builds"))
 
 
-def test_go(builds: Builds) -> None:
+def test_build_of_a_project_in_go(builds: Builds) -> None:
     said = builds.build("go", "--build-arg=VERSION=1.0")
     assert "go: downloading example.com/router@v1.2.3" in said
     assert builds.run("go") == "serving 1.0\n"
@@ -88,7 +88,7 @@ def test_go(builds: Builds) -> None:
     assert builds.inside("go", "id -un; which go; ls /go /src 2>/dev/null; true") == "nobody\n"
 
 
-def test_node_with_npm(builds: Builds) -> None:
+def test_build_of_a_project_in_node_with_npm(builds: Builds) -> None:
     registry = f"--build-arg=NPM_CONFIG_REGISTRY=http://{builds.registry}/npm/"
     builds.build("node", registry)
     assert builds.run("node") == "Hello, Node!\n"
@@ -100,7 +100,7 @@ def test_node_with_npm(builds: Builds) -> None:
     assert builds.inside("node", "id -un; which npm; ls; ls node_modules") == "node\ndist\nnode_modules\ngreeting\n"
 
 
-def test_python_with_pip(builds: Builds) -> None:
+def test_build_of_a_project_in_python_with_pip(builds: Builds) -> None:
     index = (
         f"--build-arg=PIP_INDEX_URL=http://{builds.registry}/simple",
         f"--build-arg=PIP_TRUSTED_HOST={builds.address}",
@@ -117,7 +117,7 @@ def test_python_with_pip(builds: Builds) -> None:
     assert builds.inside("python-pip", "python -c 'import pip' 2>/dev/null || ls /tmp") == ""
 
 
-def test_python_with_uv(builds: Builds) -> None:
+def test_build_of_a_project_in_python_with_uv(builds: Builds) -> None:
     index = (
         f"--build-arg=UV_DEFAULT_INDEX=http://{builds.registry}/simple",
         f"--build-arg=UV_INSECURE_HOST={builds.address}",
@@ -130,7 +130,7 @@ def test_python_with_uv(builds: Builds) -> None:
     assert builds.inside("python-uv", "which uv; stat -c %U main.py") == "nobody\n"
 
 
-def test_rust(builds: Builds) -> None:
+def test_build_of_a_project_in_rust(builds: Builds) -> None:
     said = builds.build("rust")
     assert "Compiling regex" in said
     assert builds.run("rust") == "found\n"
@@ -143,7 +143,7 @@ def test_rust(builds: Builds) -> None:
     assert builds.inside("rust", "which cargo; ls /app 2>/dev/null; true") == ""
 
 
-def test_java(builds: Builds) -> None:
+def test_build_of_a_project_in_java(builds: Builds) -> None:
     assert "Downloading from central: web" in builds.build("java")
     assert builds.run("java") == "started\n"
     builds.edit("java/src/main/java/App.java", "started", "restarted")
@@ -152,7 +152,7 @@ def test_java(builds: Builds) -> None:
     assert builds.inside("java", "which mvn; ls -A /root; ls /*.jar") == "/app.jar\n"
 
 
-def test_a_static_site(builds: Builds) -> None:
+def test_project_build_with_a_static_site(builds: Builds) -> None:
     look = "nginx && wget -q -O - http://127.0.0.1:8080/"
     builds.build("static-site")
     assert builds.inside("static-site", look) == "<title>Home</title>\n"
@@ -164,7 +164,7 @@ def test_a_static_site(builds: Builds) -> None:
     assert (config["StopSignal"], config["Healthcheck"]["Interval"]) == ("SIGQUIT", 30 * 10**9)
 
 
-def test_other_platforms(builds: Builds) -> None:
+def test_project_build_with_other_platforms(builds: Builds) -> None:
     builds.build("platforms")
     version = builds.api.ok("GET", "/version")
     native = f"{version['Os']} {version['Arch']}"
@@ -177,13 +177,13 @@ def test_other_platforms(builds: Builds) -> None:
         assert f"made for linux {arch}" in (out / f"tool-linux-{arch}").read_text().replace('"', "")
 
 
-def test_heredocs(builds: Builds) -> None:
+def test_project_build_with_heredocs(builds: Builds) -> None:
     builds.build("heredocs", "--build-arg=NAME=given")
     assert builds.run("heredocs") == "6\nby python\nname = given\nname = $NAME\nend\n"
     assert cached(builds.build("heredocs", "--build-arg=NAME=given")).count("RUN") == 3
 
 
-def test_c_from_scratch(builds: Builds) -> None:
+def test_project_build_with_c_from_scratch(builds: Builds) -> None:
     if not toolchains.has_gcc():
         pytest.skip("this machine has no gcc, or no C library to link")
     builds.build("c")
@@ -198,7 +198,7 @@ def test_c_from_scratch(builds: Builds) -> None:
     ]
 
 
-def test_targets(builds: Builds) -> None:
+def test_project_build_with_targets(builds: Builds) -> None:
     said = builds.build("targets", "--target=test", tag="targets:test")
     assert "OK" in said
     assert "unittest" not in builds.build("targets", tag="targets:prod")
@@ -213,7 +213,7 @@ def test_targets(builds: Builds) -> None:
     assert (code, "AssertionError: 4 != 3" in said) == (1, True), said
 
 
-def test_a_private_index(builds: Builds) -> None:
+def test_project_build_with_a_private_index(builds: Builds) -> None:
     where = f"http://builder:{PASSWORD}@{builds.registry}/private/simple"
     (builds.home / "pip.conf").write_text(f"[global]\nindex-url = {where}\ntrusted-host = {builds.address}\n")
     (builds.home / "password").write_text(PASSWORD)
@@ -236,7 +236,7 @@ def test_a_private_index(builds: Builds) -> None:
     assert builds.docker.told("build", "--no-cache", directory)[0] == 1
 
 
-def test_a_base_with_onbuild(builds: Builds) -> None:
+def test_project_build_with_a_base_with_onbuild(builds: Builds) -> None:
     registry = f"--build-arg=NPM_CONFIG_REGISTRY=http://{builds.registry}/npm/"
     builds.build("onbuild/base", tag="node:onbuild")
     builds.build("onbuild/child", registry, tag="child")

@@ -35,7 +35,7 @@ def archive(name: str, data: bytes) -> bytes:
     return buffer.getvalue()
 
 
-async def test_containers(client: aiodocker.Docker) -> None:
+async def test_aiodocker_manages_containers(client: aiodocker.Docker) -> None:
     # Also what comes before the client's stream is open: the client opens it in the background.
     heard = client.events.subscribe(since=f"{time.time():.9f}")
     host: dict[str, Any] = {"PortBindings": {"80/tcp": [{"HostPort": "8080"}]}, "AutoRemove": True, "Init": True}
@@ -78,7 +78,7 @@ async def test_containers(client: aiodocker.Docker) -> None:
     assert await client.containers.prune() == {"ContainersDeleted": None, "SpaceReclaimed": 0}
 
 
-async def test_the_rest(client: aiodocker.Docker) -> None:
+async def test_aiodocker_calls_the_remaining_endpoints(client: aiodocker.Docker) -> None:
     assert (await client.version())["ApiVersion"] == NEWEST
     assert (await client.system.info())["Containers"] == 0
     network = await client.networks.create({"Name": "blue", "Driver": "bridge", "Labels": {"a": "b"}})
@@ -93,7 +93,7 @@ async def test_the_rest(client: aiodocker.Docker) -> None:
     assert (await client.volumes.prune(filters={"all": ["1"]}))["VolumesDeleted"] == ["data"]
 
 
-async def test_images(images: Api) -> None:
+async def test_aiodocker_manages_images(images: Api) -> None:
     async with aiodocker.Docker(url=f"unix://{images.path}") as client:
         context = io.BytesIO(archive("Dockerfile", b"FROM busybox\nARG WORD\nRUN echo $WORD >/word\n"))
         log = await client.images.build(
@@ -114,7 +114,7 @@ async def test_images(images: Api) -> None:
 
 
 @pytest.mark.promise("1.28/services.update.query.rollback")
-async def test_services(client: aiodocker.Docker) -> None:
+async def test_aiodocker_manages_services(client: aiodocker.Docker) -> None:
     await client.swarm.init(listen_addr="127.0.0.1", advertise_addr="127.0.0.1")
     try:
         template: dict[str, Any] = {"ContainerSpec": {"Image": "busybox", "Command": ["sleep", "1000"]}}

@@ -49,7 +49,7 @@ def compose(api: Api, tmp_path: Path) -> Cli:
     return Cli(api, tmp_path, "compose", "--project-directory", str(tmp_path))
 
 
-def test_a_project_lives_and_goes(api: Api, compose: Cli) -> None:
+def test_compose_project_lifecycle(api: Api, compose: Cli) -> None:
     compose("up", "-d", "--quiet-pull")
     shown = [json.loads(line) for line in compose("ps", "--format", "json").splitlines()]
     assert {one["Service"]: (one["State"], one["Health"]) for one in shown} == {
@@ -63,7 +63,7 @@ def test_a_project_lives_and_goes(api: Api, compose: Cli) -> None:
     assert "from a profile" in compose("--profile", "tools", "up", "once")
 
 
-def test_files_go_in_and_out_and_more_of_a_service(api: Api, compose: Cli, tmp_path: Path) -> None:
+def test_compose_copies_files_and_scales_a_service(api: Api, compose: Cli, tmp_path: Path) -> None:
     compose("up", "-d", "--scale", "client=2")
     assert "shop-client-2" in compose("ps", "client")
     compose("cp", str(tmp_path / "words"), "web:/data/in")

@@ -48,7 +48,7 @@ def archive(**files: str) -> bytes:
     return buffer.getvalue()
 
 
-def test_run_and_its_ends(client: Any) -> None:
+def test_docker_py_run_and_its_outcomes(client: Any) -> None:
     run = client.containers.run
     assert run("busybox", "echo hello", remove=True) == b"hello\n"
     assert list(run("busybox", ["seq", "3"], stream=True)) == [b"1\n", b"2\n", b"3\n"]
@@ -79,7 +79,7 @@ def test_run_and_its_ends(client: Any) -> None:
     assert client.containers.list(all=True) == []
 
 
-def test_looking_at_a_container(client: Any) -> None:
+def test_docker_py_inspects_a_container(client: Any) -> None:
     before = int(time.time())
     box = client.containers.run("busybox", ENDLESS, name="box", detach=True, ports={"80/tcp": None}, hostname="here")
     follower = box.logs(stream=True, follow=True, timestamps=True)
@@ -126,7 +126,7 @@ def test_looking_at_a_container(client: Any) -> None:
     )
 
 
-def test_the_life_of_a_container(client: Any) -> None:
+def test_lifecycle_of_a_container(client: Any) -> None:
     box = client.containers.run("busybox", ENDLESS, name="box", detach=True, restart_policy={"Name": "always"})
     until(lambda: box.logs() == b"ready\n")
     box.pause()
@@ -156,7 +156,7 @@ def test_the_life_of_a_container(client: Any) -> None:
         client.containers.get("crate")
 
 
-def test_networks_and_volumes(client: Any) -> None:
+def test_docker_py_manages_networks_and_volumes(client: Any) -> None:
     pool = IPAMPool(
         subnet="10.78.0.0/24", gateway="10.78.0.1", iprange="10.78.0.128/25", aux_addresses={"x": "10.78.0.200"}
     )
@@ -207,7 +207,7 @@ def test_networks_and_volumes(client: Any) -> None:
         client.volumes.get("data")
 
 
-def test_the_engine(client: Any) -> None:
+def test_docker_py_calls_the_system_endpoints(client: Any) -> None:
     """What it says of itself, and what it tells while things happen."""
     since = time.time()
     box = client.containers.run("busybox", "true", detach=True, labels={"a": "b"}, volumes=["data:/d"])
@@ -228,7 +228,7 @@ def test_the_engine(client: Any) -> None:
     flow.close()
 
 
-def test_images(builder: Any, tmp_path: Path) -> None:
+def test_docker_py_manages_images(builder: Any, tmp_path: Path) -> None:
     (tmp_path / "Dockerfile").write_text(
         "FROM busybox AS one\nARG WORD=none\nRUN echo $WORD >/word\n"
         "FROM one AS two\nLABEL a=b\nCOPY . /all/\nCMD cat /word\n"

@@ -52,7 +52,7 @@ options ndots:2
 """
 
 
-def test_options(client: Any, tmp_path: Path) -> None:
+def test_docker_py_container_options(client: Any, tmp_path: Path) -> None:
     """What they ask for is there, inside the container and in what is told of it."""
     (tmp_path / "file").write_text("bound\n")
     disk = next(disk for name in Path("/sys/block").iterdir() if (disk := Path("/dev", name.name)).is_block_device())
@@ -113,7 +113,7 @@ def test_options(client: Any, tmp_path: Path) -> None:
     assert client.volumes.get("typed").attrs["Labels"] == {"a": "b"}
 
 
-def test_containers_that_share(client: Any) -> None:
+def test_containers_that_share_namespaces_or_volumes(client: Any) -> None:
     first = client.containers.run(
         "busybox", ENDLESS, name="first", detach=True, ipc_mode="shareable", mac_address="02:42:ac:11:00:77", tty=True
     )
@@ -146,7 +146,7 @@ def test_containers_that_share(client: Any) -> None:
     assert (served.ports["53/udp"][0]["HostPort"], len(served.ports["99/tcp"])) == ("5353", 2)
 
 
-def test_health(client: Any) -> None:
+def test_docker_py_health_checks(client: Any) -> None:
     check = {
         "test": ["CMD-SHELL", "test -e /tmp/well"],
         "interval": 100_000_000,

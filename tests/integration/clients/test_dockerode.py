@@ -27,7 +27,7 @@ def play(api: Api, scene: str) -> None:
 
 
 @pytest.mark.parametrize("scene", ["containers", "streams", "things"])
-def test_dockerode(api: Api, scene: str) -> None:
+def test_the_client_dockerode_works(api: Api, scene: str) -> None:
     play(api, scene)
 
 

@@ -87,7 +87,7 @@ def project(tmp_path: Path) -> Path:
     return tmp_path / "p"
 
 
-def test_containers_images_and_the_system(docker: Cli, tmp_path: Path) -> None:
+def test_newest_cli_with_containers_images_and_the_system(docker: Cli, tmp_path: Path) -> None:
     assert parse(docker("version", "-f", "{{.Client.APIVersion}}").split()[0]) >= (1, 54)
     began = f"{time.time():.3f}"
     docker("network", "create", "--ipv6", "net")
@@ -114,7 +114,7 @@ def test_containers_images_and_the_system(docker: Cli, tmp_path: Path) -> None:
     assert "net" not in docker("network", "ls", "--format", "{{.Name}}").split()
 
 
-def test_buildx(docker: Cli, project: Path, tmp_path: Path) -> None:
+def test_the_newest_buildx_works(docker: Cli, project: Path, tmp_path: Path) -> None:
     docker("build", f"--secret=id=key,src={project}/key", "-t", "built", str(project))
     assert docker("run", "--rm", "built", "cat", "/index.html") == "hi\n"
     docker("build", "--platform=linux/amd64,linux/arm64", "--target=files", "-o", str(tmp_path / "out"), str(project))
@@ -127,7 +127,7 @@ def test_buildx(docker: Cli, project: Path, tmp_path: Path) -> None:
     assert "exec.cachemount" not in docker("buildx", "du", "--verbose")
 
 
-def test_compose(docker: Cli, project: Path, tmp_path: Path) -> None:
+def test_the_newest_compose_works(docker: Cli, project: Path, tmp_path: Path) -> None:
     # conda-forge's buildx reports the version 0.0.0, which Compose refuses.
     buildx = programs.debian("sid", "docker-buildx") / "usr/libexec/docker/cli-plugins"
     use_plugins(tmp_path, programs.conda("docker-compose") / "bin", buildx)
@@ -147,7 +147,7 @@ def test_compose(docker: Cli, project: Path, tmp_path: Path) -> None:
     assert docker("ps", "-aq") == docker("volume", "ls", "-q") == ""
 
 
-def test_a_stack(docker: Cli, project: Path) -> None:
+def test_the_newest_cli_deploys_a_stack(docker: Cli, project: Path) -> None:
     docker("swarm", "init", "--advertise-addr=127.0.0.1")
     docker("stack", "deploy", "--detach=false", "--resolve-image=never", "-c", str(project / "stack.yaml"), "s")
     assert docker("service", "logs", "--raw", "s_web") == "hi\nhi\n"

@@ -154,7 +154,7 @@ def test_docker_py_volumes_networks_events(client: Any) -> None:
     assert {("volume", "create"), ("network", "connect"), ("container", "start"), ("volume", "destroy")} <= set(seen)
 
 
-def test_aiodocker(api: Api) -> None:
+def test_the_client_aiodocker_works(api: Api) -> None:
     async def body() -> None:
         async with aiodocker.Docker(url=f"unix://{api.path}", api_version="v1.24") as client:
             heard = client.events.subscribe(since=f"{time.time():.9f}")  # the stream opens in the background

@@ -42,7 +42,7 @@ def host(api: Api, monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
     gc.collect()
 
 
-def test_a_web_server(host: Path, tmp_path: Path) -> None:
+def test_testcontainers_runs_a_web_server(host: Path, tmp_path: Path) -> None:
     (tmp_path / "page").write_text("from a volume\n")
     server = (
         DockerContainer("busybox")
@@ -89,7 +89,7 @@ def test_containers_meet_in_a_network(host: Path, api: Api) -> None:
     assert api.ok("GET", "/containers/json", all=1) == api.ok("GET", "/networks", filters={"type": ["custom"]}) == []
 
 
-def test_an_image_of_ones_own(host: Path, api: Api, tmp_path: Path) -> None:
+def test_testcontainers_builds_an_image(host: Path, api: Api, tmp_path: Path) -> None:
     # The strategy fails if the program ends between its look at the log and its look at the container.
     (tmp_path / "Dockerfile").write_text("FROM busybox\nCMD echo built; until [ -e /seen ]; do sleep 0.05; done\n")
     with (

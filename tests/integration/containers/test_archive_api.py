@@ -64,7 +64,7 @@ def stat_of(answer: Answer) -> dict[str, Any]:
     ),
 )
 @pytest.mark.parametrize("running", [True, False])
-def test_archives_out(api: Api, running: bool, tmp_path: Path) -> None:
+def test_copying_an_archive_out_of_a_container(api: Api, running: bool, tmp_path: Path) -> None:
     (tmp_path / "bound").write_text("bound")
     api.run("box", "sh", "-c", SETUP, host={"Binds": ["vol:/v", f"{tmp_path}:/b:ro"]})
     while api.exec("box", "test", "-e", "/v/v")[0]:
@@ -115,7 +115,7 @@ def test_archives_out(api: Api, running: bool, tmp_path: Path) -> None:
     "containers.archive-put.body._stream",
 )
 @pytest.mark.parametrize("running", [True, False])
-def test_archives_in(api: Api, running: bool) -> None:
+def test_copying_an_archive_into_a_container(api: Api, running: bool) -> None:
     api.run("box", "sh", "-c", SETUP, host={"Binds": ["vol:/v", "vol:/ro:ro"]})
     while api.exec("box", "test", "-e", "/v/v")[0]:
         pass
@@ -149,14 +149,14 @@ def test_archives_in(api: Api, running: bool) -> None:
     assert (refused.status, refused.message) == (403, "mounted volume is marked read-only")
 
 
-def test_a_readonly_root(api: Api) -> None:
+def test_copying_into_a_readonly_root(api: Api) -> None:
     api.create("box", host={"ReadonlyRootfs": True, "Binds": ["vol:/v"]})
     refused = api("PUT", "/containers/box/archive", packed(a=b"1"), path="/tmp")
     assert (refused.status, refused.message) == (403, "container rootfs is marked read-only")
     assert api("PUT", "/containers/box/archive", packed(a=b"1"), path="/v").status == 200
 
 
-def test_a_readonly_tmpfs(api: Api) -> None:
+def test_copying_into_a_readonly_tmpfs(api: Api) -> None:
     mounts = [{"Type": "tmpfs", "Target": "/tmp", "ReadOnly": True}, {"Type": "volume", "Target": "/etc"}]
     api.at("1.44").create("box", host={"Mounts": mounts})
     refused = api("PUT", "/containers/box/archive", packed(a=b"1"), path="/tmp")
@@ -203,7 +203,7 @@ def test_a_container_that_swaps_links_never_shows_the_host(api: Api, tmp_path: P
     assert (tmp_path / "secret").read_text() == outside
 
 
-def test_archives_are_reported(api: Api) -> None:
+def test_archive_operations_emit_events(api: Api) -> None:
     api.create("box")
     api.ok("GET", "/containers/box/json")
     assert names(api("GET", "/containers/box/archive", path="/etc/passwd")) == ["passwd"]

@@ -157,7 +157,7 @@ def test_a_link_in_a_volume_puts_no_mount_over_the_root_or_proc(api, source, tar
     ("propagation", "receives", "sends"),
     [("rprivate", False, False), ("private", False, False), ("rslave", True, False), ("rshared", True, True)],
 )
-def test_propagation(api, source, propagation, receives, sends):
+def test_mount_propagation(api, source, propagation, receives, sends):
     path, visible = source
     sends = sends and not is_remapped(api)  # the kernel lets no mount out of a user namespace
     (visible / "later").mkdir()

@@ -41,7 +41,7 @@ def lives(directory: Path) -> list[dict[str, Any]]:
     "containers.changes.b4",
     "containers.export.b1",
 )
-def test_containers_through_a_killed_daemon(tmp_path: Path) -> None:
+def test_containers_survive_a_killed_daemon(tmp_path: Path) -> None:
     first, second = lives(tmp_path)
     assert first["changes"] == [["/etc", 0], ["/etc/group", 2], ["/new", 1], ["/v", 1]]
     assert first["exported"] > 1_000_000

@@ -26,7 +26,7 @@ def gone(api: Api, container: str) -> bool:
 
 
 @pytest.mark.promise("1.25/containers.create.body.HostConfig.AutoRemove")
-def test_the_daemon_removes(api: Api) -> None:
+def test_the_daemon_removes_containers_with_autoremove(api: Api) -> None:
     host = {"AutoRemove": True}
     container = api.create("", "sh", "-c", "exit 3", host=host, Volumes={"/anonymous": {}})
     with api.taken("POST", f"/containers/{container}/wait", condition="removed") as waiting:
@@ -45,7 +45,7 @@ def test_the_daemon_removes(api: Api) -> None:
     assert api.inspect(old)["State"]["Status"] == "exited"
 
 
-def test_a_wait_may_come_after_a_container_that_went_by_itself(api: Api) -> None:
+def test_wait_works_after_a_container_was_removed_automatically(api: Api) -> None:
     """SDKs wait when their start was answered: a short program is gone by then."""
     container = api.run("", "sh", "-c", "exit 3", host={"AutoRemove": True})
     assert gone(api, container)
@@ -58,7 +58,7 @@ def test_a_wait_may_come_after_a_container_that_went_by_itself(api: Api) -> None
 @pytest.mark.promise(
     "1.30/containers.wait.query.condition", "1.30/containers.wait.headers-at-once", "1.42/containers.wait.status.400"
 )
-def test_a_wait_is_registered_when_its_head_is_there(api: Api) -> None:
+def test_a_wait_is_registered_once_its_response_headers_arrive(api: Api) -> None:
     """`docker run` waits before it starts: an end that comes at once must not be missed."""
     for _ in range(5):
         container = api.create("", "true")
@@ -77,7 +77,7 @@ def test_a_wait_is_registered_when_its_head_is_there(api: Api) -> None:
     *(f"1.29/containers.prune.query.filters.{name}" for name in ("label", "label!")),
     "1.41/misc.events.response.events.container.prune",
 )
-def test_prune(api: Api) -> None:
+def test_container_prune(api: Api) -> None:
     runs = api.run("runs")
     api.create("kept", Labels={"keep": "yes"})
     ended = api.run("ended", "sh", "-c", "head -c 100000 /dev/zero >/f")
@@ -111,7 +111,7 @@ def test_a_terminal_has_its_size_from_the_start(api: Api) -> None:
     assert (odd.status, "ConsoleSize" in odd.message) == (400, True)
 
 
-def test_what_is_read_only_is_so_whatever_it_is(api: Api, tmp_path: Path) -> None:
+def test_read_only_applies_to_mounted_files_and_directories(api: Api, tmp_path: Path) -> None:
     file = tmp_path / "file"
     file.write_text("a file\n")
     typed = {"Type": "bind", "Source": str(file), "Target": "/etc/typed", "ReadOnly": True}
@@ -124,7 +124,7 @@ def test_what_is_read_only_is_so_whatever_it_is(api: Api, tmp_path: Path) -> Non
 
 
 @pytest.mark.promise("1.42/containers.stop.query.signal", "1.42/containers.restart.query.signal")
-def test_a_stop_by_another_signal(api: Api) -> None:
+def test_stop_with_a_custom_signal(api: Api) -> None:
     script = "trap 'exit 5' USR1; echo ready; while :; do sleep 0.05; done"
     for version, code, patience_s in (("1.44", 5, 20), ("1.41", 137, 1)):
         container = api.run("", "sh", "-c", script)
@@ -134,7 +134,7 @@ def test_a_stop_by_another_signal(api: Api) -> None:
 
 
 @pytest.mark.promise("1.41/containers.create.query.platform")
-def test_a_platform(api: Api) -> None:
+def test_create_with_a_platform(api: Api) -> None:
     def create(api: Api, platform: str) -> Any:
         return api("POST", "/containers/create", {"Image": "busybox"}, platform=platform)
 
@@ -147,7 +147,7 @@ def test_a_platform(api: Api) -> None:
 
 @pytest.mark.timed
 @pytest.mark.promise("1.41/containers.stats.query.one-shot")
-def test_one_reading_at_once(api: Api) -> None:
+def test_one_shot_stats_return_at_once(api: Api) -> None:
     container = api.run()
     took = []
     for _ in range(3):  # the machine may be busy once; a second reading would take a second each time
@@ -160,7 +160,7 @@ def test_one_reading_at_once(api: Api) -> None:
 
 
 @pytest.mark.promise("1.42/general.multiplexed-stream")
-def test_streams_say_whether_they_have_frames(api: Api) -> None:
+def test_the_content_type_says_whether_a_stream_is_multiplexed(api: Api) -> None:
     upgrade = "Connection: Upgrade\r\nUpgrade: tcp\r\n"
     for tty, kind in ((False, b"multiplexed"), (True, b"raw")):
         container = api.create("", "true", Tty=tty)
@@ -179,7 +179,7 @@ def test_streams_say_whether_they_have_frames(api: Api) -> None:
     "1.44/containers.create.body.HostConfig.Mounts.BindOptions.ReadOnlyForceRecursive",
     "1.44/containers.create.body.NetworkingConfig.EndpointsConfig.several",
 )
-def test_defaults_go_by_the_version_that_creates(api: Api) -> None:
+def test_defaults_depend_on_the_api_version_of_the_create_request(api: Api) -> None:
     """And are kept: whoever inspects sees what was settled."""
 
     def made(version: str, **host: Any) -> Any:
@@ -204,7 +204,7 @@ def test_defaults_go_by_the_version_that_creates(api: Api) -> None:
     assert sorted(api.inspect(container)["NetworkSettings"]["Networks"]) == ["one", "two"]
 
 
-def test_networks_beside_a_mode_that_is_not_among_them_replace_it(api: Api) -> None:
+def test_endpoint_settings_replace_a_network_mode_that_they_do_not_include(api: Api) -> None:
     """Programs name an internal network and leave the mode out: the default bridge would lead outside."""
     api.ok("POST", "/networks/create", {"Name": "closed", "Internal": True})
 

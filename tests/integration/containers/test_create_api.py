@@ -50,7 +50,7 @@ def kept_as_soft_limit(number: int) -> str:
     *(f"containers.create.b{n}" for n in (5, 11, 22, 23)),
     "containers.create.response.Warnings[]",
 )
-def test_the_process_and_its_surroundings(api: Api) -> None:
+def test_create_options_for_the_process_and_its_environment(api: Api) -> None:
     body = {
         "Image": "busybox",
         "Hostname": "here",
@@ -104,7 +104,7 @@ def test_the_process_and_its_surroundings(api: Api) -> None:
     *(f"{HOST}{name}" for name in ("Binds", "Tmpfs", "VolumesFrom", "VolumeDriver", "ReadonlyRootfs", "ShmSize")),
     *(f"containers.create.b{n}" for n in (24, 25, 26, 27, 47, 64)),
 )
-def test_mounts(api: Api, tmp_path: Path) -> None:
+def test_create_options_for_mounts(api: Api, tmp_path: Path) -> None:
     (tmp_path / "file").write_text("from the host\n")
     host = {
         "Binds": [f"{tmp_path}:/rw", f"{tmp_path}:/ro:ro", "named:/named"],
@@ -144,7 +144,7 @@ def test_mounts(api: Api, tmp_path: Path) -> None:
     *(f"{HOST}{name}" for name in ("OomScoreAdj", "Ulimits", "Ulimits.Name", "Ulimits.Soft", "Ulimits.Hard")),
     *(f"containers.create.b{n}" for n in (29, 31, 32, 37, 40)),
 )
-def test_limits(api: Api) -> None:
+def test_create_options_for_limits(api: Api) -> None:
     host: dict[str, Any] = {
         "Memory": 64 << 20,
         "MemorySwap": 128 << 20,
@@ -223,7 +223,7 @@ DEVICES = ("BlkioDeviceReadBps", "BlkioDeviceWriteBps", "BlkioDeviceReadIOps", "
     f"{HOST}BlkioWeightDevice.Weight",
     *(f"containers.create.b{n}" for n in (33, 34, 35)),
 )
-def test_block_io(api: Api) -> None:
+def test_create_options_for_block_io(api: Api) -> None:
     disk = next((str(path) for path in Path("/dev").glob("[vs]d?")), None)
     if disk is None:
         pytest.skip("this machine has no disk to limit")
@@ -257,7 +257,7 @@ def test_block_io(api: Api) -> None:
     *(f"{HOST}{name}" for name in ("Devices.CgroupPermissions", "Sysctls", "CgroupParent", "StorageOpt")),
     *(f"containers.create.b{n}" for n in (38, 39, 46, 50, 57, 62, 63)),
 )
-def test_rights_and_namespaces(api: Api) -> None:
+def test_create_options_for_rights_and_namespaces(api: Api) -> None:
     one = api.run("one", host={"CgroupParent": "shoal-test-parent"})
     assert "/shoal-test-parent/" in api.exec(one, "cat", "/proc/1/cgroup")[1] or knows("cgroup.controllers")
     own = api.exec(one, "readlink", "/proc/self/ns/pid")[1]
@@ -323,7 +323,7 @@ def test_rights_and_namespaces(api: Api) -> None:
     "containers.remove.b4",
     "containers.remove.query.link",
 )
-def test_the_network(api: Api) -> None:
+def test_create_options_for_the_network(api: Api) -> None:
     host: dict[str, Any] = {
         "Dns": ["192.0.2.53"],
         "DnsOptions": ["ndots:3"],
@@ -384,7 +384,7 @@ def test_the_network(api: Api) -> None:
     f"{HOST}PublishAllPorts",
     *(f"containers.create.b{n}" for n in (42, 43, 44, 45)),
 )
-def test_ports(api: Api) -> None:
+def test_create_options_for_ports(api: Api) -> None:
     one = api.run("one", host={"PortBindings": {"80/tcp": [{"HostPort": "8080"}], "53/udp": [{"HostPort": "5353"}]}})
     assert api.inspect(one)["NetworkSettings"]["Ports"]["80/tcp"][0] == {"HostIp": "0.0.0.0", "HostPort": "8080"}
     taken = api.create("", host={"PortBindings": {"80/tcp": [{"HostPort": "8080"}]}})
@@ -416,7 +416,7 @@ def test_ports(api: Api) -> None:
     "containers.create.b60",
     "containers.logs.b2",
 )
-def test_restarts_logs_and_stdin(api: Api) -> None:
+def test_create_options_for_restarts_logs_and_stdin(api: Api) -> None:
     policy = {"Name": "on-failure", "MaximumRetryCount": 2}
     failing = api.run("failing", "sh", "-c", "echo try; exit 3", host={"RestartPolicy": policy})
     while api.inspect(failing)["State"]["Running"]:  # also between two runs
@@ -454,7 +454,7 @@ def test_restarts_logs_and_stdin(api: Api) -> None:
     *(f"{BODY}Healthcheck.{name}" for name in ("Test", "Interval", "Timeout", "Retries", "StartPeriod")),
     "containers.create.b15",
 )
-def test_health(api: Api) -> None:
+def test_create_options_for_health(api: Api) -> None:
     second = 1_000_000_000
     check = {"Test": ["CMD-SHELL", "test -e /ok && echo fine"], "Interval": second // 10, "Retries": 2}
     api.run(
@@ -493,7 +493,7 @@ def test_a_wrong_address_is_reported_before_a_missing_command(api: Api) -> None:
     assert api("POST", "/containers/create", body | wrong).message == "invalid link local IP address: x"
 
 
-def test_an_end_during_a_check_is_no_failure_of_the_check(api: Api) -> None:
+def test_an_exit_during_a_health_check_is_not_a_failed_check(api: Api) -> None:
     millisecond = 1_000_000
     api.create("web", "sleep", "1000", Healthcheck={"Test": ["CMD-SHELL", "echo fine"], "Interval": 2 * millisecond})
     for round_ in range(20):

@@ -53,7 +53,7 @@ def test_typed_mounts(api: Api, tmp_path: Path) -> None:
     assert "Mounts" not in api.inspect(api.create(""))["HostConfig"]
 
 
-def test_typed_mounts_that_cannot_be(api: Api, tmp_path: Path) -> None:
+def test_invalid_typed_mounts_are_refused(api: Api, tmp_path: Path) -> None:
     missing = str(tmp_path / "missing")
     for mount, words in (
         ({"Type": "bind", "Source": missing, "Target": "/x"}, f"bind source path does not exist: {missing}"),
@@ -121,7 +121,7 @@ def test_a_stop_waits_as_long_as_the_container_says(api: Api) -> None:
     assert (answer.status, state["ExitCode"]) == (204, 137)
 
 
-def test_a_field_that_is_not_served_is_named(api: Api) -> None:
+def test_an_unsupported_field_is_named_in_the_error(api: Api) -> None:
     devices = [{"Count": -1, "Capabilities": [["gpu"]]}]
     assert refused(api, 501, DeviceRequests=devices) == "HostConfig.DeviceRequests is not supported by this engine"
     part = {"Type": "volume", "Source": "v", "Target": "/x", "VolumeOptions": {"Subpath": "sub"}}

@@ -39,7 +39,7 @@ def names(listed: list[dict[str, Any]]) -> list[str]:
     "containers.list.b7",
     "containers.list.query.size",
 )
-def test_an_item_of_the_list(api: Api) -> None:
+def test_fields_of_a_container_list_entry(api: Api) -> None:
     host = {"Binds": ["data:/data:ro"], "PortBindings": {"80/tcp": [{"HostPort": "8081"}]}}
     started = int(time.time())
     one = api.run("one", "sh", "-c", "echo 12345 > /file; sleep 1000", host=host, Labels={"tier": "web"})
@@ -82,7 +82,7 @@ def test_an_item_of_the_list(api: Api) -> None:
     *(f"containers.list.query.filters.{name}" for name in ("before", "since", "volume", "network")),
     "containers.list.b13",
 )
-def test_what_is_listed(api: Api) -> None:
+def test_which_containers_are_listed(api: Api) -> None:
     api.ok("POST", "/networks/create", {"Name": "blue"})
     api.ok("POST", "/images/busybox/tag", repo="other", tag="v1")
     try:
@@ -141,7 +141,7 @@ def test_what_is_listed(api: Api) -> None:
     "containers.top.response.Titles[]",
     "containers.top.response.Processes[][]",
 )
-def test_top(api: Api) -> None:
+def test_container_top_endpoint(api: Api) -> None:
     api.run("one", "sh", "-c", "sleep 1001 & exec sleep 1000")
 
     def commands() -> list[str]:
@@ -167,7 +167,7 @@ def test_top(api: Api) -> None:
     *(f"containers.logs.query.{name}" for name in ("details", "follow", "stdout", "stderr", "since", "timestamps")),
     "containers.logs.query.tail",
 )
-def test_logs(api: Api) -> None:
+def test_container_logs_endpoint(api: Api) -> None:
     api.run("one", "sh", "-c", "echo out1; echo err1 >&2; sleep 1.2; echo out2; echo err2 >&2")
     followed = api("GET", "/containers/one/logs", stdout=1, stderr=1, follow=1)  # to its end
     assert sorted(unframed(followed.body)) == [(1, b"out1\n"), (1, b"out2\n"), (2, b"err1\n"), (2, b"err2\n")]
@@ -217,7 +217,7 @@ def test_logs(api: Api) -> None:
     "containers.export.status.200",
     "containers.export.status.404",
 )
-def test_changes_and_export(api: Api) -> None:
+def test_container_changes_and_export_endpoint(api: Api) -> None:
     script = "echo new > /new; rm /etc/group; rm -rf /home; mkdir /home; ln -s /etc/passwd /link; mkfifo /pipe"
     api.run("one", "sh", "-c", script)
     api.ok("POST", "/containers/one/wait")
@@ -257,7 +257,7 @@ MEMORY = ("hierarchical_memory_limit", *KINDS, *(f"total_{kind}" for kind in KIN
     *(f"containers.stats.response.networks{name}" for name in ("", ".<interface>")),
     *(f"containers.stats.response.networks.<interface>.{name}" for name in COUNTERS),
 )
-def test_stats(api: Api) -> None:
+def test_container_stats_endpoint(api: Api) -> None:
     api.run("busy", "sh", "-c", "while true; do true; done", host={"Memory": 64 << 20, "CpuQuota": 20000})
     one = api("GET", "/containers/busy/stats", stream="false").value
     assert re.fullmatch(r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{1,9}Z", one["read"])
@@ -308,7 +308,7 @@ UPDATE = "containers.update.body."
     *(f"containers.update.status.{code}" for code in (200, 400, 404)),
     "containers.update.response.Warnings[]",
 )
-def test_update(api: Api) -> None:
+def test_container_update_endpoint(api: Api) -> None:
     one = api.run("one", host={"Memory": 64 << 20})
     body: dict[str, Any] = {
         "CpuShares": 300,

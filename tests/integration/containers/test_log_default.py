@@ -10,7 +10,7 @@ from tests.integration.shoald import running
 from tests.support.waiting import DEADLINE_S
 
 
-def test_containers_get_the_daemon_s_log_driver() -> None:
+def test_containers_get_the_daemons_log_driver() -> None:
     address = "fluentd-address=127.0.0.1:1"
     with running(
         "--log-driver", "fluentd", "--log-opt", address, "--log-opt", "fluentd-async=true", "--log-opt", "tag=d"

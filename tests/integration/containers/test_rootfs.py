@@ -63,7 +63,7 @@ async def test_the_last_of_several_users_unmounts(roots: Rootfs, layer: Path, tm
     assert mounts(tmp_path) == []
 
 
-async def test_more_are_removed_than_may_wait(roots: Rootfs, layer: Path, tmp_path: Path) -> None:
+async def test_removing_more_root_filesystems_than_the_queue_holds(roots: Rootfs, layer: Path, tmp_path: Path) -> None:
     ids = [f"c{number}" for number in range(MAX_BEHIND + 8)]
     for each in ids:
         await roots.create(each)

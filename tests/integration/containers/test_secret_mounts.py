@@ -59,7 +59,7 @@ asyncio.run(main(Path(sys.argv[1])))
 """
 
 
-def test_they_come_and_go(tmp_path: Path) -> None:
+def test_secret_mounts_are_created_and_removed(tmp_path: Path) -> None:
     apart = ["unshare", "--mount", "--propagation", "private"]
     done = subprocess.run(
         [*apart, sys.executable, "-c", SCRIPT, str(tmp_path)], capture_output=True, text=True, timeout=DEADLINE_S

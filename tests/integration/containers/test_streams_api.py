@@ -33,7 +33,7 @@ UPGRADE = "Connection: Upgrade\r\nUpgrade: tcp\r\n"
     "further.docker-run.status.404",
     "further.hijacking.b2",
 )
-def test_attach(api: Api) -> None:
+def test_container_attach_endpoint(api: Api) -> None:
     missing = api("POST", "/containers/create", {"Image": "no-such-image"})
     assert (missing.status, "No such image" in missing.message) == (404, True)
     api.run("one", *ECHO, OpenStdin=True)
@@ -146,7 +146,7 @@ def test_attach_by_websocket(api: Api) -> None:
         for name in ("arguments[]", "entrypoint", "privileged", "tty", "user")
     ),
 )
-def test_exec(api: Api) -> None:
+def test_container_exec_endpoint(api: Api) -> None:
     one = api.run("one")
 
     def made(**body: Any) -> str:
@@ -236,7 +236,7 @@ def test_exec(api: Api) -> None:
     "containers.remove.query.force",
 )
 @pytest.mark.timed
-def test_verbs(api: Api) -> None:
+def test_container_lifecycle_endpoints(api: Api) -> None:
     stubborn = ("sh", "-c", "trap 'echo asked' TERM USR1; echo ready; while true; do sleep 0.05; done")
     api.create("one", *stubborn, Tty=True)
     assert api("POST", "/containers/one/start", detachKeys="ctrl-a").status == 204
@@ -325,7 +325,7 @@ CONTAINER += ("update", "oom", "commit")
     *(f"{EVENT}events.volume.{name}" for name in ("create", "mount", "unmount", "destroy")),
     *(f"{EVENT}events.network.{name}" for name in ("create", "connect", "disconnect", "destroy")),
 )
-def test_events(api: Api) -> None:
+def test_container_events_endpoint(api: Api) -> None:
     since = f"{time.time():.6f}"
     api.ok("POST", "/networks/create", {"Name": "blue"})
     with api.taken("GET", "/events", filters={"type": ["container"]}) as live:

@@ -70,7 +70,7 @@ def test_what_the_host_forbids_on_a_source_stays_forbidden(api: Api, tmp_path: P
     assert {"ro", "noexec"} <= found["/c"]
 
 
-def test_a_container_that_sees_the_engine_s_mounts_sees_them_come_and_go(api: Api, tmp_path: Path) -> None:
+def test_a_container_that_sees_the_engines_mounts_sees_them_come_and_go(api: Api, tmp_path: Path) -> None:
     root = api.ok("GET", "/info")["DockerRootDir"]
     there(api, "mount", "--bind", tmp_path, tmp_path)
     there(api, "mount", "--make-shared", tmp_path)
@@ -101,7 +101,7 @@ def part_of(volume: str, subpath: str) -> dict[str, Any]:
 
 
 @pytest.mark.promise(f"1.45/{MOUNTS}.VolumeOptions.Subpath")
-def test_a_part_of_a_volume(newest: Api) -> None:
+def test_mounting_a_volume_subpath(newest: Api) -> None:
     make = "mkdir -p /v/sub/deep /v/new; echo it >/v/sub/file; cd /v; ln -s sub near; ln -s ../.. far; ln -s /etc etc"
     newest.output("sh", "-c", make, host={"Binds": ["parts:/v"]})
     assert newest.output("ls", "/x", host=part_of("parts", "sub")).split() == ["deep", "file"]
@@ -130,7 +130,7 @@ def test_a_part_of_a_volume(newest: Api) -> None:
     assert (refused.status, refused.message) == (400, "VolumeOptions.Subpath needs API v1.45 or newer")
 
 
-def test_a_part_of_a_volume_is_filled_from_the_image_and_copied_from(newest: Api) -> None:
+def test_a_volume_subpath_is_filled_from_the_image_and_can_be_copied_from(newest: Api) -> None:
     newest.output("mkdir", "/v/empty", "/v/full", "/v/full/f", host={"Binds": ["parts:/v"]})
     wish = part_of("parts", "empty")
     wish["Mounts"][0]["Target"] = "/bin"
@@ -142,7 +142,7 @@ def test_a_part_of_a_volume_is_filled_from_the_image_and_copied_from(newest: Api
     assert list(places.iterdir()) == []
 
 
-def test_a_link_that_comes_meanwhile_leads_nowhere(newest: Api) -> None:
+def test_a_symlink_created_during_the_mount_cannot_escape(newest: Api) -> None:
     """Another container puts a link to the host's root in the place of the directory, again and again."""
     newest.output(
         "sh", "-c", "mkdir /v/a; touch /v/a/inside; ln -s ../../../../../../.. /v/b", host={"Binds": ["v1:/v"]}

@@ -45,7 +45,7 @@ def test_a_websocket_has_the_streams_it_asks_for(api: Api) -> None:
 
 
 @pytest.mark.promise("1.40/containers.logs.status.101")
-def test_logs_take_no_connection_over(api: Api) -> None:
+def test_logs_do_not_hijack_the_connection(api: Api) -> None:
     container = api.create("", "echo", "hello")
     api.ok("POST", f"/containers/{container}/start")
     api.ok("POST", f"/containers/{container}/wait")
@@ -64,6 +64,6 @@ def test_a_followed_log_has_one_frame_in_each_http_chunk(api: Api) -> None:
         assert taken.rest() == b"".join([*chunks, b"0\r\n\r\n"])
 
 
-def test_who_asks_for_nothing_gets_nothing(api: Api) -> None:
+def test_a_client_that_selects_no_stream_gets_no_output(api: Api) -> None:
     answer = api("POST", f"/containers/{api.run('', 'sleep', '100')}/attach")
     assert (answer.status, answer.body) == (200, b"")

@@ -49,7 +49,7 @@ def test_containers_get_what_the_file_says(api: Api) -> None:
     assert any(word.startswith("fd00:77::") for word in inside)
 
 
-def test_the_default_for_shared_memory_counts_for_clients_of_today(api: Api) -> None:
+def test_the_default_ipc_mode_applies_to_current_clients(api: Api) -> None:
     today = api.at("1.44")
     assert today.inspect(today.create("shares"))["HostConfig"]["IpcMode"] == "shareable"
 

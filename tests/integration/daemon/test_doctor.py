@@ -51,7 +51,7 @@ def test_nothing_is_wrong_with_a_healthy_host_and_its_swarm(api: Api) -> None:
     assert doctor(api) == (0, {})
 
 
-def test_who_has_a_port_and_who_refuses_packets_is_named(api: Api) -> None:
+def test_the_doctor_names_the_owner_of_a_port_and_a_blocking_firewall(api: Api) -> None:
     nft(api, "add table inet strict; add chain inet strict f { type filter hook forward priority 0; policy drop; }")
     with listening(api, 2377):
         status, found = doctor(api)
@@ -75,7 +75,7 @@ def test_settings_that_keep_the_daemon_from_starting_are_reported(api: Api, tmp_
     assert (status, list(found), "wonder" in found["settings"][0]) == (1, ["settings"], True)
 
 
-def test_a_daemon_that_hangs_is_reported_from_none(api: Api) -> None:
+def test_a_hanging_daemon_is_distinguished_from_a_missing_one(api: Api) -> None:
     os.kill(api.pid, signal.SIGSTOP)
     try:
         status, found = doctor(api)

@@ -39,7 +39,7 @@ def test_cdi_hooks_run_and_devices_belong_to_the_user(tmp_path: Path) -> None:
         assert (tmp_path / "ran").read_text().split() == stages
 
 
-def test_devices_that_drivers_bring(tmp_path: Path) -> None:
+def test_devices_from_device_drivers(tmp_path: Path) -> None:
     """`--gpus` by NVIDIA's hook, which has to be on the PATH, and `--device KIND=NAME` by files."""
     hook = tmp_path / "bin/nvidia-container-runtime-hook"
     hook.parent.mkdir()

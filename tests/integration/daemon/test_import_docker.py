@@ -102,7 +102,7 @@ def imported(api: Api, root: Path, *more: str, program: tuple[str, ...] = ("-m",
     return done.returncode, done.stdout + done.stderr
 
 
-def test_a_project_goes_on(images: Api, tmp_path: Path) -> None:
+def test_a_compose_project_keeps_working_after_the_import(images: Api, tmp_path: Path) -> None:
     with dockerd("moving", tmp_path, "overlay2") as (lab, docker):
         compose = project(Api(lab.socket("m1")), tmp_path)
         compose("up", "-d")
@@ -136,7 +136,7 @@ def test_a_project_goes_on(images: Api, tmp_path: Path) -> None:
     assert images.ok("GET", "/networks", filters={"type": ["custom"]}) == []
 
 
-def test_images_that_containerd_keeps_come_over(images: Api, tmp_path: Path) -> None:
+def test_images_in_containerds_store_are_imported(images: Api, tmp_path: Path) -> None:
     with dockerd("contained", tmp_path, "overlayfs") as (lab, docker):
         docker("tag", "busybox", "own:1")
         docker(

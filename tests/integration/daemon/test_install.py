@@ -75,7 +75,7 @@ def test_a_service_from_its_installation_to_its_removal(machine: Machine) -> Non
 
 
 @pytest.mark.skipif(os.path.lexists("/var/lib/docker"), reason="the test's machine would inherit dockerd's data")
-def test_in_the_place_of_dockerd(machine: Machine) -> None:
+def test_installation_in_the_place_of_dockerd(machine: Machine) -> None:
     machine.write("/var/lib/docker/engine-id", "dockerd's")
     machine.write("/etc/docker/daemon.json", "{}")
     assert "holds dockerd's data" in machine.ask(SHOALD, "install", "--replace-docker").stderr
@@ -216,7 +216,7 @@ while :; do sleep 0.1; done
 """
 
 
-def test_containers_end_in_their_own_way_with_the_host(machine: Machine) -> None:
+def test_containers_stop_gracefully_at_host_shutdown(machine: Machine) -> None:
     machine.write("/etc/shoal/daemon.json", json.dumps({"shutdown-timeout": 4}))
     machine.run(SHOALD, "install", "--docker-socket")
     run = ("docker", "run", "-d", "-v", "kept:/v")

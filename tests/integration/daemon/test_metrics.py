@@ -58,7 +58,7 @@ def test_starts_checks_networks_pulls_and_builds_are_timed(api: Api) -> None:
     assert now["engine_daemon_health_checks_total"] >= now["engine_daemon_health_checks_failed_total"]
 
 
-def test_a_manager_tells_of_its_swarm(api: Api) -> None:
+def test_a_manager_exports_swarm_metrics(api: Api) -> None:
     often = {"Dispatcher": {"HeartbeatPeriod": 1_000_000_000}}
     api.ok("POST", "/swarm/init", {"AdvertiseAddr": "127.0.0.1", "ListenAddr": "127.0.0.1", "Spec": often})
     spec = {"Name": "web", "TaskTemplate": {"ContainerSpec": {"Image": "busybox", "Args": ["sleep", "9"]}}}

@@ -96,7 +96,7 @@ def test_prometheus_reads_the_metrics(api: Api, prometheus: Prometheus) -> None:
     assert prometheus.value('engine_daemon_container_states_containers{state="running"} == 2') == 2
 
 
-def test_the_dashboard_asks_for_what_there_is(prometheus: Prometheus) -> None:
+def test_the_dashboard_queries_only_existing_metrics(prometheus: Prometheus) -> None:
     targets = [
         (panel["title"], target["expr"])
         for panel in json.loads(DASHBOARD.read_text())["panels"]
@@ -113,7 +113,7 @@ def test_the_dashboard_asks_for_what_there_is(prometheus: Prometheus) -> None:
         assert prometheus.ask(text) is not None, title  # raises for what is no expression
 
 
-def test_the_alerts_tell_of_a_service_that_no_node_takes(api: Api, prometheus: Prometheus) -> None:
+def test_the_alert_rules_fire_for_an_unschedulable_service(api: Api, prometheus: Prometheus) -> None:
     rules = prometheus.get("rules")["groups"][0]["rules"]
     assert {rule["health"] for rule in rules} <= {"ok", "unknown"}
     queries = {rule["name"]: rule["query"] for rule in rules}

@@ -101,7 +101,9 @@ def head() -> str:
         ("debian", "uv", "wheel"),
     ],
 )
-def test_an_installation(build: str, tool: str, source: str, wheel: Path, tmp_path: Path) -> None:
+def test_installation_with_other_python_versions(
+    build: str, tool: str, source: str, wheel: Path, tmp_path: Path
+) -> None:
     """Of the last commit, with the newest libraries that pyproject.toml allows."""
     python = Path("/usr/bin/python3") if build == "debian" else conda(f"python={build}") / "python"
     package = wheel if source == "wheel" else f"git+file://localhost{ROOT}@{head()}"

@@ -29,7 +29,7 @@ def events(api: Api, **filters: list[str]) -> list[dict[str, Any]]:
     "misc.events.response.events.daemon.reload",
     "1.32/misc.info.response.GenericResources",
 )
-def test_reload(tmp_path: Path) -> None:
+def test_a_reload_applies_changed_settings(tmp_path: Path) -> None:
     file = tmp_path / "daemon.json"
     file.write_text(json.dumps({"labels": ["rack=1"], "mtu": 1400}))
     with running("--config-file", str(file)) as api:

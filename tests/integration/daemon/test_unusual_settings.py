@@ -61,7 +61,7 @@ def test_a_published_port_answers_a_link_local_client(api: Api) -> None:
     api.ok("DELETE", f"/containers/{container}", force=1)
 
 
-def test_what_is_reported(api: Api) -> None:
+def test_unusual_settings_are_reported_by_the_api(api: Api) -> None:
     info = api.ok("GET", "/info")
     assert (info["CDISpecDirs"], "name=seccomp,profile=unconfined" in info["SecurityOptions"]) == ([], True)
     container = api.run(host={"NetworkMode": "host"})

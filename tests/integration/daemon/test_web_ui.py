@@ -54,7 +54,7 @@ async def unharmed(tab: Tab) -> None:
     assert not tab.complaints
 
 
-async def test_containers_of_a_host(page_api: Api, browser: Browser) -> None:
+async def test_web_ui_shows_containers_of_a_host(page_api: Api, browser: Browser) -> None:
     page_api.run("web", "sh", "-c", f'echo "{HARM}"; sleep 1000', Labels={"note": HARM})
     page_api.run("spent", "false")
     page_api.ok("POST", "/containers/spent/wait")
@@ -95,7 +95,7 @@ TYPED = """import(new URL("forms.js", document.querySelector("script[src]").src)
 })"""
 
 
-async def test_news_replace_nothing_that_was_typed(page_api: Api, browser: Browser) -> None:
+async def test_live_updates_do_not_overwrite_typed_text(page_api: Api, browser: Browser) -> None:
     with shown(page_api.path) as link:
         tab = await browser.open(link)
         await tab.until_text("Containers")
@@ -131,7 +131,7 @@ async def test_the_retry_of_a_style_sheet_does_not_interrupt_the_login(page_api:
 
 
 @pytest.mark.usefixtures("swarm")
-async def test_a_service_of_a_swarm_of_one(page_api: Api, browser: Browser) -> None:
+async def test_web_ui_shows_a_service_of_a_swarm_of_one(page_api: Api, browser: Browser) -> None:
     template = {"ContainerSpec": {"Image": "busybox", "Args": ["sleep", "1000"], "StopGracePeriod": 1}}
     spec = {"Name": "shop", "TaskTemplate": template, "Mode": {"Replicated": {"Replicas": 1}}, "Labels": {"note": HARM}}
     page_api.ok("POST", "/services/create", spec)
@@ -160,7 +160,7 @@ async def test_a_service_of_a_swarm_of_one(page_api: Api, browser: Browser) -> N
         await unharmed(tab)
 
 
-async def test_all_of_it_by_keyboard(page_api: Api, browser: Browser) -> None:
+async def test_the_web_ui_is_usable_by_keyboard(page_api: Api, browser: Browser) -> None:
     """Goes on with the service of the test before."""
     with shown(page_api.path) as link:
         tab = await browser.open(link)
@@ -241,7 +241,7 @@ async def test_a_failed_backup_shows_in_the_volumes_and_in_doctor(page_api: Api,
 
 
 @pytest.mark.usefixtures("swarm")
-async def test_page_doctor_and_api_tell_the_same_problem(page_api: Api, browser: Browser) -> None:
+async def test_web_ui_doctor_and_api_show_the_same_problem(page_api: Api, browser: Browser) -> None:
     container = {"Image": "busybox", "Args": ["sh", "-c", "exit 3"]}
     template = {"ContainerSpec": container, "RestartPolicy": {"Delay": 100_000_000}}
     spec = {"Name": "broken", "TaskTemplate": template, "Mode": {"Replicated": {"Replicas": 1}}}
@@ -362,7 +362,7 @@ async def test_objects_are_made_and_removed(page_api: Api, browser: Browser) -> 
         await unharmed(tab)
 
 
-async def test_read_only(page_api: Api, browser: Browser) -> None:
+async def test_read_only_web_ui(page_api: Api, browser: Browser) -> None:
     with shown(page_api.path, "--read-only") as link:
         tab = await browser.open(link)
         await tab.until_text("Live, read-only")
@@ -391,7 +391,7 @@ def page_with_tls(directory: Path, *flags: str) -> AbstractContextManager[Api]:
     return running("--ui", f"0.0.0.0:{PORT}", *flags, *files, before=FAR)
 
 
-async def test_over_tls_and_from_elsewhere(tmp_path: Path) -> None:
+async def test_remote_access_to_the_web_ui_over_tls(tmp_path: Path) -> None:
     with page_with_tls(tmp_path, "--tls") as api:
         api.at("1.44").run("web", "sleep", "1000")
         link = key_link(api)
@@ -425,7 +425,7 @@ def test_with_tlsverify_the_web_ui_is_for_those_with_a_certificate(tmp_path: Pat
         assert "certificate required" in refused.stderr
 
 
-def test_the_daemon_serves_it_too(page_api: Api) -> None:
+def test_the_daemon_serves_the_web_ui(page_api: Api) -> None:
     link = key_link(page_api)
     assert link.startswith(f"http://127.0.0.1:{PORT}/#key=")
     enter = ["nsenter", "-t", str(page_api.pid), "-n", sys.executable, "-I", "-c", VISIT, link]

@@ -17,7 +17,7 @@ QUICK_S = 0.1
 
 
 @pytest.mark.promise("1.25/misc.df.get")
-def test_what_takes_how_much(images: Api) -> None:
+def test_disk_usage_has_the_size_of_each_object(images: Api) -> None:
     base = imported(images, "base", size=4000)
     built(images, "FROM base", "LABEL a=1", t="above")
     volumes = ["used:/v", "/tmp:/t"]
@@ -43,7 +43,7 @@ def test_what_takes_how_much(images: Api) -> None:
 @pytest.mark.promise(
     "1.31/misc.df.response.BuilderSize", "1.42/misc.df.query.type", "1.44/misc.df.response.Images[].VirtualSize"
 )
-def test_only_what_is_asked_for(images: Api) -> None:
+def test_disk_usage_returns_only_the_requested_types(images: Api) -> None:
     imported(images)
     found = images.ok("GET", "/system/df", type="volume")
     assert found == {"LayersSize": 0, "Images": None, "Containers": None, "Volumes": [], "BuildCache": None}
@@ -56,7 +56,7 @@ def test_only_what_is_asked_for(images: Api) -> None:
 
 
 @pytest.mark.promise("1.42/misc.df.concurrent")
-def test_many_images_and_containers_and_several_who_ask(images: Api) -> None:
+def test_disk_usage_with_many_objects_and_concurrent_clients(images: Api) -> None:
     for number in range(MANY):
         imported(images, f"many{number}")
         images.create(f"c{number}")

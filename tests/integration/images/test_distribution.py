@@ -49,7 +49,7 @@ async def test_digest_and_platforms(client: Client, registry: RegistryServer) ->
 
 
 @pytest.mark.promise("1.30/images.distribution.get")
-async def test_refusals(client: Client, registry: RegistryServer) -> None:
+async def test_refusals_of_the_distribution_endpoint(client: Client, registry: RegistryServer) -> None:
     name = await pull(client, registry, two_layers())
     status, _ = await client.ask("GET", f"/distribution/{registry.host}/app:absent/json")
     assert status == 404

@@ -24,7 +24,7 @@ def listed(api: Api, **query: Any) -> dict[str, Any]:
     "1.29/images.prune.query.filters.label",
     "1.29/images.prune.query.filters.label!",
 )
-def test_prune(images: Api) -> None:
+def test_image_prune(images: Api) -> None:
     loose, kept = imported(images, size=5000), imported(images, "", "LABEL keep=yes")
     named, used = imported(images, "named"), imported(images, "used", "CMD true")
     images.ok("POST", "/containers/create", {"Image": "used"})
@@ -70,7 +70,7 @@ def test_a_prune_takes_the_steps_of_a_build_with_its_image(images: Api) -> None:
     "1.44/images.list.query.filters.until",
     "1.44/images.list.response.[].VirtualSize",
 )
-def test_list(images: Api) -> None:
+def test_image_list(images: Api) -> None:
     base, alone = imported(images, "base", size=4000), imported(images)
     built(images, "FROM base", "LABEL a=1", t="above")
     found = listed(images)
@@ -102,7 +102,7 @@ def test_list(images: Api) -> None:
     "1.44/images.inspect.response.Created",
     "1.44/images.inspect.response.VirtualSize",
 )
-def test_inspect(images: Api) -> None:
+def test_image_inspect(images: Api) -> None:
     config = {"architecture": "amd64", "os": "linux", "variant": "v3", "os.version": "6.1", "rootfs": {"diff_ids": []}}
     manifest = [{"Config": "c.json", "Layers": [], "RepoTags": None}]
     archive = tar(**{"c.json": json.dumps(config).encode(), "manifest.json": json.dumps(manifest).encode()})

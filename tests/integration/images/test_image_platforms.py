@@ -102,7 +102,7 @@ def test_settings_of_containers_are_no_part_of_an_image(newest: Api) -> None:
 
 
 @pytest.mark.promise("1.46/misc.events.response.events.image.create")
-def test_events_tell_of_images_that_were_made(newest: Api) -> None:
+def test_events_report_images_that_were_made(newest: Api) -> None:
     since = time.time()
     container = newest.create("", "true")
     made = newest.ok("POST", "/commit", {}, container=container)["Id"]

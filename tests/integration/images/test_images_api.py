@@ -34,7 +34,7 @@ class TestPull:
         "images.create.response.status", "images.create.response.progressDetail.current",
         "images.create.response.progressDetail.total", "images.create.response.progress", "images.create.b15",
     )  # fmt: skip
-    async def test_a_stream_of_objects(self, client: Client, registry: RegistryServer) -> None:
+    async def test_a_pull_streams_json_objects(self, client: Client, registry: RegistryServer) -> None:
         registry.add("app", "v1", two_layers())
         status, messages = await client.stream("POST", f"/images/create?fromImage={registry.host}/app:v1")
         assert status == 200
@@ -45,7 +45,7 @@ class TestPull:
         assert messages[-1]["status"].startswith("Status: Downloaded newer image")
 
     @pytest.mark.promise("images.create.status.404", "images.create.b14")
-    async def test_unknown(self, client: Client, registry: RegistryServer) -> None:
+    async def test_pull_of_an_unknown_image(self, client: Client, registry: RegistryServer) -> None:
         status, body = await client.ask("POST", f"/images/create?fromImage={registry.host}/none&tag=v1")
         assert status == 404
         assert body["message"].startswith(f"pull access denied for {registry.host}/none, repository does not exist")
@@ -66,7 +66,9 @@ class TestPull:
         status, body = await client.ask("POST", f"/images/create{query}")
         assert status == 400, body
 
-    async def test_a_client_that_leaves_cancels(self, client: Client, host: Host, registry: RegistryServer) -> None:
+    async def test_a_client_disconnect_cancels_the_pull(
+        self, client: Client, host: Host, registry: RegistryServer
+    ) -> None:
         image = TestImage([files({"random": os.urandom(200_000)})])
         registry.add("app", "v1", image)
         reached, release = asyncio.Event(), asyncio.Event()
@@ -89,7 +91,9 @@ class TestPull:
 
 class TestImages:
     @pytest.mark.promise("1.53/images.inspect.response.Identity", "1.54/images.list.query.identity")
-    async def test_identity(self, client: Client, registry: RegistryServer) -> None:
+    async def test_image_identity_names_the_repository_of_its_pull(
+        self, client: Client, registry: RegistryServer
+    ) -> None:
         name = await pull(client, registry, two_layers())
         expected = {"Pull": [{"Repository": f"{registry.host}/app"}]}
         assert (await client.ask("GET", f"/images/{name}/json", version="1.53"))[1]["Identity"] == expected
@@ -102,7 +106,7 @@ class TestImages:
                          "images.list.response.[].RepoDigests[]", "images.list.response.[].Created",
                          "images.list.response.[].Size", "images.list.response.[].VirtualSize",
                          "images.list.response.[].Labels.<label>")  # fmt: skip
-    async def test_list(self, client: Client, registry: RegistryServer) -> None:
+    async def test_image_list(self, client: Client, registry: RegistryServer) -> None:
         image = two_layers()
         name = await pull(client, registry, image)
         status, (item,) = await client.ask("GET", "/images/json?digests=1")
@@ -129,7 +133,7 @@ class TestImages:
                          "images.inspect.response.RepoTags[]", "images.inspect.response.Architecture",
                          "images.inspect.response.Size", "images.inspect.response.VirtualSize",
                          "images.inspect.response.Created", "images.inspect.response.Parent")  # fmt: skip
-    async def test_inspect(self, client: Client, registry: RegistryServer) -> None:
+    async def test_image_inspect(self, client: Client, registry: RegistryServer) -> None:
         image = two_layers()
         name = await pull(client, registry, image)
         status, body = await client.ask("GET", f"/images/{name}/json")
@@ -150,7 +154,7 @@ class TestImages:
         [("GET", "/images/a/b/json"), ("GET", "/images/a/b/history"), ("POST", "/images/a/b/tag?repo=x"),
          ("DELETE", "/images/a/b"), ("GET", "/images/a/b/get")],
     )  # fmt: skip
-    async def test_unknown(self, client: Client, method: str, path: str) -> None:
+    async def test_requests_for_an_unknown_image_fail(self, client: Client, method: str, path: str) -> None:
         name = "a/b" if path.endswith("/get") else "a/b:latest"
         assert await client.ask(method, path) == (404, {"message": f"No such image: {name}"})
 
@@ -158,7 +162,7 @@ class TestImages:
                          "images.history.response.[].Created", "images.history.response.[].CreatedBy",
                          "images.history.response.[].Tags[]", "images.history.response.[].Size",
                          "images.history.response.[].Comment")  # fmt: skip
-    async def test_history(self, client: Client, registry: RegistryServer) -> None:
+    async def test_image_history(self, client: Client, registry: RegistryServer) -> None:
         image = two_layers()
         name = await pull(client, registry, image)
         status, items = await client.ask("GET", f"/images/{name}/history")
@@ -170,7 +174,7 @@ class TestImages:
     @pytest.mark.promise("images.tag.status.201", "images.tag.b1", "images.tag.query.repo", "images.tag.query.tag",
                          "images.remove.status.200", "images.remove.b2", "images.remove.query.force",
                          "images.remove.response.[].Untagged", "images.remove.response.[].Deleted")  # fmt: skip
-    async def test_tag_and_remove(self, client: Client, registry: RegistryServer) -> None:
+    async def test_image_tag_and_remove(self, client: Client, registry: RegistryServer) -> None:
         image = two_layers()
         name = await pull(client, registry, image)
         assert await client.ask("POST", f"/images/{name}/tag?repo=mine&tag=v42") == (201, None)
@@ -249,7 +253,7 @@ class TestTarballs:
         "misc.image-tarball-format.b2", "misc.image-tarball-format.b3", "misc.image-tarball-format.b4",
         "misc.image-tarball-format.b6", "misc.image-tarball-format.b7",
     )  # fmt: skip
-    async def test_a_repository(self, client: Client, images: tuple[TestImage, TestImage]) -> None:
+    async def test_saving_a_repository(self, client: Client, images: tuple[TestImage, TestImage]) -> None:
         status, kind, archive = await client.raw("GET", "/images/app/get")
         assert (status, kind) == (200, "application/x-tar")
         content = members(archive)
@@ -265,7 +269,7 @@ class TestTarballs:
             assert content[f"{about['parent']}/layer.tar"] == image.layers[0]
 
     @pytest.mark.promise("images.get-one.b2", "images.get-one.b3", "images.get-one.b4")
-    async def test_a_tag_and_an_id(self, client: Client, images: tuple[TestImage, TestImage]) -> None:
+    async def test_saving_a_tag_and_an_id(self, client: Client, images: tuple[TestImage, TestImage]) -> None:
         content = members((await client.raw("GET", "/images/app:2/get"))[2])
         assert images[1].id[7:] + ".json" in content
         assert images[0].id[7:] + ".json" not in content
@@ -278,7 +282,7 @@ class TestTarballs:
         "images.get-many.b1", "images.get-many.b2", "images.get-many.b3", "images.get-many.b4", "images.get-many.b5",
         "images.get-many.b6", "images.get-many.status.200", "images.get-many.query.names",
     )  # fmt: skip
-    async def test_several(self, client: Client, images: tuple[TestImage, TestImage]) -> None:
+    async def test_saving_several_images(self, client: Client, images: tuple[TestImage, TestImage]) -> None:
         status, kind, archive = await client.raw("GET", f"/images/get?names=other%3Ax&names={images[1].id}")
         assert (status, kind) == (200, "application/x-tar")
         content = members(archive)
@@ -296,7 +300,7 @@ class TestTarballs:
         "images.load.response.progressDetail.current", "images.load.response.progressDetail.total",
         "images.load.response.id", "images.load.response.stream",
     )  # fmt: skip
-    async def test_save_and_load(self, client: Client, images: tuple[TestImage, TestImage]) -> None:
+    async def test_image_save_and_load(self, client: Client, images: tuple[TestImage, TestImage]) -> None:
         archive = (await client.raw("GET", "/images/other/get"))[2]
         await client.ask("DELETE", f"/images/{images[0].id}?force=1")
         status, messages = await client.stream("POST", "/images/load", data=archive)
@@ -339,7 +343,7 @@ class TestPushAndImport:
     @pytest.mark.parametrize(
         "source", ["http://[bad", "http://127.0.0.1:99999/x", "../../x", ":", "http://" + "x" * 300]
     )
-    async def test_an_address_that_is_none_is_the_clients_mistake(self, client: Client, source: str) -> None:
+    async def test_an_invalid_address_is_a_client_error(self, client: Client, source: str) -> None:
         status, body = await client.ask("POST", "/images/create", params={"fromSrc": source})
         assert (status, "fromSrc" in body["message"]) == (400, True)
 
@@ -349,7 +353,7 @@ class TestPushAndImport:
         "images.push.body.X-Registry-Auth.password", "images.create.b13", "images.create.body.X-Registry-Auth",
         "images.create.body.X-Registry-Auth.username", "images.create.body.X-Registry-Auth.password",
     )  # fmt: skip
-    async def test_with_a_header(self, client: Client, registry: RegistryServer) -> None:
+    async def test_registry_authentication_with_a_header(self, client: Client, registry: RegistryServer) -> None:
         registry.tokens_needed, registry.password = True, "secret"
         name, image = f"{registry.host}/team/app", two_layers()
         await client.stream("POST", "/images/load", data=docker_archive(image, f"{name}:v1"))
@@ -371,7 +375,9 @@ class TestPushAndImport:
     @pytest.mark.promise(
         "images.push.body.X-Registry-Auth.identitytoken", "images.create.body.X-Registry-Auth.identitytoken"
     )
-    async def test_with_an_identity_token(self, client: Client, registry: RegistryServer) -> None:
+    async def test_registry_authentication_with_an_identity_token(
+        self, client: Client, registry: RegistryServer
+    ) -> None:
         registry.tokens_needed, registry.identity = True, "an-identity"
         name = f"{registry.host}/app"
         await client.stream("POST", "/images/load", data=docker_archive(two_layers(), f"{name}:v1"))
@@ -402,7 +408,7 @@ class TestPushAndImport:
         assert body["Id"] == messages[-1]["status"]
         assert body["Comment"] == "hello"
 
-    async def test_nothing_is_imported_as_an_image_without_files(self, client: Client) -> None:
+    async def test_an_empty_import_gives_an_image_without_files(self, client: Client) -> None:
         status, messages = await client.stream("POST", "/images/create?fromSrc=-&repo=empty", data=b"")
         assert (status, messages[-1]["status"][:7]) == (200, "sha256:")
 
@@ -420,7 +426,7 @@ class TestPushAndImport:
 
 @needs_docker
 class TestDockerCli:
-    async def test_the_life_of_an_image(self, client: Client, registry: RegistryServer, tmp_path: Path) -> None:
+    async def test_lifecycle_of_an_image(self, client: Client, registry: RegistryServer, tmp_path: Path) -> None:
         image = two_layers()
         registry.add("team/app", "v1", image)
         name = f"{registry.host}/team/app:v1"
@@ -441,21 +447,21 @@ class TestDockerCli:
         assert out.strip().endswith("Loaded image: mine:v2")
         assert (await client.docker("images", "--format", "{{.Repository}}:{{.Tag}}", "mine"))[1].strip() == "mine:v2"
 
-    async def test_push(self, client: Client, registry: RegistryServer) -> None:
+    async def test_image_push(self, client: Client, registry: RegistryServer) -> None:
         name = f"{registry.host}/app:v1"
         await client.stream("POST", "/images/load", data=docker_archive(two_layers(), name))
         status, out, err = await client.docker("push", name)
         assert status == 0, err
         assert f"v1: digest: {digest_of(registry.manifests['app', 'v1'][0])}" in out
 
-    async def test_import(self, client: Client) -> None:
+    async def test_image_import(self, client: Client) -> None:
         status, out, err = await client.docker("import", "-c", "CMD sh", "-", "imported:1", stdin=files({"f": b"1"}))
         assert status == 0, err
         assert out.startswith("sha256:")
         shown = await client.docker("image", "inspect", "-f", "{{json .Config.Cmd}}", "imported:1")
         assert json.loads(shown[1]) == ["/bin/sh", "-c", "sh"]
 
-    async def test_errors_as_users_know_them(self, client: Client, registry: RegistryServer) -> None:
+    async def test_errors_have_dockers_wording(self, client: Client, registry: RegistryServer) -> None:
         status, _out, err = await client.docker("pull", f"{registry.host}/none")
         assert status == 1
         assert "pull access denied" in err

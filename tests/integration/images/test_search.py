@@ -72,12 +72,12 @@ async def search(tmp_path: Path) -> AsyncIterator[Client]:
     "images.search.response.[].is_automated", "images.search.response.[].name",
     "images.search.response.[].star_count",
 )  # fmt: skip
-async def test_what_an_index_knows(search: Client, index: str) -> None:
+async def test_search_returns_the_results_of_the_index(search: Client, index: str) -> None:
     assert await search(f"term={index}/sshd") == (200, FOUND)
 
 
 @pytest.mark.promise("images.search.b2", "images.search.query.limit")
-async def test_limit(search: Client, index: str) -> None:
+async def test_search_limit(search: Client, index: str) -> None:
     assert await search(f"term={index}/sshd&limit=1") == (200, FOUND[:1])
     for limit in ("-1", "101"):
         status, body = await search(f"term={index}/sshd&limit={limit}")
@@ -99,7 +99,7 @@ async def test_limit(search: Client, index: str) -> None:
         ({"is-official": ["false"], "stars": ["1"]}, ["one/sshd"]),
     ],
 )  # fmt: skip
-async def test_filters(search: Client, index: str, filters: dict[str, list[str]], names: list[str]) -> None:
+async def test_search_filters(search: Client, index: str, filters: dict[str, list[str]], names: list[str]) -> None:
     status, found = await search(f"term={index}/sshd&filters={quote(json.dumps(filters))}")
     assert (status, [one["name"] for one in found]) == (200, names)
 
@@ -109,7 +109,9 @@ async def test_filters(search: Client, index: str, filters: dict[str, list[str]]
     "1.44/images.search.query.filters.is-automated",
     "1.45/images.search.query.filters.is-automated",
 )
-async def test_nothing_is_automated_today(search: Client, index: str, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_no_search_result_is_automated_at_current_api_versions(
+    search: Client, index: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(versions, "NEWEST", (1, 44))
     search.version = "1.44"
     for value, number in ((["true"], 0), (["false"], 3), ([], 3)):
@@ -120,7 +122,7 @@ async def test_nothing_is_automated_today(search: Client, index: str, monkeypatc
 
 
 @pytest.mark.parametrize("filters", [{"stars": ["x"]}, {"is-official": ["maybe"]}, {"nope": ["1"]}])
-async def test_filters_that_can_not_be(search: Client, index: str, filters: dict[str, list[str]]) -> None:
+async def test_invalid_search_filters_are_refused(search: Client, index: str, filters: dict[str, list[str]]) -> None:
     status, body = await search(f"term={index}/sshd&filters={quote(json.dumps(filters))}")
     assert status == 400
     assert body["message"].startswith("Invalid filter '")

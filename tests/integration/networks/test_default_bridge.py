@@ -62,7 +62,7 @@ def test_two_engines_on_one_host_do_not_disturb_each_other(tmp_path: Path) -> No
     alone(body)
 
 
-def test_forty_engines_that_take_their_bridges_along_leave_nothing(tmp_path: Path) -> None:
+def test_forty_engines_remove_their_bridges_and_leave_nothing(tmp_path: Path) -> None:
     async def body() -> None:
         await asyncio.to_thread(nft, "add table ip filter")
         await asyncio.to_thread(
@@ -97,7 +97,7 @@ def test_a_bridge_with_containers_on_it_stays_and_is_the_same_afterwards(tmp_pat
     alone(body)
 
 
-def test_an_engine_whose_link_another_took_meanwhile_takes_the_next(tmp_path: Path) -> None:
+def test_an_engine_picks_the_next_bridge_name_if_another_took_its_own(tmp_path: Path) -> None:
     async def body() -> None:
         first, second = root(tmp_path, "first"), root(tmp_path, "second")
         async with controller(first, config=ALONG):
@@ -166,7 +166,7 @@ def test_the_hosts_gateway_is_that_of_the_default_bridge_on_every_network(tmp_pa
     alone(body)
 
 
-def test_containers_leave_by_another_host(tmp_path: Path) -> None:
+def test_containers_use_another_host_as_their_gateway(tmp_path: Path) -> None:
     six = {"bip": "10.77.0.1/16", "fixed_cidr_v6": "fd00:77::/64"}
     config = NetworkConfig(**six, default_gateway="10.77.0.2", default_gateway_v6="fd00:77::9")
 
@@ -194,7 +194,7 @@ def test_containers_leave_by_another_host(tmp_path: Path) -> None:
         ({"fixed_cidr_v6": "fd00:77::/64", "default_gateway_v6": "fd00:78::1"}, "default-gateway-v6: fd00:78::1 can't"),
     ],
 )
-def test_a_way_out_that_is_not_on_the_bridge(tmp_path: Path, settings: dict[str, str], words: str) -> None:
+def test_a_gateway_outside_the_bridges_subnet(tmp_path: Path, settings: dict[str, str], words: str) -> None:
     async def body() -> None:
         with pytest.raises(InvalidArgument, match=words):
             async with controller(tmp_path, config=NetworkConfig(bip="10.77.0.1/16", **settings)):

@@ -97,7 +97,7 @@ async def with_ipv6(networks: NetworkController) -> None:
     )
 
 
-def test_no_router_for_neighbours_where_the_engine_turned_forwarding_on(
+def test_the_host_does_not_route_for_neighbors_if_the_engine_enabled_forwarding(
     tmp_path: Path, places: tuple[Path, Path]
 ) -> None:
     outside, _ = places
@@ -128,7 +128,7 @@ def test_no_router_for_neighbours_where_the_engine_turned_forwarding_on(
     alone(body)
 
 
-def test_a_router_stays_a_router(tmp_path: Path, places: tuple[Path, Path]) -> None:
+def test_a_host_that_forwarded_before_keeps_forwarding(tmp_path: Path, places: tuple[Path, Path]) -> None:
     """Whoever turned forwarding on in an earlier boot."""
     for family in ("ip", "ip6"):
         (tmp_path / "run").mkdir(exist_ok=True)
@@ -142,7 +142,7 @@ def test_a_router_stays_a_router(tmp_path: Path, places: tuple[Path, Path]) -> N
     alone(body)
 
 
-def test_other_programs_keep_their_ways(tmp_path: Path, places: tuple[Path, Path]) -> None:
+def test_forwarding_of_other_programs_keeps_working(tmp_path: Path, places: tuple[Path, Path]) -> None:
     """The host behind is a virtual machine on another program's bridge. Then somebody decides by iptables."""
     outside, behind = places
 
@@ -167,7 +167,7 @@ def test_other_programs_keep_their_ways(tmp_path: Path, places: tuple[Path, Path
     alone(body)
 
 
-def test_other_hosts_reach_unprotected_networks_alone(tmp_path: Path, places: tuple[Path, Path]) -> None:
+def test_other_hosts_reach_only_unprotected_networks(tmp_path: Path, places: tuple[Path, Path]) -> None:
     outside, _ = places
     modes = {f"com.docker.network.bridge.gateway_mode_ipv{family}": "nat-unprotected" for family in (4, 6)}
 

@@ -106,7 +106,7 @@ def test_servers_that_only_the_host_reaches_serve_the_default_bridge(tmp_path: P
     alone(body)
 
 
-def test_an_upstream_without_an_answer_is_passed_over(tmp_path: Path) -> None:
+def test_an_upstream_without_an_answer_is_skipped(tmp_path: Path) -> None:
     class Refusing(Upstream):
         def datagram_received(self, data: bytes, addr: object) -> None:
             response = dns.message.make_response(dns.message.from_wire(data))

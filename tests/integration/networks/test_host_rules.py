@@ -80,7 +80,7 @@ async def right_again(networks: NetworkController, before: str) -> None:
         "flush chain ip6 {1} forward",
     ],
 )
-def test_what_somebody_takes_out_of_our_tables_is_back_within_a_second(tmp_path: Path, disturbance: str) -> None:
+def test_deleted_firewall_rules_are_restored_within_a_second(tmp_path: Path, disturbance: str) -> None:
     async def body() -> None:
         async with controller(tmp_path) as networks:
             await networks.reconcile([])

@@ -114,7 +114,7 @@ def test_networks_without_ipv6_have_none_of_it(tmp_path: Path) -> None:
     "containers.create.body.NetworkingConfig.EndpointsConfig.<network>.IPAMConfig.LinkLocalIPs",
     "containers.create.b66",
 )
-def test_addresses_of_ones_own(tmp_path: Path) -> None:
+def test_static_ipv6_addresses(tmp_path: Path) -> None:
     async def body() -> None:
         async with controller(tmp_path) as networks:
             await networks.create(six(subnet="fd00:6::/64"))
@@ -166,7 +166,7 @@ def test_names_have_both_kinds_of_addresses(tmp_path: Path) -> None:
     alone(body)
 
 
-def test_published_ports_answer_on_both(tmp_path: Path) -> None:
+def test_published_ports_answer_on_ipv4_and_ipv6(tmp_path: Path) -> None:
     async def body() -> None:
         async with controller(tmp_path) as networks:
             await networks.create(six())
@@ -209,7 +209,7 @@ def test_published_ports_answer_on_both(tmp_path: Path) -> None:
     alone(body)
 
 
-def test_networks_are_apart(tmp_path: Path) -> None:
+def test_ipv6_networks_are_isolated(tmp_path: Path) -> None:
     async def body() -> None:
         async with controller(tmp_path) as networks:
             await networks.create(six())
@@ -264,7 +264,7 @@ def test_connect_and_disconnect_a_running_container(tmp_path: Path) -> None:
     alone(body)
 
 
-def test_a_new_daemon_keeps_it(tmp_path: Path) -> None:
+def test_ipv6_survives_a_daemon_restart(tmp_path: Path) -> None:
     async def body() -> None:
         ports = {"80/tcp": [PortBinding(host_port="8080")]}
         async with controller(tmp_path) as networks:
@@ -286,7 +286,7 @@ def test_a_new_daemon_keeps_it(tmp_path: Path) -> None:
     alone(body)
 
 
-def test_in_by_published_ports_alone_and_out_with_the_hosts_address(tmp_path: Path) -> None:
+def test_inbound_ipv6_needs_a_published_port_and_outbound_is_masqueraded(tmp_path: Path) -> None:
     async def body() -> None:
         outside = tmp_path / "run/netns/outside"
         async with controller(tmp_path) as networks:
@@ -310,7 +310,7 @@ def test_in_by_published_ports_alone_and_out_with_the_hosts_address(tmp_path: Pa
     alone(body)
 
 
-def test_the_host_still_listens_to_its_routers_and_to_no_container(tmp_path: Path) -> None:
+def test_the_host_accepts_router_advertisements_but_not_from_containers(tmp_path: Path) -> None:
     async def body() -> None:
         async with controller(tmp_path) as networks:
             await asyncio.to_thread(wire, tmp_path / "run/netns/outside")
@@ -323,7 +323,7 @@ def test_the_host_still_listens_to_its_routers_and_to_no_container(tmp_path: Pat
     alone(body)
 
 
-def test_macvlan_speaks_it_on_its_parents_wire(tmp_path: Path) -> None:
+def test_macvlan_has_ipv6_on_its_parent_link(tmp_path: Path) -> None:
     async def body() -> None:
         outside = tmp_path / "run/netns/outside"
         async with controller(tmp_path) as networks:

@@ -34,7 +34,7 @@ ISOLATED = {
     f"{WISH}LinkLocalIPs",
     "containers.create.b66",
 )
-def test_a_network_of_both_kinds_and_a_container_with_all_its_addresses(api: Api) -> None:
+def test_a_dual_stack_network_gives_a_container_all_its_addresses(api: Api) -> None:
     made = api("POST", "/networks/create", ISOLATED)
     assert made.status == 201
     shown = api.ok("GET", f"/networks/{made.value['Id']}")

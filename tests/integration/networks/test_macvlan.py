@@ -76,7 +76,7 @@ def gateways(sandbox: Sandbox) -> list[str]:
 
 
 @pytest.mark.promise("networks.create.body.Options")
-def test_containers_are_neighbours_on_the_wire(tmp_path: Path) -> None:
+def test_macvlan_containers_are_reachable_on_the_parent_link(tmp_path: Path) -> None:
     async def body() -> None:
         neighbour = await asyncio.to_thread(wire, tmp_path, "10.77.0.200")
         before = links()
@@ -109,7 +109,7 @@ def test_containers_are_neighbours_on_the_wire(tmp_path: Path) -> None:
     alone(body)
 
 
-def test_private_ones_do_not_hear_each_other(tmp_path: Path) -> None:
+def test_containers_in_private_mode_do_not_reach_each_other(tmp_path: Path) -> None:
     async def body() -> None:
         neighbour = await asyncio.to_thread(wire, tmp_path, "10.77.0.200")
         async with controller(tmp_path) as networks:
@@ -125,7 +125,7 @@ def test_private_ones_do_not_hear_each_other(tmp_path: Path) -> None:
     alone(body)
 
 
-def test_without_a_parent_nothing_leads_out(tmp_path: Path) -> None:
+def test_macvlan_without_a_parent_has_no_outside_access(tmp_path: Path) -> None:
     async def body() -> None:
         before = links()
         async with controller(tmp_path) as networks:
@@ -150,7 +150,7 @@ def test_without_a_parent_nothing_leads_out(tmp_path: Path) -> None:
     alone(body)
 
 
-def test_joined_and_left_while_it_runs(tmp_path: Path) -> None:
+def test_a_running_container_joins_and_leaves_a_macvlan_network(tmp_path: Path) -> None:
     async def body() -> None:
         await asyncio.to_thread(wire, tmp_path, "10.77.0.200")
         async with controller(tmp_path) as networks:
@@ -177,7 +177,7 @@ def test_joined_and_left_while_it_runs(tmp_path: Path) -> None:
     alone(body)
 
 
-def test_an_endpoint_that_a_crash_left_half_made_goes(tmp_path: Path) -> None:
+def test_an_incomplete_endpoint_is_removed_after_a_crash(tmp_path: Path) -> None:
     async def body() -> None:
         await asyncio.to_thread(wire, tmp_path, "10.77.0.200")
         cid = ("one" * 64)[:64]
@@ -225,7 +225,7 @@ def test_an_endpoint_outlives_the_mount_of_its_namespace(tmp_path: Path) -> None
     alone(body)
 
 
-def test_one_that_starts_again_at_once_has_its_address(tmp_path: Path) -> None:
+def test_a_container_that_restarts_at_once_keeps_its_address(tmp_path: Path) -> None:
     """The kernel lets nobody have a MAC address on a parent while another has it, if only in a namespace that is on its
     way out."""
 

@@ -83,7 +83,7 @@ def test_a_link_from_the_default_bridge_to_another_network_says_what_is_wrong(ap
     assert answer.value["message"] == "Cannot link to /srv, as it does not belong to the default network"
 
 
-def test_a_link_on_a_network_of_ones_own_finds_who_comes_later(api: Api) -> None:
+def test_a_link_on_a_user_network_resolves_a_container_created_later(api: Api) -> None:
     api.ok("POST", "/networks/create", {"Name": "own"})
     linking = api.run("linking", host={"NetworkMode": "own", "Links": ["missing:x"]})
     assert addresses(api, linking, "x") == set()

@@ -90,13 +90,15 @@ def test_bad_input_for_a_network_names_its_field_and_leaves_nothing(api: Api, bo
         ({"MacAddress": "02:42:ac:11:00:99:zzz"}, "mac address"),
     ],
 )
-def test_nothing_ends_a_line_in_a_containers_files(api: Api, config: dict[str, Any], named: str) -> None:
+def test_input_cannot_inject_a_newline_into_a_containers_network_files(
+    api: Api, config: dict[str, Any], named: str
+) -> None:
     answer = api("POST", "/containers/create", {"Image": "busybox"} | config)
     assert answer.status == 400, answer.body
     assert named in answer.value["message"]
 
 
-def test_nor_does_an_alias_that_comes_later(api: Api) -> None:
+def test_a_later_alias_cannot_inject_a_newline(api: Api) -> None:
     api.ok("POST", "/networks/create", {"Name": "own"})
     for name in (api.create("stopped"), api.run("running")):
         body = {"Container": name, "EndpointConfig": {"Aliases": [LINE]}}

@@ -60,7 +60,7 @@ def test_a_container_that_ends_while_it_is_connected_leaves_nothing(tmp_path: Pa
     alone(body)
 
 
-def test_two_attaches_of_one_container_leave_one_place(tmp_path: Path) -> None:
+def test_two_attaches_of_one_container_leave_one_endpoint(tmp_path: Path) -> None:
     async def body() -> None:
         async with controller(tmp_path) as networks:
             wish = request(tmp_path, "web")

@@ -174,7 +174,7 @@ def test_a_connect_that_fails_at_any_step_leaves_the_container_as_it_was(tmp_pat
     alone(body)
 
 
-def test_an_end_that_fails_half_way_keeps_nothing_from_others(tmp_path: Path) -> None:
+def test_a_teardown_that_fails_half_way_blocks_no_other_container(tmp_path: Path) -> None:
     async def body() -> None:
         heard = Heard()
         async with controller(tmp_path, heard) as networks:

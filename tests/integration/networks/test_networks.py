@@ -133,7 +133,7 @@ def test_the_hosts_loopback_is_not_reachable_from_a_container(tmp_path: Path) ->
     alone(body)
 
 
-def test_a_port_in_use_fails_with_dockers_words_and_leaves_nothing(tmp_path: Path) -> None:
+def test_a_port_in_use_fails_with_dockers_wording_and_leaves_nothing(tmp_path: Path) -> None:
     async def body() -> None:
         async with controller(tmp_path) as networks:
             ports = {"80/tcp": [PortBinding(host_port="8080")]}

@@ -16,7 +16,7 @@ pytestmark = pytest.mark.root
     "1.29/networks.prune.query.filters.label!",
     "1.41/misc.events.response.events.network.prune",
 )
-def test_prune(v1_44: Api) -> None:
+def test_network_prune(v1_44: Api) -> None:
     for name, labels in (("used", {}), ("kept", {"keep": "1"}), ("unused", {})):
         v1_44.ok("POST", "/networks/create", {"Name": name, "Labels": labels})
     v1_44.run("", host={"NetworkMode": "used"})
@@ -37,7 +37,7 @@ def test_prune(v1_44: Api) -> None:
     "1.31/networks.inspect.query.scope",
     "1.40/networks.list.query.filters.dangling",
 )
-def test_lists_and_inspections(v1_44: Api) -> None:
+def test_network_lists_and_inspections(v1_44: Api) -> None:
     v1_44.ok("POST", "/networks/create", {"Name": "own"})
     container = v1_44.run("", host={"NetworkMode": "own"})
 
@@ -104,7 +104,7 @@ def test_the_hardware_address_of_a_container_adds_no_network(v1_44: Api) -> None
 
 
 @pytest.mark.promise("1.30/networks.create.body.ConfigFrom", "1.30/networks.create.body.ConfigOnly")
-def test_settings_alone_for_other_networks(v1_44: Api) -> None:
+def test_config_only_networks(v1_44: Api) -> None:
     config = {"Subnet": "10.91.0.0/24", "Gateway": "10.91.0.9"}
     body = {"ConfigOnly": True, "IPAM": {"Config": [config]}, "Labels": {"a": "1"}}
     v1_44.ok("POST", "/networks/create", {"Name": "settings"} | body)
@@ -143,7 +143,7 @@ def test_settings_without_ipv4(v1_44: Api) -> None:
 
 
 @pytest.mark.promise("1.44/networks.create.status.400", "1.44/networks.connect.status.400")
-def test_addresses_that_can_not_be(v1_44: Api) -> None:
+def test_invalid_addresses_are_refused(v1_44: Api) -> None:
     config = {"Subnet": "10.92.0.1/24", "Gateway": "10.93.0.1"}
     refused = v1_44.at("1.44")("POST", "/networks/create", {"Name": "own", "IPAM": {"Config": [config]}})
     assert (refused.status, refused.message.splitlines()) == (
@@ -160,7 +160,7 @@ def test_addresses_that_can_not_be(v1_44: Api) -> None:
 
 
 @pytest.mark.promise("1.25/networks.list.path", "1.32/networks.remove.id-first")
-def test_paths_and_ids(v1_44: Api) -> None:
+def test_network_paths_allow_a_trailing_slash_and_ids_win_over_names(v1_44: Api) -> None:
     first = v1_44.ok("POST", "/networks/create", {"Name": "own"})["Id"]
     assert v1_44.ok("GET", "/networks/") == v1_44.ok("GET", "/networks")
     v1_44.ok("POST", "/networks/create", {"Name": first})  # named as the other's id
@@ -184,7 +184,7 @@ def test_options_of_a_bridge(v1_44: Api) -> None:
         assert v1_44("POST", "/networks/create", {"Name": "bad", "Options": {name: "nonsense"}}).status == 400
 
 
-def test_what_is_wrong_with_networks_of_a_swarm_that_there_is_not(v1_44: Api) -> None:
+def test_errors_for_swarm_networks_outside_a_swarm(v1_44: Api) -> None:
     for body, text in (
         ({"Driver": "overlay", "Ingress": True}, "This node is not a swarm manager."),
         ({"Scope": "swarm", "Ingress": True}, "Ingress network can only be global scope network"),

@@ -85,7 +85,7 @@ async def bench(tmp_path: Path) -> AsyncIterator[Bench]:
     assert list(made.directory.iterdir()) == []
 
 
-async def test_words_their_end_and_resets_are_passed_on(bench: Bench) -> None:
+async def test_the_proxy_forwards_data_eof_and_resets(bench: Bench) -> None:
     server = bench.server("127.0.0.2")
     assert await bench.serve("127.0.0.2") == 1
     assert await bench.serve("127.0.0.2") == 0
@@ -105,7 +105,7 @@ async def test_words_their_end_and_resets_are_passed_on(bench: Bench) -> None:
             second.recv(99)
 
 
-async def test_a_reset_after_the_last_word_is_passed_on_too(bench: Bench) -> None:
+async def test_a_reset_after_the_last_data_is_forwarded(bench: Bench) -> None:
     server = bench.server("127.0.0.2")
     await bench.serve("127.0.0.2")
     for first, second in (bench.pair(server), bench.pair(server)[::-1]):
@@ -118,7 +118,7 @@ async def test_a_reset_after_the_last_word_is_passed_on_too(bench: Bench) -> Non
         assert watch.poll(5000) == [(second.fileno(), select.POLLERR | select.POLLHUP)]
 
 
-async def test_much_in_both_directions_while_others_take_nothing(bench: Bench) -> None:
+async def test_bulk_transfers_continue_while_other_connections_stall(bench: Bench) -> None:
     server = bench.server("127.0.0.2")
     await bench.serve("127.0.0.2")
     much = os.urandom(1 << 20) * 16
@@ -142,7 +142,7 @@ async def test_much_in_both_directions_while_others_take_nothing(bench: Bench) -
 
 
 @pytest.mark.timed
-async def test_who_refuses_or_is_silent_is_passed_over(bench: Bench) -> None:
+async def test_a_backend_that_refuses_or_is_silent_is_skipped(bench: Bench) -> None:
     server = bench.server("127.0.0.2")
     silent = bench.server("127.0.0.3", backlog=0)
     fill = bench.stack.enter_context(socket.create_connection(silent.getsockname()))
@@ -173,7 +173,7 @@ async def test_a_killed_proxy_is_noticed_and_connections_wait_for_the_next(bench
     assert taken.recv(99) == header(waiting.getsockname(), waiting.getpeername())
 
 
-async def test_one_that_died_while_no_daemon_was_there_is_cleared_away(bench: Bench) -> None:
+async def test_a_proxy_that_died_without_a_daemon_is_cleaned_up(bench: Bench) -> None:
     bench.server("127.0.0.2")
     await bench.serve("127.0.0.2")
     pid = bench.pid
@@ -196,7 +196,7 @@ async def test_a_table_that_is_not_as_it_should_be_is_noticed(bench: Bench) -> N
     bench.pair(server)
 
 
-async def test_what_it_does_not_understand_is_said(bench: Bench) -> None:
+async def test_the_proxy_reports_a_request_that_it_does_not_understand(bench: Bench) -> None:
     server = bench.server("127.0.0.2")
     await bench.serve("127.0.0.2")
     client, taken = bench.pair(server)
@@ -207,7 +207,7 @@ async def test_what_it_does_not_understand_is_said(bench: Bench) -> None:
     assert exactly(taken, 8) == b"unharmed"
 
 
-async def test_the_next_daemon_takes_it_over_or_lets_it_end(bench: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_the_next_daemon_adopts_the_proxy_or_lets_it_exit(bench: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
     server = bench.server("127.0.0.2")
     await bench.serve("127.0.0.2")
     client, taken = bench.pair(server)

@@ -37,7 +37,7 @@ def layer(tmp_path: Path) -> Path:
     return path
 
 
-def test_made_once_and_taken_down(place: PluginPaths, layer: Path) -> None:
+def test_a_plugins_root_is_created_once_and_torn_down(place: PluginPaths, layer: Path) -> None:
     for _ in range(2):
         roots.prepare(place, [layer], propagated=True)
     assert roots.mounts_below(place.directory) == [place.merged, place.propagated]
@@ -72,7 +72,7 @@ def test_removal_does_not_walk_into_what_is_mounted(place: PluginPaths, layer: P
     roots.remove(place)
 
 
-def test_an_old_socket_answers_to_nobody(place: PluginPaths) -> None:
+def test_stale_plugin_sockets_are_removed(place: PluginPaths) -> None:
     roots.clear_sockets(place)
     (place.sockets / "old.sock").touch()
     roots.clear_sockets(place)
@@ -80,7 +80,7 @@ def test_an_old_socket_answers_to_nobody(place: PluginPaths) -> None:
     place.sockets.rmdir()
 
 
-def test_a_plugin_alone_leads_a_new_daemon_to_the_mounts_of_the_old(tmp_path: Path) -> None:
+def test_a_new_daemon_finds_the_old_mount_namespace_through_a_plugin(tmp_path: Path) -> None:
     assert mountns._live_monitor(tmp_path) is None
     script = "exec -a zygote.py sleep 100"
     with subprocess.Popen(["unshare", "--mount", "bash", "-c", script]) as monitor:

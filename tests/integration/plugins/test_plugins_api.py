@@ -79,7 +79,7 @@ def names(api: Api, **filters: list[str]) -> list[str]:
     "1.38/plugins.inspect.response.Config.Interface.ProtocolScheme",
     "1.25/plugins.set.post",
 )
-def test_what_is_reported_of_a_plugin(api: Api) -> None:
+def test_reported_fields_of_a_plugin(api: Api) -> None:
     interface = {"Types": ["docker.volumedriver/1.0"], "Socket": "vols.sock", "ProtocolScheme": "moby.plugins.http/v1"}
     create(api, "acme/vols", Interface=interface, IpcHost=True, DockerVersion="28.5.2")
     assert api("POST", "/plugins/acme/vols/set", ["FAIL=1"]).status == 204
@@ -122,7 +122,7 @@ def test_what_is_reported_of_a_plugin(api: Api) -> None:
     "1.25/plugins.disable.query.force",
     "1.25/plugins.remove.query.force",
 )
-def test_filters_and_states(api: Api) -> None:
+def test_plugin_filters_and_states(api: Api) -> None:
     create(api, "acme/on")
     create(api, "acme/off")
     create(api, "acme/authz", Interface={"Types": ["docker.authz/1.0"], "Socket": "a.sock"})
@@ -158,7 +158,7 @@ def test_a_plugin_that_does_not_listen_in_time(api: Api) -> None:
     "1.25/plugins.privileges.get", "1.25/plugins.pull.query.remote", "1.25/plugins.pull.body", "1.25/plugins.push.post"
 )
 @pytest.mark.usefixtures("registry")
-def test_what_it_asks_for_is_granted_to_the_letter(api: Api) -> None:
+def test_granted_privileges_must_match_the_requested_ones_exactly(api: Api) -> None:
     publish(api, Network={"Type": "host"})
     asked = api.ok("GET", "/plugins/privileges", remote=NAME)
     assert {each["Name"] for each in asked} == {"network", "mount", "device", "capabilities"}
@@ -223,7 +223,7 @@ def test_an_upgrade_keeps_settings_and_data(api: Api) -> None:
 
 
 @pytest.mark.usefixtures("registry")
-def test_the_docker_cli(api: Api, tmp_path: Path) -> None:
+def test_the_docker_cli_manages_plugins(api: Api, tmp_path: Path) -> None:
     cli = Cli(api, tmp_path)
     since = str(time.time())
     source = tmp_path / "source"
@@ -252,7 +252,7 @@ def test_the_docker_cli(api: Api, tmp_path: Path) -> None:
     assert told == ["create", "push", "remove", "pull", "enable", "disable", "pull", "enable", "remove"]
 
 
-def test_a_log_driver(api: Api, tmp_path: Path) -> None:
+def test_a_log_driver_plugin(api: Api, tmp_path: Path) -> None:
     cli = Cli(api, tmp_path)
     assert api("POST", "/plugins/create", archive(LOG_PROGRAM, Interface=LOG_DRIVER), name="acme/logs").status == 204
     refused = cli.told("run", "--log-driver", "acme/logs", "busybox", "true")

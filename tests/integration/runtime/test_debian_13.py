@@ -39,7 +39,7 @@ def test_containers_run_and_are_reached(api: Api) -> None:
     assert api.inspect(container)["State"]["ExitCode"] == 7
 
 
-def test_a_command_that_is_not_there_is_reported_as_ever(api: Api) -> None:
+def test_a_missing_command_gives_the_usual_error(api: Api) -> None:
     container = api.create("", "nope")
     answer = api("POST", f"/containers/{container}/start")
     assert (answer.status, api.inspect(container)["State"]["ExitCode"]) == (400, 127)

@@ -38,7 +38,7 @@ def test_a_container_with_limits_starts_without_them(api: Api) -> None:
     assert api.exec(made["Id"], "echo", "hi") == (0, "hi\n")
 
 
-def test_an_engine_within_may_hand_controllers_on(api: Api) -> None:
+def test_a_nested_engine_can_delegate_cgroup_controllers(api: Api) -> None:
     """As Docker's own image of an engine does at its start; a command that comes later still finds its place."""
     container = api.run("nest", host={"Privileged": True})
     script = """cd /sys/fs/cgroup && mkdir init && echo 1 >init/cgroup.procs && echo $$ >init/cgroup.procs

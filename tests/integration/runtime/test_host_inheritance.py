@@ -64,7 +64,7 @@ def test_containers_and_execs_do_not_inherit_the_settings_of_the_unit(v1_44):
         assert f"Cpus_allowed_list:\t{last}\n" in api.output("cat", "/proc/self/status", host={"CpusetCpus": str(last)})
 
 
-def test_zero_is_a_value(v1_44):
+def test_a_ulimit_of_zero_is_applied(v1_44):
     limits = [{"Name": name, "Soft": 0, "Hard": 0} for name in ("core", "memlock")]
     container = v1_44.run(host={"Ulimits": limits})
     assert v1_44.exec(container, "grep", "-cE", "(core file size|locked memory) +0 +0", "/proc/1/limits") == (0, "2\n")

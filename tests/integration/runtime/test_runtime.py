@@ -98,7 +98,7 @@ async def test_every_byte_before_and_after_start_reaches_attacher_log_and_exit_f
         (["/etc"], "permission denied"),
     ],
 )
-async def test_a_command_that_cannot_run_fails_at_create_in_dockers_words(
+async def test_a_command_that_cannot_run_fails_at_create_in_dockers_wording(
     bench: Bench, args: list[str], text: str
 ) -> None:
     with pytest.raises(InvalidArgument) as caught:
@@ -115,7 +115,7 @@ async def test_a_created_container_is_removed_without_having_run(bench: Bench) -
     assert bench.log(cid).read_text() == ""
 
 
-async def test_a_creation_that_is_called_off_at_any_moment_leaves_nothing(bench: Bench) -> None:
+async def test_a_creation_that_is_cancelled_at_any_moment_leaves_nothing(bench: Bench) -> None:
     """A start sets up the network meanwhile, and the network may fail."""
     for moment in range(60):
         async with alongside(bench.create(["sleep", "60"])) as creating:
@@ -125,7 +125,7 @@ async def test_a_creation_that_is_called_off_at_any_moment_leaves_nothing(bench:
         assert await bench.runtime.known() == []
 
 
-async def test_a_creation_that_hangs_can_be_called_off(bench: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_creation_that_hangs_can_be_cancelled(bench: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(runtime, "TAKE_BACK_SECONDS", 0.01)
     forking = asyncio.Event()
 
@@ -339,7 +339,7 @@ async def test_out_of_memory_is_reported(bench: Bench) -> None:
     await bench.runtime.delete(cid)
 
 
-async def test_confinement_is_real(bench: Bench) -> None:
+async def test_a_container_is_confined(bench: Bench) -> None:
     script = (
         "grep -E 'CapBnd|Seccomp:|NoNewPrivs' /proc/self/status; mount -t tmpfs x /tmp 2>&1; touch /x 2>&1; "
         "ls /proc/kcore -l; cat /proc/1/comm; echo 1 > /proc/sys/kernel/hostname; id"
@@ -641,7 +641,7 @@ async def test_a_monitor_loads_nothing_but_the_standard_library_and_itself(bench
     await bench.runtime.delete(cid)
 
 
-async def test_how_fast_the_log_goes(bench: Bench) -> None:
+async def test_log_throughput(bench: Bench) -> None:
     size = 100_000_000
     line = "x" * 99
     cid, process = await bench.create(["sh", "-c", f"yes {line} | head -c {size}"])

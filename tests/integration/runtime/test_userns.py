@@ -64,7 +64,7 @@ def test_a_container_is_root_of_its_own_ids_alone(api: Api, tmp_path: Path) -> N
     assert Path("/dev/null").stat().st_uid == 0, "the runtime may give a container what it has as stdin"
 
 
-def test_a_process_of_the_host_with_these_ids_changes_nothing_of_the_engine_s(api: Api) -> None:
+def test_a_process_of_the_host_with_these_ids_changes_nothing_of_the_engines(api: Api) -> None:
     """Such a process is no container's, and could prepare files there that the engine then trusts. Neither does it read
     records: these have passwords of all containers."""
     api.ok("POST", "/volumes/create", {"Name": "mine"})
@@ -91,7 +91,7 @@ def test_any_user_of_a_container_listens_on_low_ports(api: Api) -> None:
     assert api.output("sh", "-c", "httpd -p 80 && echo listens", User="1000") == "listens\n"
 
 
-def test_what_needs_the_host_s_namespace_is_refused_without_it(api: Api) -> None:
+def test_what_needs_the_hosts_namespace_is_refused_without_it(api: Api) -> None:
     for wish, words in (
         ({"Privileged": True}, "privileged mode is incompatible with user namespaces"),
         ({"NetworkMode": "host"}, "cannot share the host's network namespace when user namespaces are enabled"),
@@ -148,7 +148,7 @@ def test_a_volume_begins_with_what_the_image_has_and_is_written_to(api: Api) -> 
     assert (there / "x").stat().st_uid == there.stat().st_uid
 
 
-def test_a_directory_that_is_made_for_a_bind_is_the_container_s(api: Api, tmp_path: Path) -> None:
+def test_a_directory_that_is_made_for_a_bind_is_the_containers(api: Api, tmp_path: Path) -> None:
     told = api.output("sh", "-c", "touch /b/x; stat -c %u /b /b/x", host={"Binds": [f"{tmp_path}/new/one:/b"]})
     assert told == "0\n0\n"
 
@@ -175,7 +175,7 @@ RUN stat -c 'copied %u' /d/one
 """
 
 
-def test_builds(api: Api, tmp_path: Path) -> None:
+def test_builds_with_userns_remap(api: Api, tmp_path: Path) -> None:
     (tmp_path / "c").mkdir()
     (tmp_path / "c/Dockerfile").write_text(DOCKERFILE)
     (tmp_path / "secret").write_text("s")
@@ -203,7 +203,7 @@ def test_a_task_has_its_secrets(api: Api, tmp_path: Path) -> None:
     docker("swarm", "leave", "--force")
 
 
-def test_a_part_of_a_volume(api: Api) -> None:
+def test_mounting_a_volume_subpath(api: Api) -> None:
     api.output("mkdir", "/v/sub", host={"Binds": ["parts:/v"]})
     mount = {"Type": "volume", "Source": "parts", "Target": "/x", "VolumeOptions": {"Subpath": "sub"}}
     newest = api.at(NEWEST)

@@ -69,7 +69,7 @@ def tried(api: Api, **body: Any) -> str:
     return api("GET", f"/containers/{made.value['Id']}/logs", stdout=1, stderr=1).body.decode(errors="replace")
 
 
-def test_no_descriptor_of_the_engine_is_a_way_out(api: Api, outside: Path) -> None:
+def test_no_file_descriptor_of_the_engine_allows_an_escape(api: Api, outside: Path) -> None:
     """A working directory in /proc/self/fd that leads to a directory of the host's."""
     up = f"{'../' * 12}{outside}/marker".replace("//", "/")
     running = api.run()
@@ -82,7 +82,7 @@ def test_no_descriptor_of_the_engine_is_a_way_out(api: Api, outside: Path) -> No
         assert MARKER.encode() not in api("POST", f"/exec/{made.value['Id']}/start", {}).body
 
 
-def test_links_in_a_shared_volume_lead_nowhere(api: Api, outside: Path) -> None:
+def test_symlinks_in_a_shared_volume_cannot_escape(api: Api, outside: Path) -> None:
     """A place to mount on lies behind a link that another container made: nothing is made or mounted on the host."""
     first = api.create("", host={"Binds": ["shared:/v"]})
     put(api, first, tar(("out", f"{'../' * 12}{outside}"), ("abs", str(outside))), "/v")
@@ -96,7 +96,7 @@ def test_links_in_a_shared_volume_lead_nowhere(api: Api, outside: Path) -> None:
     assert [path.name for path in outside.iterdir()] == ["marker"]
 
 
-def test_an_image_s_links_do_not_undo_masks(api: Api) -> None:
+def test_an_images_links_do_not_undo_masks(api: Api) -> None:
     """/proc, /sys and /dev are the container's own, whatever the image has there."""
     image(api, "odd-links", ("elsewhere/x", b""))
     container = api.create("", Image="odd-links")
@@ -121,7 +121,7 @@ def test_a_volume_takes_nothing_from_the_host(api: Api, outside: Path) -> None:
         assert not list(Path(mount["Source"]).glob("*"))
 
 
-def test_nothing_of_a_container_runs_for_a_copy(api: Api) -> None:
+def test_a_copy_executes_no_code_from_the_container(api: Api) -> None:
     """An .xz archive is unpacked without the program of that name that lies in the container; nobody's names are looked
     up with its libraries."""
     spy = b"#!/bin/sh\necho ran >>/spied\n"
@@ -156,7 +156,7 @@ def test_no_abstract_socket_is_open_to_containers(api: Api) -> None:
     assert " @" not in text
 
 
-def test_a_repository_s_ref_is_no_option(api: Api, outside: Path) -> None:
+def test_a_git_ref_cannot_inject_an_option(api: Api, outside: Path) -> None:
     for ref in ("--output=x", f"--upload-pack=touch${{IFS}}{outside}/made", "-x", "a b", "a\nb"):
         answer = api("POST", "/build", remote=f"git://127.0.0.1:1/x.git#{ref}")
         assert "invalid refspec" in answer.body.decode(), answer.body
@@ -164,7 +164,7 @@ def test_a_repository_s_ref_is_no_option(api: Api, outside: Path) -> None:
 
 
 @pytest.mark.skipif(not Path("/usr/bin/python3").exists(), reason="needs Debian's python3")
-def test_sockets_for_the_kernel_s_crypto_are_refused(api: Api) -> None:
+def test_sockets_for_the_kernels_crypto_are_refused(api: Api) -> None:
     """Only this family of the four is refused by the filter; the kernel itself may lack some."""
     script = (
         "import errno, socket\n"
@@ -177,7 +177,7 @@ def test_sockets_for_the_kernel_s_crypto_are_refused(api: Api) -> None:
     assert [line for line in refused if line.endswith("EPERM")] == ["38 EPERM"]
 
 
-def test_nobody_takes_the_host_s_null_device(api: Api) -> None:
+def test_nobody_takes_the_hosts_null_device(api: Api) -> None:
     """crun gives a process's streams to the process's user, and one of them may be this device."""
     container = api.run("", User="4321:4321", Healthcheck={"Test": ["CMD", "true"], "Interval": 50_000_000})
     assert api.exec(container, "sh", "-c", "cat; echo out >/dev/null; readlink /proc/self/fd/0")[1] == "/dev/null\n"
@@ -193,7 +193,7 @@ def test_a_container_may_make_its_own_tunnel_device(api: Api) -> None:
     assert "/kmsg" in refused[0]
 
 
-def test_a_terminal_without_devices_is_refused_in_the_runtime_s_words(api: Api) -> None:
+def test_a_terminal_without_devices_is_refused_in_the_runtimes_wording(api: Api) -> None:
     """A volume on /dev can have anything in it."""
     api.ok("POST", "/volumes/create", {"Name": "devices"})
     container = api.create("", "true", host={"Binds": ["devices:/dev:nocopy"]}, Tty=True)
@@ -221,7 +221,7 @@ def test_a_volume_is_never_mounted_over_the_host(api: Api, outside: Path) -> Non
     assert copied
 
 
-def test_links_in_place_of_devices_lead_nowhere(api: Api, outside: Path) -> None:
+def test_symlinks_in_place_of_devices_cannot_escape(api: Api, outside: Path) -> None:
     """A volume on /dev has links where the runtime looks for devices and makes its own."""
     names = (
         "null",

@@ -101,7 +101,7 @@ def tunnel(api: Api) -> str:
     return str(json.loads(subprocess.run(enter, capture_output=True, text=True, check=True).stdout)["ID"])
 
 
-def test_the_page(api: Api) -> None:
+def test_the_web_ui_runs_unprivileged(api: Api) -> None:
     identity = api.ok("GET", "/info")["ID"]
     socket = on_port(api, PAGE)
     server = waited(lambda: holders(api, socket))
@@ -131,7 +131,7 @@ print(ask(f"stacks/shop/{sys.argv[2]}", body))
 """
 
 
-def test_a_compose_file_of_the_web_ui_reads_no_files_of_root_s(api: Api, tmp_path: Path) -> None:
+def test_a_compose_file_of_the_web_ui_reads_no_files_of_roots(api: Api, tmp_path: Path) -> None:
     api.ok("POST", "/swarm/init", {"AdvertiseAddr": "127.0.0.1", "ListenAddr": "127.0.0.1"})
 
     def told(verb: str, file: Path) -> str:
@@ -189,7 +189,7 @@ def test_the_docker_cli_may_lie_in_a_private_directory(tmp_path: Path, monkeypat
         stack(tmp_path / "unused.sock", ["--help"], "", User.STACKS)
 
 
-def test_metrics(api: Api) -> None:
+def test_the_metrics_server_runs_unprivileged(api: Api) -> None:
     socket = on_port(api, METRICS)
     server = waited(lambda: holders(api, socket))
     without_rights(server)
@@ -199,12 +199,12 @@ def test_metrics(api: Api) -> None:
     without_rights(waited(lambda: holders(api, socket), other=server))
 
 
-def test_each_is_somebody_else(api: Api) -> None:
+def test_each_helper_process_has_its_own_user(api: Api) -> None:
     servers = [waited(lambda port=port: holders(api, on_port(api, port))) for port in (PAGE, METRICS)]
     assert len({rights(server)["Uid"] for server in servers}) == 2
 
 
-def test_names(api: Api) -> None:
+def test_the_dns_server_runs_unprivileged(api: Api) -> None:
     api.ok("POST", "/networks/create", {"Name": "blue"})
     web = api.run("web", host={"NetworkMode": "blue"})
     address = api.inspect(web)["NetworkSettings"]["Networks"]["blue"]["IPAddress"]

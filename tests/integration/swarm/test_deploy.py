@@ -351,7 +351,7 @@ def test_run_with_a_terminal_large_streams_signals_and_errors(api: Api, project:
     until(lambda: len(api.ok("GET", "/containers/json")) == 1 or None, what="only the service's task")
 
 
-def test_over_ssh(api: Api, project: Project, tmp_path: Path) -> None:
+def test_deploy_over_ssh(api: Api, project: Project, tmp_path: Path) -> None:
     (tmp_path / "ssh").mkdir()
     host = SshHost(api, tmp_path / "ssh")
     project.write(SHOP)

@@ -75,7 +75,7 @@ def test_the_end_of_maintenance_fails_if_no_task_accepts_connections(project):
     assert "s_web: no task accepts connections to port 80" in project.deploy("s", status=1)
 
 
-def test_mistakes_that_the_file_and_the_host_show(project):
+def test_deploy_reports_mistakes_that_the_file_and_the_host_show(project):
     variables = "    environment: {URL: 'pg://u:${PASSWORD}@db', AGAIN: '${PASSWORD}'}\n    cpu_shares: 2${UNSET}\n"
     project.write({"compose.yaml": SLEEPER + variables, ".env": "PASSWORD=x\n"})
     assert "cpu_shares: has no effect" in project.deploy("s")

@@ -30,7 +30,7 @@ for start in range(3):
 
 
 @pytest.mark.parametrize("block_bytes", [1024, 4096])
-def test_it_takes_entries_after_each_restart(tmp_path, block_bytes):
+def test_the_raft_log_accepts_entries_after_each_restart_on_a_full_disk(tmp_path, block_bytes):
     """With blocks that are smaller than a page, SQLite's index is a sparse file, and a write to a hole is a SIGBUS."""
     image, disk = tmp_path / "image", tmp_path / "disk"
     disk.mkdir()

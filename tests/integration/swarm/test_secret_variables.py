@@ -86,7 +86,7 @@ def test_the_value_reaches_the_task_its_execs_and_health_checks_and_nothing_else
     assert b"is in use by the following service: app" in api("DELETE", "/secrets/key").body
 
 
-def test_follow_rotates_it_and_a_rollback_returns_to_the_old_value(api: Api) -> None:
+def test_the_follow_label_rotates_a_secret_variable_and_a_rollback_restores_it(api: Api) -> None:
     secret(api, "shop_token.1", b"one")
     labels = {"shoal.env.PASSWORD": "token.1", "com.docker.stack.namespace": "shop"}
     api.ok("POST", "/services/create", service("shop_web", labels))
@@ -101,7 +101,7 @@ def test_follow_rotates_it_and_a_rollback_returns_to_the_old_value(api: Api) -> 
     container_with(api, "shop_web", "one")
 
 
-def test_the_docker_cli_keeps_it_and_removes_it(api: Api, tmp_path: Path) -> None:
+def test_the_docker_cli_keeps_and_removes_a_secret_variable(api: Api, tmp_path: Path) -> None:
     docker = Project(api, tmp_path).docker
     secret(api, "kept", b"kept")
     api.ok("POST", "/services/create", service("cli", {"shoal.env.PASSWORD": "kept"}, Image="busybox:latest"))
@@ -126,7 +126,7 @@ def test_the_docker_cli_keeps_it_and_removes_it(api: Api, tmp_path: Path) -> Non
     ],
     ids=["missing", "name", "twice", "nul", "binary", "long"],
 )
-def test_what_cannot_work_is_refused(
+def test_invalid_secret_variables_are_refused(
     api: Api, name: str, data: bytes | None, container: dict[str, Any], message: str
 ) -> None:
     api("DELETE", "/secrets/bad")

@@ -52,7 +52,7 @@ def told(api: Api, since: float, **filters: list[str]) -> list[tuple[str, str, s
     "1.37/configs.create.body.Templating", "1.37/secrets.create.body.Templating",
 )  # fmt: skip
 @pytest.mark.parametrize("kind", ["secret", "config"])
-def test_their_life(swarm: Api, kind: str) -> None:
+def test_secret_lifecycle(swarm: Api, kind: str) -> None:
     began = time.time()
     pages = f"/{kind}s"
     answer = swarm("POST", f"{pages}/create", body("key", Labels={"a": "b"}))
@@ -87,7 +87,7 @@ def test_their_life(swarm: Api, kind: str) -> None:
     until(lambda: told(swarm, began, **{kind: ["key"]}) == wanted_events, what="the events")
 
 
-def test_what_is_refused_by_name(api: Api) -> None:
+def test_unsupported_secret_options_are_refused_by_name(api: Api) -> None:
     assert [api("GET", page).status for page in ("/secrets", "/configs")] == [503, 503]
     assert api("POST", "/configs/create", body("key")).status == 503
     api.ok("POST", "/swarm/init", {"ListenAddr": "127.0.0.1", "AdvertiseAddr": "127.0.0.1"})
@@ -115,7 +115,7 @@ def using(secret: str, configs: dict[str, str]) -> dict[str, Any]:
     "1.25/services.create.body.TaskTemplate.ContainerSpec.Secrets",
     "1.30/services.create.body.TaskTemplate.ContainerSpec.Configs",
 )
-def test_files_in_a_service_and_nowhere_else(swarm: Api) -> None:
+def test_secret_files_exist_only_in_their_service(swarm: Api) -> None:
     secret = swarm.ok("POST", "/secrets/create", body("key"))["ID"]
     template = b'#!/bin/sh\necho {{env "WHO"}} {{ .Node.Hostname }} {{secret "key"}}\n'
     configs = {

@@ -85,7 +85,7 @@ def test_an_alias_for_a_created_container_counts_on_an_overlay(api: Api) -> None
     api.ok("DELETE", f"/containers/{container}", force=1)
 
 
-def test_a_job_runs_by_the_clock_and_by_hand(api: Api) -> None:
+def test_a_job_runs_on_schedule_and_on_demand(api: Api) -> None:
     spec = {
         "Name": "nightly",
         "Labels": {"shoal.schedule": "0 3 * * *"},

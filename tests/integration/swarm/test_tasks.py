@@ -33,7 +33,7 @@ def lives(directory: Path) -> list[dict[str, Any]]:
     return [json.loads(line) for line in (directory / "first").read_text().splitlines() + done.stdout.splitlines()]
 
 
-def test_tasks_through_a_killed_daemon(tmp_path: Path) -> None:
+def test_tasks_survive_a_killed_daemon(tmp_path: Path) -> None:
     first, second, third = lives(tmp_path)
     told = {task_id: tuple(fields[:3]) for task_id, fields in first["statuses"].items()}
     assert told.pop("unstartable")[1].startswith("starting container failed: ")

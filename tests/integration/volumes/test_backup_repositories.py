@@ -62,7 +62,7 @@ def test_a_volume_of_a_stopped_container_is_replaced_and_stays_in_use(tmp_path):
 
 
 @pytest.mark.skipif(not SSHD.exists(), reason="openssh-server is not in .tools: run script/bootstrap --test")
-def test_sftp(tmp_path):
+def test_backup_to_an_sftp_repository(tmp_path):
     repository, credentials = f"sftp://root@localhost:{PORT}/{tmp_path}/repository", tmp_path / "backup.env"
     with running() as api, SshHost(api, tmp_path).serving():
         key, known = (tmp_path / "user").read_text(), (tmp_path / "known").read_text()
@@ -131,7 +131,7 @@ def serving_s3(api, minio, directory):
             server.kill()
 
 
-def test_s3(minio, tmp_path):
+def test_backup_to_an_s3_repository(minio, tmp_path):
     (credentials := tmp_path / "backup.env").write_text(S3_CREDENTIALS)
     with running() as api, serving_s3(api, minio, tmp_path):
         check_round_trip(api, "s3:http://127.0.0.1:9000/backups", credentials)

@@ -141,7 +141,7 @@ async def test_a_missing_or_changed_repository_is_an_error(node, location, tmp_p
     assert (await node.backups.run(order(location, new_repository=True))).repository_id != made.repository_id
 
 
-async def test_disks_can_take_turns_at_one_mount_point(node, location, tmp_path):
+async def test_backup_disks_can_be_rotated_at_one_mount_point(node, location, tmp_path):
     await volume(node)
     first = await node.backups.run(order(location))
     location.rename(tmp_path / "first")

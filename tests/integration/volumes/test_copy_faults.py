@@ -44,7 +44,7 @@ def after_rsync(monkeypatch, action):
 
 
 @pytest.mark.parametrize("size", [8, 2 * MB])
-async def test_a_file_that_now_ends_in_zeros(node, size):
+async def test_copy_of_a_file_that_now_ends_in_zeros(node, size):
     source = await volume(node)
     (source / "file").write_bytes(b"A" * size)
     await replica_of(node).run_pass(Mode.LIVE)
@@ -53,7 +53,7 @@ async def test_a_file_that_now_ends_in_zeros(node, size):
     assert described(node.copies.side("copy") / "data") == described(source)
 
 
-async def test_a_directory_replaced_by_one_with_the_same_sizes_and_times(node):
+async def test_copy_of_a_directory_replaced_by_one_with_the_same_sizes_and_times(node):
     source, replica = await volume(node), replica_of(node, final=True)
     for name in ("current", "updated"):
         (source / name).mkdir()

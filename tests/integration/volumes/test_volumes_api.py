@@ -30,7 +30,7 @@ def prune(api: Api, **filters: list[str]) -> list[str]:
     "1.42/volumes.prune.query.filters.all",
     "1.41/misc.events.response.events.volume.prune",
 )
-def test_a_prune_spares_names(api: Api) -> None:
+def test_a_prune_keeps_named_volumes(api: Api) -> None:
     """And whatever a container refers to, running or not, and data that is not the engine's own."""
     used = make(api)
     api.create("", host={"Binds": [f"{used}:/data"]})
@@ -52,7 +52,7 @@ def test_a_prune_spares_names(api: Api) -> None:
     ]
 
 
-def test_a_prune_of_an_older_client_takes_names_too(api: Api) -> None:
+def test_a_prune_by_an_older_client_also_removes_named_volumes(api: Api) -> None:
     both = sorted([make(api), make(api, "named")])
     assert prune(api.at("1.41")) == both
 
@@ -75,7 +75,7 @@ def test_a_prune_by_labels(api: Api) -> None:
     "1.25/volumes.remove.query.force",
     "1.31/volumes.inspect.response.CreatedAt",
 )
-def test_what_is_reported_of_a_volume(api: Api) -> None:
+def test_reported_fields_of_a_volume(api: Api) -> None:
     options = {"type": "tmpfs", "device": "tmpfs"}
     make(api, "ram", DriverOpts=options, Labels={"tier": "gold"})
     anonymous = make(api)
@@ -109,7 +109,7 @@ def test_volumes_of_a_cluster_are_refused_by_name(api: Api) -> None:
     assert (update.status, "cluster volumes are not supported" in update.message) == (501, True)
 
 
-def test_the_docker_cli(api: Api, tmp_path: Path) -> None:
+def test_the_docker_cli_manages_volumes(api: Api, tmp_path: Path) -> None:
     cli = Cli(api, tmp_path)
     anonymous = cli("volume", "create").strip()
     cli("volume", "create", "--label", "tier=gold", "-o", "type=tmpfs", "-o", "device=tmpfs", "ram")
@@ -123,7 +123,7 @@ def test_the_docker_cli(api: Api, tmp_path: Path) -> None:
     assert cli("volume", "ls", "-q") == ""
 
 
-def test_a_volume_has_the_images_files_for_whoever_looks_first(api: Api) -> None:
+def test_a_volume_is_filled_from_the_image_before_its_first_use(api: Api) -> None:
     """dockerd fills volumes when it creates a container, so the container that brought the volume need never run."""
     data = api.create("data", "true", host={"Binds": ["filled:/etc"]})
     assert "passwd" in api.output("ls", "/etc/../x", host={"Binds": ["filled:/x"]}).split()

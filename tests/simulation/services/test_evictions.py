@@ -94,7 +94,7 @@ def test_a_blocked_drain_says_why_and_proceeds_at_its_deadline(swarm: Scenario, 
     assert "n1" not in swarm.nodes()
 
 
-def test_a_drain_that_is_called_off_restarts_nothing(swarm: Scenario) -> None:
+def test_a_drain_that_is_cancelled_restarts_nothing(swarm: Scenario) -> None:
     swarm.create(spec_of(order="start-first", constraint="node.id==n1", mount=LOCAL))
     before, seen = swarm.ids(), watch(swarm)
     swarm.drain("n1")

@@ -47,7 +47,7 @@ def moved(swarm):
     assert faults(swarm) == [LEFT]
 
 
-def test_a_start_after_scaling_to_zero(swarm):
+def test_left_volume_check_for_a_start_after_scaling_to_zero(swarm):
     swarm.create(on("n1"))
     swarm.update(with_replicas, 0)
     swarm.deploy(on("n2"))
@@ -55,7 +55,7 @@ def test_a_start_after_scaling_to_zero(swarm):
 
 
 @pytest.mark.parametrize("earlier_name", ["web", "db"])
-def test_a_start_after_the_removal_of_the_service(swarm, earlier_name):
+def test_left_volume_check_for_a_start_after_the_removal_of_the_service(swarm, earlier_name):
     swarm.create(on("n1", name=earlier_name))
     swarm.run(swarm.control.remove_service(earlier_name))
     swarm.wait(15)
@@ -64,7 +64,7 @@ def test_a_start_after_the_removal_of_the_service(swarm, earlier_name):
 
 
 @pytest.mark.parametrize(("writes", "expected"), [([1], [LEFT]), ([], [])], ids=["with data", "empty"])
-def test_a_volume_that_no_service_has_used(swarm, writes, expected):
+def test_left_volume_check_for_a_volume_that_no_service_has_used(swarm, writes, expected):
     swarm.disks["n1"].volumes["data"] = Volume(created_ns=-1, writes=writes)
     swarm.create(on("n2"))
     assert faults(swarm) == expected
@@ -109,7 +109,7 @@ def test_the_fault_outlasts_scaling_and_a_new_leader_while_that_node_is_down(swa
 
 
 @pytest.mark.parametrize("has_new_leader", [False, True])
-def test_it_ends_with_the_removal_of_the_old_volume(swarm, has_new_leader):
+def test_the_fault_ends_when_the_old_volume_is_removed(swarm, has_new_leader):
     moved(swarm)
     swarm.lose_node("n1")
     if has_new_leader:
@@ -122,7 +122,7 @@ def test_it_ends_with_the_removal_of_the_old_volume(swarm, has_new_leader):
 
 
 @pytest.mark.parametrize("value", ["stay", "prefer"])
-def test_it_ends_with_a_label(swarm, value):
+def test_the_fault_ends_when_a_label_is_set(swarm, value):
     moved(swarm)
     swarm.update(with_label, "shoal.volumes", value)
     assert (faults(swarm), swarm.service("web").slots[1].left_volumes) == ([], {})
@@ -135,7 +135,7 @@ def test_a_task_that_has_returned_lacks_what_it_wrote_meanwhile(swarm):
     assert faults(swarm) == ["web.1 moved from host-n2 to host-n1 without its local volumes"]
 
 
-def test_a_start_while_the_node_with_the_data_is_down(swarm):
+def test_left_volume_check_for_a_start_while_the_node_with_the_data_is_down(swarm):
     swarm.create(on("n1"))
     swarm.update(with_replicas, 0)
     swarm.lose_node("n1", power=True)
@@ -150,7 +150,7 @@ def test_a_service_that_stays_with_the_old_volume_does_not_hide_the_fault(swarm)
     moved(swarm)
 
 
-def test_more_replicas_and_more_services_do_not_end_it(swarm, monkeypatch):
+def test_more_replicas_and_services_do_not_end_the_fault(swarm, monkeypatch):
     moved(swarm)
     monkeypatch.setattr(leftbehind, "WATCHED_MAX", 0)
     swarm.update(with_replicas, 2)
@@ -163,7 +163,7 @@ def test_a_new_volume_on_a_new_node_leaves_nothing_behind(swarm):
     assert faults(swarm) == []
 
 
-def test_replicas_with_volumes_of_their_own(swarm):
+def test_left_volume_check_for_replicas_with_volumes_of_their_own(swarm):
     swarm.create(on("n1", replicas=2, mount=replace(LOCAL, source="data{{.Task.Slot}}")))
     swarm.update(with_constraint, "node.id==n2", wait_s=60)
     assert faults(swarm) == [LEFT, LEFT.replace("web.1", "web.2")]

@@ -78,7 +78,7 @@ def test_the_overlap_policy_decides_whatever_else_changes(
 
 
 @pytest.mark.parametrize(("missed", "count"), [("run", 1), ("skip", 0)])
-def test_a_time_without_a_leader_runs_once_or_never(swarm: Scenario, missed: str, count: int) -> None:
+def test_a_run_that_was_due_without_a_leader_starts_at_most_once(swarm: Scenario, missed: str, count: int) -> None:
     labels = {"shoal.schedule": "*/10 * * * *", "shoal.schedule.missed": missed}
     swarm.create(spec_of(labels, mode=JOB, sleep_s=1, restart="none"))
     swarm.depose()

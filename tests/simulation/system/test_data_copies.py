@@ -10,7 +10,7 @@ from tests.simulation.system.processes import play
 
 
 @pytest.mark.parametrize("case", datacopies.CASES)
-def test_a_case(case):
+def test_scenario_with_copies_of_data(case):
     if "0_4_0" in case:
         releases.require(releases.V0_4_0)
     result = play(datacopies, case)
@@ -18,6 +18,6 @@ def test_a_case(case):
 
 
 @pytest.mark.parametrize("number", range(12))
-def test_a_pair_of_files(number):
+def test_copies_of_data_across_a_pair_of_compose_files(number):
     result = play(datapairs, str(number))
     assert result.returncode == 0, result.stdout + result.stderr

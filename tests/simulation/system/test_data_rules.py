@@ -15,7 +15,7 @@ STEPS = {
 
 
 @pytest.mark.parametrize("case", datacases.CASES)
-def test_a_case(case):
+def test_scenario_keeps_the_data_rules(case):
     done = play(datacases, case)
     assert done.returncode == 0, done.stdout + done.stderr
     # Only now, so that the steps of today's client are tested in every checkout.
@@ -24,6 +24,6 @@ def test_a_case(case):
 
 
 @pytest.mark.parametrize("steps", STEPS.values(), ids=STEPS)
-def test_the_steps_that_searches_draw(steps):
+def test_the_steps_of_random_searches_keep_the_data_rules(steps):
     done = simulate("--seed=17", "--steps", *steps.split(), "--output")
     assert done.returncode == 0, done.stdout + done.stderr

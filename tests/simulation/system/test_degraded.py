@@ -18,7 +18,7 @@ FOUND_IN_0_5_0 = {
 
 
 @pytest.mark.parametrize("case", [name for name in degraded.CASES if name != VIOLATION])
-def test_a_case(case):
+def test_scenario_with_a_degraded_stack(case):
     done = play(degraded, case)
     assert done.returncode == 0, done.stdout + done.stderr
 

@@ -9,6 +9,6 @@ from tests.simulation.system.processes import play
 
 
 @pytest.mark.parametrize("case", hints.CASES)
-def test_a_case(case):
+def test_following_a_hint_solves_the_problem(case):
     done = play(hints, case)
     assert done.returncode == 0, done.stdout + done.stderr

@@ -9,6 +9,6 @@ from tests.simulation.system.processes import play
 
 
 @pytest.mark.parametrize("case", renames.CASES)
-def test_a_rename(case):
+def test_rename_scenario(case):
     done = play(renames, case)
     assert done.returncode == 0, done.stdout + done.stderr

@@ -9,6 +9,6 @@ from tests.simulation.system.processes import play
 
 
 @pytest.mark.parametrize("case", replication.CASES)
-def test_a_case(case):
+def test_replicated_service_scenario(case):
     done = play(replication, case)
     assert done.returncode == 0, done.stdout + done.stderr

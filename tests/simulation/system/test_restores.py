@@ -9,6 +9,6 @@ from tests.simulation.system.processes import play
 
 
 @pytest.mark.parametrize("case", ["1", "old_hosts_return"])
-def test_a_restore(case):
+def test_restore_scenario(case):
     done = play(restores, case)
     assert done.returncode == 0, done.stdout + done.stderr

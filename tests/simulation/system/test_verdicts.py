@@ -9,7 +9,7 @@ from tests.simulation.system.processes import play, simulate
 
 
 @pytest.mark.parametrize("case", verdicts.CASES)
-def test_a_case(case):
+def test_a_deployment_gets_the_expected_verdict(case):
     done = play(verdicts, case)
     assert done.returncode == 0, done.stdout + done.stderr
 

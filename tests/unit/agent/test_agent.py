@@ -96,7 +96,7 @@ async def world(tmp_path: Path) -> AsyncIterator[World]:
         yield world
 
 
-async def test_a_session_names_the_node_by_its_certificate_and_beats(world: World) -> None:
+async def test_a_session_identifies_the_node_by_its_certificate_and_sends_heartbeats(world: World) -> None:
     world.dispatcher.managers = [ManagerPeer(node_id="m1", addr=world.manager.addr)]
     async with world.up() as agent:
         await world.dispatcher.until(lambda: len(world.dispatcher.heartbeats) >= 3)
@@ -108,7 +108,7 @@ async def test_a_session_names_the_node_by_its_certificate_and_beats(world: Worl
         assert world.heard[0].role == "worker"
 
 
-async def test_tasks_live_and_die_as_assigned(world: World) -> None:
+async def test_tasks_start_and_stop_as_assigned(world: World) -> None:
     world.dispatcher.tasks = {"t1": task("t1")}
     async with world.up() as agent:
         await world.dispatcher.task_is("t1", S.RUNNING)
@@ -205,7 +205,7 @@ async def test_cut_off_tasks_run_on_and_the_next_session_reconciles(tmp_path: Pa
     assert list(world.engine.boxes) == ["t1"]
 
 
-async def test_a_report_that_fails_is_told_to_the_next_session(world: World) -> None:
+async def test_a_failed_report_is_sent_again_in_the_next_session(world: World) -> None:
     world.dispatcher.update_errors = [Unavailable("no longer the leader")]
     world.dispatcher.tasks = {"t1": task("t1")}
     async with world.up():
@@ -311,7 +311,7 @@ async def test_a_manager_that_lags_behind_does_not_take_tasks_away(world: World)
     assert world.engine.boxes["t1"].phase is Phase.RUNNING
 
 
-async def test_a_joiner_is_no_node_yet(world: World) -> None:
+async def test_a_join_certificate_cannot_open_a_session(world: World) -> None:
     token = parse_token(world.manager.cluster().join_tokens.manager)
     leaf = join_leaf(token.secret, token.digest, "manager", SystemClock().now_ns())
     connection = channel(world.manager.addr, leaf, world.manager.identity.root_pem)

@@ -12,7 +12,7 @@ from worker.agent.hoststats import HostStats, busy, memory_used, ticks
 STAT = "cpu  100 0 50 800 50 0 0 0 40 0\ncpu0 1 1 1 1 1 1 1 1 0 0\nintr 5 0\n"
 
 
-def test_time_of_attachments_counts_once_and_waiting_is_no_work() -> None:
+def test_cpu_time_is_counted_once_and_iowait_is_idle() -> None:
     assert ticks(STAT) == (150, 1000)
 
 
@@ -22,11 +22,11 @@ def test_cpu_usage_in_permille() -> None:
     assert busy((150, 1000), (150, 1000)) == 0
 
 
-def test_memory_that_can_be_had_is_not_used() -> None:
+def test_available_memory_does_not_count_as_used() -> None:
     assert memory_used("MemTotal: 100 kB\nMemFree: 10 kB\nMemAvailable: 60 kB\n") == 40 * 1024
 
 
-def test_each_call_tells_of_the_time_since_the_last(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_each_sample_covers_the_time_since_the_last(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     stat = tmp_path / "stat"
     monkeypatch.setattr(hoststats, "STAT", stat)
     stat.write_text(STAT)

@@ -32,7 +32,7 @@ def test_a_refusal_may_name_the_leader(message: str, addr: str) -> None:
     assert leader_hint(message) == addr
 
 
-def test_the_one_that_failed_is_not_tried_first() -> None:
+def test_the_manager_that_failed_is_not_tried_first() -> None:
     rng = random.Random(1)
     assert {choose(["a", "b", "c"], [], "a", rng) for _ in range(50)} == {"b", "c"}
     assert choose(["a"], [], "a", rng) == "a"
@@ -41,7 +41,7 @@ def test_the_one_that_failed_is_not_tried_first() -> None:
     assert choose([], [], "", rng) == ""
 
 
-def test_waiting_grows_to_its_limit_and_no_further() -> None:
+def test_the_reconnect_delay_grows_up_to_its_limit() -> None:
     rng = random.Random(1)
     assert max(backoff_s(1, rng) for _ in range(200)) <= BACKOFF_FIRST_S
     for failures, limit in ((BACKOFF_SHORT_TRIES, BACKOFF_MAX_S), (1_000_000, BACKOFF_LONG_S)):
@@ -77,7 +77,7 @@ def test_a_leader_that_was_silent_just_now_is_not_followed() -> None:
         assert search.next(["b:1"], now) == then
 
 
-def test_a_silent_manager_is_passed_over_for_a_while() -> None:
+def test_a_silent_manager_is_skipped_for_a_while() -> None:
     search = Search([], random.Random(1))
     assert search.next(["a:1"], 0.0) == "a:1"
     search.ended(NoResponse("nothing"), 0.0, had_session=False)
@@ -95,7 +95,7 @@ def test_a_silent_manager_is_passed_over_for_a_while() -> None:
 
 
 @pytest.mark.parametrize(("lasted_s", "limit_s"), [(SESSION_SETTLED_S / 2, BACKOFF_LONG_S), (60.0, BACKOFF_FIRST_S)])
-def test_only_a_session_that_lasted_ends_the_long_waits(lasted_s: float, limit_s: float) -> None:
+def test_only_a_lasting_session_resets_the_backoff(lasted_s: float, limit_s: float) -> None:
     search = Search(["a:1"], random.Random(1))
     for _ in range(BACKOFF_SHORT_TRIES * 2):
         search.next([], 0.0)

@@ -45,7 +45,7 @@ class Wire:
             await self.news.wait_for(lambda: self.settled.get(task_id) == status)
 
 
-async def test_only_the_latest_status_travels_and_all_tasks_together() -> None:
+async def test_one_report_has_the_latest_status_of_all_tasks() -> None:
     wire = Wire()
     reporter = Reporter(wire.acknowledged)
     reporter.report("a", RUNNING)
@@ -59,7 +59,7 @@ async def test_only_the_latest_status_travels_and_all_tasks_together() -> None:
     assert reporter.pending == {}
 
 
-async def test_a_task_that_starts_at_once_is_reported_of_once_and_a_slow_one_before() -> None:
+async def test_a_quick_start_is_reported_once_and_a_slow_one_also_in_between() -> None:
     wire = Wire()
     reporter = Reporter(wire.acknowledged)
     async with asyncio.TaskGroup() as group:

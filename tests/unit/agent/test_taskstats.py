@@ -10,7 +10,7 @@ from worker.engine.containers.inspect.stats import read_counters
 from worker.engine.runtime.cgroups import find_groups
 
 
-async def test_a_use_is_the_difference_of_two_readings() -> None:
+async def test_usage_is_the_difference_of_two_readings() -> None:
     clock, counters = Clock(), {7: CounterSample(5 * NS, 100), 8: CounterSample(0, 50)}
     usages = TaskStats(counters.get, clock)
     assert await usages.since({"a": 7, "b": 8}) == {}

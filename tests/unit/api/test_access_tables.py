@@ -114,7 +114,7 @@ def test_what_the_table_does_not_name_is_reported_and_dropped() -> None:
         (masks.proxy, "http://ann:x@proxy", "http://<hidden>@proxy"),
     ],
 )
-def test_masks(mask: Any, value: Any, shown: Any) -> None:
+def test_values_are_masked_for_readers(mask: Any, value: Any, shown: Any) -> None:
     assert mask(value) == shown
 
 

@@ -19,6 +19,6 @@ def test_a_null_counts_as_absent() -> None:
 
 
 @pytest.mark.parametrize("text", ["null", "[]", '{"username": 1}', "{"])
-def test_what_is_no_login_is_refused(text: str) -> None:
+def test_a_malformed_login_is_refused(text: str) -> None:
     with pytest.raises(InvalidArgument, match="X-Registry-Auth"):
         decode_auth(header(text))

@@ -22,7 +22,7 @@ def files(tmp_path):
     return tmp_path / "ca.pem", chain, revocations.public_bytes(Encoding.DER)
 
 
-def test_a_list_in_der_form_applies(files):
+def test_a_revocation_list_in_der_form_applies(files):
     path, chain, revocations = files
     trusted = path.read_bytes() + chain[0] + "Größe: 10\n".encode()
     path.write_bytes(trusted)

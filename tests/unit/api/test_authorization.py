@@ -85,7 +85,7 @@ async def judge(tmp_path: Path) -> AsyncIterator[Oracle]:
 
 
 @pytest.mark.parametrize("headers", [{"Content-Type": "application/json"}, {}])
-async def test_it_sees_request_and_answer_and_no_password(judge: Oracle, headers: dict[str, str]) -> None:
+async def test_the_plugin_sees_request_and_response_but_no_password(judge: Oracle, headers: dict[str, str]) -> None:
     secret = {"X-Registry-Auth": "secret"}
     assert (await judge.post("/v1.44/containers/create?name=a", b'{"Image": "i"}', **headers, **secret))[0] == 201
     assert judge.made == [{"Image": "i"}]
@@ -97,7 +97,7 @@ async def test_it_sees_request_and_answer_and_no_password(judge: Oracle, headers
     assert "secret" not in json.dumps(judge.asked)
 
 
-async def test_it_sees_a_chunked_body(judge: Oracle) -> None:
+async def test_the_plugin_sees_a_chunked_body(judge: Oracle) -> None:
     reader, writer = await asyncio.open_unix_connection(judge.directory / "api.sock")
     head = b"POST /containers/create HTTP/1.1\r\nHost: x\r\nContent-Type: application/json\r\n"
     writer.write(head + b'Transfer-Encoding: chunked\r\n\r\n5\r\n{"a":\r\n2\r\n1}\r\n0\r\n\r\n')
@@ -107,7 +107,7 @@ async def test_it_sees_a_chunked_body(judge: Oracle) -> None:
     assert base64.b64decode(judge.asked[0][1]["RequestBody"]) == b'{"a":1}'
 
 
-async def test_it_sees_neither_the_password_nor_the_token_of_a_login(judge: Oracle) -> None:
+async def test_the_plugin_sees_neither_password_nor_token_of_a_login(judge: Oracle) -> None:
     login = {"username": "me", "password": "secret"}
     assert (await judge.post("/v1.44/auth", json.dumps(login).encode()))[0] == 201
     assert judge.made == [login]
@@ -116,7 +116,7 @@ async def test_it_sees_neither_the_password_nor_the_token_of_a_login(judge: Orac
     ] * 2
 
 
-async def test_what_it_forbids_is_not_done(judge: Oracle) -> None:
+async def test_a_request_that_the_plugin_denies_is_not_executed(judge: Oracle) -> None:
     judge.verdicts[REQUEST] = {"Allow": False, "Msg": "not you"}
     status, text = await judge.post("/containers/create", b"{}")
     assert (status, json.loads(text)) == (403, {"message": "authorization denied by plugin judge: not you"})
@@ -125,7 +125,7 @@ async def test_what_it_forbids_is_not_done(judge: Oracle) -> None:
     assert (await judge.post("/containers/create", b"{}"))[0] == 403
 
 
-async def test_nothing_is_allowed_while_it_can_t_be_asked(judge: Oracle) -> None:
+async def test_requests_are_denied_while_the_plugin_is_unreachable(judge: Oracle) -> None:
     judge.verdicts[REQUEST] = {"Allow": True, "Err": "I am confused"}
     assert (await judge.post("/containers/create", b"{}"))[0] == 500
     (judge.directory / "judge.sock").unlink()
@@ -133,13 +133,13 @@ async def test_nothing_is_allowed_while_it_can_t_be_asked(judge: Oracle) -> None
     assert judge.made == []
 
 
-async def test_what_streams_is_not_held_for_it(judge: Oracle) -> None:
+async def test_streamed_responses_are_not_buffered_for_the_plugin(judge: Oracle) -> None:
     assert await judge.post("/images/load", b"x" * 20_000_000) == (200, "20000000")
     assert judge.asked[0][1]["RequestBody"] == ""
 
 
 @pytest.mark.parametrize("allow", [True, False])
-async def test_it_decides_on_grpc_without_an_upgrade(judge: Oracle, allow: bool) -> None:
+async def test_the_plugin_authorizes_grpc_without_an_upgrade(judge: Oracle, allow: bool) -> None:
     judge.verdicts[REQUEST] = {"Allow": allow}
     preface = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
     reader, writer = await asyncio.open_unix_connection(judge.directory / "api.sock")

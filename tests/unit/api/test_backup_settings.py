@@ -19,7 +19,7 @@ TEXT = f"# shop\nexport RESTIC_PASSWORD='a b=c'\n\nSSH_KNOWN_HOSTS=nas ssh-ed255
     "content",
     [TEXT.encode(), TEXT.rstrip().encode(), TEXT.replace("\n", "\r\n").encode("utf-8-sig"), TEXT.encode("utf-16")],
 )
-def test_variables_a_key_and_known_hosts(content):
+def test_credentials_have_variables_a_key_and_known_hosts(content):
     assert parse_credentials(content) == ({"RESTIC_PASSWORD": "a b=c"}, KEY, "nas ssh-ed25519 AAAA\n", "")
 
 

@@ -41,7 +41,7 @@ class Broken:
 
 
 @pytest.mark.promise(*(f"{entry}.status.500" for entry in ENDPOINTS))
-async def test_a_broken_part_is_a_500(tmp_path: Path) -> None:
+async def test_a_failing_backend_gives_a_500(tmp_path: Path) -> None:
     broken: Any = Broken()
     routes = [*network.routes(broken, broken), *volume.routes(broken), *system.routes(broken)]
     app = App(routes, server_name="Shoal/test")

@@ -27,6 +27,6 @@ def test_a_build_with_a_session() -> None:
     )
 
 
-def test_where_its_files_come_from() -> None:
+def test_the_source_of_a_builds_files() -> None:
     for remote, place in (("client-session", "context"), ("https://x/y.git", "https://x/y.git")):
         assert by_session(BuildRequest(locations={"context": remote})).locations["context"] == place

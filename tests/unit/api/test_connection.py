@@ -19,7 +19,7 @@ async def _length(request: web.Request) -> web.Response:
 
 
 @pytest.mark.parametrize("turns", range(8))
-async def test_a_body_that_comes_some_turns_after_its_head(tmp_path: Path, turns: int) -> None:
+async def test_a_request_body_that_arrives_after_its_headers(tmp_path: Path, turns: int) -> None:
     app = App([Route("POST", "/length", _length)], server_name="test")
     made: list[Connection] = []
 
@@ -90,7 +90,7 @@ async def test_a_hijack_right_behind_another_request(tmp_path: Path) -> None:
         await app.close()
 
 
-async def test_a_client_that_asks_first_is_told_to_go_on(tmp_path: Path) -> None:
+async def test_expect_100_continue_is_answered(tmp_path: Path) -> None:
     """curl does so before each upload, and waits a second for the response."""
     app = App(
         [Route("POST", "/length", _length), Route("POST", "/exec/{id}/start", _echo)],

@@ -41,17 +41,17 @@ QUOTING = {
 
 
 @pytest.mark.parametrize("text", OWN)
-def test_own_descriptions_stay(text):
+def test_shoals_own_error_descriptions_are_not_hidden(text):
     assert description(text) == text
 
 
 @pytest.mark.parametrize(("text", "shown"), QUOTING.items())
-def test_a_quotation_is_reduced_to_its_known_causes(text, shown):
+def test_quoted_error_text_is_reduced_to_its_known_causes(text, shown):
     assert description(text) == shown
     assert description(shown) == shown  # the serving node and the manager both apply it
 
 
-def test_no_form_of_a_quotation_gets_through():
+def test_no_form_of_quoted_error_text_reaches_readers():
     rng = random.Random(1)
     separators = [": ", "; ", ", ", " ", "=", ",,", "%", " (", '"', "\n", " / "]
     for _ in range(2000):

@@ -46,7 +46,7 @@ class Adder:
             yield ADD.encode(number + 1)
 
 
-async def test_calls_share_streams_and_not_their_ends() -> None:
+async def test_calls_share_a_stream_and_end_independently() -> None:
     adder = Adder()
     server = await adder.start()
     ways = adder.ways()
@@ -81,7 +81,7 @@ async def test_a_peer_that_was_away_is_called_on_a_new_stream() -> None:
     await server.stop(0)
 
 
-async def test_one_caller_has_so_many_streams_and_no_more(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_the_number_of_streams_per_caller_is_limited(monkeypatch: pytest.MonkeyPatch) -> None:
     limited = [each for each in rpc.SERVER_OPTIONS if each[0] != "grpc.max_concurrent_streams"]
     assert len(limited) == len(rpc.SERVER_OPTIONS) - 1, "there is a limit"
     monkeypatch.setattr(rpc, "SERVER_OPTIONS", [*limited, ("grpc.max_concurrent_streams", 20)])

@@ -50,7 +50,7 @@ def test_platforms_of_the_image_are_named() -> None:
     assert "linux/arm64" in hint(msgspec.structs.replace(task, spec=spec))
 
 
-def test_a_task_that_runs_well_needs_none() -> None:
+def test_a_healthy_task_gets_no_hint() -> None:
     assert hint(saying("")) == ""
     assert task_view(saying("")).hint is msgspec.UNSET
     assert task_view(saying("task: unhealthy container")).hint

@@ -23,17 +23,17 @@ class Outer(msgspec.Struct, rename="pascal"):
     named: dict[str, Inner] = {}
 
 
-def test_names_of_fields_count_in_any_case() -> None:
+def test_field_names_are_case_insensitive() -> None:
     text = b'{"inner": {"SIZE": 1}, "MANY": [{"size": 2}], "named": {"Key": {"siZe": 3}}}'
     assert decode(text, Outer) == Outer(inner=Inner(1), many=[Inner(2)], named={"Key": Inner(3)})
 
 
-def test_keys_of_maps_are_data() -> None:
+def test_map_keys_keep_their_case() -> None:
     assert decode(b'{"Labels": {"size": "a", "Size": "b"}}', Outer).labels == {"size": "a", "Size": "b"}
 
 
 @pytest.mark.parametrize("text", [b'{"Size": 1, "size": 2}', b'{"size": 2, "Size": 1}'])
-def test_the_right_case_goes_first(text: bytes) -> None:
+def test_a_field_name_with_the_exact_case_wins(text: bytes) -> None:
     assert decode(text, Inner) == Inner(1)
 
 
@@ -78,7 +78,7 @@ def test_unknown_keys_are_reported_and_those_that_matter_are_marked() -> None:
         assert unknown == [UnknownKey("Gpu", False)]
 
 
-def test_a_gated_field_of_an_older_request_does_not_count() -> None:
+def test_a_newer_field_is_ignored_at_an_older_api_version() -> None:
     unknown: list[UnknownKey] = []
     text = b'{"Any": 1, "gated": 2}'
     assert decode(text, Request, unknown, (1, 24)) == Request(any=1)

@@ -30,13 +30,13 @@ from api.types.network import IPAM, IPAMConfig
         ),
     ],
 )
-def test_what_does_not_fit(config: IPAMConfig, told: list[str]) -> None:
+def test_invalid_network_settings_are_refused(config: IPAMConfig, told: list[str]) -> None:
     with pytest.raises(InvalidArgument) as error:
         check_ipam(IPAM(config=[config]), ipv6=False)
     assert error.value.message.splitlines() == ["invalid network config:", *told]
 
 
-def test_what_fits_and_what_is_not_asked_for() -> None:
+def test_valid_and_absent_network_settings_are_accepted() -> None:
     check_ipam(None, ipv6=False)
     check_ipam(IPAM(config=[IPAMConfig(subnet="10.0.0.0/8", ip_range="10.1.0.0/16", gateway="10.0.0.1")]), ipv6=False)
     odd = IPAM(config=[IPAMConfig(subnet="fd00::1/64")])
@@ -46,7 +46,7 @@ def test_what_fits_and_what_is_not_asked_for() -> None:
 
 
 @pytest.mark.parametrize("name", ["bridge", "host", "none", "default"])
-def test_names_of_every_engine_s_networks(name: str) -> None:
+def test_names_of_predefined_networks(name: str) -> None:
     with pytest.raises(Forbidden, match=f"not permitted on predefined {name} network"):
         check_name(name)
     check_name(f"{name}2")

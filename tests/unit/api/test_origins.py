@@ -36,7 +36,7 @@ PAGE = {"Sec-Fetch-Site": "same-origin", "Host": "node1:2375"}
         (PAGE | {"Host": "127.0.0.1"}, ""),
     ],
 )
-def test_served(headers: dict[str, str], allowed: str) -> None:
+def test_allowed_origins_are_served(headers: dict[str, str], allowed: str) -> None:
     assert refusal(headers, allowed=allowed, names=NAMES, strict=True) == ""
 
 
@@ -52,11 +52,11 @@ def test_served(headers: dict[str, str], allowed: str) -> None:
         (PAGE | {"Host": ""}, ""),
     ],
 )
-def test_refused(headers: dict[str, str], allowed: str) -> None:
+def test_foreign_origins_are_refused(headers: dict[str, str], allowed: str) -> None:
     assert "web page" in refusal(headers, allowed=allowed, names=NAMES, strict=False)
 
 
-def test_a_page_that_hides_every_sign_is_known_by_its_name() -> None:
+def test_a_page_without_origin_headers_is_detected_by_its_host_header() -> None:
     """By http, and with `referrerPolicy: no-referrer`, a browser sends nothing else."""
     page = {"Host": "evil.example:2375"}
     assert "unrecognized Host header evil.example:2375" in refusal(page, allowed="", names=NAMES, strict=True)
@@ -64,7 +64,7 @@ def test_a_page_that_hides_every_sign_is_known_by_its_name() -> None:
     assert refusal(page, allowed="*", names=NAMES, strict=True) == ""
 
 
-async def test_only_tcp_is_asked_for_names_and_origins(tmp_path: Path) -> None:
+async def test_host_and_origin_are_checked_only_over_tcp(tmp_path: Path) -> None:
     async def ping(_request: web.Request) -> web.StreamResponse:
         return web.Response(text="OK")
 

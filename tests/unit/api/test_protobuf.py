@@ -123,7 +123,7 @@ def fill(target: Any, message: Message) -> None:
 
 @settings(max_examples=300, deadline=None)
 @given(st.sampled_from(KINDS).flatmap(instances))
-def test_both_understand_each_other(message: Message) -> None:
+def test_the_encoding_is_compatible_with_the_protobuf_library(message: Message) -> None:
     kind = type(message)
     google = GOOGLE[kind.__name__]()
     fill(google, message)
@@ -150,7 +150,7 @@ def test_names_that_are_no_utf8_come_through() -> None:
 @pytest.mark.parametrize(
     "data", [b"\x0a", b"\x0a\x05ab", b"\x08" + b"\xff" * 11, b"\x0b", b"\x08\x01", b"\x12\x01a", b"\x0f"]
 )
-def test_what_is_no_message_is_refused(data: bytes) -> None:
+def test_malformed_messages_are_refused(data: bytes) -> None:
     with pytest.raises(InvalidArgument):
         decode(PruneRequest, data)
 

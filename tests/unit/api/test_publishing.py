@@ -20,7 +20,7 @@ def spec(name: str, value: str) -> ServiceSpec:
     "value",
     ["10.0.0.5", "2001:db8::5", "eth1", "br-lan.7", "node.labels.public", "10.0.0.5, eth1", "127.0.0.1", "0.0.0.0"],
 )
-def test_places_that_can_be(value: str) -> None:
+def test_valid_listen_addresses(value: str) -> None:
     publishing.check(spec("shoal.publish.8080", value))
 
 
@@ -39,7 +39,7 @@ def test_places_that_can_be(value: str) -> None:
         ("shoal.publish.8080", "eth1,a b", "'a b' is not a valid node address"),
     ],
 )
-def test_wrong_ones_are_refused(name: str, value: str, fault: str) -> None:
+def test_invalid_listen_addresses_are_refused(name: str, value: str, fault: str) -> None:
     with pytest.raises(InvalidArgument, match=fault):
         publishing.check(spec(name, value))
 

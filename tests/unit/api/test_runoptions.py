@@ -56,7 +56,7 @@ def test_each_option_is_that_of_docker_run() -> None:
         ("pid", "container:x", "the only value is host"),
     ],
 )
-def test_a_wrong_option_is_refused_with_what_would_be_right(name: str, value: str, why: str) -> None:
+def test_a_wrong_option_is_refused_with_the_valid_form(name: str, value: str, why: str) -> None:
     with pytest.raises(InvalidArgument, match=f"label shoal.run.{name}") as caught:
         check_labels(service({f"shoal.run.{name}": value}))
     assert why in caught.value.message

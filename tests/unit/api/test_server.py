@@ -209,7 +209,7 @@ async def test_a_client_with_a_slash_too_many_is_sent_to_the_clean_address(
     [("NotFound", 404), ("InvalidArgument", 400), ("Conflict", 409), ("Forbidden", 403), ("NotInSwarm", 406),
      ("NotSupported", 501), ("Unavailable", 500), ("Unauthorized", 401), ("OutOfSequence", 500), ("crash", 500)],
 )  # fmt: skip
-async def test_each_kind_has_its_status(served: Served, kind: str, status: int) -> None:
+async def test_each_error_kind_has_its_http_status(served: Served, kind: str, status: int) -> None:
     found, _, body = await served.send("GET", f"/v1.24/fail/{kind}")
     assert found == status
     assert list(json.loads(body)) == ["message"]
@@ -290,7 +290,7 @@ async def test_a_hijacked_stream_carries_typed_ahead_input_and_half_close(served
     await writer.wait_closed()
 
 
-async def test_output_never_comes_together_with_the_head(served: Served) -> None:
+async def test_output_is_never_sent_together_with_the_response_headers(served: Served) -> None:
     """docker-py would lose such output."""
     loop = asyncio.get_running_loop()
     with socket.socket(socket.AF_UNIX) as client:
@@ -381,7 +381,7 @@ async def test_a_client_that_leaves_in_the_middle_of_an_answer_is_no_error(
     assert [record for record in caplog.records if record.levelname == "ERROR"] == []
 
 
-async def test_a_stream_that_breaks_is_cut_not_ended(served: Served) -> None:
+async def test_a_failed_stream_is_aborted_instead_of_ended_normally(served: Served) -> None:
     _, _, body = await served.send("GET", "/cut")
     assert b"begun" in body
     assert not body.endswith(b"0\r\n\r\n")
@@ -392,7 +392,7 @@ async def test_a_failure_within_a_json_stream_is_its_last_object(served: Served)
     assert b'{"errorDetail":{"message":"gone"},"error":"gone"}\r\n' in body
 
 
-async def test_version_is_turned_down_to_what_was_asked(served: Served) -> None:
+async def test_the_version_response_is_converted_to_the_requested_api_version(served: Served) -> None:
     _, _, body = await served.send("GET", "/v1.24/version")
     assert "MinAPIVersion" not in json.loads(body)
 
@@ -413,7 +413,7 @@ async def test_events_are_streamed_from_a_moment(served: Served) -> None:
 
 
 @pytest.mark.promise("misc.events.status.400", "misc.events.b18")
-async def test_bad_event_moments_are_named(served: Served) -> None:
+async def test_invalid_event_times_are_named_in_the_error(served: Served) -> None:
     status, _, body = await served.send("GET", "/events?since=yesterday")
     assert status == 400
     assert "since" in json.loads(body)["message"]

@@ -33,7 +33,7 @@ async def read(options: LogOptions, *, framed: bool, broken: bool = False) -> by
 
 
 @pytest.mark.parametrize("details", [False, True])
-async def test_lines_say_whose_they_are(details: bool) -> None:
+async def test_log_lines_name_their_task(details: bool) -> None:
     seen = await read(LogOptions(timestamps=True, details=details), framed=True)
     context = CONTEXT if details else b""
     assert seen == (

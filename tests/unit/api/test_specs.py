@@ -51,7 +51,7 @@ FULL = ServiceSpec(
 )
 
 
-def test_what_was_left_out_stays_out() -> None:
+def test_omitted_spec_fields_stay_omitted() -> None:
     assert service_spec(validate.service_spec(BARE)) == {
         "Name": "web",
         "Labels": {},
@@ -64,14 +64,14 @@ def test_what_was_left_out_stays_out() -> None:
     }
 
 
-def test_words_for_other_systems_are_passed_over() -> None:
+def test_fields_for_other_operating_systems_are_ignored() -> None:
     given = lenient.decode(b'{"Image": "busybox", "Isolation": "process"}', ContainerSpec)
     assert given == BARE.task_template.container_spec
     log = TaskDefaults(log_driver=Driver(name="gelf"))
     assert filled(SwarmSpec(task_defaults=log)).task_defaults == TaskDefaults()
 
 
-def test_what_is_there_says_all_its_words() -> None:
+def test_a_present_section_is_written_with_all_its_fields() -> None:
     shown = service_spec(validate.service_spec(FULL))
     rules = {"Parallelism": 0, "FailureAction": "pause", "MaxFailureRatio": 0, "Order": "start-first"}
     assert (shown["UpdateConfig"], shown["EndpointSpec"]) == (rules, {"Mode": "vip"})
@@ -129,7 +129,7 @@ def test_an_endpoint_without_addresses_and_ports_says_nothing() -> None:
     ],
 )
 @pytest.mark.promise("1.42/tasks.inspect.response.Volumes")
-def test_a_task_tells_of_its_container_once_it_has_one(status: TaskStatus, shown: Any) -> None:
+def test_a_task_reports_its_container_once_it_has_one(status: TaskStatus, shown: Any) -> None:
     view = msgspec.to_builtins(task_view(Task(id="t", status=status)))
     assert view["Status"].get("ContainerStatus", msgspec.UNSET) == shown
     assert view["Volumes"] is None

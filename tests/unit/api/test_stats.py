@@ -19,11 +19,11 @@ DOCUMENT: dict[str, Any] = {
 }
 
 
-def test_of_today() -> None:
+def test_stats_at_the_current_api_version() -> None:
     assert of_version(DOCUMENT, (1, 25)) is DOCUMENT
 
 
-def test_of_the_first_version() -> None:
+def test_stats_at_the_oldest_api_version() -> None:
     old = of_version(DOCUMENT, (1, 24))
     assert not {"preread", "num_procs", "storage_stats"} & old.keys()
     assert old["blkio_stats"] == {"io_service_bytes_recursive": [1]}

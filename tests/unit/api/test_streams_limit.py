@@ -74,7 +74,9 @@ async def answered(channel: grpc.aio.Channel) -> bytes:
 
 
 @pytest.mark.parametrize("options", [rpc.SERVER_OPTIONS, buildkit.OPTIONS], ids=["nodes", "builds"])
-async def test_calls_that_are_begun_and_dropped_wear_nobody_out(options: list[tuple[str, Any]], tmp_path: Path) -> None:
+async def test_opening_and_cancelling_many_calls_does_not_exhaust_the_server(
+    options: list[tuple[str, Any]], tmp_path: Path
+) -> None:
     handler = Slow()
     wakeups.prepare()
     server = grpc.aio.server(options=options)

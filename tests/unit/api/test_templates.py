@@ -41,7 +41,7 @@ FUNCTIONS = {"env": {"A": "1"}.__getitem__, "config": lambda name: f"<{name}>"}
         ('{{ join "-" .Service.Name .Task.Slot }} {{ printf "%03s" .Task.Slot }}', "web-2 002"),
     ],
 )
-def test_what_is_filled_in(text: str, found: str) -> None:
+def test_template_placeholders_are_expanded(text: str, found: str) -> None:
     assert expand(text, KNOWN, "env X", FUNCTIONS) == found
 
 
@@ -59,13 +59,13 @@ def test_what_is_filled_in(text: str, found: str) -> None:
         ("{{}}", "a value is missing"),
     ],
 )
-def test_anything_beyond_is_refused_by_name(text: str, words: str) -> None:
+def test_unsupported_placeholders_are_refused_by_name(text: str, words: str) -> None:
     with pytest.raises(InvalidArgument, match="env X: ") as caught:
         expand(text, KNOWN, "env X", FUNCTIONS)
     assert words in caught.value.message
 
 
-def test_errors_of_hidden_texts_tell_nothing_of_them() -> None:
+def test_template_errors_do_not_reveal_hidden_text() -> None:
     for text in (
         'x{{ "hunter2" 1 }}',
         '{{ env "hunter2" }}',
@@ -79,12 +79,12 @@ def test_errors_of_hidden_texts_tell_nothing_of_them() -> None:
         assert "hunter2" not in caught.value.message
 
 
-def test_what_grows_beyond_measure_is_refused() -> None:
+def test_oversized_template_output_is_refused() -> None:
     with pytest.raises(InvalidArgument, match="larger than"):
         expand('{{config "x"}}' * 100, KNOWN, "config c", {"config": lambda name: "x" * 200_000})
 
 
-def test_the_places_of_a_service() -> None:
+def test_the_service_fields_in_which_templates_are_expanded() -> None:
     volume = VolumeOptions(labels={"of": "{{.Task.ID}}"}, driver_config=Driver(options={"o": "{{.Node.ID}}"}))
     mount = Mount(source="{{.Service.Name}}-{{.Task.Slot}}", target="/{{.Task.Slot}}", volume_options=volume)
     spec = ContainerSpec(image="x", env=["A={{.Task.Slot}}", "B"], hostname="{{.Service.Name}}", mounts=[mount])
@@ -112,7 +112,7 @@ def test_any_text_is_filled_in_or_refused(text: str) -> None:
 
 
 @pytest.mark.parametrize("text", ["{{" * 400_000, " " * 900_000 + "{{- .Task.Slot }}", '{{"' * 300_000])
-def test_large_ones_take_no_time(text: str) -> None:
+def test_large_templates_are_expanded_quickly(text: str) -> None:
     began = time.process_time()
     with suppress(InvalidArgument):
         expand(text, KNOWN, "config x")

@@ -49,7 +49,7 @@ ATTACH = (
 )
 
 
-def test_an_attach_is_cut_behind_its_head() -> None:
+def test_an_attach_request_is_split_after_its_headers() -> None:
     found = hijack.cut(ATTACH + b"typed ahead")
     assert found is not None
     assert found.head_bytes == len(ATTACH)
@@ -173,7 +173,7 @@ class Outer(msgspec.Struct):
     added: Annotated[int | msgspec.UnsetType, since("1.25", until="1.42")] = 3
 
 
-def test_answers_are_turned_down_at_any_depth() -> None:
+def test_nested_responses_are_converted_to_older_api_versions() -> None:
     whole = Outer(one=Inner(), many=[Inner()], named={"new": Inner(), "none": None})
     old, new = {"kept": 0, "gone": 2}, {"kept": 0, "new": 1}
     for version, inner, added in (((1, 24), old, {}), ((1, 29), old, {"added": 3}), ((1, 30), new, {"added": 3})):

@@ -47,7 +47,7 @@ async def test_messages_arrive_as_they_are_sent(ends: tuple[Channel, socket.sock
         struct.pack(">I", 9) + b"short",
     ],
 )
-async def test_what_is_no_message_ends_the_connection(ends: tuple[Channel, socket.socket], sent: bytes) -> None:
+async def test_a_malformed_message_closes_the_connection(ends: tuple[Channel, socket.socket], sent: bytes) -> None:
     line, other = ends
     other.sendall(sent)
     other.shutdown(socket.SHUT_WR)

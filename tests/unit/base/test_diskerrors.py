@@ -22,7 +22,7 @@ def full(path: str | None = None) -> OSError:
     return OSError(errno.ENOSPC, "No space left on device", path)
 
 
-def test_a_full_disk_is_named_with_its_room(home: Path) -> None:
+def test_a_full_disk_error_names_the_free_space(home: Path) -> None:
     for error in (full(), full(str(home / "layers/x")), full("relative")):
         assert diskerrors.describe(error).startswith(f"no space left on {home} (")
         assert diskerrors.describe(error).endswith("B free, see docker system df)")
@@ -34,7 +34,7 @@ def test_a_read_only_and_a_failing_disk(home: Path) -> None:
     assert diskerrors.describe(OSError(errno.EIO, "Input/output error")) == f"disk error on {home}: Input/output error"
 
 
-def test_other_errors_are_none_of_the_disk() -> None:
+def test_other_errors_are_not_classified_as_disk_errors() -> None:
     assert diskerrors.fails(full())
     assert not diskerrors.fails(FileNotFoundError(errno.ENOENT, "No such file"))
     assert not diskerrors.fails(sqlite3.IntegrityError("UNIQUE"))

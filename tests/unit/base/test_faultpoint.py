@@ -16,17 +16,17 @@ ROOT = Path(__file__).resolve().parents[3]
 
 
 @pytest.mark.parametrize("text", ["nowhere", "netns.made:0", "netns.made:x", "netns.made:-1", ":1"])
-def test_what_is_no_point_is_refused_by_the_name_of_the_variable(text: str) -> None:
+def test_an_unknown_fault_point_is_refused_with_the_variables_name(text: str) -> None:
     with pytest.raises(ValueError, match="SHOAL_CRASH_AT"):
         faultpoint.parse(text)
 
 
-def test_a_point_and_how_often() -> None:
+def test_a_fault_point_is_parsed_with_its_count() -> None:
     assert faultpoint.parse("netns.made") == ("netns.made", 1)
     assert faultpoint.parse("netns.made:3") == ("netns.made", 3)
 
 
-def test_unasked_nothing_happens() -> None:
+def test_a_fault_point_does_nothing_unless_enabled() -> None:
     for point in faultpoint.POINTS:
         faultpoint.reach(point)
     faultpoint.reach_records(faultpoint.TABLES, "before")
@@ -35,7 +35,7 @@ def test_unasked_nothing_happens() -> None:
 @pytest.mark.parametrize(
     ("armed", "last"), [("netns.made", "0"), ("netns.made:3", "2"), ("records.volumes.after:2", "1"), ("", "9")]
 )
-def test_it_ends_the_process_there(armed: str, last: str) -> None:
+def test_an_enabled_fault_point_exits_the_process(armed: str, last: str) -> None:
     program = (
         "import sys; from base import faultpoint as f; f.arm(sys.argv[1])\n"
         "for n in range(10): print(n, flush=True); f.reach('netns.made'); f.reach_records(['volumes'], 'after')"
@@ -45,7 +45,7 @@ def test_it_ends_the_process_there(armed: str, last: str) -> None:
     assert done.stdout.split()[-1] == last
 
 
-def test_every_point_stands_somewhere_once() -> None:
+def test_every_fault_point_occurs_once_in_the_source() -> None:
     found = [
         point
         for package in ("manager", "worker")

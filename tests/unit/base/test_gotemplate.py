@@ -58,7 +58,7 @@ DATA = Record(
         ('{{range .Config.Cmd}}{{template "r" .}}{{end}}{{define "r"}}{{$x := .}}{{$x}}{{end}}', "sh-ctrüe"),
     ],
 )  # fmt: skip
-def test_what_templates_make(template: str, text: str) -> None:
+def test_templates_render_the_expected_text(template: str, text: str) -> None:
     assert fill(template, DATA) == text
 
 

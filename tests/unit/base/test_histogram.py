@@ -15,7 +15,7 @@ def test_a_duration_counts_below_the_next_bound() -> None:
     assert durations.total_s == pytest.approx(7.65)
 
 
-def test_what_fails_has_no_duration() -> None:
+def test_a_failed_operation_records_no_duration() -> None:
     durations = DurationHistogram()
     with durations.timed():
         pass

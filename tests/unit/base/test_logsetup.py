@@ -10,7 +10,7 @@ import pytest
 from base import logsetup
 
 
-def test_a_name_begins_no_new_line(capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_name_cannot_inject_a_log_line(capsys: pytest.CaptureFixture[str]) -> None:
     root = logging.getLogger()
     before, level = root.handlers[:], root.level
     try:
@@ -30,7 +30,7 @@ def test_a_name_begins_no_new_line(capsys: pytest.CaptureFixture[str]) -> None:
     assert all(line.startswith("  ") for line in rest)
 
 
-def test_lines_are_objects_if_asked(capsys: pytest.CaptureFixture[str]) -> None:
+def test_log_lines_are_json_on_request(capsys: pytest.CaptureFixture[str]) -> None:
     before = logging.getLogger().handlers[:], logging.getLogger().level
     try:
         logsetup.set_up("info", "json")

@@ -42,7 +42,7 @@ FORMS: dict[str, Callable[[bytes], bytes]] = {
 
 
 @pytest.mark.parametrize("form", FORMS)
-def test_every_form_that_people_save_is_used(tmp_path: Path, issued: tuple[bytes, ...], form: str) -> None:
+def test_all_common_encodings_of_pem_files_are_accepted(tmp_path: Path, issued: tuple[bytes, ...], form: str) -> None:
     ca, certificate, key = tmp_path / "ca", tmp_path / "cert", tmp_path / "key"
     for path, content in zip((ca, certificate, key), issued, strict=True):
         path.write_bytes(FORMS[form](content))
@@ -52,7 +52,7 @@ def test_every_form_that_people_save_is_used(tmp_path: Path, issued: tuple[bytes
     assert len(context.get_ca_certs()) == 1
 
 
-def test_files_put_together_each_with_its_mark(tmp_path: Path, issued: tuple[bytes, ...]) -> None:
+def test_concatenated_files_may_each_have_a_byte_order_mark(tmp_path: Path, issued: tuple[bytes, ...]) -> None:
     """`copy a+b` on Windows: the second mark stands in the middle. One file may hold the certificate and its key."""
     others = [Authority.make() for _ in range(2)]
     for number, authority in enumerate(others):
@@ -66,7 +66,7 @@ def test_files_put_together_each_with_its_mark(tmp_path: Path, issued: tuple[byt
     assert len(context.get_ca_certs()) == 3
 
 
-def test_what_can_not_be_used_is_reported_with_line_and_cause(tmp_path: Path, issued: tuple[bytes, ...]) -> None:
+def test_what_cannot_be_used_is_reported_with_line_and_cause(tmp_path: Path, issued: tuple[bytes, ...]) -> None:
     ca, certificate, key = issued
     der = ssl.PEM_cert_to_DER_cert(ca.decode())
     for content, kind, told in (

@@ -22,7 +22,7 @@ print(json.dumps([sets(open("/proc/self/status").read()), sets(child)]))
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
 @pytest.mark.parametrize("how", ["good", "now"])
-def test_others_are_given_up(how: str) -> None:
+def test_unneeded_capabilities_are_dropped(how: str) -> None:
     told = subprocess.run([sys.executable, "-c", SCRIPT, how], capture_output=True, text=True, check=True).stdout
     own, child = json.loads(told)
     kept = 1 << 5 | 1 << 31

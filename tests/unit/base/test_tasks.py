@@ -11,7 +11,7 @@ from base.locks import KeyedLocks
 from base.supervise import TaskOwner, alongside, to_its_end
 
 
-async def test_one_key_is_taken_in_turn_and_others_do_not_wait() -> None:
+async def test_a_keyed_lock_serializes_one_key_without_blocking_others() -> None:
     locks = KeyedLocks()
     inside: set[str] = set()
     most = 0
@@ -31,7 +31,7 @@ async def test_one_key_is_taken_in_turn_and_others_do_not_wait() -> None:
     assert not locks._locks, "what nobody holds is forgotten"
 
 
-async def test_what_goes_on_during_a_block_ends_with_it() -> None:
+async def test_a_background_task_ends_with_its_with_block() -> None:
     ended: list[str] = []
 
     async def wait() -> None:
@@ -74,7 +74,7 @@ async def test_draining_waits_for_what_comes_meanwhile_and_closing_cancels() -> 
         owner.spawn(refused, name="late")
 
 
-async def test_what_must_not_stay_half_done_comes_to_its_end() -> None:
+async def test_shielded_work_finishes_despite_cancellation() -> None:
     may_end = asyncio.Event()
     steps: list[str] = []
 
@@ -105,7 +105,7 @@ async def test_what_must_not_stay_half_done_comes_to_its_end() -> None:
     assert steps == ["begun", "made", "it removed"]
 
 
-async def test_what_comes_to_its_end_may_fail_or_be_too_late() -> None:
+async def test_shielded_work_propagates_its_failure_or_cancellation() -> None:
     async def fail() -> None:
         await asyncio.sleep(0.01)
         raise ValueError("no")
@@ -119,7 +119,7 @@ async def test_what_comes_to_its_end_may_fail_or_be_too_late() -> None:
         await failing
 
 
-async def test_a_deadline_is_one_also_for_what_comes_to_its_end() -> None:
+async def test_a_deadline_also_applies_to_shielded_work() -> None:
     async def late() -> None:
         async with asyncio.timeout(0.01):
             await to_its_end(asyncio.sleep(0.02))

@@ -11,7 +11,9 @@ from base.tlsclient import without_authorities
 
 
 @pytest.mark.parametrize("set_before", ["", "/etc/own.pem"])
-def test_contexts_of_the_block_know_no_authorities(monkeypatch: pytest.MonkeyPatch, set_before: str) -> None:
+def test_tls_contexts_created_in_the_block_load_no_authorities(
+    monkeypatch: pytest.MonkeyPatch, set_before: str
+) -> None:
     monkeypatch.delenv("SSL_CERT_FILE", raising=False)
     if set_before:
         monkeypatch.setenv("SSL_CERT_FILE", set_before)

@@ -16,6 +16,6 @@ subprocess.run([sys.executable, "-c", dumpable], check=True)
 """
 
 
-def test_only_the_process_itself() -> None:
+def test_only_the_process_itself_becomes_undumpable() -> None:
     done = subprocess.run([sys.executable, "-c", SCRIPT], capture_output=True, text=True, check=True)
     assert done.stdout.split() == ["1", "0", "1"]

@@ -41,7 +41,9 @@ def _ready(parent: int) -> int | None:
 @pytest.mark.parametrize(
     "end", [lambda parent: parent.stdin.close(), lambda parent: parent.send_signal(signal.SIGKILL)], ids=["end", "kill"]
 )
-def test_it_ends_with_its_parent(end: Callable[[subprocess.Popen[bytes]], None], tmp_path: Path) -> None:
+def test_an_unprivileged_child_exits_with_its_parent(
+    end: Callable[[subprocess.Popen[bytes]], None], tmp_path: Path
+) -> None:
     with subprocess.Popen([sys.executable, "-c", PARENT, str(tmp_path)], stdin=subprocess.PIPE) as parent:
         child = until(lambda: _ready(parent.pid), what="the process")
         os.kill(child, signal.SIGSTOP)  # so it can't end by itself

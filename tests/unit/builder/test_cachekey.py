@@ -113,7 +113,7 @@ def hits(found: Mapping[str, Files]) -> list[str]:
 EVERY = ["RUN", "WORKDIR", "mounts", "patterns", "chown", "link", "all", "from", "document"]
 
 
-def test_every_step_is_found(context: Path) -> None:
+def test_every_step_has_a_matching_cache_key(context: Path) -> None:
     assert hits(steps(context)) == EVERY
     assert hits(steps(context, chain="")) == EVERY, "BuildKit knew the base by its manifest"
 
@@ -130,7 +130,7 @@ def test_every_step_is_found(context: Path) -> None:
         ("document", {"text": b"less"}),
     ],
 )
-def test_another_dockerfile_misses(context: Path, first: str, change: dict[str, Any]) -> None:
+def test_another_dockerfile_misses_the_cache(context: Path, first: str, change: dict[str, Any]) -> None:
     assert hits(steps(context, **change)) == EVERY[: EVERY.index(first)]
 
 
@@ -148,12 +148,12 @@ def test_another_dockerfile_misses(context: Path, first: str, change: dict[str, 
         ("all", lambda home: (home / "new").mkdir()),
     ],
 )
-def test_other_files_miss(context: Path, first: str, change: Callable[[Path], object]) -> None:
+def test_other_files_miss_the_cache(context: Path, first: str, change: Callable[[Path], object]) -> None:
     change(context)
     assert hits(steps(context)) == EVERY[: EVERY.index(first)]
 
 
-def test_what_buildkit_can_not_tell_apart_has_no_key(context: Path) -> None:
+def test_what_buildkit_cannot_tell_apart_has_no_key(context: Path) -> None:
     base = cachekey.base_image(CHAIN, [], AMD64)
     assert cachekey.copy(base, [Copied(base, ["/a/x"], "sha256:1")], "/y") == UNKNOWN
     assert cachekey.copy(base, [Copied(UNKNOWN, ["a/x", "b/x"], "sha256:1")], "/y/") == UNKNOWN

@@ -22,7 +22,7 @@ async def opened(root: Path, disk: Pool) -> CacheMounts:
     return caches
 
 
-async def test_sharing(tmp_path: Path, disk: Pool) -> None:
+async def test_sharing_modes_of_cache_mounts(tmp_path: Path, disk: Pool) -> None:
     caches = await opened(tmp_path, disk)
 
     def taken(sharing: str, key: str = "a") -> contextlib.AbstractAsyncContextManager[Path]:
@@ -47,7 +47,7 @@ async def test_sharing(tmp_path: Path, disk: Pool) -> None:
     assert waited == ["first", "second"]
 
 
-async def test_steps_that_share_one_end_at_once(tmp_path: Path, disk: Pool) -> None:
+async def test_steps_that_share_a_cache_mount_can_end_concurrently(tmp_path: Path, disk: Pool) -> None:
     caches = await opened(tmp_path, disk)
 
     async def step(ended: asyncio.Barrier) -> None:
@@ -69,7 +69,7 @@ async def test_steps_that_share_one_end_at_once(tmp_path: Path, disk: Pool) -> N
     assert list(tmp_path.iterdir()) == []
 
 
-async def test_they_outlive_the_daemon(tmp_path: Path, disk: Pool) -> None:
+async def test_cache_mounts_outlive_the_daemon(tmp_path: Path, disk: Pool) -> None:
     caches = await opened(tmp_path, disk)
     async with caches.take("a", "shared", "about", Path.mkdir) as files:
         (files / "data").write_text("12345")
@@ -83,7 +83,7 @@ async def test_they_outlive_the_daemon(tmp_path: Path, disk: Pool) -> None:
     assert list(tmp_path.iterdir()) == []
 
 
-async def test_one_that_can_not_be_made_leaves_nothing(tmp_path: Path, disk: Pool) -> None:
+async def test_a_failed_cache_mount_leaves_nothing(tmp_path: Path, disk: Pool) -> None:
     caches = await opened(tmp_path, disk)
     with pytest.raises(FileNotFoundError):
         async with caches.take("a", "shared", "", lambda path: (path / "x").mkdir()):
@@ -91,7 +91,7 @@ async def test_one_that_can_not_be_made_leaves_nothing(tmp_path: Path, disk: Poo
     assert list(tmp_path.iterdir()) == []
 
 
-def test_places_of_mounts_are_left_out(tmp_path: Path) -> None:
+def test_mount_points_are_left_out_of_the_layer(tmp_path: Path) -> None:
     for place in ("root/.cache/pip", "mnt/a", "run/secrets"):
         (tmp_path / place).mkdir(parents=True)
     (tmp_path / "run/secrets/key").touch()

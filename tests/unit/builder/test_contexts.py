@@ -31,7 +31,7 @@ class Client:
         yield self.files
 
 
-async def test_what_was_got_ahead_is_not_asked_for_again(tmp_path: Path, disk: Pool) -> None:
+async def test_prefetched_files_are_not_requested_again(tmp_path: Path, disk: Pool) -> None:
     (tmp_path / ".dockerignore").write_text("left\n")
     client: Any = Client(tmp_path)
     async with contextlib.AsyncExitStack() as stack:
@@ -41,7 +41,7 @@ async def test_what_was_got_ahead_is_not_asked_for_again(tmp_path: Path, disk: P
     assert client.asked == [([".dockerignore"], ()), (["a"], ["left"])]
 
 
-async def test_a_step_hears_what_went_wrong_ahead(disk: Pool) -> None:
+async def test_a_step_gets_the_error_of_a_failed_prefetch(disk: Pool) -> None:
     client: Any = Client(None)
     async with contextlib.AsyncExitStack() as stack:
         contexts = Contexts(client, stack, disk, ignore="")

@@ -17,7 +17,7 @@ def read(text: str) -> list[tuple[str, tuple[str, ...]]]:
     return [(each.name, each.args) for each in parse(text).instructions]
 
 
-def test_lines() -> None:
+def test_lines_are_parsed() -> None:
     text = '\ufeff# a comment\n\nfrom busybox\nRUN a && \\\n  # within\n\n  b \\\\\nCOPY ["a b", "/c/"]\r\nCMD echo \\'
     assert read(text) == [
         ("FROM", ("busybox",)),
@@ -28,7 +28,7 @@ def test_lines() -> None:
     assert [each.line for each in parse(text).instructions] == [3, 4, 8, 9]
 
 
-def test_directives() -> None:
+def test_directives_are_parsed() -> None:
     found = parse("# syntax=docker/dockerfile:1\n# escape=`\nFROM a\nRUN dir c:\\ `\n  x\n")
     assert found.escape == "`"
     assert found.instructions[1].args == ("dir c:\\   x",)
@@ -51,12 +51,12 @@ def test_directives() -> None:
         ("ARG a=1 b", "ARG", ("a=1", "b"), False),
     ],
 )
-def test_arguments(line: str, name: str, args: tuple[str, ...], json: bool) -> None:
+def test_arguments_are_parsed(line: str, name: str, args: tuple[str, ...], json: bool) -> None:
     (found,) = parse(line).instructions
     assert (found.name, found.args, found.json) == (name, args, json)
 
 
-def test_flags() -> None:
+def test_flags_are_parsed() -> None:
     (copy,) = parse("COPY --from=one --chown=1:2 a b").instructions
     assert (copy.flags, copy.args) == ({"from": "one", "chown": "1:2"}, ("a", "b"))
     (several,) = parse("COPY --link --exclude=a --parents=false --exclude=b c d").instructions
@@ -79,12 +79,12 @@ def test_flags() -> None:
         ("", "file with no instructions"),
     ],
 )  # fmt: skip
-def test_what_is_wrong_is_reported(text: str, told: str) -> None:
+def test_syntax_errors_are_reported(text: str, told: str) -> None:
     with pytest.raises(InvalidArgument, match=re.escape(told)):
         parse(text)
 
 
-def test_triggers_keep_their_words() -> None:
+def test_onbuild_triggers_keep_their_text() -> None:
     (onbuild,) = parse("onbuild  RUN echo $x").instructions
     assert trigger_of(onbuild) == "RUN echo $x"
 
@@ -100,7 +100,7 @@ def test_any_file_is_read_or_refused(lines: list[str]) -> None:
 THREE = "ARG V=1\nFROM a AS First\nRUN x\nFROM b\nFROM c as first\nCMD y\n"
 
 
-def test_stages() -> None:
+def test_stages_are_parsed() -> None:
     todo = plan(parse(THREE), "", {"k": "v", "a": "b"})
     assert [stage.name for stage in todo.stages] == ["first", "", "first"]
     assert [step.text for step in todo.stages[-1].steps] == ["CMD y", "LABEL a=b", "LABEL k=v"]
@@ -119,7 +119,7 @@ def test_stages() -> None:
         ("FROM a\nHEALTHCHECK NONE x\n", "", "takes no arguments"),
     ],
 )  # fmt: skip
-def test_stages_that_can_not_be(text: str, target: str, told: str) -> None:
+def test_invalid_stages_are_refused(text: str, target: str, told: str) -> None:
     with pytest.raises(InvalidArgument, match=re.escape(told)):
         plan(parse(text), target, {})
 

@@ -43,7 +43,7 @@ def after(text: str, **given: str) -> tuple[dict[str, Any], list[str]]:
         ("ARG a=1 b", ["#(nop) ", "ARG a=1 b"]),
     ],
 )  # fmt: skip
-def test_history_says(text: str, said: list[str]) -> None:
+def test_history_entries_describe_their_instructions(text: str, said: list[str]) -> None:
     assert after(text)[1] == said
 
 
@@ -59,7 +59,7 @@ def test_environment_keeps_its_order() -> None:
     assert after("ENV A=1 B=2\nENV A=3 C=$B")[0]["Env"] == ["A=3", "B=2", "C=2"]
 
 
-def test_only_the_container_s_ports_are_exposed() -> None:
+def test_only_the_containers_ports_are_exposed() -> None:
     config, _ = after("EXPOSE 8080:80 127.0.0.1:1:53/udp 10.0.0.1::443 [::1]:90-91:92-93")
     assert list(config["ExposedPorts"]) == ["443/tcp", "53/udp", "80/tcp", "92/tcp", "93/tcp"]
     for wrong in ("x:80", "80:", "80:x"):
@@ -119,7 +119,7 @@ def test_arguments_before_the_first_stage() -> None:
     assert arguments.for_stage(arguments).allowed({})["V"] == "1", "of the stage that it stands on"
 
 
-def test_what_builds_know_of_themselves() -> None:
+def test_predefined_build_arguments() -> None:
     known = automatic(Platform("linux", "amd64"), Platform("linux", "arm", "v7"), "")
     arguments = BuildArguments({"TARGETOS": "mine"}, known)
     assert arguments.meta_value("TARGETPLATFORM") == "linux/arm/v7"
@@ -143,7 +143,7 @@ def test_what_builds_know_of_themselves() -> None:
         ('RUN ["a", "b"]', ["a", "b"], ""),
     ],
 )
-def test_scripts(text: str, command: list[str], file: str) -> None:
+def test_a_run_instruction_gives_its_command_and_script_file(text: str, command: list[str], file: str) -> None:
     found = script_of(parse(text).instructions[0], defaults())
     assert (found.command, found.file) == (command, file)
 
@@ -164,12 +164,12 @@ def test_a_health_check_keeps_what_it_does_not_say() -> None:
     [("EXPOSE x", "Invalid containerPort: x"), ("EXPOSE 80/x", "Invalid proto: x"), ("STOPSIGNAL NO", "invalid signal"),
      ("VOLUME $none", "can not be an empty string")],
 )  # fmt: skip
-def test_values_that_can_not_be(text: str, told: str) -> None:
+def test_invalid_instruction_values_are_refused(text: str, told: str) -> None:
     with pytest.raises(InvalidArgument, match=told):
         after(text)
 
 
-def test_changes_are_a_choice_of_instructions() -> None:
+def test_commit_changes_allow_only_some_instructions() -> None:
     assert apply_changes({"Env": ["A=1"]}, ["ENV B=$A", "CMD x"]) == {
         "Env": ["A=1", "B=1"],
         "Cmd": ["/bin/sh", "-c", "x"],
@@ -207,18 +207,18 @@ def test_the_cache_finds_the_newest_of_the_same_step() -> None:
     [("5s", 5_000_000_000, "5s"), ("1h0m0.5s", 3_600_500_000_000, "1h0m0.5s"), ("300ms", 300_000_000, "300ms"),
      ("1.5m", 90_000_000_000, "1m30s"), ("0", 0, "0s"), ("2us", 2_000, "2µs")],
 )  # fmt: skip
-def test_durations(text: str, ns: int, shown: str) -> None:
+def test_durations_are_parsed(text: str, ns: int, shown: str) -> None:
     assert parse_duration(text) == ns
     assert duration(ns) == shown
 
 
 @pytest.mark.parametrize("text", ["", "5", "s", "1s2", "-", "1 s"])
-def test_no_durations(text: str) -> None:
+def test_invalid_durations_are_refused(text: str) -> None:
     with pytest.raises(ValueError, match="invalid duration"):
         parse_duration(text)
 
 
-def test_runes() -> None:
+def test_characters_are_quoted_like_go_runes() -> None:
     assert [rune(number) for number in (0, 3, 10, 48, 127)] == [r"'\x00'", r"'\x03'", r"'\n'", "'0'", r"'\x7f'"]
 
 
@@ -232,7 +232,7 @@ def test_runes() -> None:
         (["Dockerfile", ".dockerignore"], ["Dockerfile", ".dockerignore"], ["x"]),
     ],
 )  # fmt: skip
-def test_ignored(lines: list[str], left_out: list[str], kept: list[str]) -> None:
+def test_dockerignore_patterns_exclude_paths(lines: list[str], left_out: list[str], kept: list[str]) -> None:
     ignored = Ignored(lines)
     assert [path for path in left_out if not ignored(path)] == []
     assert [path for path in kept if ignored(path)] == []

@@ -42,20 +42,20 @@ async def nobody(name: str) -> AsyncIterator[Path]:
         ("https://host/repo.git?ref=dev", "dev", ""),
     ],
 )
-def test_addresses(remote: str, ref: str, directory: str) -> None:
+def test_addresses_are_parsed(remote: str, ref: str, directory: str) -> None:
     assert git.is_git(remote)
     assert git.parse(remote) == git.GitSource("https://host/repo.git", ref, directory)
 
 
 @pytest.mark.parametrize("query", ["branch=a&tag=b", "branch=a#b", "colour=red", "branch=--x y"])
-def test_what_is_no_address(query: str) -> None:
+def test_invalid_git_addresses(query: str) -> None:
     with pytest.raises(InvalidArgument):
         git.parse(f"https://host/repo.git?{query}")
 
 
 @pytest.mark.skipif(SSH is None, reason="needs ssh")
 @pytest.mark.parametrize(("provided", "socket"), [(agent, "/client/default"), (nobody, ""), (None, "")])
-async def test_ssh_gets_no_keys_but_those_of_the_client_s_agent(
+async def test_ssh_gets_no_keys_but_those_of_the_clients_agent(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, provided: git.Agent | None, socket: str
 ) -> None:
     (tmp_path / "ssh").write_text(RECORD.format(ssh=SSH, told=tmp_path / "files/told"))

@@ -151,7 +151,7 @@ def test_a_dockerfile_beyond_a_limit_is_refused(form, count, refusal):
 @pytest.mark.parametrize(
     "form", ["EXPOSE« 1-1§»", "LABEL« a§=1»\n«LABEL b=1\n»", "«ENV a§=$v\n»", "ENV« a§=1»\nLABEL« b=$u§»"]
 )
-def test_work_that_is_not_proportional_to_the_text_is_paid_for(form):
+def test_expensive_evaluation_counts_against_the_budget(form):
     text = "FROM a\n" + generate(form, 600)
     with pytest.raises(InvalidArgument, match="too complex"):
         analyze(text, Budget(steps=50_000))

@@ -21,7 +21,7 @@ from worker.engine.builder.dockerfile.stages import plan
 FILE, DIRECTORY = stat.S_IFREG, stat.S_IFDIR
 
 
-def test_documents() -> None:
+def test_heredocs_are_parsed() -> None:
     text = "FROM a\nCOPY <<one.txt <<-'two' \\\n  /d/\nx $A\n# no comment\n\none.txt\n\ty\n\t two\n\ttwo\nRUN last\n"
     _, copy, last = parse(text).instructions
     assert copy.args == ("<<one.txt", "<<-'two'", "/d/")
@@ -34,11 +34,11 @@ def test_documents() -> None:
 @pytest.mark.parametrize(
     "line", ["RUN cat <<<x", "CMD <<EOF", "RUN echo 1 <<", "RUN echo '<<EOF'", 'RUN ["cat", "<<E"]']
 )
-def test_what_is_no_document(line: str) -> None:
+def test_text_that_is_not_a_heredoc(line: str) -> None:
     assert [each.documents for each in parse(f"{line}\nUSER x").instructions] == [(), ()]
 
 
-def test_triggers_keep_their_documents() -> None:
+def test_triggers_keep_their_heredocs() -> None:
     (found,) = parse("ONBUILD RUN <<E\necho $1\nE").instructions
     assert trigger_of(found) == "RUN <<E\necho $1\nE"
     trigger = parse_trigger(trigger_of(found), 7)
@@ -53,7 +53,7 @@ def test_the_line_to_blame_is_known() -> None:
 
 
 @given(st.lists(st.text(alphabet="ab\t $'\"\\", max_size=6), max_size=6))
-def test_a_document_is_taken_as_it_is(lines: list[str]) -> None:
+def test_a_heredoc_is_kept_verbatim(lines: list[str]) -> None:
     text = "".join(f"{line}\n" for line in lines)
     run, user = parse(f"RUN <<END\n{text}END\nUSER x").instructions
     assert (run.documents[0].text, user.name) == (text, "USER")
@@ -69,17 +69,17 @@ def test_a_document_is_taken_as_it_is(lines: list[str]) -> None:
         ("a=rx", DIRECTORY | 0o2777, 0o2555), ("u=rw,u+x-w", FILE | 0o000, 0o500),
     ],
 )  # fmt: skip
-def test_permissions(text: str, before: int, after: int) -> None:
+def test_permissions_are_parsed(text: str, before: int, after: int) -> None:
     assert oct(parse_mode(text)(before)) == oct(after)
 
 
 @pytest.mark.parametrize("text", ["", "8", "77777", "u", "u=q", "755,u+x", "u+x,"])
-def test_what_are_no_permissions(text: str) -> None:
+def test_invalid_permissions_are_refused(text: str) -> None:
     with pytest.raises(InvalidArgument, match="invalid chmod parameter"):
         parse_mode(text)
 
 
-def test_mounts() -> None:
+def test_mounts_are_parsed() -> None:
     texts = [
         "target=src,source=a", "type=cache,dst=/c,id=x,sharing=locked,mode=0700,uid=5,ro", "type=secret,id=s,required",
         "type=secret,id=t,env=T,ro", "type=secret,target=/etc/key", "type=ssh,readonly", "type=ssh,id=two",
@@ -109,7 +109,7 @@ def test_mounts() -> None:
         ("type=cache,target=/x,mode=9", "invalid value 9 for mode"), ('"target=/x', "invalid mount"),
     ],
 )  # fmt: skip
-def test_what_is_no_mount(text: str, told: str) -> None:
+def test_invalid_mounts_are_refused(text: str, told: str) -> None:
     with pytest.raises(InvalidArgument, match=re.escape(told)):
         parse_mounts([text], "/", str)
 
@@ -125,7 +125,7 @@ def test_the_last_mount_of_a_target_counts() -> None:
     assert [(mount.kind, mount.target, mount.env) for mount in mounts] == [("secret", "", "KEY"), ("tmpfs", "/x", "")]
 
 
-def test_what_stages_need() -> None:
+def test_dependencies_of_stages() -> None:
     lines = (
         "ARG BASE=base", "FROM a AS base", "COPY ./one/ two* /x/", "FROM a AS unused", "COPY . .", "FROM a AS lib",
         "RUN --mount=source=three,target=/x true", "FROM ${BASE}", "COPY --from=lib /x /x", "ADD http://x/y <<E /z/",
@@ -151,7 +151,7 @@ def linted(text: str) -> list[Finding]:
     return checks_of(parsed, {}).select([*lint(parsed, todo.stages), *shell_forms(todo)])
 
 
-def test_what_the_author_may_want_to_know() -> None:
+def test_dockerfile_warnings() -> None:
     lines = (
         "ARG API_TOKEN", "FROM a AS One", "from b as two", "FROM c AS two", "MAINTAINER me", "ENV old way",
         "ENV PUBLIC_KEY=1 MY_PASSWORD=2", "CMD first", 'CMD ["second"]', "ENTRYPOINT run",

@@ -48,7 +48,7 @@ def upper(tmp_path: Path) -> Path:
     return top
 
 
-def test_a_layer_comes_back_as_it_was(upper: Path, tmp_path: Path) -> None:
+def test_a_layer_survives_a_round_trip(upper: Path, tmp_path: Path) -> None:
     raw, entries = layer_of(upper)
     assert entries == 9
     assert layer_of(upper)[0] == raw, "the same content is the same layer"
@@ -100,7 +100,7 @@ def put(roots: tuple[int, int, Path], text: str, destination: str, owner: tuple[
         copying.copy(source, roots[1], destination, copying.FileAttrs(owner))
 
 
-def test_copy(roots: tuple[int, int, Path]) -> None:
+def test_copy_puts_files_into_a_layer(roots: tuple[int, int, Path]) -> None:
     root = roots[2]
     put(roots, "one.txt", "/a/b/file", (5, 6))
     assert (root / "a/b/file").read_text() == "1"
@@ -115,7 +115,7 @@ def test_copy(roots: tuple[int, int, Path]) -> None:
     assert (root / "real/two").read_text() == "2"
 
 
-def test_names_of_one_file_stay_so(roots: tuple[int, int, Path], tmp_path: Path) -> None:
+def test_hard_links_are_preserved(roots: tuple[int, int, Path], tmp_path: Path) -> None:
     os.link(tmp_path / "context/one.txt", tmp_path / "context/dir/below/again")
     (roots[2] / "new/dir/below").mkdir(parents=True)
     (roots[2] / "new/dir/below/again").write_text("former")
@@ -125,13 +125,13 @@ def test_names_of_one_file_stay_so(roots: tuple[int, int, Path], tmp_path: Path)
 
 
 @pytest.mark.parametrize("text", ["../context/one.txt", "..", "dir/../../x"])
-def test_no_source_lies_outside(roots: tuple[int, int, Path], text: str) -> None:
+def test_a_source_cannot_be_outside_the_context(roots: tuple[int, int, Path], text: str) -> None:
     with pytest.raises(InvalidArgument, match="forbidden path outside the build context"):
         put(roots, text, "/x")
 
 
 @pytest.mark.parametrize("text", ["out/passwd", "nothing", "dir/link"])
-def test_links_of_the_context_end_in_it(roots: tuple[int, int, Path], text: str) -> None:
+def test_symlinks_resolve_within_the_context(roots: tuple[int, int, Path], text: str) -> None:
     with pytest.raises(InvalidArgument, match="file not found in build context"):
         put(roots, text, "/x")
     assert not (roots[2] / "x").exists()

@@ -72,7 +72,7 @@ def put(home: Path, source: Source, base: dict[str, str], aside: Staging | None)
 
 
 @given(TREES, TREES, st.booleans())
-def test_aside_or_in_place_is_the_same(files: dict[str, str], base: dict[str, str], lent: bool) -> None:
+def test_staged_and_direct_copies_give_the_same_tree(files: dict[str, str], base: dict[str, str], lent: bool) -> None:
     with tempfile.TemporaryDirectory() as name:
         home = Path(name)
         plant(home / "files", files)
@@ -88,7 +88,7 @@ def test_aside_or_in_place_is_the_same(files: dict[str, str], base: dict[str, st
             os.close(origin)
 
 
-def test_a_file_is_lent_only_as_it_is(tmp_path: Path) -> None:
+def test_a_file_is_shared_with_the_context_only_if_it_needs_no_change(tmp_path: Path) -> None:
     plant(tmp_path / "files", {"a": "one", "b": "two"})
     os.chown(tmp_path / "files/b", 7, 7)
     aside = Staging(tmp_path / "aside")

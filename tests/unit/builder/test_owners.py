@@ -28,7 +28,7 @@ PASSWD, GROUPS = "root:x:0:0::/:\napp:x:5:6::/:\n", "root:x:0:\nteam:x:9:\n"
         ("99999999999", (0, 0), ["99999999999"]),
     ],
 )
-def test_names_and_numbers(chown: str, owner: tuple[int, int], unknown: list[str]) -> None:
+def test_owners_are_resolved_by_name_and_id(chown: str, owner: tuple[int, int], unknown: list[str]) -> None:
     assert owner_by(chown, PASSWD, GROUPS) == (owner, unknown)
 
 

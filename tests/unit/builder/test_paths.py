@@ -54,7 +54,7 @@ def root(tmp_path: Path) -> Iterator[int]:
         ("/new/er", "new/er"),
     ],
 )
-def test_a_link_that_leads_nowhere_gets_its_target(root: int, tmp_path: Path, path: str, made: str) -> None:
+def test_the_target_of_a_dangling_symlink_is_created(root: int, tmp_path: Path, path: str, made: str) -> None:
     for _ in range(2):
         make_directories(root, path, (5, 6))
         found = os.stat(tmp_path / "root" / made)
@@ -62,13 +62,13 @@ def test_a_link_that_leads_nowhere_gets_its_target(root: int, tmp_path: Path, pa
 
 
 @pytest.mark.parametrize("path", ["/file", "/file/x", "/through", "/loop", "/loop/x", "/" + "n" * 300, "/nul\0"])
-def test_what_can_not_be_a_directory_is_refused(root: int, path: str) -> None:
+def test_what_cannot_be_a_directory_is_refused(root: int, path: str) -> None:
     with pytest.raises(InvalidArgument, match="cannot make directory"):
         make_directories(root, path, (0, 0))
 
 
 @pytest.mark.parametrize(("archived", "owner"), [(None, (5, 6)), ((7, 8), (7, 8))])
-def test_owners_of_an_archive_s_files(
+def test_owners_of_an_archives_files(
     root: int, tmp_path_factory: pytest.TempPathFactory, archived: tuple[int, int] | None, owner: tuple[int, int]
 ) -> None:
     home = tmp_path_factory.mktemp("context")
@@ -101,9 +101,7 @@ def test_a_name_with_a_nul_is_refused(root: int) -> None:
         ("/files/?id=7", "", "123"),
     ],
 )
-async def test_a_download_is_called_what_it_was_asked_for_as(
-    tmp_path: Path, asked: str, header: str, name: str
-) -> None:
+async def test_a_download_is_named_after_the_requested_url(tmp_path: Path, asked: str, header: str, name: str) -> None:
     async def redirect(_request: web.Request) -> web.StreamResponse:
         raise web.HTTPFound("/blob/123")
 

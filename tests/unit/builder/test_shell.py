@@ -29,7 +29,7 @@ ENV = {"A": "1", "B": "two words", "EMPTY": "", "P": "/x/z.tar.gz", "STAR": "*s"
         ("$", "$"), ("a$", "a$"), ("$$A", "A"), ("'it'\"s\"", "its"), ("", ""),
     ],
 )  # fmt: skip
-def test_expand(text: str, value: str) -> None:
+def test_variables_are_expanded(text: str, value: str) -> None:
     assert shell.expand(text, ENV.get) == value
 
 
@@ -40,7 +40,7 @@ def test_expand(text: str, value: str) -> None:
         ("a$B c", ["atwo", "words", "c"]), ("'a b' c", ["a b", "c"]),
     ],
 )  # fmt: skip
-def test_split(text: str, found: list[str]) -> None:
+def test_words_are_split(text: str, found: list[str]) -> None:
     assert shell.split(text, ENV.get) == found
 
 
@@ -51,13 +51,13 @@ def test_split(text: str, found: list[str]) -> None:
      ("${EMPTY:?}", "not allowed to be unset"), (r"${A#\1}", "invalid escape"), ("${A/1}", "matching /"),
      ("${", "missing '}'"), ("${}", "bad substitution")],
 )  # fmt: skip
-def test_what_can_not_be_read_is_named(text: str, told: str) -> None:
+def test_what_cannot_be_read_is_named(text: str, told: str) -> None:
     with pytest.raises(InvalidArgument, match="failed to process") as caught:
         shell.expand(text, ENV.get)
     assert told in caught.value.message
 
 
-def test_documents_are_filled() -> None:
+def test_variables_in_heredocs_are_expanded() -> None:
     text = "$A '${A}' \"$B\" \\$A \\\\ `x` $(x)"
     assert shell.fill(text, ENV.get) == "1 '1' \"two words\" $A \\ `x` $(x)"
 
@@ -94,6 +94,6 @@ def test_any_text_is_read_or_refused(text: str) -> None:
 
 
 @given(st.text(alphabet=st.characters(blacklist_characters="'\"\\$", blacklist_categories=["Cs"])))
-def test_text_without_marks_stands_for_itself(text: str) -> None:
+def test_text_without_special_characters_is_unchanged(text: str) -> None:
     assert shell.expand(text, {}.get) == text
     assert words_of(text) == text.split()

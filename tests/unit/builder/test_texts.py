@@ -20,20 +20,20 @@ def saved(directory: Path, content: bytes, name: str = "Dockerfile") -> Path:
 
 @pytest.mark.parametrize("end", ["\n", "\r\n"])
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
-def test_a_dockerfile_in_any_form_says_the_same(tmp_path: Path, encoding: str, end: str) -> None:
+def test_a_dockerfile_means_the_same_in_any_encoding(tmp_path: Path, encoding: str, end: str) -> None:
     """PowerShell's `>` writes UTF-16, old editors of Windows a byte order mark."""
     _, text = read_dockerfile(saved(tmp_path, TEXT.replace("\n", end).encode(encoding)), "")
     assert parse(text) == parse(TEXT)
 
 
-def test_lines_of_old_macs() -> None:
+def test_carriage_return_line_endings() -> None:
     """A carriage return alone ends lines where nothing else does; elsewhere it is a blank."""
     plain = "FROM busybox\nCMD ls\n"
     assert parse(plain.replace("\n", "\r")) == parse(plain)
     assert parse("FROM\rbusybox\nCMD ls\n").instructions[0].args == ("busybox",)
 
 
-def test_a_code_page_of_old_is_passed_over_in_comments_and_else_told_with_its_line(tmp_path: Path) -> None:
+def test_a_legacy_encoding_is_ignored_in_comments_and_otherwise_reported_with_its_line(tmp_path: Path) -> None:
     _, text = read_dockerfile(saved(tmp_path, "FROM busybox\n  # créé ici\nCMD ls\n".encode("latin-1")), "")
     assert [each.name for each in parse(text).instructions] == ["FROM", "CMD"]
     saved(tmp_path, "# Zoë\nFROM busybox\nLABEL by=Zoë\n".encode("latin-1"))

@@ -27,7 +27,7 @@ def test_variables_without_a_value() -> None:
     assert told("COPY <<EOF /", "$X", "EOF") == ["UndefinedVar: Usage of undefined variable '$X' (line 2)"]
 
 
-def test_a_relative_directory_stands_on_the_base_image() -> None:
+def test_a_relative_workdir_depends_on_the_base_image() -> None:
     (found,) = told("WORKDIR a", "WORKDIR b")
     assert found.startswith('WorkdirRelativePath: Relative workdir "a" can have unexpected results')
     assert told("WORKDIR /a", "WORKDIR b") == []
@@ -44,7 +44,7 @@ def test_a_relative_directory_stands_on_the_base_image() -> None:
         ("RUN --mount=from=two,target=/x true", 'cannot mount from stage "two" to "/x"'),
     ],
 )
-def test_a_step_that_can_not_be(step: str, why: str) -> None:
+def test_an_invalid_step_is_reported(step: str, why: str) -> None:
     with pytest.raises(BadLine) as raised:
         told("RUN make", step, "FROM b AS two")
     assert why in raised.value.message

@@ -168,7 +168,7 @@ async def test_the_next_build_takes_the_directory_over(source: Path, tmp_path: P
     assert [record.usage_count for record in await trees.records()] == [2]
 
 
-async def test_one_that_others_drive_out_while_it_comes_serves_its_build(
+async def test_a_directory_evicted_during_its_transfer_still_serves_its_build(
     source: Path, trees: Trees, disk: Pool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("worker.engine.buildkit.filesync.trees.KEPT_MAX", 1)
@@ -234,7 +234,7 @@ def test_names_that_lead_elsewhere_are_refused(tmp_path: Path, entries: list[Sta
     assert [path.name for path in tmp_path.iterdir()] == ["root"]
 
 
-async def test_what_a_client_may_send_wrongly(tmp_path: Path, disk: Pool) -> None:
+async def test_malformed_client_messages(tmp_path: Path, disk: Pool) -> None:
     async def received(*packets: Packet | None) -> None:
         here, there = ends()
         root = tmp_path / os.urandom(4).hex()
@@ -261,7 +261,7 @@ async def test_what_a_client_may_send_wrongly(tmp_path: Path, disk: Pool) -> Non
     await received(whole, Packet(), Packet(type=DATA, data=b"x"), Packet(type=DATA), Packet(type=4 - 1), None)
 
 
-def test_modes_are_gos() -> None:
+def test_file_modes_use_the_encoding_of_go() -> None:
     for mode in (0o100644, 0o104755, 0o041777, 0o120777, 0o020600, 0o060600, 0o010600, 0o042755):
         there = modes.to_go(mode)
         assert modes.permissions(there) == stat.S_IMODE(mode)

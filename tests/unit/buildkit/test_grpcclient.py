@@ -122,7 +122,7 @@ async def test_calls_side_by_side_and_one_that_nobody_reads(connection: Connecti
     ("code", "kind"),
     [("not_found", NotFound), ("unimplemented", NotSupported), ("cancelled", Cancelled), ("internal", Upstream)],
 )
-async def test_errors_come_in_the_clients_words(connection: Connection, code: str, kind: type[Exception]) -> None:
+async def test_errors_come_in_the_clients_wording(connection: Connection, code: str, kind: type[Exception]) -> None:
     with pytest.raises(kind, match="gone" if kind is Cancelled else "no: 100 % so é"):
         async with (
             asyncio.timeout(DEADLINE_S),
@@ -131,7 +131,7 @@ async def test_errors_come_in_the_clients_words(connection: Connection, code: st
             await call.receive()
 
 
-async def test_a_method_that_there_is_not(connection: Connection) -> None:
+async def test_an_unknown_method_fails(connection: Connection) -> None:
     async with asyncio.timeout(DEADLINE_S), connection.call("/t/none", BytesMessage) as call:
         await call.send(BytesMessage(), last=True)
         with pytest.raises(NotSupported):
@@ -209,7 +209,7 @@ async def test_a_setting_is_acknowledged_before_use_is_made_of_it() -> None:
         b"\x00\x00\x01\x01\x00\x00\x00\x00\x01\x82" + b"\x00\x00\x00\x00\x00\x00\x00\x00\x01",  # headers broken off
     ],
 )
-def test_what_is_no_protocol_ends_the_connection(data: bytes) -> None:
+def test_a_protocol_violation_closes_the_connection(data: bytes) -> None:
     state = Frames()
     state.open(http2.request("/t/echo", []))
     with pytest.raises(Broken):

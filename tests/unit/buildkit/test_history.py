@@ -33,7 +33,7 @@ async def records(kept: History, ref: str = "", limit: int = 0) -> list[HistoryR
     return [event.record async for event in kept.listen(request) if event.record is not None]
 
 
-async def test_how_a_build_went() -> None:
+async def test_the_history_records_a_builds_outcome() -> None:
     kept, now = History(SystemClock()), Timestamp(seconds=1)
     steps = [Vertex(digest="a", completed=now, cached=True), Vertex(digest="b")]
 

@@ -24,7 +24,7 @@ def test_findings_and_their_lines() -> None:
     assert said["result.statuscode"] == b"1"
 
 
-def test_nothing_to_say() -> None:
+def test_a_clean_dockerfile_has_no_findings() -> None:
     for data in (b"FROM busybox\n", b"# check=skip=all\nFROM busybox\nMAINTAINER me\n"):
         said = check(SourceInfo(filename="Dockerfile", data=data), BuildRequest())
         assert (json.loads(said["result.json"])["warnings"], said["result.statuscode"]) == ([], b"0")
@@ -32,7 +32,7 @@ def test_nothing_to_say() -> None:
     assert check(SourceInfo(data=b"FROM busybox\nMAINTAINER me\n"), asked)["result.statuscode"] == b"0"
 
 
-def test_what_can_not_be_built() -> None:
+def test_lint_of_an_invalid_dockerfile() -> None:
     with pytest.raises(BuildFailed) as caught:
         check(SourceInfo(data=b"FROM busybox\nODD\n"), BuildRequest())
     assert caught.value.first == 2

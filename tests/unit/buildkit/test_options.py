@@ -45,7 +45,7 @@ def test_where_files_come_from() -> None:
     assert locations(context="https://x/y.git", dockerfilekey="dockerfile") == ("https://x/y.git", "dockerfile")
 
 
-def test_what_names_stand_for() -> None:
+def test_named_contexts_are_parsed() -> None:
     options = {
         "context:image": "docker-image://busybox:1",
         "context:files": "local:files-1",
@@ -57,7 +57,7 @@ def test_what_names_stand_for() -> None:
     assert (asked.locations["files"], asked.locations["web"]) == ("files-1", "https://x/y.git")
 
 
-def test_several_platforms() -> None:
+def test_build_options_for_several_platforms() -> None:
     options = {
         "platform": "linux/amd64,linux/arm64",
         "context:built::linux/amd64": "input:a",
@@ -72,7 +72,7 @@ def test_several_platforms() -> None:
     assert read(FRONTEND, {"platform": "linux/arm64"}, {}).platform == "linux/arm64"
 
 
-def test_caches() -> None:
+def test_build_options_for_caches() -> None:
     kinds = {
         "registry": {"ref": "user/app"},
         "gha": {"scope": "a"},
@@ -103,7 +103,7 @@ def test_caches() -> None:
         ({"force-network-mode": "bridge"}, InvalidArgument),
     ],
 )
-def test_refusals(options: dict[str, str], kind: type[ShoalError]) -> None:
+def test_invalid_build_options_are_refused(options: dict[str, str], kind: type[ShoalError]) -> None:
     with pytest.raises(kind):
         read(FRONTEND, options, {})
 
@@ -125,14 +125,14 @@ def test_refusals_of_a_query(request_: BuildRequest, kind: type[ShoalError]) -> 
         check(request_)
 
 
-def test_frontends() -> None:
+def test_build_options_for_frontends() -> None:
     assert read(GATEWAY, {"source": "docker/dockerfile:1"}, {}).dockerfile == ""
     for frontend, options in ((GATEWAY, {"source": "some/frontend"}), (GATEWAY, {}), ("other.v0", {}), ("", {})):
         with pytest.raises(NotSupported):
             read(frontend, options, {})
 
 
-def test_an_image_as_a_graph() -> None:
+def test_an_image_id_survives_a_round_trip_through_llb() -> None:
     graph = definition_of("sha256:1")
     assert len(graph.ops) == len(graph.metadata) == 2
     assert image_of(graph) == "sha256:1"

@@ -42,7 +42,7 @@ def lines(entries: list[dict[str, Any]]) -> list[tuple[Any, ...]]:
     ]
 
 
-def test_targets() -> None:
+def test_the_outline_lists_targets() -> None:
     result = targets(SourceInfo(data=TEXT), BuildRequest(target="tool"))
     assert lines(said(result)["targets"]) == [
         (3, "tool", "has the compiler", "busybox", "$BUILDPLATFORM"),
@@ -54,7 +54,7 @@ def test_targets() -> None:
     ]  # fmt: skip
 
 
-def test_what_a_target_takes() -> None:
+def test_the_outline_lists_the_inputs_of_a_target() -> None:
     result = outline(SourceInfo(data=TEXT), BuildRequest(build_args={"GIVEN": "yes"}))
     found = said(result)
     assert lines(found["args"]) == [
@@ -68,7 +68,7 @@ def test_what_a_target_takes() -> None:
     assert said(outline(SourceInfo(data=TEXT), BuildRequest(target="unneeded")))["name"] == "unneeded"
 
 
-def test_what_can_not_be_described() -> None:
+def test_outline_of_an_invalid_dockerfile() -> None:
     for answer in (outline, targets):
         with pytest.raises(BuildFailed) as caught:
             answer(SourceInfo(data=b"FROM busybox\nODD\n"), BuildRequest())

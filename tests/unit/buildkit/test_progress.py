@@ -20,7 +20,7 @@ async def told(progress: Progress) -> list[StatusResponse]:
     return found
 
 
-async def test_a_step_from_begin_to_end() -> None:
+async def test_progress_of_a_step_from_start_to_end() -> None:
     progress = Progress(SystemClock())
     waiting = asyncio.get_running_loop().create_task(progress.fetch())
     await asyncio.sleep(0)
@@ -43,7 +43,7 @@ async def test_a_step_from_begin_to_end() -> None:
     assert [each.current for each in news.statuses] == [4]
 
 
-async def test_much_output() -> None:
+async def test_progress_with_large_output() -> None:
     progress = Progress(SystemClock())
     step = progress.begin("one")
     written = b"x" * (3 * MESSAGE_BYTES_MAX + 5)
@@ -57,7 +57,7 @@ async def test_much_output() -> None:
     assert [bool(news.vertexes) for news in messages] == [True, *[False] * (len(messages) - 2), True]
 
 
-async def test_a_client_that_takes_nothing() -> None:
+async def test_progress_with_a_client_that_does_not_read() -> None:
     progress = Progress(SystemClock())
     step = progress.begin("one")
     for _ in range(100):

@@ -60,11 +60,11 @@ def told(wish: ProvenanceOptions, story: BuildMetadata = STORY) -> dict[str, Any
         ({"attest:sbom": "type=sbom,generator=own"}, ProvenanceOptions(scanner="own")),
     ],
 )
-def test_requests(options: dict[str, str], found: ProvenanceOptions) -> None:
+def test_provenance_requests(options: dict[str, str], found: ProvenanceOptions) -> None:
     assert parse_options(options) == found
 
 
-def test_the_short_form_keeps_arguments_and_secrets_to_itself() -> None:
+def test_minimal_provenance_omits_arguments_and_secrets() -> None:
     short, whole = (
         told(ProvenanceOptions(provenance=True, whole=each))["invocation"]["parameters"] for each in (False, True)
     )
@@ -74,7 +74,7 @@ def test_the_short_form_keeps_arguments_and_secrets_to_itself() -> None:
     assert whole["secrets"] == [{"id": "key"}, {"id": "maybe", "optional": True}]
 
 
-def test_both_versions_tell_the_same() -> None:
+def test_both_provenance_versions_have_the_same_facts() -> None:
     old, new = (told(ProvenanceOptions(provenance=True, version=each)) for each in ("v0.2", "v1"))
     assert old["materials"] == new["buildDefinition"]["resolvedDependencies"] == [BASE.as_json()]
     assert old["metadata"]["buildStartedOn"] == new["runDetails"]["metadata"]["startedOn"] == "1970-01-01T00:00:01Z"

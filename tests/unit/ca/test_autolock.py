@@ -21,7 +21,7 @@ def secrets(directory: Path, sealer: KeySealer) -> tuple[IdentityStore, RaftKeys
 
 
 @pytest.mark.promise("1.25/swarm.init.body.Spec.EncryptionConfig")
-def test_what_is_locked_opens_by_its_key_alone(tmp_path: Path) -> None:
+def test_locked_files_open_only_with_their_key(tmp_path: Path) -> None:
     sealer, first, second = KeySealer(tmp_path), new_unlock_key(), new_unlock_key()
     identities, keys = secrets(tmp_path, sealer)
     assert sealer.lock(first)
@@ -63,7 +63,7 @@ def test_a_lock_that_is_taken_away_leaves_plain_files(tmp_path: Path) -> None:
     assert RaftKeys(tmp_path, SystemClock(), log_exists=True, sealer=fresh)
 
 
-def test_a_lock_that_sealed_nothing_yet_hinders_nobody(tmp_path: Path) -> None:
+def test_a_lock_without_encrypted_files_needs_no_unlock(tmp_path: Path) -> None:
     sealer = KeySealer(tmp_path)
     identities, _ = secrets(tmp_path, sealer)
     identities.save(IDENTITY)

@@ -128,7 +128,7 @@ def test_only_the_public_key_of_a_request_is_read_and_it_must_be_proven() -> Non
 # --- who may say what ----------------------------------------------------------------------------------------------
 
 
-def test_true_certificates_are_believed() -> None:
+def test_valid_certificates_are_accepted() -> None:
     check(node())
     check(node(role="manager"))
     check(joiner(CLUSTER.join_tokens.worker, "worker"))
@@ -137,26 +137,26 @@ def test_true_certificates_are_believed() -> None:
 
 @pytest.mark.parametrize("unit", ["swarm-manager", "swarm-worker", "swarm-join-manager", "", "root"])
 @pytest.mark.parametrize("issuer", ["shoal join worker", "shoal join manager", "swarm-ca"])
-def test_a_worker_token_makes_nothing_but_worker_joiners(unit: str, issuer: str) -> None:
+def test_a_worker_token_lets_only_workers_join(unit: str, issuer: str) -> None:
     token = parse_token(CLUSTER.join_tokens.worker)
     signer = certs.join_authority_key(token.secret, token.digest, "worker")
     with pytest.raises(Unauthorized):
         check(forged(signer, unit or "none", issuer))
 
 
-def test_a_worker_secret_under_the_managers_label_is_nothing() -> None:
+def test_a_worker_secret_labeled_as_a_managers_is_refused() -> None:
     with pytest.raises(Unauthorized):
         check(joiner(CLUSTER.join_tokens.worker, "manager"))
     with pytest.raises(Unauthorized):
         check(joiner(CLUSTER.join_tokens.worker, "worker", label="manager"))
 
 
-def test_another_root_of_the_same_name_is_nothing() -> None:
+def test_another_root_with_the_same_name_is_refused() -> None:
     with pytest.raises(Unauthorized):
         check(node(role="manager", root=certs.create_root(NOW)))
 
 
-def test_a_nodes_own_key_signs_nothing() -> None:
+def test_a_certificate_signed_by_a_nodes_key_is_refused() -> None:
     key = certs.new_key()
     with pytest.raises(Unauthorized):
         check(forged(key, "swarm-manager", "swarm-ca"))

@@ -75,7 +75,7 @@ async def test_a_certificate_that_was_not_asked_for_is_refused(
         assert manager.nodes == {}
 
 
-async def test_another_root_and_a_refusal_are_said() -> None:
+async def test_another_root_and_a_refusal_are_reported() -> None:
     manager = Manager()
     ca = Cfssl(certs.create_root(CLOCK.now_ns()))
     async with ca.serving() as url, manager.serving() as addr:

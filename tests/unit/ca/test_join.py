@@ -67,7 +67,7 @@ async def test_another_root_is_recognised_before_anything_is_shown() -> None:
     assert manager.nodes == {}
 
 
-async def test_a_worker_of_the_swarm_can_not_pose_as_a_manager_to_a_joiner() -> None:
+async def test_a_worker_of_the_swarm_cannot_pose_as_a_manager_to_a_joiner() -> None:
     """It has the root to show and a certificate of it, but not for the name `swarm-manager`."""
     manager = Manager()
     manager.identity = new_identity(manager.cluster(), "worker")
@@ -247,7 +247,7 @@ async def test_a_node_that_the_store_does_not_know_is_refused() -> None:
             await renew(addr, new_identity(manager.cluster(), "worker"))
 
 
-async def test_a_worker_token_holder_can_not_name_itself_a_manager() -> None:
+async def test_a_worker_token_holder_cannot_name_itself_a_manager() -> None:
     """The handshake takes the chain, for it ends at a trusted authority; the handler must not take the role."""
     manager = Manager()
     token = parse_token(manager.cluster().join_tokens.worker)
@@ -320,7 +320,7 @@ async def test_a_garbled_request_names_the_field() -> None:
             await connection.close(None)
 
 
-async def test_nobody_there_is_unavailable_and_says_where() -> None:
+async def test_an_unreachable_manager_is_unavailable_and_its_address_is_named() -> None:
     with socket.create_server(("127.0.0.1", 0)) as closed:
         addr = f"127.0.0.1:{closed.getsockname()[1]}"
     with pytest.raises(Unavailable, match=addr):

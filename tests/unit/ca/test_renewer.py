@@ -20,7 +20,7 @@ from tests.unit.ca.swarm import CLOCK, Manager, new_cluster, new_identity
 CLUSTER = new_cluster()
 
 
-def test_the_point_is_between_half_and_four_fifths_of_life() -> None:
+def test_renewal_is_between_half_and_four_fifths_of_the_lifetime() -> None:
     assert renewal_at(1_000, 2_000, 0.0) == 1_500
     assert renewal_at(1_000, 2_000, 0.5) == 1_650
     assert 1_799 <= renewal_at(1_000, 2_000, 0.999_999) <= 1_800

@@ -33,7 +33,7 @@ def node(name: str, root_pem: bytes = b"") -> Node:
     return Node(id=name, description=NodeDescription(root_digest=root_digest(root_pem) if root_pem else ""))
 
 
-def test_it_ends_when_every_node_has_followed_with_new_tokens_and_without_the_old_root() -> None:
+def test_rotation_ends_with_new_tokens_and_no_old_root_once_all_nodes_have_renewed() -> None:
     cluster = rotating()
     assert cluster.root_rotation is not None
     old, new = cluster.root_ca.certificate_pem, cluster.root_rotation.root_ca.certificate_pem
@@ -51,7 +51,7 @@ def test_it_ends_when_every_node_has_followed_with_new_tokens_and_without_the_ol
     assert again.root_rotation is not None, "the new root can be replaced as well"
 
 
-def test_one_at_a_time_not_with_external_authorities_and_not_below_a_root_that_forbids_it() -> None:
+def test_rotation_is_refused_during_another_with_an_external_ca_or_if_the_root_forbids_it() -> None:
     with pytest.raises(Conflict, match="already"):
         rotation.begun(rotating(), CLOCK.now_ns())
     cluster = new_cluster()
@@ -113,7 +113,7 @@ async def test_at_every_step_old_and_new_nodes_and_joiners_are_let_in() -> None:
         assert blocks(late.root_pem) == blocks(done.root_ca.certificate_pem)
 
 
-async def test_a_manager_that_has_not_heard_yet_believes_the_next_root_but_nobody_below_it() -> None:
+async def test_a_lagging_manager_trusts_the_next_root_but_no_authority_below_it() -> None:
     """Certificates of the new root come with one that the old root gave: so the news can reach everybody."""
     behind, ahead = Manager(), rotating()
     behind._cluster = replace(ahead, root_rotation=None)

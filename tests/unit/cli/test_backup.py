@@ -32,7 +32,7 @@ def settled(swarm: Swarm, root: Path) -> Path:
     return root
 
 
-async def test_a_live_manager_is_backed_up_and_begins_again_elsewhere(
+async def test_a_live_manager_is_backed_up_and_restored_elsewhere(
     tmp_path: Path,
 ) -> None:
     root, target = tmp_path / "old", tmp_path / "x.backup"
@@ -93,7 +93,7 @@ async def check_suspension(manager) -> None:
     assert "revoked" in refusal(eve.certificate_pem)
 
 
-async def test_what_can_not_be_trusted_is_refused(tmp_path: Path) -> None:
+async def test_what_cannot_be_trusted_is_refused(tmp_path: Path) -> None:
     root, target = tmp_path / "old", tmp_path / "x.backup"
     root.mkdir()
     async with Swarm(root) as swarm:

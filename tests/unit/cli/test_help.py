@@ -32,7 +32,7 @@ def test_each_command_has_help_of_its_own(name: str, capsys: pytest.CaptureFixtu
     assert f"shoald {name}" in capsys.readouterr().out
 
 
-def test_a_reader_may_leave_early() -> None:
+def test_help_tolerates_a_closed_output_pipe() -> None:
     """As `shoald --help | head` does."""
     reader, writer = os.pipe()
     os.close(reader)

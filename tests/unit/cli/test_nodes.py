@@ -243,7 +243,7 @@ def test_a_port_that_cannot_be_tried_causes_a_warning(capsys):
 
 
 @pytest.mark.parametrize("address", ["", "10.1.0.2"])
-def test_the_port_is_tried_at_a_node_s_data_path_address(tmp_path, address):
+def test_the_port_is_tried_at_a_nodes_data_path_address(tmp_path, address):
     (tmp_path / "swarm").mkdir()
     write_state(tmp_path / "swarm", NodeState(listen_addr="", advertise_addr="10.0.0.2:2377", data_path_addr=address))
     host = SimpleNamespace(
@@ -257,7 +257,7 @@ def test_a_longer_release_number_is_another_release():
     assert [is_build_of(version, "0.3.1") for version in ("0.3.1", "0.3.1+1", "0.3.10")] == [True, True, False]
 
 
-def test_the_update_of_apt_s_lists_waits_for_their_lock(tmp_path):
+def test_the_update_of_apts_lists_waits_for_their_lock(tmp_path):
     busy = "E: Could not get lock /var/lib/apt/lists/lock"
     programs = {
         "apt-get": f'[ -e {tmp_path}/tried ] && exit; : >{tmp_path}/tried; echo "{busy}" >&2; exit 100',

@@ -84,7 +84,7 @@ class TwoNodes:
 RESTORATION = WireGuardChange(enabled=True, subnet="10.200.0.0/24", port=51821)
 
 
-def test_an_interruption_turns_it_on_again(monkeypatch, capsys):
+def test_an_interruption_turns_wireguard_on_again(monkeypatch, capsys):
     swarm = TwoNodes(monkeypatch, "on", interrupt_s=3)
     with pytest.raises(KeyboardInterrupt):
         wireguard._turn_off_if_overlays_work(swarm)

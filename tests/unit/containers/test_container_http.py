@@ -83,7 +83,7 @@ async def test_nulls_count_as_absent(client: Client) -> None:
     "containers.remove.status.404",
     "containers.remove.status.409",
 )
-async def test_verbs_and_their_statuses(client: Client, bench: Bench) -> None:
+async def test_status_codes_of_lifecycle_endpoints(client: Client, bench: Bench) -> None:
     await bench.create("other")
     await bench.create("web")
     for expected, method, path in [
@@ -291,7 +291,7 @@ async def test_attach_refusals(client: Client, bench: Bench) -> None:
     "exec.resize.b3",
     "exec.resize.status.404",
 )
-async def test_exec(client: Client, bench: Bench) -> None:
+async def test_the_exec_endpoint(client: Client, bench: Bench) -> None:
     container_id = await bench.run()
     body = {"Cmd": ["ls", "-l"], "AttachStdout": True, "User": "1000:1000"}
     status, answer = await client("POST", f"/containers/{container_id}/exec", body)
@@ -343,7 +343,7 @@ async def test_an_exec_that_was_not_started_ends_with_the_run_of_its_container(c
 
 
 @pytest.mark.promise("containers.resize.b1", "containers.resize.b3", "containers.resize.status.200")
-async def test_resize(client: Client, bench: Bench) -> None:
+async def test_the_resize_endpoint(client: Client, bench: Bench) -> None:
     container_id = await bench.run(tty=True)
     assert await client("POST", f"/containers/{container_id}/resize?h=40&w=80") == (200, None)
     assert bench.runtime.processes[container_id].size == (40, 80)

@@ -60,7 +60,7 @@ async def test_a_network_that_is_not_there_is_reported_by_the_start(bench: Bench
         await bench.containers.start(container_id)
 
 
-async def test_start_once(bench: Bench) -> None:
+async def test_a_container_starts_only_once(bench: Bench) -> None:
     container_id = await bench.run("web")
     state = (await bench.containers.inspect("web")).state
     assert (state.status, state.running, state.pid) == ("running", True, 1001)
@@ -100,7 +100,7 @@ async def test_a_restart_with_an_impossible_signal_starts_what_does_not_run(benc
     assert (await bench.containers.inspect(container_id)).state.running
 
 
-async def test_a_restart_that_can_not_start_says_whose_it_was(bench: Bench) -> None:
+async def test_a_failed_restart_names_the_container(bench: Bench) -> None:
     await bench.create("db")
     await bench.create("app", host={"network_mode": "container:db"})
     with pytest.raises(Conflict, match="Cannot restart container app: cannot join network namespace of a non running"):
@@ -164,7 +164,7 @@ async def test_stop_wakes_a_paused_container(bench: Bench) -> None:
 @pytest.mark.promise(
     "containers.remove.b3",
 )
-async def test_remove(bench: Bench) -> None:
+async def test_remove_a_container(bench: Bench) -> None:
     await bench.run("web")
     with pytest.raises(Conflict, match='cannot remove container "web": container is running: stop the container'):
         await bench.containers.remove("web")
@@ -255,7 +255,7 @@ async def test_a_port_in_use_fails_the_start_alone(bench: Bench) -> None:
     assert (await bench.containers.inspect(container_id)).state.exit_code == 137, "its program's"
 
 
-async def test_a_step_of_a_build_is_written_down_for_its_volumes_alone(bench: Bench) -> None:
+async def test_a_build_step_is_recorded_only_if_it_has_volumes(bench: Bench) -> None:
     labels = {BUILD_LABEL: "temporary"}
     step = await bench.run(labels=labels)
     with_volume = await bench.run(labels=labels, host={"binds": ["data:/data"]})
@@ -275,7 +275,7 @@ async def test_a_network_refuses_while_the_root_is_made_ready(bench: Bench) -> N
     assert (bench.networks.attached, bench.volumes.mounted) == ({}, set())
 
 
-async def test_rename(bench: Bench) -> None:
+async def test_rename_a_container(bench: Bench) -> None:
     await bench.create("one")
     other = await bench.create("two")
     with pytest.raises(Conflict, match="already in use"):
@@ -287,7 +287,7 @@ async def test_rename(bench: Bench) -> None:
 
 
 @pytest.mark.promise("containers.create.b54", "containers.create.b55", "containers.create.b56")
-async def test_on_failure_restarts_so_many_times(bench: Bench) -> None:
+async def test_the_on_failure_policy_limits_the_restarts(bench: Bench) -> None:
     policy = RestartPolicy(name="on-failure", maximum_retry_count=2)
     container_id = await bench.run(host={"restart_policy": policy})
     for run in range(1, 4):
@@ -308,7 +308,7 @@ async def test_without_a_policy_nothing_restarts(bench: Bench) -> None:
 
 
 @pytest.mark.promise("containers.create.b52", "containers.create.b53")
-async def test_always_goes_on_until_it_is_stopped(bench: Bench) -> None:
+async def test_the_always_policy_restarts_until_the_container_is_stopped(bench: Bench) -> None:
     container_id = await bench.run(host={"restart_policy": RestartPolicy(name="always")})
     bench.runtime.processes[container_id].ends(0)
     await eventually(lambda: len(bench.runtime.started) == 2)
@@ -516,7 +516,7 @@ async def test_the_end_is_reported_when_networks_and_volumes_are_free(
     assert held == [False]
 
 
-async def test_off_the_last_network_and_on_again(bench: Bench) -> None:
+async def test_disconnecting_the_last_network_and_reconnecting(bench: Bench) -> None:
     async def networks() -> set[str]:
         return set((await bench.containers.inspect("web")).network_settings.networks)
 

@@ -19,7 +19,7 @@ def docker_socket(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     return path
 
 
-async def test_remains_of_an_engine_are_no_engine(docker_socket: Path, tmp_path: Path) -> None:
+async def test_leftover_files_do_not_count_as_an_installed_dockerd(docker_socket: Path, tmp_path: Path) -> None:
     ours = tmp_path / "ours.sock"
     with socket.socket(socket.AF_UNIX) as link:
         link.bind(str(ours))

@@ -50,7 +50,9 @@ async def finish(*work: Awaitable[object]) -> list[object]:
         return await asyncio.gather(*work, return_exceptions=True)
 
 
-async def test_an_end_while_a_stop_is_written(bench: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_container_exits_while_its_stop_is_being_recorded(
+    bench: Bench, monkeypatch: pytest.MonkeyPatch
+) -> None:
     container_id = await bench.run(host=ALWAYS)
     gate = Gate(bench, monkeypatch)
     stop, _ = await finish(
@@ -62,7 +64,7 @@ async def test_an_end_while_a_stop_is_written(bench: Bench, monkeypatch: pytest.
     assert (record.status, record.exit_code, record.manually_stopped) == (Status.EXITED, 7, True)
 
 
-async def test_a_stop_while_an_end_is_written_calls_the_restart_off(
+async def test_a_stop_while_the_exit_is_being_recorded_cancels_the_restart(
     bench: Bench, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     container_id = await bench.run(host=ALWAYS)
@@ -89,7 +91,9 @@ async def test_a_program_that_obeys_quickly_is_not_killed_even_without_a_timeout
     assert bench.containers.get(container_id).record.exit_code == 3
 
 
-async def test_an_end_while_a_pause_is_written(bench: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_container_exits_while_its_pause_is_being_recorded(
+    bench: Bench, monkeypatch: pytest.MonkeyPatch
+) -> None:
     container_id = await bench.run()
     bench.runtime.processes[container_id].ends(7)
     gate = Gate(bench, monkeypatch)
@@ -98,7 +102,7 @@ async def test_an_end_while_a_pause_is_written(bench: Bench, monkeypatch: pytest
     assert bench.containers.get(container_id).record.status is Status.EXITED
 
 
-async def test_a_host_that_goes_down_ends_all_and_its_next_start_brings_back_whom_nobody_stopped(bench: Bench) -> None:
+async def test_host_shutdown_stops_all_containers_and_boot_restarts_those_not_stopped_by_hand(bench: Bench) -> None:
     back = await bench.run("back", host=ALWAYS)
     deaf = await bench.run("deaf", stop_signal="SIGUSR1", stop_timeout=0)
     paused = await bench.run("paused", host={"restart_policy": RestartPolicy(name="unless-stopped")})

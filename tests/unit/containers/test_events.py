@@ -77,7 +77,7 @@ async def test_the_shape_of_a_message() -> None:
         ({"type": ["container"], "container": ["other"]}, ["exec_create: ls"]),
     ],
 )
-async def test_filters(filters: dict[str, list[str]], actions: list[str]) -> None:
+async def test_event_filters(filters: dict[str, list[str]], actions: list[str]) -> None:
     bus = EventBus(FakeClock())
     publish_all(bus)
     assert [message["Action"] for message in await drain(bus.subscribe(0, None, filters))] == actions
@@ -133,7 +133,7 @@ async def test_a_slow_reader_gets_what_was_kept_and_then_an_error(monkeypatch: p
 
 
 @pytest.mark.promise("misc.events.b23", "misc.events.b24", "misc.events.b25")
-async def test_what_containers_tell(bench: Bench) -> None:
+async def test_containers_emit_lifecycle_events(bench: Bench) -> None:
     reader = bench.events.subscribe()
     container_id = await bench.run("web", labels={"tier": "db"})
     await bench.containers.resize(container_id, 46, 204)
@@ -166,7 +166,7 @@ async def test_events_of_a_swarm_by_name_id_and_scope() -> None:
     assert len(await found(scope=["local"])) == 6
 
 
-async def test_the_beginning_of_a_name_stands_for_it_unless_whole_names_are_wanted() -> None:
+async def test_a_name_filter_matches_prefixes_unless_exact_names_are_required() -> None:
     bus = EventBus(FakeClock())
     bus.publish("plugin", "create", "some-id", {"name": "vols:latest"})
     assert len(await drain(bus.subscribe(since_ns=0, filters={"plugin": ["vols"]}))) == 1

@@ -83,7 +83,7 @@ async def told(bench: Bench, fields: dict[str, Any]) -> str:
     return caught.value.message
 
 
-async def test_of_two_faults_the_first_in_dockerd_s_order_is_reported(bench: Bench) -> None:
+async def test_of_two_faults_the_first_in_dockerds_order_is_reported(bench: Bench) -> None:
     await bench.create("taken")
     for fields, text in FAULTS:
         assert text in await told(bench, fields)

@@ -28,7 +28,7 @@ S = 1000 * MS
 
 
 @pytest.mark.promise("containers.create.b13")
-def test_commands() -> None:
+def test_health_check_commands() -> None:
     assert command(HealthConfig(test=["CMD", "a", "b"])) == ["a", "b"]
     assert command(HealthConfig(test=["CMD-SHELL", "a | b"])) == ["/bin/sh", "-c", "a | b"]
     assert command(HealthConfig(test=["curl", "x"])) is None
@@ -37,7 +37,7 @@ def test_commands() -> None:
 
 
 @pytest.mark.promise("containers.create.b18", "containers.create.b20")
-def test_judgement() -> None:
+def test_check_results_determine_the_health_status() -> None:
     assert judge(STARTING, 0, passed=True, starting=True, retries=3) == (HEALTHY, 0)
     assert judge(STARTING, 0, passed=False, starting=True, retries=1) == (STARTING, 0)
     assert judge(STARTING, 0, passed=False, starting=False, retries=2) == (STARTING, 1)
@@ -47,7 +47,7 @@ def test_judgement() -> None:
 
 
 @pytest.mark.promise("1.44/containers.create.body.Healthcheck.StartInterval")
-def test_a_run_that_starts_is_asked_more_often() -> None:
+def test_a_starting_container_is_checked_more_often() -> None:
     config = HealthConfig(test=["CMD", "check"], interval=60 * S, start_period=20 * S)
     assert pause_ns(config, STARTING, 19 * S) == 5 * S
     assert pause_ns(replace(config, interval=2 * S), STARTING, 0) == 2 * S

@@ -12,7 +12,7 @@ from worker.engine.files.root import Root
 
 
 @pytest.mark.parametrize("kind", ["nothing", "directory", "pipe", "link to a directory", "file"])
-def test_a_text_is_that_of_a_file_or_empty(tmp_path: Path, kind: str) -> None:
+def test_reading_text_gives_a_regular_files_content_or_nothing(tmp_path: Path, kind: str) -> None:
     place = tmp_path / "etc/passwd"
     place.parent.mkdir()
     if kind == "directory":

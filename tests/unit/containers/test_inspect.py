@@ -28,7 +28,7 @@ from worker.engine.containers.inspect.top import begins, from_proc, parse_ps
         (900 * 86400, "2 years"),
     ],
 )
-def test_durations(seconds: float, text: str) -> None:
+def test_durations_are_formatted(seconds: float, text: str) -> None:
     assert status.duration(seconds) == text
 
 

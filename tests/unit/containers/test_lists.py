@@ -31,7 +31,7 @@ from tests.unit.containers.conftest import Bench
     "containers.list.b21",
     "containers.list.b22",
 )
-async def test_list(bench: Bench) -> None:
+async def test_container_list(bench: Bench) -> None:
     await bench.create("old", labels={"tier": "db"})
     await bench.run("mid", labels={"tier": "web"}, host={"binds": ["data:/data"]})
     await bench.run("new", host={"binds": [f"{bench.directory}:/there"]})
@@ -126,7 +126,7 @@ async def test_an_item_is_made_again_only_after_a_change(bench: Bench) -> None:
     assert web.status == "Up Less than a second"
 
 
-async def test_the_names_that_links_give_stand_in_the_order_of_letters(bench: Bench) -> None:
+async def test_link_names_are_sorted_alphabetically(bench: Bench) -> None:
     await bench.create("web")
     await bench.create("app", host={"links": ["web:db"]})
     names = {tuple(item.names) for item in await bench.containers.list(all=True)}

@@ -65,7 +65,7 @@ async def test_a_removal_whose_caller_was_cancelled_comes_to_its_end(
 
 
 @pytest.mark.promise("1.34/containers.wait.response.Error")
-async def test_who_waits_hears_why_a_removal_failed(
+async def test_a_waiting_client_learns_why_a_removal_failed(
     client: aiohttp.ClientSession, bench: Bench, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def broken(container_id: str) -> None:

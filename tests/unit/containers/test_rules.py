@@ -88,7 +88,7 @@ def test_random_names_are_good_names() -> None:
 
 
 @pytest.mark.parametrize(("text", "number"), [("SIGTERM", 15), ("term", 15), ("9", 9), (9, 9), ("SIGRTMIN+1", 35)])
-def test_signals(text: str | int, number: int) -> None:
+def test_signals_are_parsed(text: str | int, number: int) -> None:
     assert parse_signal(text) == number
 
 
@@ -132,7 +132,7 @@ def test_the_image_fills_what_is_left_out() -> None:
     assert (config.working_dir, config.user, config.stop_signal) == ("/srv", "web", "SIGQUIT")
 
 
-def test_the_time_to_stop_is_never_the_image_s() -> None:
+def test_the_time_to_stop_is_never_the_images() -> None:
     """A commit keeps its container's settings in the image, this one, too."""
     assert merged().stop_timeout is msgspec.UNSET
     assert merged(stop_timeout=0).stop_timeout == 0
@@ -221,12 +221,12 @@ def check_host(asked: HostConfig) -> None:
         ({"storage_opt": {"odd": "1G"}}, "Unknown option odd"),
     ],
 )
-def test_host_settings_that_cannot_be(fields: dict[str, Any], text: str) -> None:
+def test_invalid_host_settings_are_refused(fields: dict[str, Any], text: str) -> None:
     with pytest.raises(InvalidArgument, match=text):
         check_host(HostConfig(**fields))
 
 
-def test_what_has_no_effect_is_said() -> None:
+def test_settings_without_effect_get_a_warning() -> None:
     host, warnings = normalise(HostConfig(cgroup="container:x"), {0})
     assert (host.cgroup, warnings) == ("container:x", ["HostConfig.Cgroup has no effect. Use CgroupParent."])
 
@@ -281,7 +281,7 @@ def test_log_limits() -> None:
         (HostConfig(privileged=True, security_opt=["label=user:x"]), ["label=user:x"]),
     ],
 )
-def test_who_shares_the_host_has_no_label(host: HostConfig, kept: list[str] | None) -> None:
+def test_a_container_with_host_namespaces_has_no_security_label(host: HostConfig, kept: list[str] | None) -> None:
     assert unlabelled(host) == kept
 
 
@@ -301,7 +301,7 @@ def test_the_profile_of_apparmor_is_shown_as_it_was_named() -> None:
         (HostConfig(cap_add=["ALL"], security_opt=["apparmor=mine"]), "mine"),
     ],
 )
-def test_hosts_with_apparmor_confine_every_container_that_is_not_let_go(wish: HostConfig, profile: str) -> None:
+def test_apparmor_confines_every_container_that_does_not_opt_out(wish: HostConfig, profile: str) -> None:
     assert apparmor_profile(wish, Host(apparmor=True, apparmor_default="docker-default")) == profile
     assert apparmor_profile(wish, Host()) == ""
 
@@ -313,7 +313,7 @@ def test_without_a_parser_only_profiles_of_the_host_are_in_force() -> None:
     assert apparmor_profile(HostConfig(security_opt=["apparmor=mine"]), host) == "mine"
 
 
-def test_security_options() -> None:
+def test_security_options_are_parsed() -> None:
     found = check_security(["no-new-privileges", "seccomp=unconfined", "apparmor=unconfined", "label=disable"])
     assert (found.no_new_privileges, found.seccomp) == (True, "unconfined")
     assert check_security(["seccomp=builtin"]).seccomp == "default"
@@ -352,7 +352,7 @@ def test_update_keeps_what_it_does_not_name() -> None:
         ("/b", Bind("", "/b")),
     ],
 )
-def test_binds(text: str, bind: Bind) -> None:
+def test_binds_are_parsed(text: str, bind: Bind) -> None:
     assert parse_bind(text) == bind
 
 
@@ -376,7 +376,7 @@ def test_a_mode_for_another_kind_of_mount_is_named() -> None:
 
 
 @pytest.mark.promise("containers.create.b49")
-def test_volumes_from() -> None:
+def test_volumes_from_is_parsed() -> None:
     assert parse_volumes_from("web") == ("web", "")
     assert parse_volumes_from("web:ro") == ("web", "ro")
     assert parse_volumes_from("web:ro,z") == ("web", "ro,z")
@@ -405,7 +405,7 @@ def test_restart_decisions() -> None:
 
 
 @pytest.mark.promise("containers.create.b56")
-def test_restart_delays_double_from_a_tenth_and_are_forgiven() -> None:
+def test_restart_delays_double_from_100_ms_and_are_reset() -> None:
     delays = [result.delay_s for failures in range(5) if (result := again("always", failures=failures))]
     assert delays == [0.1, 0.2, 0.4, 0.8, 1.6]
     assert again("always", failures=40) == RestartDecision(60.0, 41)
@@ -459,7 +459,7 @@ def test_exit_codes_of_failed_starts(message: str, code: int) -> None:
 
 
 @pytest.mark.promise("containers.attach.b8")
-def test_detach_keys() -> None:
+def test_detach_keys_are_parsed() -> None:
     assert parse_keys("") == DEFAULT_KEYS == b"\x10\x11"
     assert parse_keys("ctrl-a,x,ctrl-[,ctrl-@") == b"\x01x\x1b\x00"
     for text in ("ctrl-", "long", "ctrl-,", "a,,b", "ctrl-1"):

@@ -15,7 +15,7 @@ from api.rules.architectures import unsupported
     ("machine", "bits", "reason"),
     [("armv7l", 32, "32-bit system"), ("i686", 32, "32-bit system"), ("aarch64", 32, "32-bit programs on a 64-bit")],
 )
-def test_the_reason_is_named(machine: str, bits: int, reason: str) -> None:
+def test_a_32_bit_host_is_refused_with_the_reason(machine: str, bits: int, reason: str) -> None:
     assert reason in unsupported(machine, bits)
 
 

@@ -32,7 +32,7 @@ TWO = Interfaces(eth0="10.0.0.5", eth1="10.1.0.5")
         ("eth0:4000", "10.0.0.5:4000"),
     ],
 )
-def test_listening(text: str, address: str) -> None:
+def test_the_listen_address_is_resolved(text: str, address: str) -> None:
     assert resolve_listen(text, ONE) == address
 
 
@@ -46,7 +46,7 @@ def test_listening(text: str, address: str) -> None:
         ("10.0.0.9", "eth1", "0.0.0.0:4000", "10.0.0.9:4000"),
     ],
 )
-def test_advertising(text: str, default: str, listen: str, address: str) -> None:
+def test_the_advertise_address_is_resolved(text: str, default: str, listen: str, address: str) -> None:
     assert resolve_advertise(text, default, listen, TWO) == address
 
 
@@ -54,7 +54,7 @@ def test_the_only_address_is_advertised() -> None:
     assert resolve_advertise("", "", "0.0.0.0:2377", ONE) == "10.0.0.5:2377"
 
 
-def test_an_ambiguous_host_has_to_say() -> None:
+def test_a_host_with_several_addresses_must_choose_one() -> None:
     """In the words to which the docker CLI adds its advice."""
     with pytest.raises(InvalidArgument) as caught:
         resolve_advertise("", "", "0.0.0.0:2377", TWO)
@@ -86,7 +86,7 @@ def test_bad_addresses_name_their_field(text: str) -> None:
         resolve_advertise(text, "", "0.0.0.0:2377", ONE)
 
 
-def test_nothing_is_not_an_address_to_tell() -> None:
+def test_the_unspecified_address_cannot_be_advertised() -> None:
     with pytest.raises(InvalidArgument, match="non-zero"):
         resolve_advertise("0.0.0.0", "", "0.0.0.0:2377", ONE)
 

@@ -68,7 +68,7 @@ async def test_entries_wait_for_the_disk_and_dropped_ones_are_counted(
     assert ([each.object for each in written], log.problems()) == (["shop_web"] * 3 + ["2"], [])
 
 
-def test_the_newest_of_many() -> None:
+def test_a_query_returns_the_newest_of_many_entries() -> None:
     assert [each.id for each in store.newest(map(entry, reversed(range(3000))), 2)] == ["2998", "2999"]
 
 
@@ -86,7 +86,7 @@ def test_the_newest_of_many() -> None:
         (AuditQuery(until=timestamp(4)), False),
     ],
 )
-def test_filters(query: AuditQuery, selected: bool) -> None:
+def test_audit_query_filters(query: AuditQuery, selected: bool) -> None:
     assert query.selects(entry(5)) == selected
 
 

@@ -32,7 +32,7 @@ def test_the_file_fills_in_what_flags_leave_out(tmp_path: Path) -> None:
     assert found.mtu == 1400
 
 
-def test_address_pools_have_docker_s_form(tmp_path: Path) -> None:
+def test_address_pools_have_dockers_form(tmp_path: Path) -> None:
     found = load(tmp_path, None, "--default-address-pool", "base=10.10.0.0/16,size=24")
     assert found.default_address_pools == (daemon_config.AddressPool("10.10.0.0/16", 24),)
     found = load(tmp_path, {"default-address-pools": [{"base": "10.10.0.0/16", "size": 24}]})
@@ -56,7 +56,7 @@ def test_address_pools_have_docker_s_form(tmp_path: Path) -> None:
         ({"default-address-pools": [{"base": "10.0.0.0/16", "size": float("inf")}]}, [], "default-address-pools"),
     ],
 )
-def test_what_is_wrong_is_named(tmp_path: Path, settings: dict[str, Any], flags: list[str], words: str) -> None:
+def test_an_invalid_setting_is_named(tmp_path: Path, settings: dict[str, Any], flags: list[str], words: str) -> None:
     with pytest.raises(InvalidArgument) as caught:
         load(tmp_path, settings, *flags)
     assert words in caught.value.message

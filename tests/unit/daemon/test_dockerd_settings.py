@@ -33,7 +33,7 @@ def load(tmp_path: Path, settings: dict[str, Any] | bytes, *flags: str) -> daemo
     return daemon_config.load([*flags, "--config-file", str(file)])
 
 
-def test_what_means_nothing_here_is_reported(tmp_path: Path) -> None:
+def test_settings_without_effect_are_reported(tmp_path: Path) -> None:
     found = load(tmp_path, AS_FOUND)
     assert sorted(told.partition(":")[0] for told in found.without_effect) == sorted(AS_FOUND)
 
@@ -77,7 +77,7 @@ def test_what_means_nothing_here_is_reported(tmp_path: Path) -> None:
         ({"log-format": "xml"}, "neither text nor json"),
     ],
 )
-def test_what_can_t_be_kept_is_refused(tmp_path: Path, settings: dict[str, Any], words: str) -> None:
+def test_unsupported_settings_are_refused(tmp_path: Path, settings: dict[str, Any], words: str) -> None:
     with pytest.raises(InvalidArgument) as caught:
         load(tmp_path, settings)
     assert words in caught.value.message
@@ -150,7 +150,7 @@ def test_the_file_is_read_as_it_was_saved(tmp_path: Path, content: bytes) -> Non
         (b'{"mtu": 1400.5}', "mtu must be a whole number"),
     ],
 )
-def test_a_fault_has_its_line(tmp_path: Path, content: bytes, words: str) -> None:
+def test_a_syntax_error_names_its_line(tmp_path: Path, content: bytes, words: str) -> None:
     with pytest.raises(InvalidArgument) as caught:
         load(tmp_path, content)
     assert words in caught.value.message

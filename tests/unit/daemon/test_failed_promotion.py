@@ -14,7 +14,7 @@ from tests.unit.manager.swarm import Swarm, free_addr
 pytestmark = pytest.mark.virtual_time
 
 
-async def test_it_accepts_its_demotion_and_can_leave(tmp_path):
+async def test_a_node_whose_promotion_failed_accepts_demotion_and_can_leave(tmp_path):
     (tmp_path / "worker").mkdir()
     async with Swarm(tmp_path) as swarm, Node(tmp_path / "worker").up() as membership:
         control = swarm.first.control()

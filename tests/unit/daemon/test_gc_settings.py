@@ -79,7 +79,7 @@ def test_only_a_new_data_root_gets_the_new_defaults_and_keeps_them(tmp_path: Pat
         ({"max-size": "-1"}, (0, 1)),
     ],
 )
-def test_a_container_s_options_win_over_the_default_rotation(options: dict[str, str], limits: tuple[int, int]) -> None:
+def test_a_containers_options_win_over_the_default_rotation(options: dict[str, str], limits: tuple[int, int]) -> None:
     assert log_file_limits(LogConfig(type="json-file", config=options), rotate=True) == limits
 
 

@@ -27,7 +27,7 @@ from tests.ports import free_port
         ({"hosts": ["tcp://127.0.0.1:2375"]}, 0),
     ],
 )
-async def test_who_opens_this_machine_unasked_has_time_to_think(
+async def test_a_tcp_listener_without_tls_warns_before_it_opens(
     tmp_path: Path,
     monkeypatch: pytest.MonkeyPatch,
     caplog: pytest.LogCaptureFixture,

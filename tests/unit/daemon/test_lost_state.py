@@ -205,7 +205,7 @@ def test_state_json_is_back_from_its_second_copy(tmp_path: Path) -> None:
 # --- what can't be found again ------------------------------------------------------------------------------------
 
 
-async def test_a_lost_identity_is_said_and_only_leave_removes_what_is_left(node: Node) -> None:
+async def test_a_lost_identity_is_reported_and_only_leave_removes_what_is_left(node: Node) -> None:
     for path in node.directory.glob("**/swarm-node.key"):
         path.unlink()
     before = {path for path in node.directory.rglob("*") if path.is_file()}

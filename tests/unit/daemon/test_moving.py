@@ -34,7 +34,7 @@ def state(**fields: str | bool) -> NodeState:
         (state(), "", {"shoal-wg": "198.18.0.1", "eth0": NEW}, NEW),
     ],
 )
-def test_the_address_that_others_are_reported(
+def test_the_address_that_is_advertised_to_other_nodes(
     before: NodeState, default: str, interfaces: dict[str, str], advertised: str
 ) -> None:
     assert readdressed(before, default, Interfaces(interfaces)).advertise_addr == f"{advertised}:2377"

@@ -22,7 +22,7 @@ MEMBERS = (Phase.ENTERED, Phase.RESTARTING, Phase.ACTIVE, Phase.ERROR)
         ((Event.FILES_LOST, Event.LEAVE, Event.ENTER), ("error", "inactive", "pending")),
     ],
 )
-def test_lives_of_a_node_as_docker_info_shows_them(events: tuple[Event, ...], states: tuple[str, ...]) -> None:
+def test_docker_info_shows_each_membership_state(events: tuple[Event, ...], states: tuple[str, ...]) -> None:
     phase, seen = Phase.INACTIVE, []
     for event in events:
         phase = step(phase, event)
@@ -31,7 +31,7 @@ def test_lives_of_a_node_as_docker_info_shows_them(events: tuple[Event, ...], st
 
 
 @pytest.mark.parametrize("phase", [phase for phase in Phase if phase is not Phase.INACTIVE])
-def test_who_has_a_membership_of_any_kind_enters_no_second_swarm(phase: Phase) -> None:
+def test_a_node_with_any_membership_cannot_join_a_second_swarm(phase: Phase) -> None:
     with pytest.raises(NotInSwarm, match="already part of a swarm"):
         step(phase, Event.ENTER)
 
@@ -42,7 +42,7 @@ def test_a_node_outside_has_nothing_to_leave() -> None:
 
 
 @pytest.mark.parametrize("phase", MEMBERS)
-def test_a_member_whose_new_beginning_fails_returns_to_what_it_was(phase: Phase) -> None:
+def test_a_member_can_force_a_new_cluster_or_return_to_its_membership(phase: Phase) -> None:
     assert step(phase, Event.FORCED_NEW_CLUSTER) is Phase.ACTIVE
     assert step(phase, Event.RETURN) is Phase.RESTARTING
 
@@ -96,5 +96,5 @@ def test_a_worker_keeps_no_log(log: RaftLog) -> None:
         (RaftLog.LOST, "worker", "manager", False),  # a new certificate comes first
     ],
 )
-def test_who_joins_the_managers_as_a_new_member(log: RaftLog, certified: str, wanted: str, joins: bool) -> None:
+def test_which_nodes_join_raft_as_new_members(log: RaftLog, certified: str, wanted: str, joins: bool) -> None:
     assert rejoins(log, certified, wanted) is joins

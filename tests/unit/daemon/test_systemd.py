@@ -34,7 +34,9 @@ def test_a_name_with_an_at_is_abstract(monkeypatch: pytest.MonkeyPatch) -> None:
         assert listener.recv(100) == b"STOPPING=1"
 
 
-def test_nobody_listens(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture) -> None:
+def test_notifying_without_a_listener_is_harmless(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
     monkeypatch.delenv("NOTIFY_SOCKET", raising=False)
     ServiceManager().notify("READY=1")
     assert not caplog.records

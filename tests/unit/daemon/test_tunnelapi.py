@@ -19,7 +19,7 @@ class Oracle:
         raise Forbidden("not you")
 
 
-async def test_this_node_s_own_authorization_plugins_are_asked() -> None:
+async def test_this_nodes_own_authorization_plugins_are_asked() -> None:
     judge = Oracle()
     engine: Any = SimpleNamespace(containers=SimpleNamespace(execs=None, inspect=None))
     visitors = TunnelApi(engine, judge)

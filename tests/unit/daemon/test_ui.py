@@ -81,7 +81,7 @@ def test_other_keys_open_nothing(case: str) -> None:
         ("DELETE", "containers/../nodes/abc", False),
     ],
 )
-def test_what_the_web_ui_may_ask(method: str, path: str, allowed: bool) -> None:
+def test_the_api_requests_that_the_web_ui_may_send(method: str, path: str, allowed: bool) -> None:
     assert is_allowed(method, path) is allowed
 
 
@@ -181,7 +181,7 @@ async def test_a_session_and_its_streams_end_with_the_access_of_the_client_that_
     assert await world.ask("GET", "/api/info") == (401, {"message": "This session has no access: revoked."})
 
 
-async def test_nothing_without_a_session(world: World) -> None:
+async def test_requests_without_a_session_are_refused(world: World) -> None:
     assert (await world.ask("GET", "/api/info"))[0] == 401
     assert (await world.ask("GET", "/feed"))[0] == 401
     assert (await world.ask("GET", "/terminal/containers/x", headers={"Origin": world.url}))[0] == 401
@@ -201,7 +201,7 @@ async def test_a_session_reads_and_changes(world: World, caplog: pytest.LogCaptu
     assert (await world.ask("POST", "/api/plugins/create", json={}))[0] == 403
 
 
-async def test_a_user_s_name_is_one_field_of_the_log(world: World, caplog: pytest.LogCaptureFixture) -> None:
+async def test_a_users_name_is_one_field_of_the_log(world: World, caplog: pytest.LogCaptureFixture) -> None:
     caplog.set_level("INFO")
     await world.enter("ann session=aaaaaa")
     assert "page opened user='ann session=aaaaaa' session=" in caplog.text
@@ -239,7 +239,9 @@ async def test_scripts_of_other_pages_get_nothing(world: World, headers: dict[st
         (wire.ReadRevision("../../swarm", "1"), 404),
     ],
 )
-async def test_the_desk_believes_no_server(world: World, what: wire.What, status: int) -> None:
+async def test_the_ui_backend_checks_every_request_of_the_web_server(
+    world: World, what: wire.What, status: int
+) -> None:
     """A server that somebody controls can send anything."""
     secret = world.backend.sessions.open(world.backend.sessions.new_key("ann"), "here:1")
     for given, expected in ((secret, status), ("guess", 401)):
@@ -274,7 +276,7 @@ async def test_a_rollback_needs_numbers(world: World, body: dict[str, object]) -
     assert (await world.ask("POST", "/stacks/shop/rollback", json=body))[0] == 400
 
 
-async def test_the_cookie_is_the_browser_s_alone(world: World) -> None:
+async def test_the_cookie_is_the_browsers_alone(world: World) -> None:
     key = world.backend.sessions.new_key("ann")
     async with world.client.post(f"{world.url}/session", json={"Key": key}, headers={HEADER: "1"}) as answer:
         cookie = answer.headers["Set-Cookie"]

@@ -57,12 +57,12 @@ def shown(text: str, columns: int = 10, rows: int = 3) -> dict[str, Any]:
         ("\x1b(Bx\x1b[999;999H", ["x", "", ""], [9, 2]),
     ],
 )
-def test_a_screen_shows_what_programs_draw(text: str, lines: list[str], cursor: list[int]) -> None:
+def test_the_terminal_renders_program_output(text: str, lines: list[str], cursor: list[int]) -> None:
     found = shown(text)
     assert (found["lines"], found["cursor"]) == (lines, cursor)
 
 
-def test_a_screen_has_colours_and_answers() -> None:
+def test_the_terminal_has_colors_and_answers_queries() -> None:
     found = shown("\x1b[1;31mx\x1b[0m\x1b[6n\x1b[?1h")
     assert (found["first"], found["answers"], found["keys"]) == ("bold ink1", ["\x1b[1;2R"], "O")
 
@@ -82,7 +82,7 @@ BEGIN = {"Begins": True, "Leader": "n1", "Nodes": NODES, "Services": [{"ID": "s"
 RUNNING = [["t1", "s", "n1", 1, "running", "running", 1000, ""], ["t2", "s", "n2", 2, "running", "running", 1000, ""]]
 
 
-def test_all_is_well() -> None:
+def test_a_healthy_swarm_shows_no_problem() -> None:
     assert problems(BEGIN, {"Tasks": RUNNING}, {"Whole": True}) == []
 
 
@@ -105,7 +105,7 @@ def test_what_managers_find_wrong_comes_first() -> None:
         ("rollback_started", ["busy", "web: rolling back, 1 of 2 tasks done", ""]),
     ],
 )
-def test_an_update_says_how_far_it_is(state: str, told: list[str]) -> None:
+def test_an_update_reports_its_progress(state: str, told: list[str]) -> None:
     web = {"ID": "s", "Name": "web", "Replicas": 2, "UpdateState": state, "UpdateMessage": "a task failed"}
     begin = BEGIN | {"Services": [web | {"UpdateDone": 1, "UpdateOf": 2}]}
     assert problems(begin, {"Tasks": RUNNING}, {"Whole": True}) == [told]
@@ -241,7 +241,7 @@ def test_a_form_becomes_a_service_and_a_container() -> None:
 @pytest.mark.parametrize(
     ("call", "why"), [("ports('a:b')", "Invalid port a:b"), ("mounts('data')", "Invalid mount data")]
 )
-def test_what_a_form_can_t_take_is_named(call: str, why: str) -> None:
+def test_invalid_form_input_is_named(call: str, why: str) -> None:
     assert why in run("create.js", f"try {{ it.{call}; }} catch (error) {{ return error.message; }}")
 
 
@@ -290,7 +290,7 @@ def test_a_stack_has_its_own_problems_with_their_causes() -> None:
         ("https://a.test", "no task is running and healthy", "unavailable"),
     ],
 )
-def test_the_state_of_a_url(url: str, unavailable: str, word: str) -> None:
+def test_the_displayed_state_of_a_url(url: str, unavailable: str, word: str) -> None:
     certificates = [{"Host": "a.test", "State": "valid"}, {"Host": "b.test", "State": "missing"}]
     route = {"Certificates": certificates, "Unavailable": unavailable}
     assert run("stackstatus.js", f"return it.urlState({json.dumps(url)}, {json.dumps(route)}).word;") == word

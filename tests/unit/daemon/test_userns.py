@@ -9,7 +9,7 @@ from daemon.userns import free_range, ranges_of
 TEXT = "joe:300000:65536\n1000:200000:1000\nann:100000:65536\n\nbroken\njoe:x:1\n"
 
 
-def test_a_user_s_ranges_by_his_name_and_his_number() -> None:
+def test_id_ranges_are_found_by_user_name_and_uid() -> None:
     assert ranges_of(TEXT, "joe", 1000) == [(200000, 1000), (300000, 65536)]
     assert ranges_of(TEXT, "eve", 7) == []
 

@@ -34,7 +34,7 @@ async def test_a_full_disk_is_named_and_the_records_go_on_when_there_is_room_aga
         await records.close()
 
 
-async def test_what_has_happened_is_written_when_there_is_room_again(tmp_path: Path) -> None:
+async def test_pending_changes_are_written_when_the_disk_has_room_again(tmp_path: Path) -> None:
     """Also by the next daemon, if this daemon is killed first."""
     spare = tmp_path / "spare"
     records = Records(tmp_path / "data/engine.db", spare=spare)
@@ -74,7 +74,7 @@ async def test_changes_left_by_a_killed_daemon_are_taken_up_unless_the_database_
     Spool(path).load(7)
 
 
-async def test_what_the_disk_may_have_later_outlives_the_daemon(tmp_path: Path) -> None:
+async def test_deferred_writes_survive_a_killed_daemon(tmp_path: Path) -> None:
     """A copy of the files is what a daemon finds that was killed."""
     records = Records(tmp_path / "engine.db")
     await records.open()

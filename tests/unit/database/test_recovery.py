@@ -143,7 +143,7 @@ async def test_a_lost_log_of_sqlite_is_an_older_database(tmp_path: Path) -> None
         assert set(await records.all("things", Thing)) == {"one"}
 
 
-async def test_a_record_that_can_not_be_read_comes_from_its_second_copy(tmp_path: Path) -> None:
+async def test_a_record_that_cannot_be_read_comes_from_its_second_copy(tmp_path: Path) -> None:
     before = await fill(tmp_path)
     for _ in range(2):  # and it is repaired
         with sqlite3.connect(tmp_path / "engine.db") as db:

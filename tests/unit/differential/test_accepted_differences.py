@@ -85,11 +85,11 @@ STRICT = "ro,nosuid,nodev,noexec,relatime"
         ("/", "ro,relatime master overlay", "ro,relatime overlay", ["rw,relatime overlay"]),
     ],
 )
-def test_mounts_that_protect_less(path, dockerd, accepted, faults):
+def test_no_accepted_difference_hides_mounts_that_protect_less(path, dockerd, accepted, faults):
     check(sees("mounts", path), dockerd, accepted, faults)
 
 
-def test_masked_paths_that_are_lost():
+def test_no_accepted_difference_hides_masked_paths_that_are_lost():
     def shape(paths):
         return container("running", HostConfig={"MaskedPaths": paths})
 
@@ -99,7 +99,7 @@ def test_masked_paths_that_are_lost():
 
 @pytest.mark.parametrize(("state", "is_fault"), [("running", True), ("exited", False)])
 @pytest.mark.parametrize("field", ["IPAddress", "Gateway"])
-def test_a_running_container_without_an_address(state, is_fault, field):
+def test_no_accepted_difference_hides_a_running_container_without_an_address(state, is_fault, field):
     def shape(address):
         settings = {"NetworkSettings": {"Networks": {"bridge": {field: address}}}}
         return container(state, **settings) | {"rows": {"/c": settings}}
@@ -108,27 +108,27 @@ def test_a_running_container_without_an_address(state, is_fault, field):
 
 
 @pytest.mark.parametrize(("network", "is_fault"), [("bridge", True), ("host", False)])
-def test_a_running_container_without_a_sandbox(network, is_fault):
+def test_no_accepted_difference_hides_a_running_container_without_a_sandbox(network, is_fault):
     ours, theirs = (
         container("running", NetworkSettings={"SandboxKey": key, "Networks": {network: {}}}) for key in ("", "/run/x")
     )
     assert bool(reported(ours, theirs)) == is_fault
 
 
-def test_wrong_output_beside_a_chosen_port():
+def test_no_accepted_difference_hides_wrong_output_beside_a_chosen_port():
     port = "80/tcp -> 0.0.0.0:{}\n".format
     check(str, port(32768), port(32771), ["", port(80), port(32768).replace("tcp", "udp")], step="port")
     row = "{} 0.0.0.0:{}->80/tcp\n".format
     check(str, row("a", 32768), row("a", 32771), ["", row("b", 32768), row("a", 32768) * 2], step="ps")
 
 
-def test_missing_connect_events():
+def test_no_accepted_difference_hides_missing_connect_events():
     shape = events(**{"network bridge connect": "container=<id> type=bridge"})
     check(shape, 2, 1, [0], after=[RUN, FAILED_RUN])
     assert reported(shape(1), shape(2), after=[RUN, RUN])
 
 
-def test_docker_events_without_the_events_of_containers():
+def test_no_accepted_difference_hides_docker_events_without_the_events_of_containers():
     kept = "container create <id>\ncontainer die <id>\ncontainer start <id>\nnetwork connect <id>"
     dockerd = f"{kept}\nnetwork disconnect <id>"
     check(str, dockerd, kept, ["network connect <id>"], step="events", after=[RUN, FAILED_RUN])
@@ -137,24 +137,24 @@ def test_docker_events_without_the_events_of_containers():
 
 
 @pytest.mark.parametrize(("command", "is_fault"), [("/bin/sh -c true", False), ("ls /", True)])
-def test_missing_events_of_a_users_exec(command, is_fault):
+def test_no_accepted_difference_hides_missing_events_of_a_users_exec(command, is_fault):
     actions = (f"exec_create: {command}", f"exec_start: {command}", "exec_die")
     shape = events(**{f"container c {action}": "execID=<id>" for action in actions})
     assert len(reported(shape(0), shape(1), after=[HEALTHY_RUN])) == 3 * is_fault
     assert len(reported(shape(0), shape(1), after=[RUN])) == 3
 
 
-def test_missing_events_of_a_pause():
+def test_no_accepted_difference_hides_missing_events_of_a_pause():
     shape = events(**{"container c pause": "image=busybox"})
     check(shape, 3, 1, [0], after=[FAILED_COMMIT])
     assert reported(shape(0), shape(1), after=[RUN])
 
 
-def test_an_ignored_ulimit():
+def test_no_accepted_difference_hides_an_ignored_ulimit():
     check(sees("limits", "Max open files"), "512 512 files", "256 512 files", ["1024 1048576 files", None])
 
 
-def test_port_bindings_that_are_wrong_or_lost():
+def test_no_accepted_difference_hides_port_bindings_that_are_wrong_or_lost():
     def shape(bindings):
         return container("running", HostConfig={"PortBindings": bindings})
 
@@ -192,7 +192,7 @@ def test_an_entry_that_checks_too_little_cannot_be_made(arguments):
         ("network gen-x not found", "network connect $N-x $N-c", "network create $N-x ; network connect $N-x $N-c"),
     ],
 )
-def test_a_refusal_of_valid_input(error, invalid, valid):
+def test_no_accepted_difference_hides_a_refusal_of_valid_input(error, invalid, valid):
     def differences(commands):
         sequence = tuple(Command(tuple(each.split())) for each in commands.split(" ; "))
         refusal = Outcome(1, "", f"Error response from daemon: {error}\n")
@@ -212,7 +212,7 @@ def test_crun_fails_for_another_reason_than_runc():
     check(shape, f"{runc}permission denied", crun("open: permission denied"), [crun("mount: invalid argument")])
 
 
-def test_a_mac_address_that_is_missing_or_not_the_requested_one():
+def test_no_accepted_difference_hides_a_mac_address_that_is_missing_or_not_the_requested_one():
     def shape(address):
         return container("running", NetworkSettings={"Networks": {"n": {"EndpointID": "1", "MacAddress": address}}})
 
@@ -221,7 +221,7 @@ def test_a_mac_address_that_is_missing_or_not_the_requested_one():
     assert reported(shape("02:42:ac:11:00:02"), shape("92:d0:c6:0a:29:33"), after=[asking])
 
 
-def test_a_list_that_disagrees_with_the_inspection():
+def test_no_accepted_difference_hides_a_list_that_disagrees_with_the_inspection():
     def shape(aliases):
         listed, inspected = ({"NetworkSettings": {"Networks": {"n": {"Aliases": each}}}} for each in (aliases, ["x"]))
         return container("running", **inspected) | {"rows": {"/c": listed}}
@@ -251,7 +251,7 @@ def reported_in_swarm(ours, theirs):
     return [each for each in found if not swarm_meant(each, "docker service update --network-add n $N-w0")]
 
 
-def test_a_service_name_that_does_not_resolve():
+def test_no_accepted_difference_hides_a_service_name_that_does_not_resolve():
     shape = sees("dns", "web")
     dockerd = shape("<web on a>")
     assert not reported_in_swarm(shape("<web on b>"), dockerd)
@@ -259,7 +259,7 @@ def test_a_service_name_that_does_not_resolve():
     assert reported_in_swarm(shape("<db on a>"), dockerd)
 
 
-def test_a_task_on_the_wrong_network():
+def test_no_accepted_difference_hides_a_task_on_the_wrong_network():
     def shape(*networks):
         return {"tasks": {"gen1-w0.1": [{"networks": networks}]}}
 
@@ -267,7 +267,7 @@ def test_a_task_on_the_wrong_network():
     assert reported_in_swarm(shape("a", "c"), shape("a", "b"))
 
 
-def test_a_missing_route():
+def test_no_accepted_difference_hides_a_missing_route():
     def shape(wide, narrow):
         routes = {"subnet/16": ["dev link scope link"] * wide, "subnet/24": ["dev link scope link"] * narrow}
         return {

@@ -37,7 +37,7 @@ def outcome(out: str = "", err: str = "", code: int = 0) -> Outcome:
          '{"Destination": "/a"}]}'),
     ],
 )  # fmt: skip
-def test_what_differs_between_any_two_runs_is_no_difference(left: str, right: str) -> None:
+def test_values_that_vary_between_runs_are_ignored(left: str, right: str) -> None:
     assert compare.differences(1, outcome(left), outcome(right)) == []
 
 
@@ -67,7 +67,7 @@ def test_status_and_both_streams_are_compared() -> None:
     assert [each.place for each in found] == ["3.code", "3.out", "3.err"]
 
 
-def test_known_differences_are_reported_from_bugs() -> None:
+def test_known_differences_are_distinguished_from_bugs() -> None:
     steps = [Step("one"), Step("two"), Step("set-up", compared=False)]
     ours = [outcome('{"a": 1, "b": {"c": 1}}'), outcome("x", code=1), outcome("p")]
     theirs = [outcome('{"a": 2, "b": {"c": 2}}'), outcome("y", code=0), outcome("q")]
@@ -111,11 +111,11 @@ def test_an_accepted_difference_holds_only_for_its_value(tmp_path: Path) -> None
         ("1.out", "11.out", False),
     ],
 )
-def test_patterns_of_places(pattern: str, place: str, covered: bool) -> None:
+def test_patterns_match_the_locations_of_differences(pattern: str, place: str, covered: bool) -> None:
     assert Known(pattern, "x").covers(place) is covered
 
 
-def test_a_file_is_read(tmp_path: Path) -> None:
+def test_a_scenario_file_is_parsed(tmp_path: Path) -> None:
     (tmp_path / "noun.txt").write_text(
         "# words\n=== one\n@alone\n- set up\n$ docker ps \\\n  -a\n~ 1.out -- because\n! 2.err -- owed\n=== two\n$ x\n"
     )
@@ -138,7 +138,7 @@ def test_a_file_is_read(tmp_path: Path) -> None:
         "=== one\n$ x \\\n",
     ],
 )
-def test_a_file_that_can_not_be_read_is_refused(text: str, tmp_path: Path) -> None:
+def test_a_file_that_cannot_be_read_is_refused(text: str, tmp_path: Path) -> None:
     (tmp_path / "noun.txt").write_text(text)
     with pytest.raises(BadScenario):
         scenario.load(tmp_path)

@@ -13,7 +13,7 @@ def command(name: str, *flags: str) -> Command:
 WHOLE = tuple(command(name, "--x", "--y", "--z") for name in "abcdefgh")
 
 
-def test_one_command_without_flags_is_left() -> None:
+def test_shrinking_leaves_one_command_without_flags() -> None:
     assert cut(WHOLE, lambda part: any(each.verb == ("f",) for each in part)) == (command("f"),)
 
 
@@ -25,11 +25,11 @@ def test_commands_far_apart_stay_in_their_order_with_the_flags_that_count() -> N
     assert cut(WHOLE, shows) == (command("a"), command("h", "--x", "--z"))
 
 
-def test_what_can_not_be_cut_stays() -> None:
+def test_what_cannot_be_cut_stays() -> None:
     assert cut(WHOLE[:2], lambda part: part == WHOLE[:2]) == WHOLE[:2]
 
 
-def test_few_tries_are_needed() -> None:
+def test_shrinking_needs_few_attempts() -> None:
     tries = 0
 
     def shows(part: Sequence) -> bool:

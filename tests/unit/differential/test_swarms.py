@@ -20,7 +20,7 @@ def _task(state: str, wanted: str) -> dict[str, Any]:
     return {"ID": "t1", "ServiceID": "s1", "Status": {"State": state}, "DesiredState": wanted, "Spec": spec}
 
 
-def test_a_failed_task_is_no_rest_until_somebody_has_decided_on_the_next() -> None:
+def test_a_swarm_is_not_settled_until_a_failed_task_is_handled() -> None:
     assert restless([SERVICE], [_task("failed", "running")])
     assert not restless([SERVICE], [_task("failed", "shutdown")])
 
@@ -31,7 +31,7 @@ def test_a_terminal_alone_keeps_no_program_running() -> None:
     assert restless([SERVICE], [task])
 
 
-def test_a_container_that_its_check_will_end_is_no_rest() -> None:
+def test_a_swarm_is_not_settled_while_a_health_check_will_stop_a_container() -> None:
     task = _task("running", "running")
     task["Spec"]["ContainerSpec"]["Healthcheck"] = {"Test": ["CMD-SHELL", "exit 1"], "Interval": 10**9}
     assert restless([SERVICE], [task])
@@ -64,7 +64,7 @@ def test_readers_get_their_own_rows_of_one_list() -> None:
     assert asked == ["/services", "/tasks"] * 2, "each question has an answer that is not older than the question"
 
 
-def test_only_failures_alone_are_a_slot_that_begins_again() -> None:
+def test_a_slot_counts_as_restarting_only_if_all_its_tasks_failed() -> None:
     failed = "{'Err': 'no such group', 'Message': 'starting', 'State': 'failed', 'ports': {}, 'wanted': 'shutdown'}"
     runs = "{'Err': None, 'Message': 'started', 'State': 'running', 'ports': {}, 'wanted': 'running'}"
     place = "end.json/tasks/gen1-w0.1"
@@ -106,7 +106,7 @@ def test_it_makes_no_difference_which_slot_of_a_service_runs() -> None:
     assert places([_task("running", "running")], {"s1": "web"}) == {"t1": "web.global"}
 
 
-def test_a_rollback_without_end_is_dockerds_alone_and_of_global_services_alone() -> None:
+def test_an_endless_rollback_is_accepted_only_for_global_services_of_dockerd() -> None:
     place = "end.json/services/gen1-w0/update/State"
     found = Difference(place, "'rollback_completed'", "'rollback_started'")
     assert meant(found, "docker service create --mode global --name $N-w0\ndocker service rollback $N-w0")
@@ -142,14 +142,14 @@ def test_a_failure_that_dockerd_notices_later_excuses_the_tasks_of_its_service_a
     assert not list(parted((before, _swarm("completed", 1, new)), (before, _swarm("paused", 2, new))))
 
 
-def test_the_same_spec_parts_the_swarms_only_during_an_update() -> None:
+def test_resending_a_spec_lets_the_swarms_diverge_only_during_an_update() -> None:
     old, new = {"Name": "gen1-w1"}, {"Name": "gen1-w1", "Labels": {}}
     for state, partings in (("updating", 1), ("completed", 0)):
         before = _swarm(state, 1, new, old)
         assert len(list(parted((before, before), (before, _swarm("", 1, new, new))))) == partings
 
 
-def test_only_other_tasks_for_listed_reasons_set_a_service_apart() -> None:
+def test_a_service_diverges_only_if_its_tasks_differ_for_a_listed_reason() -> None:
     state, words = (Difference(f"end.json/tasks/gen1-w1.1/0/{field}", "1", "2") for field in ("State", "Err"))
     assert apart("gen1-w1", [state, words], lambda _: True)
     assert not apart("gen1-w1", [state, words], lambda each: each is state)

@@ -38,7 +38,7 @@ async def left_after(collector: ImageCollector, member: Member, rounds: int = 2)
     return [number for number, image in enumerate(IMAGES) if image.id in member.store.index.images]
 
 
-async def test_the_spec_and_the_previous_spec_stay(cluster: Cluster, registry: RegistryServer) -> None:
+async def test_images_of_the_current_and_previous_spec_are_kept(cluster: Cluster, registry: RegistryServer) -> None:
     (w1,) = await cluster.add("w1")
     await deploy_all(cluster, registry, w1)
     collector = ImageCollector(w1.store, AT_ONCE, w1.replication.needed)

@@ -91,7 +91,9 @@ async def test_a_replacement_gets_its_image_while_the_registry_is_down(
         await old.store.remove(IMAGE.id, force=True)
 
 
-async def test_a_registry_that_refuses_is_believed(cluster: Cluster, registry: RegistryServer) -> None:
+async def test_the_refusal_of_a_registry_is_not_bypassed_through_peers(
+    cluster: Cluster, registry: RegistryServer
+) -> None:
     m1, w1 = await cluster.add("m1", "w1")
     name = publish(registry, "manifest")
     await m1.registries.pull(name)

@@ -11,7 +11,7 @@ IDS = IdMap(joined([(1000, 10), (5000, 5)]), joined([(2000, 20)]))
 CAPABILITY = bytes.fromhex("01000002 00200000 00000000 00000000 00000000")
 
 
-def test_ranges_follow_one_another_inside() -> None:
+def test_id_ranges_are_contiguous_inside_the_namespace() -> None:
     assert IDS.uids == (Range(0, 1000, 10), Range(10, 5000, 5))
     assert IDS.root == (1000, 2000)
     assert IDS.outside(12, 3) == (5002, 2003)
@@ -24,13 +24,13 @@ def test_an_id_without_a_counterpart() -> None:
         IDS.outside(15, 0)
 
 
-def test_without_ranges_all_is_the_same() -> None:
+def test_without_ranges_ids_are_unchanged() -> None:
     assert SAME.root == (0, 0)
     assert SAME.inside(*SAME.outside(70000, 3)) == (70000, 3)
     assert SAME.capability_inside(SAME.capability_outside(CAPABILITY)) == CAPABILITY
 
 
-def test_capabilities_of_programs_are_in_force_for_that_root_alone() -> None:
+def test_file_capabilities_apply_only_to_the_remapped_root() -> None:
     there = IDS.capability_outside(CAPABILITY)
     assert there == bytes.fromhex("01000003") + CAPABILITY[4:] + (1000).to_bytes(4, "little")
     assert IDS.capability_outside(there) == there

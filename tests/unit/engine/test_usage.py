@@ -12,7 +12,7 @@ from worker.engine.usage import Shared
 
 
 @pytest.mark.promise("1.42/misc.df.concurrent")
-async def test_who_asks_meanwhile_gets_the_same() -> None:
+async def test_concurrent_callers_share_one_result() -> None:
     go, results = asyncio.Event(), iter(["one", "two"])
 
     async def work() -> str:
@@ -28,7 +28,7 @@ async def test_who_asks_meanwhile_gets_the_same() -> None:
     assert await shared() == "two"
 
 
-async def test_a_failure_is_everybodys_and_a_cancellation_ends_all() -> None:
+async def test_a_failure_or_cancellation_reaches_all_callers() -> None:
     go = asyncio.Event()
 
     async def work() -> str:

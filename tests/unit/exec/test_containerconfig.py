@@ -66,7 +66,7 @@ def test_command_is_the_entrypoint_and_args_the_command() -> None:
     assert made.host_config.group_add == ["g"]
 
 
-def test_labels_say_whose_container_it_is_and_can_not_be_forged() -> None:
+def test_labels_say_whose_container_it_is_and_cannot_be_forged() -> None:
     made = body(ContainerSpec(image="i", labels={"mine": "1", "com.docker.swarm.task.id": "other"}))
     assert made.labels == {
         "mine": "1",
@@ -114,7 +114,7 @@ def test_a_network_of_the_swarm_wins_over_the_hosts() -> None:
 
 
 @pytest.mark.promise("1.46/services.create.body.TaskTemplate.ContainerSpec.Mounts.TmpfsOptions.Options")
-def test_mounts() -> None:
+def test_task_mounts_become_container_mounts() -> None:
     bound = BindOptions(propagation="shared")
     made = mounts(
         Mount(type="bind", source="/host:x", target="/a", read_only=True, bind_options=bound),
@@ -136,7 +136,7 @@ def test_mounts() -> None:
 
 
 @pytest.mark.promise("1.46/services.create.body.TaskTemplate.ContainerSpec.OomScoreAdj")
-def test_what_came_after_the_first_version() -> None:
+def test_spec_fields_of_later_api_versions_are_translated() -> None:
     check = HealthCheck(test=["CMD", "true"], interval=1, timeout=2, retries=3, start_period=4, start_interval=5)
     made = body(
         ContainerSpec(
@@ -171,7 +171,7 @@ def test_an_image_is_needed() -> None:
         body(ContainerSpec())
 
 
-def test_volumes_of_their_own_kind_are_made_first() -> None:
+def test_volumes_with_their_own_driver_or_options_are_created_first() -> None:
     special = Mount(source="v", target="/v", volume_options=VolumeOptions(labels={"a": "b"}))
     plain = Mount(source="w", target="/w")
     assert named_volumes(task(ContainerSpec(image="i", mounts=[special, plain]))) == [special]

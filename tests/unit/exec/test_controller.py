@@ -15,7 +15,7 @@ from tests.unit.exec.engine import Box, FakeEngine
 from worker.exec.step import Phase
 
 
-async def test_a_whole_life() -> None:
+async def test_task_lifecycle_from_start_to_removal() -> None:
     driven = Driven(FakeEngine())
     async with running(driven) as work:
         await driven.reaches(S.RUNNING)
@@ -41,7 +41,7 @@ async def test_a_process_that_ends_by_itself(code: int, state: TaskState) -> Non
         assert (await driven.reaches(state)).exit_code == code
 
 
-async def test_an_unknown_image_rejects_the_task_with_the_engines_words() -> None:
+async def test_an_unknown_image_rejects_the_task_with_the_engines_wording() -> None:
     engine = FakeEngine()
     engine.fail("prepare", NotFound("No such image: nope:latest"))
     driven = Driven(engine)
@@ -50,7 +50,7 @@ async def test_an_unknown_image_rejects_the_task_with_the_engines_words() -> Non
     assert (status.message, status.err) == ("preparing", "No such image: nope:latest")
 
 
-async def test_a_command_that_can_not_start_fails_the_task() -> None:
+async def test_a_command_that_cannot_start_fails_the_task() -> None:
     engine = FakeEngine()
     engine.fail("start", InvalidArgument('exec: "nope": executable file not found in $PATH'))
     driven = Driven(engine)
@@ -60,7 +60,7 @@ async def test_a_command_that_can_not_start_fails_the_task() -> None:
     assert driven.states()[-1] is S.FAILED
 
 
-async def test_an_engine_that_breaks_is_no_end_of_the_node() -> None:
+async def test_an_engine_error_does_not_stop_the_node() -> None:
     engine = FakeEngine()
 
     async def broken(task: Task) -> None:
@@ -83,7 +83,7 @@ async def test_shutdown_cuts_a_pull_short() -> None:
     assert engine.boxes == {}
 
 
-async def test_running_wanted_during_a_pull_does_not_begin_it_again() -> None:
+async def test_a_request_to_run_during_a_pull_does_not_restart_the_pull() -> None:
     engine = FakeEngine()
     engine.pull_held.clear()
     ready = replace(TASK, desired_state=S.READY)
@@ -116,7 +116,7 @@ async def test_a_running_container_is_adopted_and_not_started_again() -> None:
     assert engine.calls == []
 
 
-async def test_what_ended_while_nobody_looked_is_reported_with_its_exit_code() -> None:
+async def test_an_unobserved_exit_is_reported_with_its_code() -> None:
     engine = FakeEngine()
     engine.boxes["t1"] = Box("c9", Phase.EXITED, exit_code=3)
     driven = Driven(engine, TASK, TaskStatus(state=S.RUNNING, container_id="c9"))
@@ -145,7 +145,7 @@ async def test_a_stop_that_failed_is_tried_again(monkeypatch: pytest.MonkeyPatch
     assert engine.calls == [("stop", "t1")] * 3
 
 
-async def test_a_request_from_the_past_is_not_taken() -> None:
+async def test_an_outdated_desired_state_is_ignored() -> None:
     driven = Driven(FakeEngine(), replace(TASK, desired_state=S.SHUTDOWN))
     driven.controller.update(TASK)
     assert driven.controller.task.desired_state is S.SHUTDOWN

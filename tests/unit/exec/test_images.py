@@ -54,7 +54,7 @@ class Clock:
         return self.now
 
 
-async def test_what_is_missing_is_pulled_and_why_it_can_not_be_is_reported() -> None:
+async def test_a_missing_image_is_pulled_and_a_failure_is_explained() -> None:
     store = Store()
     await TaskImages(store).ensure("a", None)
     assert store.pulls == ["a"]
@@ -63,7 +63,7 @@ async def test_what_is_missing_is_pulled_and_why_it_can_not_be_is_reported() -> 
         await TaskImages(store).ensure("b", None)
 
 
-async def test_a_tag_is_asked_for_again_once_for_all_who_start_together() -> None:
+async def test_tasks_that_start_together_resolve_a_tag_once() -> None:
     store, clock = Store("a:1"), Clock()
     found = TaskImages(store, clock)
     await asyncio.gather(*(found.ensure("a:1", None) for _ in range(20)))
@@ -74,7 +74,7 @@ async def test_a_tag_is_asked_for_again_once_for_all_who_start_together() -> Non
 
 
 @pytest.mark.parametrize("reference", ["a@sha256:" + "0" * 64, "sha256:" + "0" * 64])
-async def test_what_can_not_move_is_not_asked_for(reference: str) -> None:
+async def test_an_immutable_image_reference_needs_no_registry(reference: str) -> None:
     store = Store(reference)
     await TaskImages(store).ensure(reference, None)
     assert store.pulls == []
@@ -123,7 +123,7 @@ async def test_a_task_that_is_told_to_stop_is_not_held() -> None:
     assert len(store.pulls) == 2
 
 
-async def test_an_operator_can_have_local_images_without_a_question(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_setting_uses_local_images_without_asking_the_registry(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("DOCKER_SERVICE_PREFER_OFFLINE_IMAGE", "1")
     store = Store("a")
     await TaskImages(store).ensure("a", None)

@@ -57,7 +57,7 @@ def test_templates_see_the_task_and_its_other_files() -> None:
     assert config.data == b"1 " + socket.gethostname().encode() + b" \xfe \xff"
 
 
-def test_a_secret_that_can_not_be_filled_in_is_reported_without_its_text() -> None:
+def test_a_secret_that_cannot_be_filled_in_is_reported_without_its_text() -> None:
     with pytest.raises(InvalidArgument) as caught:
         holding(payload("s", b"{{hunter2}}", template=True), payload("c", b"")).files(USING)
     assert "secret secret: something at character 1" in caught.value.message
@@ -71,7 +71,7 @@ def test_an_error_is_text_whatever_the_template_is() -> None:
     caught.value.message.encode()
 
 
-async def test_only_a_managers_word_says_that_one_is_missing() -> None:
+async def test_a_secret_counts_as_missing_only_if_a_manager_confirms_it() -> None:
     held = DependencyStore()
     await held.ready(TASK)
     with pytest.raises(Unavailable):

@@ -50,13 +50,13 @@ ENDED = [S.COMPLETE, S.SHUTDOWN, S.FAILED, S.REJECTED, S.ORPHANED]
 
 
 @pytest.mark.parametrize(("state", "phase"), list(product(LIVE, Phase)))
-def test_towards_running(state: TaskState, phase: Phase) -> None:
+def test_steps_for_the_desired_state_running(state: TaskState, phase: Phase) -> None:
     expected = HEADED[state, phase]
     assert expected in brief(S.RUNNING, state, seen(phase))
 
 
 @pytest.mark.parametrize(("state", "phase"), list(product(LIVE, Phase)))
-def test_towards_ready_differs_only_in_waiting_there(state: TaskState, phase: Phase) -> None:
+def test_the_desired_state_ready_has_the_same_steps_but_waits_before_the_start(state: TaskState, phase: Phase) -> None:
     if state is S.READY and phase is not A:
         assert brief(S.READY, state, seen(phase)) == (None, Action.IDLE)
     else:
@@ -64,13 +64,13 @@ def test_towards_ready_differs_only_in_waiting_there(state: TaskState, phase: Ph
 
 
 @pytest.mark.parametrize(("desired", "state", "phase"), list(product([S.SHUTDOWN, S.REMOVE], LIVE, Phase)))
-def test_towards_the_end_of_what_lives(desired: TaskState, state: TaskState, phase: Phase) -> None:
+def test_steps_that_shut_down_a_live_task(desired: TaskState, state: TaskState, phase: Phase) -> None:
     expected = (None, Action.STOP) if phase is R else (S.SHUTDOWN, None)
     assert brief(desired, state, seen(phase)) == expected
 
 
 @pytest.mark.parametrize(("desired", "state", "phase"), list(product(DESIRED, ENDED, Phase)))
-def test_what_has_ended_stays_so(desired: TaskState, state: TaskState, phase: Phase) -> None:
+def test_a_terminal_task_stays_terminal(desired: TaskState, state: TaskState, phase: Phase) -> None:
     if phase is R:
         expected = Action.STOP
     elif desired < S.REMOVE:
@@ -81,7 +81,7 @@ def test_what_has_ended_stays_so(desired: TaskState, state: TaskState, phase: Ph
 
 
 @pytest.mark.parametrize(("desired", "state", "phase"), list(product(DESIRED, S, Phase)))
-def test_a_step_is_one_thing_and_never_goes_back(desired: TaskState, state: TaskState, phase: Phase) -> None:
+def test_a_step_has_one_action_and_never_lowers_the_state(desired: TaskState, state: TaskState, phase: Phase) -> None:
     result = step(task(desired), status(state), seen(phase, exit_code=3), NOW)
     assert (result.status is None) != (result.action is None)
     if result.status is not None:
@@ -111,7 +111,7 @@ def test_a_stopped_task_is_shutdown_whatever_its_exit_code() -> None:
 
 
 @pytest.mark.parametrize("state", LIVE)
-def test_errors_before_the_start_reject_and_fail_from_then_on(state: TaskState) -> None:
+def test_an_error_rejects_a_task_before_its_start_and_fails_it_afterwards(state: TaskState) -> None:
     before = TaskStatus(state=state, message="preparing")
     after = failure(before, "No such image: nope:latest", NOW)
     assert after.state is (S.FAILED if state >= S.STARTING else S.REJECTED)
@@ -142,7 +142,7 @@ def test_ports_of_the_host_are_reported_while_the_container_runs() -> None:
 
 
 @pytest.mark.parametrize("exit_code", [0, 3])
-def test_the_end_of_a_run_tells_its_begin(exit_code: int) -> None:
+def test_the_final_status_has_the_start_time(exit_code: int) -> None:
     running = step(task(S.RUNNING), status(S.STARTING), seen(Phase.RUNNING), 10).status
     assert running is not None
     ended = step(task(S.RUNNING), running, seen(Phase.EXITED, exit_code), 70).status

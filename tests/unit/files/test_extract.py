@@ -34,7 +34,7 @@ def test_nothing_is_written_outside(place: Place, name: str) -> None:
 
 
 @pytest.mark.parametrize("name", ["dotdot", "dotdot inside", "hard link up", "whiteout up", "whiteout of dotdot"])
-def test_what_climbs_out_is_refused_by_name(place: Place, name: str) -> None:
+def test_a_path_that_escapes_the_root_is_refused_by_name(place: Place, name: str) -> None:
     with pytest.raises(InvalidArgument, match=r"(points outside of its root|invalid whiteout)"):
         place.extract(HOSTILE[name](place))
 
@@ -78,22 +78,22 @@ class TestWhiteouts:
     def opaque(self, path: Path) -> bool:
         return "trusted.overlay.opaque" in os.listxattr(path)
 
-    def test_a_deleted_file(self, place: Place) -> None:
+    def test_extracting_a_deleted_file(self, place: Place) -> None:
         place.extract(tar(member("etc/.wh.gone")))
         assert self.is_whiteout(place.root / "etc/gone")
 
-    def test_an_opaque_directory(self, place: Place) -> None:
+    def test_extracting_an_opaque_directory(self, place: Place) -> None:
         place.extract(tar(member("d", type=DIRECTORY, mode=0o755), member("d/.wh..wh..opq"), member("d/f", b"x")))
         assert self.opaque(place.root / "d")
         assert os.listdir(place.root / "d") == ["f"]
 
     @pytest.mark.parametrize("first", [True, False])
-    def test_a_directory_that_replaces_what_it_hides(self, place: Place, first: bool) -> None:
+    def test_extracting_a_directory_that_replaces_what_it_hides(self, place: Place, first: bool) -> None:
         mark, new = member(".wh.d"), member("d", type=DIRECTORY, mode=0o755)
         place.extract(tar(*((mark, new) if first else (new, mark))))
         assert self.opaque(place.root / "d")
 
-    def test_a_file_wins_over_its_own_mark(self, place: Place) -> None:
+    def test_a_file_wins_over_its_own_whiteout(self, place: Place) -> None:
         place.extract(tar(member("f", b"x"), member(".wh.f")))
         assert (place.root / "f").read_bytes() == b"x"
 
@@ -106,7 +106,7 @@ class TestWhiteouts:
         place.extract(tar(member("f", b"", pax_headers=forged)))
         assert "trusted.overlay.redirect" not in os.listxattr(place.root / "f")
 
-    def test_marks_are_plain_files_outside_of_layers(self, place: Place) -> None:
+    def test_whiteouts_are_plain_files_outside_layers(self, place: Place) -> None:
         place.extract(tar(member(".wh.f", b"x")), ExtractOptions())
         assert (place.root / ".wh.f").read_bytes() == b"x"
 
@@ -121,7 +121,7 @@ def test_a_hard_link_to_itself_keeps_the_file(place: Place) -> None:
     assert (place.root / "f").read_bytes() == b"x"
 
 
-def test_kinds_can_be_protected(place: Place) -> None:
+def test_replacing_a_file_with_another_type_can_be_forbidden(place: Place) -> None:
     (place.root / "d").mkdir()
     (place.root / "f").touch()
     with pytest.raises(InvalidArgument, match="cannot overwrite directory 'd' with non-directory"):
@@ -130,7 +130,7 @@ def test_kinds_can_be_protected(place: Place) -> None:
         place.extract(tar(member("f", type=DIRECTORY)), ExtractOptions(keep_kinds=True))
 
 
-def test_one_owner_for_all(place: Place) -> None:
+def test_one_owner_can_be_forced_for_all_files(place: Place) -> None:
     place.extract(tar(member("a/b", b"x", uid=1, gid=1)), ExtractOptions(owner=(5, 6)))
     for path in ("a", "a/b"):
         assert (place.root / path).stat().st_uid == 5
@@ -141,31 +141,33 @@ class TestDamage:
         with pytest.raises(InvalidArgument, match="unexpected end of archive in 'big'"):
             place.extract(tar(member("big", b"x" * 5000))[:2000])
 
-    def test_a_wrong_checksum(self, place: Place) -> None:
+    def test_extraction_refuses_a_wrong_checksum(self, place: Place) -> None:
         archive = bytearray(tar(member("first"), member("second")))
         archive[512 + 1] ^= 0x40
         with pytest.raises(InvalidArgument, match="after 'first': wrong checksum"):
             place.extract(bytes(archive))
 
-    def test_no_tar_at_all(self, place: Place) -> None:
+    def test_extraction_refuses_data_that_is_not_tar(self, place: Place) -> None:
         with pytest.raises(InvalidArgument):
             place.extract(b"\x7fELF" + os.urandom(4000))
 
-    def test_a_huge_extended_header(self) -> None:
+    def test_extraction_refuses_a_huge_extended_header(self) -> None:
         header = tarfile.TarInfo("x")
         header.type, header.size = tarfile.XHDTYPE, limits.PAX_MAX + 1
         with pytest.raises(InvalidArgument, match="extended header"):
             list(TarReader(io.BytesIO(header.tobuf(tarfile.USTAR_FORMAT))))
 
-    def test_a_path_that_is_too_long(self) -> None:
+    def test_extraction_refuses_a_path_that_is_too_long(self) -> None:
         with pytest.raises(InvalidArgument, match=f"longer than {limits.PATH_MAX}"):
             list(TarReader(io.BytesIO(tar(member("a/" * 3000 + "f")))))
 
-    def test_a_name_that_is_too_long_for_the_file_system(self, place: Place) -> None:
+    def test_extraction_refuses_a_name_that_is_too_long_for_the_file_system(self, place: Place) -> None:
         with pytest.raises(InvalidArgument, match="failed to extract 'nnnn"):
             place.extract(tar(member("n" * 300, b"x")))
 
-    def test_files_that_are_too_large_together(self, place: Place, monkeypatch: pytest.MonkeyPatch) -> None:
+    def test_extraction_refuses_files_that_are_too_large_together(
+        self, place: Place, monkeypatch: pytest.MonkeyPatch
+    ) -> None:
         """Refused at the header: no byte of what goes beyond is read or written."""
         huge = tarfile.TarInfo("huge")
         huge.size = limits.UNPACKED_MAX + 1
@@ -177,7 +179,7 @@ class TestDamage:
         with pytest.raises(InvalidArgument, match="at 'second'"):
             place.extract(tar(member("first", b"x" * 600), member("second", b"x" * 600)))
 
-    def test_too_many_members(self, monkeypatch: pytest.MonkeyPatch) -> None:
+    def test_extraction_refuses_too_many_members(self, monkeypatch: pytest.MonkeyPatch) -> None:
         """Headers that only describe others count as well: an archive of nothing else has an end."""
         monkeypatch.setattr(limits, "MEMBERS_MAX", 10)
         assert len(list(TarReader(io.BytesIO(tar(*(member(str(number)) for number in range(10))))))) == 10
@@ -187,7 +189,7 @@ class TestDamage:
             with pytest.raises(InvalidArgument, match="more than 10 members"):
                 list(TarReader(io.BytesIO(archive)))
 
-    def test_global_records_without_end(self) -> None:
+    def test_extraction_refuses_global_records_without_end(self) -> None:
         def records(number: int) -> bytes:
             return tarfile.TarInfo.create_pax_global_header({f"SCHILY.xattr.user.{number}": "x" * 10_000})
 
@@ -206,7 +208,7 @@ class TestDamage:
         with pytest.raises(InvalidArgument, match="too many directories"):
             place.extract(tar(*(member(f"{'n' * 100}{number}", type=DIRECTORY) for number in range(11))))
 
-    def test_padding_without_end(self, monkeypatch: pytest.MonkeyPatch) -> None:
+    def test_extraction_refuses_padding_without_end(self, monkeypatch: pytest.MonkeyPatch) -> None:
         monkeypatch.setattr(limits, "TRAILING_MAX", 2 << 20)
         for extra, fits in ((1 << 20, True), (5 << 20, False)):
             plain = io.BufferedReader(io.BytesIO(tar(member("a")) + bytes(extra)))  # type: ignore[arg-type]

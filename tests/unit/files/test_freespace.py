@@ -93,6 +93,6 @@ def test_a_blob_leaves_room_and_a_small_one_is_always_written(fake: Disk, tmp_pa
     assert not list((tmp_path / "tmp").iterdir())
 
 
-def test_what_stays_free() -> None:
+def test_the_amount_of_reserved_free_space() -> None:
     assert freespace.reserve(1000 * MIB) == 10 * MIB
     assert freespace.reserve(1 << 44) == 1 << 30

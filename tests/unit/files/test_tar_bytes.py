@@ -80,21 +80,21 @@ def archive(tree: Tree) -> str:
         os.close(tree.root)
 
 
-def test_a_layer(upper: Path) -> None:
+def test_exact_tar_bytes_of_a_layer(upper: Path) -> None:
     sink = io.BytesIO()
     layer = write_layer(upper, sink)
     assert digest(sink.getvalue()) == LAYER
     assert (layer.entries, layer.size, layer.whole) == (27, 4_280_708, False)
 
 
-def test_an_archive(upper: Path) -> None:
+def test_exact_tar_bytes_of_an_archive(upper: Path) -> None:
     ids = IdMap((Range(0, 10, 1000),), (Range(0, 10, 1000),))
     assert archive(Tree(os.open(upper, os.O_PATH), one_device=True, ids=ids)) == ARCHIVE
 
 
-def test_an_archive_of_a_directory(upper: Path) -> None:
+def test_exact_tar_bytes_of_an_archive_of_a_directory(upper: Path) -> None:
     assert archive(Tree(os.open(upper, os.O_PATH), "a", "other/name/")) == ARCHIVE_OF_A_DIRECTORY
 
 
-def test_an_archive_of_a_file(upper: Path) -> None:
+def test_exact_tar_bytes_of_an_archive_of_a_file(upper: Path) -> None:
     assert archive(Tree(os.open(upper, os.O_PATH), "b/sparse", "name")) == ARCHIVE_OF_A_FILE

@@ -16,7 +16,7 @@ NUMBERS = st.sampled_from([0, 1, 0o644, 8**7 - 1, 8**7, 8**11 - 1, 8**11, -1])
 
 
 @given(ITEMS, st.sampled_from([tarfile.REGTYPE, tarfile.DIRTYPE, tarfile.SYMTYPE]), st.tuples(*[NUMBERS] * 4))
-def test_heads_are_those_of_tarfile(item: tarfile.TarInfo, kind: bytes, numbers: tuple[int, int, int, int]) -> None:
+def test_headers_match_those_of_tarfile(item: tarfile.TarInfo, kind: bytes, numbers: tuple[int, int, int, int]) -> None:
     item.type, item.mode, item.size = kind, 0o4755, abs(numbers[0])
     item.uid, item.gid, item.mtime = abs(numbers[1]), abs(numbers[2]), numbers[3]
     item.linkname = "there" if kind == tarfile.SYMTYPE else ""

@@ -40,7 +40,7 @@ def test_a_tree_is_written_as_it_lies_there(tmp_path: Path) -> None:
     }
 
 
-def test_heads_alone_fill_pieces_too(tmp_path: Path) -> None:
+def test_headers_without_content_also_fill_chunks(tmp_path: Path) -> None:
     """Memory holds one piece, however many empty files a directory has."""
     for number in range(5000):
         (tmp_path / str(number)).touch()

@@ -86,7 +86,7 @@ def test_a_copy_fails_if_its_new_directory_is_removed(tmp_path: Path, monkeypatc
 
 @pytest.mark.root
 @pytest.mark.skipif(os.geteuid() != 0, reason="owners and devices need root")
-def test_a_copy_is_the_same(tmp_path: Path) -> None:
+def test_a_copied_tree_equals_its_source(tmp_path: Path) -> None:
     source, target = tmp_path / "source", tmp_path / "target"
     (source / "d").mkdir(parents=True)
     (source / "d/f").write_bytes(b"x" * 100)
@@ -121,7 +121,7 @@ def test_holes_stay_holes(tmp_path: Path) -> None:
         assert (target / name).read_bytes() == (source / name).read_bytes()
 
 
-def test_of_a_tree_in_use_what_goes_away_is_left_out(tmp_path: Path) -> None:
+def test_files_that_vanish_during_a_copy_are_skipped(tmp_path: Path) -> None:
     source = tmp_path / "source"
     (source / "b").mkdir(parents=True)
     for name in ("a", "b/x", "c", "d"):
@@ -181,7 +181,7 @@ def test_a_link_swapped_into_the_copy_gives_it_no_outside_file(tmp_path):
 
 
 @pytest.mark.parametrize("name", ["{}/outside", "../outside", "..", ""])
-def test_a_path_is_no_name_of_an_entry(tmp_path, name):
+def test_an_entry_name_cannot_be_a_path(tmp_path, name):
     (tmp_path / "inside").mkdir()
     (tmp_path / "inside/file").touch()
     info, directory = (tmp_path / "inside/file").stat(), os.open(tmp_path / "inside", os.O_RDONLY)

@@ -165,7 +165,7 @@ def test_a_walk_that_ends_early_closes_its_descriptors(top):
     assert os.listdir("/proc/self/fd") == before
 
 
-def test_a_root_is_no_path(top):
+def test_a_root_object_cannot_be_used_as_a_path(top):
     with pytest.raises(TypeError):
         os.scandir(Root(top))
     with pytest.raises(TypeError):

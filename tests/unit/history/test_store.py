@@ -121,7 +121,7 @@ async def test_a_damaged_file_is_set_aside(store, tmp_path):
     assert (tmp_path / DIRECTORY / "history.damaged").exists()
 
 
-async def test_a_node_that_leaves_forgets(store):
+async def test_a_node_that_leaves_deletes_its_history(store):
     store.add_entries([failure(1)])
     await store.flush()
     await store.clear()

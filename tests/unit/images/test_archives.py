@@ -58,7 +58,7 @@ async def test_load_a_docker_archive(host: Host, service: ImageService, compress
     assert host.events.actions() == ["load"]
 
 
-async def test_quiet_and_nameless(service: ImageService) -> None:
+async def test_quiet_load_of_an_untagged_image(service: ImageService) -> None:
     image = two_layers()
     messages = Messages()
     await service.load(stream(docker_archive(image)), messages.append, quiet=True)
@@ -112,7 +112,7 @@ async def test_what_is_saved_can_be_loaded_elsewhere(host: Host, service: ImageS
     assert set(loaded) == {image.id, second.id}
 
 
-async def test_the_shape_of_today(host: Host, service: ImageService, tmp_path: Any) -> None:
+async def test_save_writes_the_current_archive_format(host: Host, service: ImageService, tmp_path: Any) -> None:
     """Its two descriptions say the same, and either is enough to load it."""
     image = two_layers()
     second = TestImage([image.layers[0], files({"c": b"3"})])
@@ -142,7 +142,7 @@ async def test_saving_by_id_names_nothing(service: ImageService) -> None:
         assert "repositories" not in opened.getnames()
 
 
-async def test_saving_the_unknown(service: ImageService) -> None:
+async def test_saving_an_unknown_image_fails(service: ImageService) -> None:
     with pytest.raises(NotFound, match=r"No such image: nope$"):
         await save(service, "nope")
 
@@ -154,21 +154,21 @@ class TestBadArchives:
         assert await host.files() == (set(), set())
         assert not host.store.pins
 
-    async def test_no_archive(self, host: Host, service: ImageService) -> None:
+    async def test_load_refuses_data_that_is_not_an_archive(self, host: Host, service: ImageService) -> None:
         await self.refused(host, service, b"", "neither manifest.json nor index.json")
         await self.refused(host, service, b"nonsense" * 200, "invalid tar header")
 
-    async def test_cut(self, host: Host, service: ImageService) -> None:
+    async def test_load_refuses_a_truncated_archive(self, host: Host, service: ImageService) -> None:
         archive = docker_archive(two_layers(), "app:1")
         await self.refused(host, service, archive[:3000], "unexpected end of archive")
         await self.refused(host, service, gzip.compress(archive)[:-20], "damaged")
 
-    async def test_a_missing_layer(self, host: Host, service: ImageService) -> None:
+    async def test_load_refuses_a_missing_layer(self, host: Host, service: ImageService) -> None:
         image = two_layers()
         manifest = json.dumps([{"Config": "c", "RepoTags": None, "Layers": ["x", "y"]}]).encode()
         await self.refused(host, service, files({"c": image.config, "manifest.json": manifest}), "'x' is missing")
 
-    async def test_wrong_layers(self, host: Host, service: ImageService) -> None:
+    async def test_load_refuses_wrong_layers(self, host: Host, service: ImageService) -> None:
         image = two_layers()
         other = TestImage([files({"evil": b""}), files({"b": b""})])
         manifest = json.dumps([{"Config": "c", "RepoTags": None, "Layers": ["x", "y"]}]).encode()
@@ -178,7 +178,7 @@ class TestBadArchives:
     async def test_a_wrong_type_names_the_field(self, host: Host, service: ImageService) -> None:
         await self.refused(host, service, files({"manifest.json": b'[{"Config": 1, "Layers": []}]'}), "Config")
 
-    async def test_one_configuration_for_a_crowd_of_images(
+    async def test_one_configuration_for_a_large_number_of_images(
         self, host: Host, service: ImageService, monkeypatch: pytest.MonkeyPatch
     ) -> None:
         """Such an archive is small, and its images would fill the memory."""
@@ -188,7 +188,7 @@ class TestBadArchives:
         archive = files({"c": image.config, "x": image.layers[0], "manifest.json": manifest})
         await self.refused(host, service, archive, "have more than")
 
-    async def test_links_in_a_circle(self, host: Host, service: ImageService) -> None:
+    async def test_load_refuses_circular_links(self, host: Host, service: ImageService) -> None:
         archive = tar(
             member("manifest.json", type=tarfile.SYMTYPE, linkname="b"),
             member("b", type=tarfile.SYMTYPE, linkname="manifest.json"),

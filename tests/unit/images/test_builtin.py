@@ -48,7 +48,7 @@ async def test_an_image_of_that_name_is_left_alone(host: Host) -> None:
     assert await host.files() == seen
 
 
-async def test_it_is_there_after_a_restart(host: Host) -> None:
+async def test_the_built_in_image_exists_after_a_restart(host: Host) -> None:
     image = await ensure_busybox(host.store, BUSYBOX)
     await host.shut()
     store = await host.open()

@@ -109,7 +109,7 @@ def with_everything_wrong(document: Any) -> Iterator[Any]:
 
 
 @pytest.mark.parametrize("kind", DOCUMENTS)
-def test_no_value_anywhere_is_more_than_refused(kind: str) -> None:
+def test_a_wrong_value_in_any_field_causes_at_most_a_refusal(kind: str) -> None:
     document, read = DOCUMENTS[kind]
     read(json.dumps(document).encode())
     usable = 0
@@ -124,7 +124,7 @@ def test_no_value_anywhere_is_more_than_refused(kind: str) -> None:
 @pytest.mark.parametrize(
     "raw", [b"", b"null", b"\xff\xfe", b"9" * 5000, b"[" * 900 + b"]" * 900, b'{"config":' * 10**5]
 )
-def test_no_text_is_more_than_refused(kind: str, raw: bytes) -> None:
+def test_malformed_text_is_refused(kind: str, raw: bytes) -> None:
     with pytest.raises(InvalidArgument):
         DOCUMENTS[kind][1](raw)
 

@@ -16,12 +16,12 @@ INDEX: dict[str, Any] = {"schemaVersion": 2, "manifests": [PART]}
 
 
 @pytest.mark.parametrize("kind", [OCI_MANIFEST, DOCKER_MANIFEST, ""])
-def test_a_manifest(kind: str) -> None:
+def test_a_manifest_is_parsed(kind: str) -> None:
     assert not parse_manifest(json.dumps(MANIFEST | {"mediaType": kind}).encode(), kind).is_index
 
 
 @pytest.mark.parametrize("kind", [OCI_INDEX, DOCKER_LIST, ""])
-def test_an_index(kind: str) -> None:
+def test_an_index_is_parsed(kind: str) -> None:
     assert parse_manifest(json.dumps(INDEX | {"mediaType": kind}).encode(), kind or "application/json").is_index
 
 
@@ -38,6 +38,6 @@ def test_an_index(kind: str) -> None:
         (MANIFEST | {"schemaVersion": 1}, "", "schema version 1"),
     ],
 )
-def test_what_is_ambiguous(document: dict[str, Any], sent_as: str, told: str) -> None:
+def test_ambiguous_manifests(document: dict[str, Any], sent_as: str, told: str) -> None:
     with pytest.raises(InvalidArgument, match=told):
         parse_manifest(json.dumps(document).encode(), sent_as)

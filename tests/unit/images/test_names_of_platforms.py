@@ -43,7 +43,7 @@ def listed(images: ImageService, **filters: list[str]) -> dict[str, list[str] | 
     return {each.id: each.repo_tags for each in images.list(filters)}
 
 
-async def test_one_line_for_a_name(app: ImageService) -> None:
+async def test_a_multi_platform_name_is_listed_once(app: ImageService) -> None:
     assert listed(app) == {OWN.id: ["app:latest"]}
     assert listed(app, dangling=["true"]) == {}
     assert (await app.store.resolve("app")).id == OWN.id
@@ -55,7 +55,7 @@ async def test_a_prune_spares_what_a_name_needs(app: ImageService) -> None:
     assert app.store.index.images == {}
 
 
-async def test_the_last_name_takes_all_with_it(app: ImageService, host: Host) -> None:
+async def test_removing_the_last_name_removes_all_platforms(app: ImageService, host: Host) -> None:
     store = app.store
     await store.tag("app", "second", "1")
     await store.tag(OWN.id, "own", "")
@@ -135,7 +135,7 @@ async def test_a_name_that_moves(app: ImageService) -> None:
     assert len(listed(app, dangling=["true"])) == 2
 
 
-async def test_a_restart(app: ImageService, host: Host) -> None:
+async def test_platforms_of_a_name_survive_a_restart(app: ImageService, host: Host) -> None:
     await host.shut()
     assert (await host.open()).index.platforms == {"docker.io/library/app:latest": PLATFORMS}
     (host.root / "blobs/sha256" / OTHER.id.removeprefix("sha256:")).unlink()
@@ -159,7 +159,7 @@ async def archive_of(images: ImageService, *wanted: str, layout: bool = True, pl
     return b"".join([piece async for piece in images.save(wanted, layout=layout, only=[platform] if platform else [])])
 
 
-async def test_saved_and_loaded(app: ImageService) -> None:
+async def test_a_multi_platform_image_is_saved_and_loaded(app: ImageService) -> None:
     await app.store.tag(OWN.id, "own", "")
     archive, older = await archive_of(app, "app", "own"), await archive_of(app, "app", layout=False)
     for name in ("app", "own"):

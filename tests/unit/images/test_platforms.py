@@ -23,7 +23,7 @@ from worker.engine.images.platforms import HOST, for_host, parse_platform, suite
         ("any/thing", "any/thing"),
     ],
 )
-def test_a_platform_by_its_names(text: str, meant: str) -> None:
+def test_platform_names_are_parsed(text: str, meant: str) -> None:
     assert str(parse_platform(text)) == meant
 
 
@@ -36,7 +36,7 @@ def test_a_platform_by_its_names(text: str, meant: str) -> None:
         ("linux/arm/v7/x", '"linux/arm/v7/x": cannot parse platform specifier'),
     ],
 )
-def test_no_platform(text: str, why: str) -> None:
+def test_invalid_platforms_are_refused(text: str, why: str) -> None:
     with pytest.raises(InvalidArgument) as refused:
         parse_platform(text)
     assert refused.value.message.startswith(why)
@@ -55,13 +55,13 @@ def test_no_platform(text: str, why: str) -> None:
         ("linux/386", "linux/amd64", None),
     ],
 )
-def test_the_best_that_runs(wanted: str, offered: str, best: str | None) -> None:
+def test_the_best_compatible_platform_is_chosen(wanted: str, offered: str, best: str | None) -> None:
     ranks = {text: parse_platform(wanted).rank(parse_platform(text)) for text in offered.split()}
     runs = {text: rank for text, rank in ranks.items() if rank is not None}
     assert min(runs, key=runs.__getitem__, default=None) == best
 
 
-def test_the_words_of_indexes() -> None:
+def test_platforms_are_normalized_as_in_image_indexes() -> None:
     written = {"linux/arm64/v8": "linux/arm64", "linux/arm": "linux/arm/v7", "linux/arm/v6": "linux/arm/v6",
                "linux/amd64/v1": "linux/amd64", "linux/amd64/v2": "linux/amd64/v2"}  # fmt: skip
     assert {text: str(parse_platform(text).usual) for text in written} == written

@@ -15,7 +15,7 @@ from worker.engine.images.service import ImageService
 pytestmark = [pytest.mark.root, pytest.mark.skipif(os.geteuid() != 0, reason="owners and whiteouts need root")]
 
 
-async def test_what_a_build_stands_on_stays(host: Host) -> None:
+async def test_a_prune_keeps_images_that_a_build_uses(host: Host) -> None:
     service, image = ImageService(host.store), two_layers()
     await service.load(stream(docker_archive(image)), Messages().append)
     async with host.store.ingest() as building:
@@ -33,7 +33,7 @@ async def test_an_image_without_a_date_is_not_older_than_anything(host: Host) ->
     assert (await service.prune({})).images_deleted is not None
 
 
-async def test_one_at_a_time(host: Host, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_only_one_prune_runs_at_a_time(host: Host, monkeypatch: pytest.MonkeyPatch) -> None:
     service = ImageService(host.store)
     await service.load(stream(docker_archive(two_layers())), Messages().append)
     remove, refused = host.store.remove, []

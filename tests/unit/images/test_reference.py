@@ -41,12 +41,12 @@ def test_normal_and_familiar_form(text: str, normal: str, familiar: str) -> None
     ["", ":tag", "a:", "a b", "-a", "a//b", "a/", "/a", "a:b:c", "a@sha256:12", "a@md5:" + "0" * 32, "a.-b/c",
      "_a", "a..b", "a:" + "t" * 129, "a/../b", "ä", "a\n", "a:b\n"],
 )  # fmt: skip
-def test_what_is_no_name(text: str) -> None:
+def test_invalid_image_references_are_refused(text: str) -> None:
     with pytest.raises(InvalidArgument, match="invalid reference format"):
         references.parse(text)
 
 
-def test_texts_that_clients_know() -> None:
+def test_reference_errors_have_dockers_wording() -> None:
     with pytest.raises(InvalidArgument, match=r"repository name \(library/.*\) must be lowercase"):
         references.parse("Busybox")
     with pytest.raises(InvalidArgument, match="cannot specify 64-byte hexadecimal strings"):

@@ -26,7 +26,7 @@ CONTAINER = "c" * 64
 
 class TestResolve:
     @pytest.mark.promise("images.list.b3")
-    async def test_by_every_kind_of_name(self, store: ImageStore) -> None:
+    async def test_an_image_is_found_by_every_kind_of_name(self, store: ImageStore) -> None:
         image = await put(store, two_layers(), "app:v1", "team/other")
         for text in ("app:v1", "docker.io/library/app:v1", "team/other", image, image[7:], image[7:19], image[:15]):
             assert (await store.resolve(text)).id == image
@@ -41,25 +41,25 @@ class TestResolve:
         ("text", "told"),
         [("nope", "nope:latest"), ("team/app:v3", "team/app:v3"), ("f" * 64, "f" * 64), ("ffff", "ffff:latest")],
     )
-    async def test_unknown(self, store: ImageStore, text: str, told: str) -> None:
+    async def test_an_unknown_image_is_not_found(self, store: ImageStore, text: str, told: str) -> None:
         with pytest.raises(NotFound) as caught:
             await store.resolve(text)
         assert caught.value.message == f"No such image: {told}"
 
-    async def test_an_ambiguous_beginning_is_no_name(self, store: ImageStore) -> None:
+    async def test_an_ambiguous_id_prefix_is_refused(self, store: ImageStore) -> None:
         firsts = [(await put(store, TestImage([], {"comment": str(number)})))[7] for number in range(17)]
         (twice, _count), *_others = Counter(firsts).most_common()
         with pytest.raises(NotFound):
             await store.resolve(twice)
 
-    async def test_nonsense(self, store: ImageStore) -> None:
+    async def test_an_invalid_name_is_refused(self, store: ImageStore) -> None:
         with pytest.raises(InvalidArgument, match="invalid reference format"):
             await store.resolve("a b")
 
 
 class TestRemoval:
     @pytest.mark.promise("images.remove.b1", "images.remove.b3")
-    async def test_everything_goes(self, host: Host, store: ImageStore) -> None:
+    async def test_removing_an_image_deletes_all_its_data(self, host: Host, store: ImageStore) -> None:
         image = await put(store, two_layers(), "app")
         removed = await store.remove("app")
         assert flat(removed)[:2] == ["untagged app:latest", f"deleted {image}"]
@@ -79,7 +79,7 @@ class TestRemoval:
             "untagged app:latest", f"untagged app@{digest}", f"deleted {image}",
         ]  # fmt: skip
 
-    async def test_an_id_with_names_in_two_repositories(self, store: ImageStore) -> None:
+    async def test_removing_an_id_with_names_in_two_repositories(self, store: ImageStore) -> None:
         image = await put(store, two_layers(), "app", "other")
         with pytest.raises(Conflict) as caught:
             await store.remove(image)
@@ -92,7 +92,7 @@ class TestRemoval:
         ]  # fmt: skip
 
     @pytest.mark.promise("images.remove.status.409", "images.remove.b5")
-    async def test_an_image_in_use(self, host: Host, store: ImageStore) -> None:
+    async def test_removing_an_image_in_use(self, host: Host, store: ImageStore) -> None:
         image = await put(store, two_layers(), "app")
         await store.hold(image, CONTAINER)
         with pytest.raises(Conflict) as by_name:
@@ -121,7 +121,7 @@ class TestRemoval:
         await store.release(image, CONTAINER)
         assert await host.files() == (set(), set())
 
-    async def test_a_parent_has_children(self, store: ImageStore) -> None:
+    async def test_removing_an_image_with_children(self, store: ImageStore) -> None:
         base = two_layers()
         parent = await put(store, base, "base")
         child = await put(store, TestImage([*base.layers, files({"c": b""})]), "child", parent=parent)
@@ -149,13 +149,13 @@ class TestRemoval:
         assert len((await host.files())[1]) == 2
 
     @pytest.mark.promise("images.remove.status.404", "images.remove.b4")
-    async def test_unknown(self, store: ImageStore) -> None:
+    async def test_removing_an_unknown_image_fails(self, store: ImageStore) -> None:
         with pytest.raises(NotFound, match="No such image: nope:latest"):
             await store.remove("nope")
 
 
 class TestTag:
-    async def test_a_name_moves(self, store: ImageStore, host: Host) -> None:
+    async def test_a_tag_moves_to_another_image(self, store: ImageStore, host: Host) -> None:
         first = await put(store, two_layers(), "app")
         second = await put(store, TestImage([files({"z": b""})]), "new")
         await store.tag("new", "app", "")
@@ -164,7 +164,7 @@ class TestTag:
         assert host.events.seen[-1][:3] == ("image", "tag", second)
         assert host.events.seen[-1][3] == {"name": "app:latest", "com.example.kind": "test"}
 
-    async def test_it_outlives_a_restart(self, store: ImageStore, host: Host) -> None:
+    async def test_a_tag_survives_a_restart(self, store: ImageStore, host: Host) -> None:
         image = await put(store, two_layers(), "app")
         await store.tag("app", "r.example.com:5000/team/app", "v2")
         await host.shut()
@@ -256,7 +256,7 @@ class TestViews:
         return ImageService(store)
 
     @pytest.mark.promise("images.list.b1", "images.list.b2", "images.list.b13", "images.list.response.[].RepoTags[]")
-    async def test_list(self, store: ImageStore, service: ImageService) -> None:
+    async def test_image_list(self, store: ImageStore, service: ImageService) -> None:
         image = await put(store, two_layers(), "app:1", "team/app:x")
         (summary,) = service.list({})
         assert summary.id == image
@@ -270,7 +270,7 @@ class TestViews:
         "images.list.query.filters.dangling", "images.list.query.filters.label", "images.list.query.filters.before",
         "images.list.query.filters.since", "images.list.query.filter",
     )  # fmt: skip
-    async def test_filters(self, store: ImageStore, service: ImageService) -> None:
+    async def test_image_filters(self, store: ImageStore, service: ImageService) -> None:
         old = await put(store, two_layers(), "app:1", "app:2", "team/tool")
         new = await put(store, TestImage([files({"z": b""})], {"created": "2022-01-01T00:00:00Z", "config": {}}))
 
@@ -302,7 +302,7 @@ class TestViews:
         assert {summary.id for summary in service.list({}, every=True)} == {child, parent}
 
     @pytest.mark.promise("images.history.b1", "images.history.b3", "images.history.b4", "images.history.b5")
-    async def test_history(self, store: ImageStore, service: ImageService) -> None:
+    async def test_image_history(self, store: ImageStore, service: ImageService) -> None:
         image = await put(store, two_layers(), "app")
         newest, oldest = service.history("app")
         assert (newest.id, newest.created_by, newest.size, newest.tags) == (image, "step 1", 1, ["app:latest"])
@@ -310,7 +310,7 @@ class TestViews:
         assert newest.created == 1612325106
 
     @pytest.mark.promise("images.inspect.b1", "images.inspect.b3", "images.inspect.b4", "images.inspect.b5")
-    async def test_inspect(self, store: ImageStore, service: ImageService) -> None:
+    async def test_image_inspect(self, store: ImageStore, service: ImageService) -> None:
         image = two_layers()
         await put(store, image, "app")
         body = service.inspect("app")
@@ -327,7 +327,9 @@ class TestStepsOfBuilds:
     """They wait for the end of their build, and are lost with the daemon before."""
 
     @pytest.mark.parametrize("built", [True, False], ids=["made", "from a cache"])
-    async def test_until_the_end_nothing_is_written(self, host: Host, store: ImageStore, built: bool) -> None:
+    async def test_deferred_images_are_not_written_before_the_end(
+        self, host: Host, store: ImageStore, built: bool
+    ) -> None:
         image = await put(store, two_layers(), built=built, later=not built)
         assert (await store.resolve(image)).id == image
         await host.shut()
@@ -335,7 +337,7 @@ class TestStepsOfBuilds:
         assert store.index.images == {}
         assert await host.files() == (set(), set()), "and its files are gone"
 
-    async def test_at_the_end_all_are(self, host: Host, store: ImageStore) -> None:
+    async def test_all_deferred_images_are_written_at_the_end(self, host: Host, store: ImageStore) -> None:
         base = two_layers()
         parent = await put(store, base, built=True)
         image = await put(store, TestImage([*base.layers, files({"c": b""})]), parent=parent, built=True)
@@ -346,7 +348,7 @@ class TestStepsOfBuilds:
         assert len((await store.resolve(image)).layers) == 3
 
     @pytest.mark.parametrize("use", ["tag", "hold", "child", "prune"])
-    async def test_what_somebody_needs_is_written(self, host: Host, store: ImageStore, use: str) -> None:
+    async def test_a_deferred_image_is_written_when_it_is_needed(self, host: Host, store: ImageStore, use: str) -> None:
         image = await put(store, two_layers(), built=True)
         other = await put(store, TestImage([files({"c": b""})]), built=True)
         match use:
@@ -365,7 +367,7 @@ class TestStepsOfBuilds:
         assert image in store.index.images
         assert other not in store.index.images
 
-    async def test_one_that_was_removed_does_not_come_back(self, host: Host, store: ImageStore) -> None:
+    async def test_a_removed_deferred_image_does_not_return(self, host: Host, store: ImageStore) -> None:
         image = await put(store, two_layers(), built=True)
         await store.remove(image)
         await store.write_down()
@@ -384,7 +386,7 @@ class TestHold:
         await store.release(image, CONTAINER)
         await store.remove("app")
 
-    async def test_an_unknown_image_can_not_be_held(self, store: ImageStore) -> None:
+    async def test_an_unknown_image_cannot_be_held(self, store: ImageStore) -> None:
         with pytest.raises(NotFound):
             await store.hold("sha256:" + "f" * 64, CONTAINER)
 

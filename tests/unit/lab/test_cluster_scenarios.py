@@ -44,6 +44,6 @@ def test_all_our_phrases_are_known() -> None:
 
 
 @pytest.mark.parametrize("step", [Step("f:1", "When", "w1 is down"), Step("f:2", "Then", "w1 is cut off", 3)])
-def test_a_fact_is_no_action(step: Step) -> None:
+def test_an_assertion_cannot_be_used_as_a_scenario_action(step: Step) -> None:
     with pytest.raises(BadScenario, match=step.where):
         find(step)

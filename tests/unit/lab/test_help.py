@@ -21,7 +21,9 @@ from lab.paths import ROOT
         ("script/bench", ["benchmarks/run.py"], r"^    ([a-z]+) "),
     ],
 )
-def test_help_needs_nothing_and_names_all(tmp_path: Path, program: str, module: list[str], words: str) -> None:
+def test_help_needs_no_setup_and_lists_all_commands(
+    tmp_path: Path, program: str, module: list[str], words: str
+) -> None:
     for file in {program, "benchmarks/run.py"}:
         (tmp_path / file).parent.mkdir(exist_ok=True)
         shutil.copy(ROOT / file, tmp_path / file)

@@ -26,7 +26,7 @@ HYBRID = """\
 UNIFIED = "29 23 0:26 / /sys/fs/cgroup rw,nosuid shared:4 - cgroup2 cgroup2 rw,nsdelegate,memory_recursiveprot\n"
 
 
-def test_hybrid_gives_hosts_the_old_hierarchies_once_each() -> None:
+def test_hybrid_cgroups_give_hosts_each_v1_hierarchy_once() -> None:
     found = {str(h.mount): h.options for h in parse_mountinfo(HYBRID)}
     assert found == {
         "/sys/fs/cgroup/systemd": ("name=systemd",),
@@ -35,7 +35,7 @@ def test_hybrid_gives_hosts_the_old_hierarchies_once_each() -> None:
     }
 
 
-def test_unified_alone_is_used() -> None:
+def test_a_host_with_only_cgroup_v2_uses_it() -> None:
     (only,) = parse_mountinfo(UNIFIED)
     assert only.v2
     assert str(only.mount) == "/sys/fs/cgroup"
@@ -79,7 +79,7 @@ def test_a_host_is_in_one_site_at_most() -> None:
         checked([["m7"]], ["m1"])
 
 
-def test_addresses_never_meet() -> None:
+def test_lab_addresses_never_collide() -> None:
     hosts = [address(role, n) for role in ("manager", "worker") for n in range(1, 81)]
     assert len({*hosts, "10.99.0.1", "10.99.0.250"}) == 162
     assert len({hardware_address(ip) for ip in hosts}) == 160

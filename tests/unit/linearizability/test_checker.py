@@ -33,12 +33,12 @@ WRONG = {
 
 
 @pytest.mark.parametrize("name", RIGHT)
-def test_right(name: str) -> None:
+def test_linearizable_histories_are_accepted(name: str) -> None:
     assert linearizable(RIGHT[name], "")
 
 
 @pytest.mark.parametrize("name", WRONG)
-def test_wrong(name: str) -> None:
+def test_nonlinearizable_histories_are_rejected(name: str) -> None:
     assert not linearizable(WRONG[name], "")
 
 
@@ -53,7 +53,7 @@ def test_a_long_history_with_lost_answers_is_checked_quickly() -> None:
     assert not linearizable([*history, read(950, 951, "v298")], "")
 
 
-def test_versions() -> None:
+def test_inconsistent_object_versions_are_found() -> None:
     assert version_faults([read(0, 1, "a", 5), read(0, 2, "b", 7), read(3, 4, "b", 7)]) == []
     assert len(version_faults([read(0, 1, "a", 5), read(2, 3, "a", 6)])) == 1
     assert len(version_faults([read(0, 1, "b", 7), read(2, 3, "a", 6)])) == 1

@@ -116,7 +116,7 @@ def test_options_that_are_taken(kind: str, config: dict[str, str]) -> None:
     assert options.log_config(LogConfig(type=kind, config=config)) == LogConfig(type=kind, config=config)
 
 
-def test_the_daemon_s_default() -> None:
+def test_the_daemons_default() -> None:
     default = LogConfig(type="syslog", config={"syslog-facility": "mail", "tag": "d"})
     assert options.log_config(LogConfig(), default) == default
     merged = options.log_config(LogConfig(type="syslog", config={"tag": "own"}), default)
@@ -132,7 +132,7 @@ def test_what_can_be_read_and_how_much_is_kept() -> None:
     assert options.log_file_limits(LogConfig(type="json-file", config={})) == (0, 1)
 
 
-def test_tags() -> None:
+def test_log_tags_are_expanded() -> None:
     found = tag("{{.ImageName}}/{{ .Name }}/{{.ID}}/{{.ImageID}}/{{.DaemonName}}", ABOUT)
     assert found == "busybox/web/0123456789ab/sha256:4003b/docker"
     assert tag("", ABOUT) == "0123456789ab"
@@ -176,7 +176,7 @@ def _utc(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
 
 
 @pytest.mark.usefixtures("_utc")
-def test_syslog() -> None:
+def test_syslog_message_format() -> None:
     default = formats.Syslog({}, ABOUT)
     assert default.messages(OUT) == [b"<30>Nov 23 17:43:18 0123456789ab[3]: hello world\n"]
     assert default.messages(ERR) == [b"<27>Nov 23 17:43:18 0123456789ab[3]: err\n"]
@@ -191,7 +191,7 @@ def test_syslog() -> None:
     assert micro.messages(OUT)[0].startswith(b"<30>1 2026-11-23T17:43:18.695123Z m1 ")
 
 
-def test_gelf() -> None:
+def test_gelf_message_format() -> None:
     [message] = formats.Gelf({}, ABOUT, udp=False).messages(OUT)
     assert message.endswith(b"\0")
     assert json.loads(message[:-1]) == {
@@ -230,7 +230,7 @@ def test_a_long_gelf_message_goes_in_chunks() -> None:
     assert gelf.messages(entry("7" * 200_000)) == [], "more than 128 chunks can't be"
 
 
-def test_fluentd() -> None:
+def test_fluentd_message_format() -> None:
     [message] = formats.Fluentd({}, ABOUT).messages(OUT)
     name, moment, record, option = msgspec.msgpack.decode(message)
     assert (name, moment, option) == ("0123456789ab", AT_NS // 10**9, {})
@@ -252,7 +252,7 @@ def test_fluentd() -> None:
     assert option == {"chunk": formats.chunk_name(ABOUT.id, AT_NS)}
 
 
-def test_fluentd_is_reported_of_parts() -> None:
+def test_fluentd_messages_mark_partial_lines() -> None:
     fluentd = formats.Fluentd({}, ABOUT)
     lines = [b"a" * PART_BYTES, b"b" * PART_BYTES, b"c\n", b"whole\n", b"end without newline"]
     records = [msgspec.msgpack.decode(fluentd.messages(entry(data.decode()))[0])[2] for data in lines]
@@ -261,7 +261,7 @@ def test_fluentd_is_reported_of_parts() -> None:
     assert len({record.get("partial_id") for record in records[:3]}) == 1
 
 
-def test_journald() -> None:
+def test_journald_message_format() -> None:
     [message] = formats.Journald(ABOUT).messages(OUT)
     assert b"\nMESSAGE=hello world\n" in message
     assert b"\nPRIORITY=6\n" in message
@@ -372,7 +372,7 @@ async def test_acknowledgements_are_waited_for(tmp_path: Path) -> None:
     server.close()
 
 
-async def test_nobody_there() -> None:
+async def test_an_unreachable_receiver_is_an_error() -> None:
     gelf = "gelf: cannot connect to GELF endpoint: 127.0.0.1"
     refused = "connect: connection refused"
     with socket.socket() as unused:
@@ -403,7 +403,7 @@ SPLUNK = {"splunk-token": "secret"}
         ),
     ],
 )
-async def test_splunk(config: dict[str, str], event: Any) -> None:
+async def test_delivery_to_splunk(config: dict[str, str], event: Any) -> None:
     """The events are those of a dockerd 28."""
     heard: list[tuple[str, bytes]] = []
 
@@ -453,7 +453,7 @@ def test_splunk_options_that_are_refused(config: dict[str, str], words: str) -> 
         Driver("splunk", config, ABOUT)
 
 
-async def test_the_journal(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_delivery_to_the_journal(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(connections, "JOURNAL", str(tmp_path / "socket"))
     driver = Driver("journald", {"tag": "{{.Name}}"}, ABOUT)
     with pytest.raises(OSError, match="journald is not enabled on this host"):
@@ -467,7 +467,7 @@ async def test_the_journal(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> N
         link.close()
 
 
-async def test_the_host_s_own_syslog(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_delivery_to_the_hosts_own_syslog(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(connections, "LOCAL_SYSLOG", (str(tmp_path / "absent"), str(tmp_path / "log")))
     driver = Driver("syslog", {}, ABOUT)
     with pytest.raises(OSError, match="Unix syslog delivery error"):
@@ -480,7 +480,7 @@ async def test_the_host_s_own_syslog(tmp_path: Path, monkeypatch: pytest.MonkeyP
         link.close()
 
 
-async def test_datagrams() -> None:
+async def test_delivery_as_datagrams() -> None:
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as receiver:
         receiver.bind(("127.0.0.1", 0))
         receiver.settimeout(5)
@@ -507,7 +507,7 @@ def writing(path: Path, **limits: Any) -> JsonFileLog:
     return JsonFileLog(str(path), **limits)
 
 
-def test_a_reader_goes_on_where_another_was(tmp_path: Path) -> None:
+def test_a_reader_resumes_at_a_saved_position(tmp_path: Path) -> None:
     path = tmp_path / "log"
     log = writing(path, max_bytes=2000, max_files=5)
     for number in range(30):
@@ -525,7 +525,7 @@ def test_a_reader_goes_on_where_another_was(tmp_path: Path) -> None:
     log.close()
 
 
-def test_a_place_that_was_rotated_away_is_reported(tmp_path: Path) -> None:
+def test_a_position_that_was_rotated_away_is_reported(tmp_path: Path) -> None:
     path = tmp_path / "log"
     log = writing(path, max_bytes=500, max_files=2)
     log.write(1, b"0\n")

@@ -83,7 +83,7 @@ def test_whatever_is_written_comes_back(tmp_path_factory: pytest.TempPathFactory
     assert "".join(text for _, text in entries(path)) == "\n".join(lines)
 
 
-def test_rotation_keeps_so_many_files(tmp_path: Path) -> None:
+def test_rotation_keeps_the_configured_number_of_files(tmp_path: Path) -> None:
     log = JsonFileLog(str(tmp_path / "log"), max_bytes=200, max_files=3)
     for number in range(30):
         log.write(1, f"line {number}\n".encode())
@@ -108,7 +108,7 @@ def test_one_file_starts_again_and_a_restart_appends(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("files", [1, 2])
-def test_the_last_words_are_never_lost(tmp_path: Path, files: int) -> None:
+def test_the_last_output_is_never_lost(tmp_path: Path, files: int) -> None:
     """Whichever line fills the file, it is there until the next one comes."""
     log = JsonFileLog(str(tmp_path / "log"), max_bytes=200, max_files=files)
     for number in range(30):

@@ -34,7 +34,7 @@ async def read(path: Path, follow: Follow | None = None, **wanted: object) -> li
     return [int(line.data) async for line in lines_of(path, follow, **wanted)]
 
 
-async def test_all_in_order_from_the_oldest_file(tmp_path: Path) -> None:
+async def test_lines_are_read_in_order_from_the_oldest_file(tmp_path: Path) -> None:
     path = tmp_path / "log"
     write(path.with_name("log.2"), 1)
     write(path.with_name("log.1"), 2, 3)
@@ -45,7 +45,7 @@ async def test_all_in_order_from_the_oldest_file(tmp_path: Path) -> None:
     pool.close()
 
 
-async def test_selection(tmp_path: Path) -> None:
+async def test_options_select_log_lines(tmp_path: Path) -> None:
     path = tmp_path / "log"
     write(path.with_name("log.1"), 1, 2)
     write(path, 3, 4)
@@ -96,7 +96,7 @@ async def test_a_line_half_written_when_the_last_are_sought_comes_whole(tmp_path
     assert [int(line.data) async for line in lines] == [1]
 
 
-async def test_damaged_lines_are_passed_over(tmp_path: Path) -> None:
+async def test_damaged_lines_are_skipped(tmp_path: Path) -> None:
     path = tmp_path / "log"
     write(path, 1)
     with path.open("ab") as file:
@@ -176,7 +176,7 @@ async def test_a_follower_agrees_with_a_writer_that_rotates_in_another_thread(tm
     assert follower.result() == list(range(30_000))
 
 
-def test_an_entry() -> None:
+def test_a_log_entry_is_decoded() -> None:
     line = parse_entry(b'{"log":"a\\u003c\\n","stream":"stderr","time":"1970-01-01T00:00:01.5Z","attrs":{"k":"v"}}')
     assert line is not None
     assert (line.stream, line.time_ns, line.data) == ("stderr", 1_500_000_000, b"a<\n")
@@ -184,7 +184,7 @@ def test_an_entry() -> None:
 
 
 @pytest.mark.parametrize("size", [1, 7, 100, 4096])
-async def test_pieces_may_be_cut_anywhere(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, size: int) -> None:
+async def test_log_data_may_be_split_at_any_byte(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, size: int) -> None:
     monkeypatch.setattr("worker.engine.logs.reader.CHUNK", size)
     path = tmp_path / "log"
     write(path, *range(20))

@@ -43,7 +43,7 @@ def ask(container: str, **more: object) -> AttachRequest:
 
 
 @pytest.mark.promise("1.25/networks.create.body.Attachable")
-async def test_a_container_has_one_place_until_it_is_given_back() -> None:
+async def test_a_container_keeps_one_attachment_until_it_is_released() -> None:
     store, attachments = await a_swarm()
     first = await attachments.attach(ask("a", aliases=["db"]), peer("n1"))
     assert (first.network_name, first.address) == ("net", "10.1.0.2")
@@ -68,7 +68,7 @@ async def test_a_requested_address_is_given_or_refused_by_name() -> None:
     assert (await attachments.attach(ask("a", address="10.1.0.4"), peer("n1"))).address == "10.1.0.4", "it moved"
 
 
-async def test_a_full_network_and_one_for_services_say_so() -> None:
+async def test_attaching_to_a_full_or_unattachable_network_gives_the_reason() -> None:
     _, attachments = await a_swarm()
     for number in range(5):  # of eight addresses three are the network's own
         await attachments.attach(ask(str(number)), peer("n1"))
@@ -80,7 +80,7 @@ async def test_a_full_network_and_one_for_services_say_so() -> None:
         await attachments.attach(msgspec.structs.replace(ask("x"), network="nowhere"), peer("n2"))
 
 
-async def test_snapshots_keep_places() -> None:
+async def test_snapshots_keep_attachments() -> None:
     store, attachments = await a_swarm()
     await attachments.attach(ask("a"), peer("n1"))
     copy = Memory()
@@ -88,7 +88,7 @@ async def test_snapshots_keep_places() -> None:
     assert [standalone.container_id for standalone in copy.rows["guests"].all()] == ["a"]
 
 
-async def test_nodes_on_a_network_are_reported_of_its_attachments() -> None:
+async def test_nodes_on_a_network_are_informed_of_its_attachments() -> None:
     store, attachments = await a_swarm()
     truth = NetworkState()
     truth.refresh(store.view(), None)

@@ -48,7 +48,7 @@ def scaled(count: int | None, label: str = WISH, **more: object) -> Service:
         ("2-10 memory=60%", "set --limit-memory"),
     ],
 )
-def test_a_wrong_label_is_refused_with_what_would_be_right(label: str, fault: str) -> None:
+def test_a_wrong_label_is_refused_with_the_valid_form(label: str, fault: str) -> None:
     with pytest.raises(InvalidArgument, match=fault):
         check_scale(scaled(2, label).spec)
 
@@ -87,7 +87,7 @@ def seen(service: Service, *busy: float, started: float = 9_000, wish: str = WIS
     return look(service, found, tasks, usages, 10_000 * NS, 0)
 
 
-def test_a_look_tells_how_many_tasks_the_load_needs() -> None:
+def test_a_measurement_gives_the_number_of_tasks_that_the_load_needs() -> None:
     assert seen(scaled(2), 0.9, 0.9) == Sample(0, 3, 3, "cpu at 90%, 60% wanted")
     assert seen(scaled(2), 0.65, 0.65).least == 2, "a little more than wanted is no reason"
     assert seen(scaled(4), 0.1, 0.1, 0.1, 0.1).most == 1
@@ -128,7 +128,7 @@ def run(load: list[float], *, first: int, lost_at: frozenset[int] = frozenset())
     return World(counts)
 
 
-def test_it_grows_within_seconds_and_shrinks_after_minutes() -> None:
+def test_a_service_scales_up_within_seconds_and_down_after_minutes() -> None:
     grown = run([5.0] * 60, first=2).counts
     assert [number for _, number in grown] == [4, 7, 9]
     assert grown[0][0] == autoscaling.GROW_S
@@ -144,7 +144,7 @@ def test_a_short_peak_and_a_short_rest_change_nothing() -> None:
 
 
 @pytest.mark.parametrize("seed", range(20))
-def test_it_settles_under_any_steady_load_whoever_leads(seed: int) -> None:
+def test_the_replica_count_settles_under_steady_load_across_leader_changes(seed: int) -> None:
     rng = random.Random(seed)
     work = rng.uniform(0.1, 8.0)
     steady = [work * rng.uniform(0.97, 1.03) for _ in range(600)]

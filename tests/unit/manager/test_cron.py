@@ -48,7 +48,7 @@ def scheduled(mode: ServiceMode = JOB, **labels: str) -> ServiceSpec:
         ({MISSED: "run"}, f"label {MISSED} needs {SCHEDULE}"),
     ],
 )
-def test_a_wrong_label_is_refused_with_what_would_be_right(labels: dict[str, str], why: str) -> None:
+def test_a_wrong_label_is_refused_with_the_valid_form(labels: dict[str, str], why: str) -> None:
     with pytest.raises(InvalidArgument, match="label shoal") as caught:
         validated(scheduled(**labels))
     assert why in caught.value.message

@@ -79,12 +79,12 @@ def service(replicas: int, state: str = "", image: str = "b:1") -> Service:
         (service(1), service(1, "updating"), "update", {"name": "web", "updatestate.new": "updating"}),
     ],
 )
-def test_what_is_reported(old: Any, new: Any, action: str, attributes: dict[str, str]) -> None:
+def test_store_changes_emit_events(old: Any, new: Any, action: str, attributes: dict[str, str]) -> None:
     change = Change(1, "nodes", "x", old, new)
     assert (action_of(change), attributes_of(change)) == (action, attributes)
 
 
-def test_that_a_service_needs_nothing_on_networks_is_no_news() -> None:
+def test_an_empty_network_allocation_emits_no_event() -> None:
     old = service(1)
     bare, with_ports = (replace(old, endpoint=Endpoint(ports=ports)) for ports in ([], [PortConfig(target_port=80)]))
     assert not is_news(Change(1, "services", "s", old, bare))
@@ -122,7 +122,7 @@ async def test_what_a_manager_hears_of_by_a_snapshot_is_reported_too() -> None:
     ]
 
 
-def test_what_stayed_as_it_was_was_not_missed() -> None:
+def test_an_unchanged_object_in_a_snapshot_emits_no_event() -> None:
     old = replace(service(1), meta=Meta(version=4))
     assert missed({("services", "s"): old}, {("services", "s"): old}, 9) == []
     assert missed({}, {("services", "s"): old}, 9) == [Change(9, "services", "s", None, old)]

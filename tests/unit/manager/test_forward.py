@@ -48,14 +48,14 @@ def link(*outcomes: Any) -> tuple[LeaderLink, list[Any]]:
     return made, left
 
 
-async def test_what_was_not_done_is_done_by_the_next_leader() -> None:
+async def test_an_unexecuted_request_is_retried_at_the_next_leader() -> None:
     way, left = link(HandingOver(), NotLeader(), Unavailable(HandingOver().message), "done")
     assert await way.execute(ops.RotateRoot()) == "done"
     assert left == []
 
 
 @pytest.mark.parametrize("error", [LeadershipLost(), Unavailable("too much is under way")])
-async def test_what_may_have_been_done_is_not_done_twice(error: Unavailable) -> None:
+async def test_a_request_that_may_have_been_executed_is_not_retried(error: Unavailable) -> None:
     way, left = link(error, "twice")
     with pytest.raises(Unavailable, match=error.message[:20]):
         await way.execute(ops.RotateRoot())

@@ -24,7 +24,7 @@ def entries(*times: int) -> list[LogEntry]:
     return [LogEntry(time, b"x\n") for time in times]
 
 
-def test_a_place_is_between_two_lines_of_one_time() -> None:
+def test_a_log_position_distinguishes_lines_with_the_same_time() -> None:
     seen: dict[str, LogCursor] = {}
     lines = entries(1, 1, 1, 2, 2, 2, 2, 3)
     for at in range(1, len(lines) + 1):
@@ -110,7 +110,7 @@ async def test_every_tasks_lines_come_once_through_any_manager(tmp_path: Path) -
         assert list(one.lines) == [tasks[0].id]
 
 
-async def test_who_follows_hears_of_new_tasks_and_leaves_nothing_behind(tmp_path: Path) -> None:
+async def test_a_log_follower_gets_new_tasks_and_leaves_nothing_behind(tmp_path: Path) -> None:
     async with Swarm(tmp_path) as swarm:
         await swarm.add_worker("w1")
         control = swarm.first.control()
@@ -198,7 +198,7 @@ async def test_the_next_leader_goes_on_where_the_last_one_stopped(tmp_path: Path
         assert worker.engine.reading
 
 
-async def test_what_is_missing_is_said_and_not_waited_for(tmp_path: Path) -> None:
+async def test_what_is_missing_is_reported_and_not_waited_for(tmp_path: Path) -> None:
     async with Swarm(tmp_path) as swarm:
         worker = await swarm.add_worker("w1")
         await swarm.add_worker("w2")
@@ -215,7 +215,7 @@ async def test_what_is_missing_is_said_and_not_waited_for(tmp_path: Path) -> Non
 
 
 @pytest.mark.parametrize("follow", [False, True])
-async def test_a_log_that_can_not_be_read_is_an_error(tmp_path: Path, follow: bool) -> None:
+async def test_a_log_that_cannot_be_read_is_an_error(tmp_path: Path, follow: bool) -> None:
     async with Swarm(tmp_path) as swarm:
         await swarm.first.control().create_service(service_spec())
         await swarm.until_running("web", 1)

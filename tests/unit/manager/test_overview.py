@@ -133,7 +133,7 @@ async def test_each_manager_shows_what_the_leader_sees(tmp_path: Path) -> None:
         reporting.cancel()
 
 
-async def test_what_waits_says_why(tmp_path: Path) -> None:
+async def test_a_waiting_task_shows_its_reason(tmp_path: Path) -> None:
     async with Swarm(tmp_path) as swarm, asyncio.TaskGroup() as group:
         spec = service_spec()
         nowhere = Placement(constraints=["node.labels.zone == moon"])
@@ -149,7 +149,7 @@ async def test_what_waits_says_why(tmp_path: Path) -> None:
         reading.cancel()
 
 
-async def test_page_doctor_and_metrics_hear_the_same_of_a_certificate(tmp_path: Path) -> None:
+async def test_web_ui_doctor_and_metrics_agree_about_a_certificate(tmp_path: Path) -> None:
     """Lives of certificates are too long for tests from outside."""
     async with Swarm(tmp_path) as swarm, asyncio.TaskGroup() as group:
         worker, manager = await swarm.add_worker("w1"), swarm.first.manager
@@ -204,7 +204,7 @@ def _change(old: Task | None, new: Task | None) -> Change:
     return Change(1, "tasks", (new or old).id, old, new)  # type: ignore[union-attr]
 
 
-def test_an_end_is_reported_once() -> None:
+def test_the_end_of_a_task_is_reported_once() -> None:
     view, web = Store(Clock()).view(), service()
     runs = task(web)
     ended = msgspec.structs.replace(
@@ -219,7 +219,7 @@ def test_an_end_is_reported_once() -> None:
     assert [each.id for each in changed(view, [_change(runs, None)]).ended] == [runs.id]
 
 
-def test_an_update_tells_how_far_it_is() -> None:
+def test_an_update_reports_its_progress() -> None:
     store, web = Store(Clock()), service(2, version=2, update_status=UpdateStatus(state="updating"))
 
     def tasks(*versions: int) -> list[Task]:
@@ -237,6 +237,6 @@ def test_an_update_tells_how_far_it_is() -> None:
     assert progress(web, tasks(1, 1)) == Progress(2, 2)  # alike, whatever their version
 
 
-def test_what_is_removed_is_gone() -> None:
+def test_removed_objects_are_reported_as_gone() -> None:
     gone = node("n1")
     assert changed(Store(Clock()).view(), [Change(1, "nodes", "n1", gone, None)]).gone == ["n1"]

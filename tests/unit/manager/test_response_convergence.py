@@ -88,7 +88,7 @@ async def test_an_update_has_begun_when_it_is_answered() -> None:
     await answered(ops.UpdateService(ref="web", spec=spec, version=service.meta.version), store, begin)
 
 
-async def test_what_can_not_be_had_is_not_waited_for_forever(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_the_wait_for_an_impossible_allocation_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(convergence, "SETTLE_S", 0.05)
     store, _ = new_store()
     async with asyncio.timeout(5):

@@ -103,7 +103,7 @@ async def world(tmp_path: Path) -> AsyncIterator[World]:
 @pytest.mark.promise(*fields("nodes.list"), *fields("nodes.inspect"), "nodes.list.b1", "nodes.list.b8", "nodes.list.b9",
                      "nodes.list.b10", "nodes.list.status.200", "nodes.inspect.status.200", "nodes.inspect.b1",
                      "nodes.update.b8", "nodes.update.status.200", "nodes.update.query.version")  # fmt: skip
-async def test_nodes(world: World) -> None:
+async def test_node_endpoints(world: World) -> None:
     _, _, nodes = await world.manager("GET", "/nodes")
     worker = next(each for each in nodes if each["Description"]["Hostname"] == "w1")
     new = {"Role": "worker", "Availability": "active", "Name": "hand", "Labels": {"zone": "a"}}
@@ -138,7 +138,7 @@ async def test_node_removal(world: World) -> None:
                      "services.inspect.status.404",
                      "services.remove.b3", "services.remove.status.404", "services.update.b6",
                      "services.update.status.404", "tasks.inspect.b3", "tasks.inspect.status.404")  # fmt: skip
-async def test_what_is_unknown_is_404(world: World) -> None:
+async def test_an_unknown_object_gives_404(world: World) -> None:
     node_spec = {"Role": "worker", "Availability": "active"}
     for method, path, body in [
         ("GET", "/nodes/x", None), ("DELETE", "/nodes/x", None), ("POST", "/nodes/x/update?version=1", node_spec),
@@ -237,7 +237,7 @@ async def test_refused_services(world: World) -> None:
     assert [each["Spec"]["Name"] for each in (await world.manager("GET", "/services"))[2]] == ["web"]
 
 
-async def test_a_login_that_is_none_does_not_stop_a_service(world: World) -> None:
+async def test_a_malformed_login_does_not_prevent_a_service(world: World) -> None:
     for name, login in (("a", "!"), ("b", "bnVsbA==")):
         made = await world.manager(
             "POST", "/services/create", SPEC | {"Name": name, "EndpointSpec": {}}, X_Registry_Auth=login
@@ -276,7 +276,7 @@ async def test_tasks_and_their_fields(world: World) -> None:
                      "swarm.update.b3", "swarm.update.b6", "swarm.update.b8", "swarm.update.status.200",
                      "swarm.update.status.400", "swarm.update.query.version",
                      "swarm.update.query.rotateWorkerToken")  # fmt: skip
-async def test_the_swarm(world: World) -> None:
+async def test_swarm_endpoints(world: World) -> None:
     status, _, one = await world.manager("GET", "/swarm")
     assert status == 200
     assert_fields("swarm.inspect", one)

@@ -53,7 +53,7 @@ async def test_a_change_wakes_the_streams_of_its_nodes_alone() -> None:
     assert not signals._by_node, "streams that ended are forgotten"
 
 
-def test_a_task_concerns_its_node_before_and_after_and_a_node_itself() -> None:
+def test_a_change_notifies_the_old_and_new_node_of_a_task_or_the_changed_node() -> None:
     service = make.service()
     task = make.task(service, 1, on="n1")
     elsewhere = msgspec.structs.replace(task, node_id="n2")
@@ -64,7 +64,7 @@ def test_a_task_concerns_its_node_before_and_after_and_a_node_itself() -> None:
     assert concerned([moved(unplaced, task), moved(elsewhere, None)]) == {"n1", "n2"}
 
 
-def test_a_stream_with_nothing_to_hear_has_heard_everything() -> None:
+def test_a_stream_without_relevant_changes_counts_as_up_to_date() -> None:
     signal = Wakeup()
     progress = Progress(signal, looked=3)
     assert progress.has(9)
@@ -87,7 +87,7 @@ def test_a_stream_with_nothing_to_hear_has_heard_everything() -> None:
         (S.PENDING, S.ORPHANED, True),
     ],
 )
-def test_tasks_that_get_on_change_no_plan(before: TaskState, after: TaskState, matters: bool) -> None:
+def test_progress_of_a_task_does_not_change_the_plan(before: TaskState, after: TaskState, matters: bool) -> None:
     service = make.service(2)
     old = make.task(service, 1, state=before)
     new = msgspec.structs.replace(old, status=TaskStatus(state=after))

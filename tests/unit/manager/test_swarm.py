@@ -53,7 +53,7 @@ async def test_a_service_through_any_manager_and_a_dead_leader(tmp_path: Path) -
         await swarm.until_state(first, NodeState.READY, through=second)
 
 
-async def test_no_majority_no_answer(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_requests_fail_without_a_majority(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     async with Swarm(tmp_path) as swarm:
         second = await swarm.add_manager("m2")
         await swarm.first.kill()
@@ -132,7 +132,7 @@ async def test_a_failing_task_is_restarted(tmp_path: Path) -> None:
 
 
 @pytest.mark.real_time
-async def test_a_taken_port_is_said_and_leaves_nothing_running(tmp_path: Path) -> None:
+async def test_a_taken_port_is_reported_and_leaves_nothing_running(tmp_path: Path) -> None:
     async with Swarm(tmp_path) as swarm:
         taken = swarm.first.addr
         founding = init_cluster(swarm._spec, taken, CLOCK)
@@ -175,7 +175,7 @@ async def test_a_manager_leaves_and_the_others_agree(tmp_path: Path) -> None:
         assert [node.manager_status is not None for node in nodes] == [False, True]
 
 
-def test_a_new_swarm_may_have_a_number_for_its_root(tmp_path: Path) -> None:
+def test_a_new_swarm_accepts_a_force_rotate_counter(tmp_path: Path) -> None:
     """Clients that send every field of the API name one."""
     asked = replace(Swarm(tmp_path)._spec, ca_config=CAConfig(force_rotate=3))
     assert init_cluster(asked, free_addr(), CLOCK).cluster.spec.ca_config.force_rotate == 3

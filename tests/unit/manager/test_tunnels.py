@@ -113,7 +113,7 @@ async def world(tmp_path: Path, request: pytest.FixtureRequest) -> AsyncIterator
         await worker.engine.api.close()
 
 
-async def test_questions_and_their_answers(world: World) -> None:
+async def test_requests_and_responses_pass_through_a_tunnel(world: World) -> None:
     assert await world.get("top?ps_args=-e%26f") == (
         200,
         {"Container": world.container_id, "Query": "ps_args=-e%26f"},
@@ -121,7 +121,7 @@ async def test_questions_and_their_answers(world: World) -> None:
     assert await world.get("top?bad=1") == (404, {"message": "no such thing"})
 
 
-async def test_the_id_of_a_command_stays_a_value(world: World) -> None:
+async def test_an_exec_id_cannot_alter_the_request(world: World) -> None:
     """It travels in a request that the manager writes: a line of its own must not come of it."""
     url = f"http://x/exec/task/{world.task_id}/a%20HTTP%0D%0AX-Odd:%20yes%0D%0A/json"
     async with world.client.get(URL(url, encoded=True)) as answer:
@@ -136,7 +136,7 @@ async def test_a_client_who_leaves_ends_the_stream(world: World) -> None:
         await world.node.left.wait()
 
 
-async def test_a_command_with_input(world: World) -> None:
+async def test_exec_input_passes_through_a_tunnel(world: World) -> None:
     reader, writer = await asyncio.open_unix_connection(str(world.path))
     body = b'{"Tty": true}'
     head = f"POST /exec/task/{world.task_id}/abc/start HTTP/1.1\r\nHost: x\r\nContent-Length: {len(body)}\r\n\r\n"
@@ -151,14 +151,14 @@ async def test_a_command_with_input(world: World) -> None:
     writer.close()
 
 
-async def test_the_body_outlives_who_judges_it(world: World) -> None:
+async def test_the_request_body_is_still_forwarded_after_authorization(world: World) -> None:
     """Authorization plugins read it first."""
     world.app.authz = Allows()
     async with world.client.post(f"http://x/containers/task/{world.task_id}/exec", json={"Cmd": ["ls"]}) as answer:
         assert await answer.json() == {"Asked": {"Cmd": ["ls"]}}
 
 
-async def test_clients_are_led_on_from_the_old_paths(world: World) -> None:
+async def test_old_paths_redirect_to_the_new_ones(world: World) -> None:
     """A proxy that filters paths has its say, for it sees the new one."""
     old, new = f"/v1.44/tasks/{world.task_id}", f"task/{world.task_id}"
     async with world.client.get(f"http://x{old}/container/top?ps_args=-e%26f") as answer:
@@ -169,7 +169,7 @@ async def test_clients_are_led_on_from_the_old_paths(world: World) -> None:
         assert (answer.status, answer.headers["Location"]) == (307, f"/v1.44/exec/{new}/abc/start")
 
 
-async def test_a_body_that_nobody_judges_is_refused(world: World) -> None:
+async def test_a_body_that_is_not_json_is_refused(world: World) -> None:
     """Authorization plugins are shown JSON only."""
     for path in (f"containers/task/{world.task_id}/exec", f"exec/task/{world.task_id}/abc/start"):
         async with world.client.post(
@@ -187,7 +187,7 @@ async def test_a_lost_node_ends_the_stream(world: World) -> None:
                 await answer.read()
 
 
-async def test_a_node_that_does_not_call_is_named(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_node_that_does_not_connect_back_is_named(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(tunnels, "CALLED_S", 0.2)
     monkeypatch.setattr("worker.agent.tunnels.TunnelClient.heard", lambda *_: None)
     status, told = await world.get("top")

@@ -189,7 +189,7 @@ async def test_a_manager_that_is_up_relays_for_nodes_behind_nat():
         (host("w1", "10.0.0.2"), replace(ON, port=-1), InvalidArgument),
     ],
 )
-async def test_refusals(present, change, error):
+async def test_invalid_wireguard_changes_are_refused(present, change, error):
     with pytest.raises(error):
         await Swarm().switch(change, present)
 

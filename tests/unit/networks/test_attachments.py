@@ -95,7 +95,7 @@ def sandbox(container: str, address: str) -> SandboxRecord:
     )
 
 
-async def test_a_network_that_nobody_here_knows_is_asked_for() -> None:
+async def test_an_unknown_network_is_requested_from_the_managers() -> None:
     swarm = Swarm()
     placed = await swarm.attachments.attach(request(net=EndpointSettings(aliases=["db"])))
     (asked,) = swarm.asked
@@ -106,7 +106,7 @@ async def test_a_network_that_nobody_here_knows_is_asked_for() -> None:
     await swarm.attachments.close()
 
 
-async def test_an_ipv6_address_is_the_one_that_goes_with_the_other_or_refused() -> None:
+async def test_an_ipv6_address_must_correspond_to_the_ipv4_address() -> None:
     swarm = Swarm()
     swarm.six = "fd00:77::a01:b"
     wish = EndpointSettings(ipam_config=EndpointIPAMConfig(ipv6_address="fd00:77:0::a01:b"))
@@ -138,7 +138,7 @@ async def test_a_reconnect_does_not_count_on_the_attachment_that_was_just_releas
     await swarm.attachments.close()
 
 
-async def test_a_task_has_its_place_already() -> None:
+async def test_a_task_needs_no_separate_attachment() -> None:
     swarm = Swarm()
     swarm.tell(service(task(3)))
     given = EndpointSettings(ipam_config=EndpointIPAMConfig(ipv4_address="10.1.0.3"))
@@ -148,7 +148,7 @@ async def test_a_task_has_its_place_already() -> None:
     await swarm.attachments.close()
 
 
-async def test_a_place_is_given_back_when_no_sandbox_holds_it() -> None:
+async def test_an_attachment_is_released_when_no_sandbox_uses_it() -> None:
     swarm = Swarm()
     await swarm.attachments.attach(request("a"))
     swarm.sandboxes.append(sandbox("a", "10.1.0.11"))

@@ -47,14 +47,14 @@ def test_a_known_name_never_goes_upstream() -> None:
         assert got.answer == []
 
 
-def test_unknown_names_go_upstream_with_servfail_in_hand() -> None:
+def test_unknown_names_are_forwarded_with_servfail_as_fallback() -> None:
     got = ask("example.test")
     assert isinstance(got, Forward)
     assert dns.message.from_wire(got.failure).rcode() == dns.rcode.SERVFAIL
     assert isinstance(ask("9.9.9.9.in-addr.arpa", "PTR"), Forward)
 
 
-def test_reverse() -> None:
+def test_reverse_lookups() -> None:
     assert texts(reply("2.0.0.10.in-addr.arpa", "PTR")) == ["web.blue."]
 
 
@@ -71,7 +71,7 @@ def test_reverse() -> None:
         ("", []),
     ],
 )
-def test_a_name_that_dns_can_not_say_is_cut(name: str, told: list[str]) -> None:
+def test_a_name_that_is_too_long_for_dns_is_truncated(name: str, told: list[str]) -> None:
     question = dns.message.make_query("2.0.0.10.in-addr.arpa", "PTR").to_wire()
     found = answer(question, lookup, lambda _: name, random.Random(1), udp=True)
     assert isinstance(found, Reply)
@@ -95,7 +95,7 @@ def test_a_long_answer_is_cut_on_udp_and_whole_on_tcp() -> None:
     assert len(texts(whole)) == 199
 
 
-def test_what_is_not_a_question() -> None:
+def test_messages_that_are_not_dns_queries() -> None:
     assert answer(b"short", lookup, reverse, random.Random(1), udp=True) == Reply(b"")
     garbled = b"\x12\x34\x01\x00\x00\x01" + bytes(6) + b"\xff"
     got = answer(garbled, lookup, reverse, random.Random(1), udp=True)
@@ -106,7 +106,7 @@ def test_what_is_not_a_question() -> None:
 
 
 @given(st.binary(max_size=600))
-def test_no_bytes_break_it(data: bytes) -> None:
+def test_arbitrary_bytes_do_not_crash_the_dns_server(data: bytes) -> None:
     answer(data, lookup, reverse, random.Random(1), udp=True)
     fits(data, data)
 
@@ -154,7 +154,7 @@ def test_names_are_seen_on_shared_networks_only() -> None:
 @pytest.mark.parametrize(
     ("text", "pair"), [("db:data", ("db", "data")), ("/db:/me/data", ("db", "data")), ("db", ("db", "db"))]
 )
-def test_links(text: str, pair: tuple[str, str]) -> None:
+def test_link_aliases_resolve(text: str, pair: tuple[str, str]) -> None:
     assert split_link(text) == pair
 
 

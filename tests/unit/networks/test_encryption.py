@@ -221,7 +221,7 @@ def test_an_spi_that_another_node_has_is_given_up() -> None:
     assert host.sends() == {THERE: 5}
 
 
-def test_managers_that_have_not_spoken_are_reported_from_those_that_know_no_keys() -> None:
+def test_no_word_from_the_managers_is_distinguished_from_an_empty_key_list() -> None:
     unspoken = msgspec.structs.replace(network(), keys=None)
     assert desired_keys([unspoken]) is None
     first, second = OverlayKey(node=THERE, spi=7, key=b"k"), OverlayKey(node=THIRD, spi=7, key=b"k")

@@ -9,7 +9,7 @@ from api.types.network import OPTION_INTERFACE, OPTION_SYSCTLS
 from worker.engine.networks.endpointoptions import interface, sysctls
 
 
-def test_settings_are_for_the_container_s_own_link() -> None:
+def test_settings_are_for_the_containers_own_link() -> None:
     asked = {OPTION_SYSCTLS: "net.ipv4.conf.ifname.log_martians=1,net.ipv6.neigh.IFNAME.gc_stale_time=9"}
     assert sysctls(asked, "web") == (
         ("ipv4/conf/web/log_martians", "1"),

@@ -29,7 +29,7 @@ HOST = parse_resolv_conf(
 )
 
 
-def test_hosts() -> None:
+def test_content_of_the_hosts_file() -> None:
     text = hosts_text([("172.17.0.2", own_names("web", "test"))])
     assert text.splitlines()[0] == "127.0.0.1\tlocalhost"
     assert text.splitlines()[-1] == "172.17.0.2\tweb.test web"

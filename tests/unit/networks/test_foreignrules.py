@@ -68,16 +68,16 @@ def test_rules_accept_what_our_own_table_decides_on_and_leave_others_alone() -> 
         (chain("? drop", refuses=False), (), "delete chain ip filter SHOAL-1"),
     ],
 )
-def test_the_call_comes_before_everything_is_refused(theirs: Chain, refusing: tuple[str, ...], told: str) -> None:
+def test_the_jump_rule_precedes_the_final_reject(theirs: Chain, refusing: tuple[str, ...], told: str) -> None:
     assert last(theirs, refusing) == told
 
 
-def test_nothing_is_written_where_nobody_refuses_and_what_changed_is() -> None:
+def test_rules_are_written_only_for_a_blocking_firewall_and_after_changes() -> None:
     assert last(chain("? drop", refuses=False), now=Chain(False, ())) == ""
     assert last(chain("jump SHOAL-1"), now=chain("accept")).endswith("jump SHOAL-1")
 
 
-def test_two_daemons_do_not_argue_about_the_first_place() -> None:
+def test_two_daemons_do_not_compete_for_the_first_rule() -> None:
     rules = ['oifname "shoal0" accept']
     now = chain(*rules)
     theirs = chain("jump SHOAL-2", "jump SHOAL-1", "? accept", refuses=False)
@@ -123,7 +123,7 @@ def test_links_with_a_gateway_behind_them() -> None:
     assert ways_out(four, six) == {"eth0", "eth1"}
 
 
-def test_the_older_iptables_is_read_and_told_in_its_own_words() -> None:
+def test_legacy_iptables_is_read_and_written_in_its_own_syntax() -> None:
     listing = (
         "-P INPUT ACCEPT\n-P FORWARD DROP\n-N SHOAL-1\n-A FORWARD -j DOCKER-USER\n-A FORWARD -j SHOAL-1\n"
         "-A FORWARD -i docker0 ! -o docker0 -j ACCEPT\n-A FORWARD -p tcp -g there\n"

@@ -22,7 +22,7 @@ def switch(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     return file
 
 
-def test_what_was_turned_on_here_is_ours_until_the_next_boot(
+def test_forwarding_that_shoal_enabled_is_remembered_until_the_next_boot(
     tmp_path: Path, switch: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     assert Forwarding(tmp_path).ours([]) == set()
@@ -34,7 +34,9 @@ def test_what_was_turned_on_here_is_ours_until_the_next_boot(
     assert Forwarding(tmp_path).ours(["ip"]) == set()
 
 
-def test_what_can_t_be_turned_on_is_not_ours(tmp_path: Path, switch: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_forwarding_that_could_not_be_enabled_is_not_recorded(
+    tmp_path: Path, switch: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     def refuse(_path: str, _value: str) -> None:
         raise OSError("Read-only file system")
 

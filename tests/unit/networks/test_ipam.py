@@ -98,7 +98,7 @@ def test_bad_subnets_are_named(arguments: tuple[str, ...], text: str) -> None:
 
 @settings(deadline=None)
 @given(st.lists(st.one_of(st.none(), st.integers(0, 40)), max_size=60))
-def test_against_a_set(steps: list[int | None]) -> None:
+def test_the_allocator_agrees_with_a_set_as_its_model(steps: list[int | None]) -> None:
     """None allocates; a number releases that one of the addresses that are out."""
     subnet = make_subnet("10.0.0.0/27", "10.0.0.7", "", {"aux": "10.0.0.9"})
     free = {IPv4Address(f"10.0.0.{last}") for last in range(1, 31)} - {subnet.gateway, IPv4Address("10.0.0.9")}

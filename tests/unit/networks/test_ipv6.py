@@ -66,7 +66,7 @@ def test_bad_subnets_are_named(arguments: tuple[str, ...], text: str) -> None:
         make_subnet6(*arguments)  # type: ignore[arg-type]
 
 
-def test_unique_local_addresses_by_chance_and_never_taken_ones() -> None:
+def test_unique_local_subnets_are_random_and_unused() -> None:
     digits = hex_id()
     first = choose_local(digits, [])
     assert (first.prefixlen, str(first)[:2]) == (64, "fd")
@@ -92,7 +92,7 @@ def plan(catalog: NetworkStore, *configs: IPAMConfig, ipv6: bool = True, name: s
 
 
 @pytest.mark.promise("networks.create.b12")
-def test_a_network_of_both_kinds_is_shown(catalog: NetworkStore) -> None:
+def test_a_dual_stack_network_is_shown(catalog: NetworkStore) -> None:
     four = IPAMConfig(subnet="10.9.0.0/24", gateway="10.9.0.9")
     six = IPAMConfig(subnet="fd00:9::/64", ip_range="fd00:9::100/120", auxiliary_addresses={"a": "fd00:9::7"})
     made = plan(catalog, six, four)
@@ -109,7 +109,7 @@ def test_a_network_of_both_kinds_is_shown(catalog: NetworkStore) -> None:
     ]
 
 
-def test_a_subnet_without_the_flag_is_shown_and_serves_for_nothing(catalog: NetworkStore) -> None:
+def test_an_ipv6_subnet_without_the_flag_is_shown_but_unused(catalog: NetworkStore) -> None:
     made = plan(catalog, IPAMConfig(subnet="fd00:9::/64"), ipv6=False)
     view = msgspec.to_builtins(shown(made, []))
     assert view["EnableIPv6"] is False
@@ -128,7 +128,7 @@ def test_a_subnet_without_the_flag_is_shown_and_serves_for_nothing(catalog: Netw
         ((IPAMConfig(gateway="fd00::1"),), InvalidArgument, "need a Subnet"),
     ],
 )
-def test_networks_that_cannot_be(
+def test_invalid_networks_are_refused(
     catalog: NetworkStore, configs: tuple[IPAMConfig, ...], kind: type[Exception], text: str
 ) -> None:
     plan(catalog, IPAMConfig(subnet="fd00:9::/64"), name="first")
@@ -161,7 +161,7 @@ def wish(**fields: object) -> EndpointSettings:
         (wish(link_local_ips=["fe80::1%eth0"]), "invalid link-local IP address"),
     ],
 )
-def test_addresses_that_cannot_be(catalog: NetworkStore, settings: EndpointSettings, text: str) -> None:
+def test_invalid_addresses_are_refused(catalog: NetworkStore, settings: EndpointSettings, text: str) -> None:
     made = plan(catalog, IPAMConfig(subnet="fd00:9::/64"))
     with pytest.raises(InvalidArgument, match=text):
         addresses.requested(made, settings, catalog)
@@ -176,7 +176,7 @@ def test_a_network_without_ipv6_has_no_such_addresses(catalog: NetworkStore) -> 
         assert refused.value.once.endswith("network six has no IPv6")
 
 
-def test_all_that_is_wrong_is_said_at_once(catalog: NetworkStore) -> None:
+def test_all_that_is_wrong_is_reported_at_once(catalog: NetworkStore) -> None:
     made = plan(catalog, IPAMConfig(subnet="fd00:9::/64"))
     with pytest.raises(InvalidArgument) as refused:
         addresses.requested(made, wish(ipv4_address="bad", ipv6_address="fd01::2", link_local_ips=["none"]), catalog)
@@ -248,12 +248,12 @@ def test_a_binding_without_an_address_is_for_both_families() -> None:
 
 
 @pytest.mark.parametrize("text", ["::1", "fd00::9"])
-def test_bindings_that_need_more_than_there_is(text: str) -> None:
+def test_unsupported_ipv6_port_bindings_are_refused(text: str) -> None:
     with pytest.raises(NotSupported, match="IPv6"):
         port_requests({"80": [PortBinding(host_ip=text)]}, [], publish_all=False, ipv6=text == "::1")
 
 
-def test_families_have_ports_of_their_own_and_twins_the_same() -> None:
+def test_ports_are_allocated_per_family_and_dual_stack_bindings_get_one_number() -> None:
     port = free_port()
     ports = HostPorts()
     only = range(port, port + 1)
@@ -272,7 +272,7 @@ def test_families_have_ports_of_their_own_and_twins_the_same() -> None:
         ports.close()
 
 
-def test_half_a_twin_is_not_kept() -> None:
+def test_a_dual_stack_binding_is_released_if_one_family_fails() -> None:
     with socket.socket(socket.AF_INET6) as other:
         other.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 1)
         port = free_port()
@@ -301,7 +301,7 @@ def test_each_port_is_in_the_table_of_its_family() -> None:
     assert unpublish("t", [WEB6]).splitlines()[1] == "delete element ip6 t tcp_any { 8080 }"
 
 
-def test_the_table_of_ipv6_names_its_own_and_cuts_the_others_off(catalog: NetworkStore) -> None:
+def test_the_ipv6_table_lists_its_networks_and_isolates_the_others(catalog: NetworkStore) -> None:
     six = plan(catalog, IPAMConfig(subnet="fd00:9::/64"))
     four = plan(catalog, ipv6=False, name="four")
     elements = members(bridges6([six, four]), IPV6)

@@ -144,7 +144,7 @@ def test_udp_flows_to_a_backend_that_left_are_forgotten_and_no_others() -> None:
 
 
 @pytest.mark.root
-def test_a_virtual_ipv6_address_leads_to_who_serves_it_now_and_refuses_without() -> None:
+def test_a_virtual_ipv6_address_reaches_current_backends_and_refuses_without_any() -> None:
     vip, first, second = places = [f"fd00::{last}" for last in (2, 3, 4)]
 
     def usable(address: str) -> bool:
@@ -190,7 +190,7 @@ TCP_REPAIR = 19
 
 
 @pytest.mark.root
-def test_who_uses_a_port_again_is_not_led_to_a_task_that_is_gone() -> None:
+def test_a_reused_client_port_does_not_reach_a_removed_task() -> None:
     def inside() -> tuple[int, int, bytes]:
         with RouteSocket() as route:
             route.up(1)

@@ -24,7 +24,7 @@ OTHER = NetworkRecord(id="f" * 64, name="other", driver="macvlan", parent="eth1"
         ({"parent": "eth0", "macvlan_mode": "private"}, Parent("eth0")),
     ],
 )
-def test_the_parent(options: dict[str, str], parent: Parent) -> None:
+def test_the_parent_link_is_parsed(options: dict[str, str], parent: Parent) -> None:
     assert parent_of(options, ID, {"eth0", "eth0.7"}, [OTHER]) == parent
 
 
@@ -45,7 +45,7 @@ def test_the_parent(options: dict[str, str], parent: Parent) -> None:
         ({"parent": "enp0s31f60000.10"}, InvalidArgument, "invalid subinterface vlan name"),
     ],
 )
-def test_parents_that_cannot_be(options: dict[str, str], kind: type[Exception], text: str) -> None:
+def test_invalid_parents_are_refused(options: dict[str, str], kind: type[Exception], text: str) -> None:
     with pytest.raises(kind, match=text):
         parent_of(options, ID, {"eth0", "eth1", "enp0s31f60000"}, [OTHER])
 

@@ -21,7 +21,7 @@ def sandbox(number: int) -> SandboxRecord:
     )
 
 
-def test_random_changes() -> None:
+def test_the_mesh_plan_stays_correct_under_random_changes() -> None:
     rng, plan, services, sandboxes = random.Random(1), MeshPlan(), {}, {}
     host, gateway, ingress = HostAddresses(), "", overlay()
     for _ in range(600):

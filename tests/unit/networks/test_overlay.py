@@ -52,7 +52,7 @@ def names_of(held: OverlayState) -> OverlayNames:
     return names
 
 
-def test_names_lead_to_what_serves() -> None:
+def test_names_resolve_to_serving_tasks() -> None:
     names = names_of(state(service(task(3), task(4, THERE), task(5, serving=False))))
     assert names.lookup("net", "WEB") == ["10.1.0.2"]
     assert names.lookup("net", "www") == ["10.1.0.2"]
@@ -110,18 +110,18 @@ def test_what_a_complete_message_leaves_out_is_gone() -> None:
     assert (list(held.networks), dict(held.services)) == (["two"], {})
 
 
-def test_services_go_with_their_network_and_strays_are_not_taken_in() -> None:
+def test_services_are_removed_with_their_network_and_ignored_without_one() -> None:
     held = state(service(task(3)))
     assert held.apply(OverlayChange(index=6, remove=["net"])).services == [(service(task(3)), None)]
     assert not held.apply(OverlayChange(index=7, update_services=[service(task(3))]))
 
 
-def test_gates_of_other_nodes_are_peers() -> None:
+def test_gateways_of_other_nodes_are_peers() -> None:
     ingress = overlay(ingress=True, ingress_endpoints=[IngressEndpoint(address="10.1.0.40", node=THERE)])
     assert state(networks=(ingress,)).peers("net") == {"10.1.0.40": THERE}
 
 
-def test_a_worker_shows_which_network_is_the_mesh_s() -> None:
+def test_a_worker_shows_which_network_is_the_meshs() -> None:
     assert [shown(record_of(overlay(ingress=mesh)), ()).ingress for mesh in (True, False)] == [True, False]
 
 
@@ -151,7 +151,7 @@ def test_a_container_can_outlive_an_overlay_and_still_change_its_other_networks(
 WEB = SandboxRecord(id="b", container_id="c" * 64, container_name="web.1.x", mode="bridge", directory="/d")
 
 
-def test_a_place_on_an_overlay_is_at_the_given_address() -> None:
+def test_an_overlay_endpoint_gets_the_assigned_address() -> None:
     record = record_of(overlay())
     settings = EndpointSettings(ipam_config=EndpointIPAMConfig(ipv4_address="10.2.0.7"))
     made = overlay_endpoint(record, settings, WEB)
@@ -182,7 +182,7 @@ def test_ipv6_addresses_stand_beside_the_others() -> None:
     assert ended_tasks(effect, ["net"]) == set(both[2:])
 
 
-def test_a_place_on_an_overlay_with_ipv6_has_the_address_that_goes_with_the_given_one() -> None:
+def test_an_overlay_endpoint_gets_the_ipv6_address_that_matches_its_ipv4_address() -> None:
     record = record_of(overlay(pool6=OverlayPool(subnet="fd00:77::/64", gateway="fd00:77::1")))
     settings = EndpointSettings(ipam_config=EndpointIPAMConfig(ipv4_address="10.2.0.7"))
     made = overlay_endpoint(record, settings, WEB)
@@ -199,7 +199,7 @@ def test_peers_are_nodes_with_the_same_kind_of_address() -> None:
 # --- the routing mesh -----------------------------------------------------------------------------------------------
 
 
-def test_a_port_leads_to_tasks_of_the_host_first_and_to_the_gate_else() -> None:
+def test_a_port_prefers_local_tasks_and_otherwise_uses_the_gateway() -> None:
     one = service(task(3), task(4, THERE))
     assert host_targets([one], {"web.3.t3": "172.18.0.5"}, "172.18.0.2") == {("tcp", 8080): [("172.18.0.5", 80)]}
     assert host_targets([one], {}, "172.18.0.2") == {("tcp", 8080): [("172.18.0.2", 8080)]}
@@ -262,7 +262,7 @@ def test_ports_answer_by_ipv6_where_the_host_has_it() -> None:
 
 
 @pytest.mark.parametrize("where", [(ANY, 80), (ANY6, 65535), ("10.0.0.5", 1), ("2001:db8::5", 8080)])
-def test_the_number_of_a_socket_tells_its_place(where: tuple[str, int]) -> None:
+def test_the_number_of_a_socket_identifies_its_address_and_port(where: tuple[str, int]) -> None:
     assert listen_address(number(where)) == where
     assert number((ANY, 80)) == 80
 

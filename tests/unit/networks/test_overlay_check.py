@@ -139,7 +139,7 @@ async def test_a_change_reaches_the_kernel_although_its_session_ends(
         await overlays.close()
 
 
-async def test_a_removed_network_goes_in_the_background_but_before_the_next_of_its_number(
+async def test_a_network_is_removed_in_the_background_but_before_its_vxlan_id_is_reused(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     go_on, order = threading.Event(), list[str]()

@@ -40,18 +40,18 @@ def test_exposed_ports_alone_are_not_published() -> None:
 
 
 @pytest.mark.parametrize("text", ["", "0", "x", "70000/tcp", "80/icmp", "80/tcp/x", "-1"])
-def test_container_ports_that_cannot_be(text: str) -> None:
+def test_invalid_container_ports_are_refused(text: str) -> None:
     with pytest.raises(InvalidArgument, match="invalid port specification"):
         parse_port(text)
 
 
 @pytest.mark.parametrize("text", ["x", "70000", "9-8", "1-2-3", "80/tcp"])
-def test_host_ports_that_cannot_be(text: str) -> None:
+def test_invalid_host_ports_are_refused(text: str) -> None:
     with pytest.raises(InvalidArgument, match="invalid port specification"):
         parse_host_ports(text)
 
 
-def test_addresses_that_cannot_be() -> None:
+def test_invalid_addresses_are_refused() -> None:
     with pytest.raises(InvalidArgument, match="invalid IP address"):
         port_requests({"80/tcp": [PortBinding(host_ip="localhost")]}, [], publish_all=False)
     with pytest.raises(NotSupported, match="IPv6"):

@@ -31,7 +31,7 @@ def test_the_header_names_ipv6_clients_too() -> None:
     assert made[12:] == bytes.fromhex(f"21 21 0024 {addresses} dc04 01bb")
 
 
-def test_tasks_of_the_host_come_first_and_each_in_its_turn() -> None:
+def test_local_tasks_come_first_in_round_robin_order() -> None:
     entry = Entry(80, ("a", "b", "c"), ("x", "y"))
     assert in_turn(entry, 0) == ["a", "b", "c", "x", "y"]
     assert in_turn(entry, 4) == ["b", "c", "a", "x", "y"]
@@ -39,7 +39,7 @@ def test_tasks_of_the_host_come_first_and_each_in_its_turn() -> None:
     assert in_turn(Entry(80), 7) == []
 
 
-def test_of_many_tasks_each_begins_as_often_and_some_are_tried() -> None:
+def test_each_task_is_first_equally_often_and_only_some_are_tried() -> None:
     tasks = tuple(f"10.0.0.{number}" for number in range(13))
     orders = [in_turn(Entry(80, tasks, ("far",)), turn) for turn in range(13 * 5)]
     assert Counter(order[0] for order in orders) == dict.fromkeys(tasks, 5)

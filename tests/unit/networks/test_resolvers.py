@@ -35,7 +35,7 @@ def test_beside_systemd_resolved_containers_ask_its_real_servers(resolved: Netwo
     assert told(mode, resolved) == ["nameserver 192.0.2.5", "nameserver 192.0.2.6", "search real.test"]
 
 
-def test_who_reaches_the_hosts_loopback_asks_there(resolved: NetworkConfig) -> None:
+def test_a_container_that_reaches_the_hosts_loopback_uses_that_resolver(resolved: NetworkConfig) -> None:
     """Containers on the host's network, and the embedded server on behalf of all others."""
     assert resolver_text(replace(BOX, mode="host"), resolved) == STUB
     assert upstreams(replace(BOX, embedded_dns=True), resolved) == ("127.0.0.53",)
@@ -46,7 +46,7 @@ def test_who_reaches_the_hosts_loopback_asks_there(resolved: NetworkConfig) -> N
     ]
 
 
-def test_other_local_servers_are_no_reason_to_look_there(resolved: NetworkConfig) -> None:
+def test_other_local_resolvers_do_not_imply_systemd_resolved(resolved: NetworkConfig) -> None:
     resolved.resolv_conf.write_text("nameserver 127.0.0.1\n")
     assert told("bridge", resolved) == ["nameserver 8.8.4.4", "nameserver 8.8.8.8"]
     resolved.resolv_conf.write_text("nameserver 127.0.0.53\nnameserver 192.0.2.9\n")
@@ -68,7 +68,7 @@ def test_the_daemons_own_settings_count_on_the_hosts_network_too(tmp_path: Path)
     assert mine == ["nameserver 192.0.2.2", "options ndots:3"]
 
 
-def test_what_is_on_record_stays_on_its_line(resolved: NetworkConfig) -> None:
+def test_stored_values_cannot_inject_lines(resolved: NetworkConfig) -> None:
     """An earlier release took line ends."""
     assert "nameserver 10.1.1.1" not in told("bridge", resolved, dns_search=("a\nnameserver 10.1.1.1",))
 
@@ -90,7 +90,7 @@ BOTH_FAMILIES = replace(OUTWARD, endpoints=(replace(WAY_OUT, address6="fd00::2",
     ],
 )
 @pytest.mark.parametrize("behind_resolved", [True, False])
-def test_servers_that_a_container_can_not_reach_are_asked_for_it(
+def test_queries_are_forwarded_to_servers_that_a_container_cannot_reach(
     resolved: NetworkConfig, servers: list[str], box: SandboxRecord, written: list[str] | None, behind_resolved: bool
 ) -> None:
     """`written` is what its resolv.conf says; None: only the host reaches any of them."""
@@ -101,7 +101,7 @@ def test_servers_that_a_container_can_not_reach_are_asked_for_it(
         assert resolver_text(box, resolved) == "".join(f"nameserver {server}\n" for server in written)
 
 
-def test_who_names_servers_is_asked_for_only_where_they_are_on_a_link_of_the_host(resolved: NetworkConfig) -> None:
+def test_explicit_dns_servers_are_proxied_only_if_they_are_on_a_link_of_the_host(resolved: NetworkConfig) -> None:
     resolved.resolv_conf.write_text("nameserver 127.0.0.1\n")
     assert not only_host_reaches(replace(OUTWARD, dns=("127.0.0.1",)), resolved)
     assert only_host_reaches(replace(OUTWARD, dns=("fe80::1%eth0",)), resolved)

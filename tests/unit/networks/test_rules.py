@@ -39,7 +39,7 @@ def test_one_element_for_each_port() -> None:
     assert publish("t", []) == ""
 
 
-def test_unpublish_adds_first_so_that_it_can_be_said_twice() -> None:
+def test_unpublishing_is_idempotent_because_it_adds_before_it_deletes() -> None:
     assert lines(unpublish("t", [WEB])) == [
         "add element ip t tcp_any { 8080 : 172.17.0.2 . 80 }",
         "delete element ip t tcp_any { 8080 }",

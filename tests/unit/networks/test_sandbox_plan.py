@@ -51,7 +51,7 @@ def used(catalog: NetworkStore) -> dict[str, int]:
     return {name: len(subnet.used) for name, subnet in catalog.subnets.items()}
 
 
-def test_a_container_that_can_not_have_all_its_addresses_has_none(catalog: NetworkStore) -> None:
+def test_a_container_that_cannot_have_all_its_addresses_has_none(catalog: NetworkStore) -> None:
     before = used(catalog)
     with pytest.raises(Conflict, match="Address already in use"):
         start(catalog, "one", "two", two=TAKEN)
@@ -70,7 +70,7 @@ def test_a_running_container_joins_a_network_like_a_starting_one_but_for_its_har
     assert (early.mac, late.mac[:6]) == ("02:00:00:00:00:aa", "02:42:")  # as with dockerd
 
 
-def test_what_a_running_container_can_not_join_or_leave(catalog: NetworkStore) -> None:
+def test_what_a_running_container_cannot_join_or_leave(catalog: NetworkStore) -> None:
     running = start(catalog, "one")
     before = used(catalog)
     with pytest.raises(Forbidden, match="already exists in network one"):

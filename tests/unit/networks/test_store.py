@@ -39,7 +39,7 @@ def catalog() -> NetworkStore:
 @pytest.mark.promise(
     "networks.create.b3", "networks.create.b4", "networks.create.body.Driver", "networks.create.body.IPAM.Driver"
 )
-def test_defaults(catalog: NetworkStore) -> None:
+def test_network_defaults(catalog: NetworkStore) -> None:
     made = plan(catalog)
     assert made.driver == "bridge"
     assert made.ipam_driver == "default"
@@ -56,7 +56,7 @@ def test_defaults(catalog: NetworkStore) -> None:
     "networks.create.body.Labels",
     "networks.create.body.Options",
 )
-def test_what_is_asked_for_is_shown(catalog: NetworkStore) -> None:
+def test_requested_network_settings_are_shown(catalog: NetworkStore) -> None:
     catalog.add(
         made := plan(
             catalog,
@@ -92,7 +92,7 @@ def test_what_is_asked_for_is_shown(catalog: NetworkStore) -> None:
         ({"options": {"com.docker.network.bridge.enable_icc": "maybe"}}, InvalidArgument, "enable_icc"),
     ],
 )
-def test_networks_that_cannot_be(
+def test_invalid_networks_are_refused(
     catalog: NetworkStore, body: dict[str, object], kind: type[Exception], text: str
 ) -> None:
     with pytest.raises(kind, match=text):
@@ -119,7 +119,7 @@ def test_networks_that_cannot_be(
         ({"name": "red", "enable_ipv4": False, "ipam": config(subnet="172.17.5.0/24")}, "must be enabled"),
     ],
 )
-def test_of_two_faults_the_first_in_dockerd_s_order_is_reported(
+def test_of_two_faults_the_first_in_dockerds_order_is_reported(
     catalog: NetworkStore, body: dict[str, object], text: str
 ) -> None:
     catalog.add(plan(catalog, "blue"))
@@ -128,7 +128,7 @@ def test_of_two_faults_the_first_in_dockerd_s_order_is_reported(
 
 
 @pytest.mark.promise("networks.create.b5", "networks.create.b6", "networks.create.body.CheckDuplicate")
-def test_names_may_be_twice_unless_checked_and_are_then_ambiguous(catalog: NetworkStore) -> None:
+def test_duplicate_names_are_allowed_unless_checked_and_are_then_ambiguous(catalog: NetworkStore) -> None:
     catalog.add(first := plan(catalog))
     with pytest.raises(Conflict, match="network with name blue already exists"):
         plan(catalog, check_duplicate=True)
@@ -138,7 +138,7 @@ def test_names_may_be_twice_unless_checked_and_are_then_ambiguous(catalog: Netwo
     assert catalog.resolve(first.id) == first
 
 
-def test_found_by_name_id_and_prefix(catalog: NetworkStore) -> None:
+def test_a_network_is_found_by_name_id_and_prefix(catalog: NetworkStore) -> None:
     catalog.add(made := plan(catalog))
     assert catalog.resolve("blue") is made
     assert catalog.resolve(made.id[:12]) is made
@@ -193,7 +193,7 @@ def test_containers_are_shown(catalog: NetworkStore) -> None:
     "networks.list.query.filters.name",
     "networks.list.query.filters.type",
 )
-def test_filters(catalog: NetworkStore) -> None:
+def test_network_filters(catalog: NetworkStore) -> None:
     catalog.add(blue := plan(catalog, "blue", labels={"tier": "front"}))
     catalog.add(plan(catalog, "green"))
 

@@ -35,7 +35,7 @@ class Two:
         self.waited.append(text)
 
 
-async def test_managed_ones_come_first_and_need_no_handshake(tmp_path: Path) -> None:
+async def test_managed_plugins_come_first_and_need_no_handshake(tmp_path: Path) -> None:
     (tmp_path / "little.sock").touch()
     managed = Two()
     finder = Finder([tmp_path], [], managed)
@@ -52,6 +52,6 @@ async def test_managed_ones_come_first_and_need_no_handshake(tmp_path: Path) -> 
             finder.find(name)
 
 
-def test_without_any(tmp_path: Path) -> None:
+def test_lookup_without_any_plugin(tmp_path: Path) -> None:
     finder = Finder([tmp_path], [])
     assert (finder.names(), list(finder.managed_names()), finder.driver_name("x")) == ([], [], "x")

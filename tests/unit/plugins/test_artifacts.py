@@ -63,7 +63,7 @@ def archive(**changes: object) -> bytes:
     return files({"config.json": document, "rootfs/run": b"#!/bin/sh\n", "elsewhere": b"not in it"})
 
 
-async def test_made_pushed_collected_and_pulled(host: Host) -> None:
+async def test_a_plugin_is_created_pushed_garbage_collected_and_pulled(host: Host) -> None:
     async with RegistryServer() as registry:
         reference = references.parse(f"{registry.host}/acme/p:1")
         made = await host.artifacts.make(body(gzip.compress(archive(RootFS={"type": "layers", "diff_ids": ["x"]}))))
@@ -101,7 +101,7 @@ async def test_two_removals_at_a_time_collect_the_same(host: Host) -> None:
     assert host.stored() == set()
 
 
-async def test_a_tag_that_moves_to_what_asks_for_more(host: Host) -> None:
+async def test_a_tag_moves_to_a_plugin_that_needs_more_privileges(host: Host) -> None:
     async with RegistryServer() as registry:
         modest, greedy = references.parse(f"{registry.host}/acme/p:1"), references.parse(f"{registry.host}/acme/p:2")
         for reference, changes in ((modest, {}), (greedy, {"ipchost": True})):

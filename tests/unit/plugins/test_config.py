@@ -25,7 +25,7 @@ FIRST_FORMAT = {
 }
 
 
-def test_keys_in_any_case() -> None:
+def test_config_keys_are_case_insensitive() -> None:
     config = read(IN_THE_WILD)
     assert config.propagated_mount == "/mnt/volumes"
     assert config.linux.devices[0].path == "/dev/fuse"
@@ -35,7 +35,7 @@ def test_keys_in_any_case() -> None:
     assert parse(json.dumps(upper).encode()) == config
 
 
-def test_the_first_format() -> None:
+def test_the_oldest_config_format_is_read() -> None:
     config = read(FIRST_FORMAT)
     assert (config.work_dir, list(config.all_capabilities)) == ("/w", ["CAP_NET_ADMIN"])
     assert [device.path for device in config.all_devices] == ["/dev/cpu_dma_latency"]
@@ -60,19 +60,19 @@ def test_the_first_format() -> None:
         ({"env": [{"name": "a=b"}]}, "Env: 'a=b'"),
     ],
 )
-def test_what_can_not_be(changes: dict[str, Any], text: str) -> None:
+def test_invalid_plugin_configs_are_refused(changes: dict[str, Any], text: str) -> None:
     with pytest.raises(InvalidArgument) as error:
         read(LEAST, **changes)
     assert text in error.value.message
 
 
 @pytest.mark.parametrize("raw", [b"", b"[]", b"{", b"\xff", b"null"])
-def test_what_is_no_document(raw: bytes) -> None:
+def test_malformed_config_documents_are_refused(raw: bytes) -> None:
     with pytest.raises(InvalidArgument, match="invalid plugin config"):
         parse(raw)
 
 
-def test_what_this_engine_has_no_use_for() -> None:
+def test_unsupported_plugins() -> None:
     check_supported("p", read(LEAST))
     with pytest.raises(NotSupported, match=r"plugin p: interface docker\.networkdriver/1\.0 is not supported"):
         check_supported("p", read(LEAST, interface={"types": ["docker.networkdriver/1.0"], "socket": "p.sock"}))
@@ -80,7 +80,7 @@ def test_what_this_engine_has_no_use_for() -> None:
         check_supported("p", read(LEAST, network={"type": "bridge"}))
 
 
-def test_what_it_asks_of_the_host() -> None:
+def test_the_privileges_that_a_plugin_requests() -> None:
     assert privileges(read(LEAST)) == []
     asked = privileges(read(IN_THE_WILD, ipchost=True, pidhost=True, linux={"allowalldevices": True}))
     assert [(each.name, each.value) for each in asked] == [
@@ -97,7 +97,7 @@ def test_what_it_asks_of_the_host() -> None:
 
 
 class TestSettings:
-    def test_what_is_set_lies_over_the_defaults(self) -> None:
+    def test_settings_override_the_defaults(self) -> None:
         config, nothing = read(IN_THE_WILD), Overrides()
         assert settings.environment(config, nothing) == ["DEBUG=0"]
         wishes = ["DEBUG=a=b", "state.source=/elsewhere", "sshkey.source=/root/.ssh", "args=-v  --fast"]
@@ -109,7 +109,7 @@ class TestSettings:
         assert settings.environment(config, again) == ["DEBUG=1"]
         assert [mount.source for mount in settings.mounts(config, again)] == ["/elsewhere", "/root/.ssh"]
 
-    def test_a_device(self) -> None:
+    def test_a_device_setting(self) -> None:
         config = read(FIRST_FORMAT)
         found = settings.changed(config, Overrides(), ["device.path=/dev/zero"])
         assert [device.path for device in settings.devices(config, found)] == ["/dev/zero"]
@@ -124,13 +124,13 @@ class TestSettings:
             ("DEBUG.source=/x", 'no part "source"'),
         ],
     )
-    def test_what_can_not_be_set(self, wish: str, text: str) -> None:
+    def test_invalid_plugin_settings_are_refused(self, wish: str, text: str) -> None:
         with pytest.raises(InvalidArgument) as error:
             settings.changed(read(IN_THE_WILD), Overrides(), [wish])
         assert text in error.value.message
 
 
-def test_what_is_granted_is_what_is_asked_for() -> None:
+def test_granted_privileges_must_equal_the_requested_ones() -> None:
     """All of it is compared, wherever in the list it stands; the order says nothing."""
     config = read(IN_THE_WILD, ipchost=True)
     asked = privileges(config)

@@ -29,7 +29,7 @@ def mounts(made: dict[str, Any]) -> dict[str, tuple[str, list[str]]]:
     return {mount["destination"]: (mount["source"], mount["options"]) for mount in made["mounts"]}
 
 
-def test_a_plugin_of_the_wild() -> None:
+def test_the_runtime_spec_of_a_real_plugin() -> None:
     made = spec(IN_THE_WILD, DeviceNode("/dev/fuse", "c", 10, 229), sources={"sshkey": "/root/.ssh"})
     found = mounts(made)
     assert found["/run/docker/plugins"] == ("/run/plugins/p1", ["rbind", "rprivate"])
@@ -47,7 +47,7 @@ def test_a_plugin_of_the_wild() -> None:
     assert made["linux"]["cgroupsPath"] == f"/shoal/{RECORD.id}"
 
 
-def test_one_that_asks_for_nothing_has_nothing() -> None:
+def test_a_plugin_that_requests_no_privileges_gets_none() -> None:
     made = spec(LEAST)
     assert {"type": "network"} in made["linux"]["namespaces"], "a network namespace of its own, and empty"
     assert {"type": "pid"} in made["linux"]["namespaces"]
@@ -70,7 +70,7 @@ def test_a_bind_needs_a_source(source: str | None) -> None:
         spec(LEAST | {"mounts": [{"name": "key", "destination": "/key", "type": "bind", "source": source}]})
 
 
-def test_a_capability_that_is_none() -> None:
+def test_an_unknown_capability_is_refused() -> None:
     with pytest.raises(InvalidArgument, match="unknown capability"):
         spec(LEAST | {"linux": {"capabilities": ["CAP_FLY"]}})
 
@@ -91,7 +91,7 @@ def test_where_the_host_finds_a_plugins_path(path: str, propagated: str, found: 
     assert PLACE.on_host(path, propagated) == found
 
 
-def test_each_start_in_vain_is_followed_by_a_longer_wait() -> None:
+def test_each_failed_start_lengthens_the_backoff() -> None:
     delays = [delay_s(failures) for failures in range(30)]
     assert delays[0] == FIRST_DELAY_S
     assert delays == sorted(delays)

@@ -89,7 +89,7 @@ def test_as_many_old_snapshots_stay_as_were_asked_for(tmp_path: Path, keep: int,
 
 
 @pytest.mark.parametrize("by_snapshot", [False, True])
-def test_a_log_begun_again_has_one_voter_and_everything_it_had(tmp_path: Path, by_snapshot: bool) -> None:
+def test_a_forced_new_cluster_has_one_voter_and_keeps_the_log(tmp_path: Path, by_snapshot: bool) -> None:
     storage = SqliteStorage(tmp_path / "raft.db")
     three = Membership(voters={7: "a:1", 8: "b:1"}, learners={9: "c:1"}, removed=(3,))
     storage.create(7, Stored())
@@ -107,7 +107,7 @@ def test_a_log_begun_again_has_one_voter_and_everything_it_had(tmp_path: Path, b
     storage.close()
 
 
-def test_nothing_begins_again_without_a_log(tmp_path: Path) -> None:
+def test_a_new_cluster_cannot_be_forced_without_a_log(tmp_path: Path) -> None:
     storage = SqliteStorage(tmp_path / "raft.db")
     with pytest.raises(StorageCorrupt, match="no raft log"):
         force_new_cluster(storage, "a:1")

@@ -73,7 +73,7 @@ async def test_many_proposals_at_once_share_batches_and_keep_their_results(group
     assert leader.node.status().members.keys() == {1, 2, 3}
 
 
-async def test_proposals_of_a_crowd_go_together_though_they_come_one_by_one(
+async def test_concurrent_proposals_are_batched_although_they_arrive_one_by_one(
     group: Group, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     await group.grow(3)
@@ -260,7 +260,7 @@ async def test_a_log_of_another_member_is_refused(group: Group) -> None:
         await impostor.start()
 
 
-async def test_a_failing_disk_ends_the_member_and_its_callers_are_reported(group: Group) -> None:
+async def test_a_failing_disk_stops_the_member_and_fails_its_callers(group: Group) -> None:
     await group.grow(1)
     (founder,) = group.hosts
     assert isinstance(founder.node._storage, SqliteStorage)

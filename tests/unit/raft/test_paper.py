@@ -156,7 +156,7 @@ def test_a_pre_vote_changes_no_term_and_no_vote() -> None:
     assert net.cores[2].stored.hard_state == before
 
 
-def test_of_two_that_ask_at_the_same_time_one_gives_way() -> None:
+def test_one_of_two_simultaneous_candidates_yields() -> None:
     """Ours, beside §9.6: or both would campaign, and split the votes."""
     net = Net(1, 2, 3)
     while net.raft(2).soft_state().role is not Role.PRE_CANDIDATE:
@@ -193,7 +193,7 @@ def test_a_member_back_from_a_partition_does_not_depose_the_leader() -> None:
     assert (net.raft(1).term, net.raft(3).leader) == (term, 1)
 
 
-def test_who_hears_a_leader_ignores_candidates() -> None:
+def test_a_member_that_hears_a_leader_ignores_candidates() -> None:
     """§4.2.3: a removed server can't disturb the others."""
     net = Net(1, 2, 3)
     net.elect(1)
@@ -203,7 +203,7 @@ def test_who_hears_a_leader_ignores_candidates() -> None:
     assert net.raft(2).term == 2
 
 
-def test_a_learner_that_was_let_go_unheard_asks_and_is_reported() -> None:
+def test_a_learner_that_missed_its_removal_asks_and_is_informed() -> None:
     """It never campaigns, so nobody would have reason to tell it."""
     net = Net(1, 2, 3)
     net.elect(1)
@@ -395,7 +395,7 @@ def test_a_membership_counts_as_soon_as_it_is_appended() -> None:
     assert set(net.raft(1).membership.voters) == {1, 2}
 
 
-def test_a_membership_that_is_cut_off_counts_no_more() -> None:
+def test_a_truncated_membership_change_no_longer_applies() -> None:
     """§4.1: a server falls back to the one before."""
     net = Net(1, 2, 3)
     net.elect(1)
@@ -610,11 +610,11 @@ def test_limits_that_contradict_each_other_are_refused() -> None:
         ((1, 2, 3), {1: 7, 9: 7, 8: 7}, 0),
     ],
 )
-def test_majorities(voters: tuple[int, ...], reached: dict[int, int], agreed: int) -> None:
+def test_majorities_are_computed(voters: tuple[int, ...], reached: dict[int, int], agreed: int) -> None:
     assert quorum.agreed_index(voters, reached) == agreed
 
 
-def test_no_voters_agree_on_nothing() -> None:
+def test_an_empty_set_of_voters_has_no_quorum() -> None:
     assert not quorum.has_majority((), {1, 2, 3})
 
 

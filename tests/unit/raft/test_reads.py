@@ -47,9 +47,7 @@ async def reads(leader: Leader) -> AsyncIterator[ReadPoints]:
         running.cancel()
 
 
-async def test_an_answer_that_takes_longer_than_the_next_question_is_an_answer(
-    leader: Leader, reads: ReadPoints
-) -> None:
+async def test_a_read_response_still_counts_after_the_request_was_repeated(leader: Leader, reads: ReadPoints) -> None:
     """As on a link whose round trip is longer than three ticks: each question would come too late for the last."""
     async with asyncio.TaskGroup() as group:
         caller = group.create_task(reads.latest())
@@ -61,7 +59,7 @@ async def test_an_answer_that_takes_longer_than_the_next_question_is_an_answer(
             assert await caller == 7
 
 
-async def test_who_came_after_a_question_waits_for_the_answer_to_a_later_one(leader: Leader, reads: ReadPoints) -> None:
+async def test_a_read_waits_for_a_request_that_was_sent_after_it_began(leader: Leader, reads: ReadPoints) -> None:
     async with asyncio.TaskGroup() as group:
         early = group.create_task(reads.latest())
         first = await leader.next_question()
@@ -75,7 +73,7 @@ async def test_who_came_after_a_question_waits_for_the_answer_to_a_later_one(lea
         assert await late == 9
 
 
-async def test_nobody_is_asked_when_nobody_waits(leader: Leader, reads: ReadPoints) -> None:
+async def test_no_read_index_is_requested_without_waiting_readers(leader: Leader, reads: ReadPoints) -> None:
     with pytest.raises(TimeoutError):
         async with asyncio.timeout(5 * TICK_S):
             await reads.latest()

@@ -30,7 +30,7 @@ def reachable(net: Net, raft_id: int) -> bool:
     return status_of(net.raft(1), 0, True).members[raft_id].recent_active
 
 
-def test_the_member_finds_out_and_neither_votes_nor_answers_again() -> None:
+def test_a_member_detects_its_rolled_back_disk_and_stops_voting_and_answering() -> None:
     net = rolled_back()
     beat(net, 12)
     assert net.raft(3).rolled_back

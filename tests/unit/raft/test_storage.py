@@ -61,7 +61,7 @@ def test_entries_replace_everything_from_their_first_index_on(tmp_path: Path) ->
     storage.close()
 
 
-def test_a_crowd_of_entries_takes_several_statements(tmp_path: Path) -> None:
+def test_a_large_number_of_entries_takes_several_statements(tmp_path: Path) -> None:
     storage = filled(tmp_path / "raft.db")
     crowd = tuple(entry(index) for index in range(6, 6 + 2 * ROWS + 1))
     storage.save(HardState(term=1, commit=3), None, crowd)
@@ -176,7 +176,7 @@ def put_back(path: Path, older: bytes) -> SqliteStorage:
     return SqliteStorage(path)
 
 
-def test_a_log_that_was_put_back_to_an_older_state_is_found_out(tmp_path: Path) -> None:
+def test_a_log_that_was_put_back_to_an_older_state_is_detected(tmp_path: Path) -> None:
     path = tmp_path / "raft.db"
     filled(path).close()
     older = path.read_bytes()
@@ -193,7 +193,7 @@ def test_a_log_that_was_put_back_to_an_older_state_is_found_out(tmp_path: Path) 
     storage.close()
 
 
-def test_a_log_without_its_last_transactions_is_found_out(tmp_path: Path) -> None:
+def test_a_log_without_its_last_transactions_is_detected(tmp_path: Path) -> None:
     path = tmp_path / "raft.db"
     filled(path).close()
     storage = SqliteStorage(path)
@@ -230,7 +230,7 @@ def older_release(path: Path, hard_state: HardState) -> None:
         database.execute("UPDATE records SET data = ?, sum = ? WHERE name = 'state'", (data, _sum("state", data)))
 
 
-def test_a_mark_that_is_lost_or_damaged_hinders_nobody(tmp_path: Path) -> None:
+def test_a_lost_or_damaged_high_water_mark_does_not_prevent_a_start(tmp_path: Path) -> None:
     path = tmp_path / "raft.db"
     filled(path).close()
     mark = tmp_path / "raft.db-mark"
@@ -246,7 +246,7 @@ def test_a_mark_that_is_lost_or_damaged_hinders_nobody(tmp_path: Path) -> None:
         assert len(mark.read_bytes()) == len(whole)
 
 
-def test_a_log_of_a_member_that_this_node_was_before_is_found_out(tmp_path: Path) -> None:
+def test_a_log_of_a_member_that_this_node_was_before_is_detected(tmp_path: Path) -> None:
     path = tmp_path / "raft.db"
     filled(path).close()
     older = path.read_bytes()

@@ -175,7 +175,7 @@ async def test_a_member_without_an_address_is_answered_where_it_calls_from(ends:
     await eventually(lambda: one.events.received)
 
 
-async def test_a_call_that_the_end_of_its_server_meets_is_no_fault_of_ours(caplog: pytest.LogCaptureFixture) -> None:
+async def test_a_call_that_meets_a_server_shutdown_is_not_an_internal_error(caplog: pytest.LogCaptureFixture) -> None:
     """What the library raises then has no public name but its family's."""
 
     class Stopped(grpc.aio.BaseError):  # type: ignore[misc]

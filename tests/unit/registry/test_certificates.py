@@ -92,7 +92,7 @@ async def test_a_registry_without_tls_is_told_apart(registries: Registries, name
             await registries.pull(f"{plain.host}/app:v1")
 
 
-async def test_a_known_one_is_and_without_a_restart(
+async def test_an_added_authority_is_trusted_without_a_restart(
     host: Host, registries: Registries, registry: RegistryServer, authority: Authority, tmp_path: Path
 ) -> None:
     authority.write(own(tmp_path, registry) / "ca.crt")
@@ -104,7 +104,7 @@ async def test_a_known_one_is_and_without_a_restart(
     assert ("app", "v2") in registry.manifests
 
 
-async def test_a_registry_that_asks_who_we_are(
+async def test_a_registry_that_requires_a_client_certificate(
     registries: Registries, registry: RegistryServer, authority: Authority, tmp_path: Path
 ) -> None:
     directory = own(tmp_path, registry)
@@ -126,7 +126,7 @@ async def test_a_registry_that_asks_who_we_are(
         ({"ca.crt": b"nonsense"}, "ca.crt"),
     ],
 )
-def test_files_that_can_not_be_used_are_named(tmp_path: Path, files: dict[str, bytes], told: str) -> None:
+def test_files_that_cannot_be_used_are_named(tmp_path: Path, files: dict[str, bytes], told: str) -> None:
     for name, content in files.items():
         (tmp_path / name).write_bytes(content)
     with pytest.raises(InvalidArgument, match=told):
@@ -175,7 +175,7 @@ async def test_a_name_is_as_insecure_as_its_addresses(
     assert asked == ["registry.test"]
 
 
-async def test_a_name_that_nobody_knows_is_secure(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_an_unresolvable_name_counts_as_secure(monkeypatch: pytest.MonkeyPatch) -> None:
     def unknown(*_args: object, **_more: object) -> None:
         raise socket.gaierror(socket.EAI_NONAME, "Name or registries not known")
 

@@ -31,25 +31,25 @@ def respond(registry, path, body, status=200):
 
 
 @pytest.mark.parametrize("raw", [NESTED, b'{"layers":[{"blob":"\xff"}]}'], ids=["nested", "not UTF-8"])
-def test_cache_configuration(raw):
+def test_malformed_json_in_cache_configuration(raw):
     with pytest.raises(InvalidArgument, match="invalid build cache"):
         read_config(raw)
 
 
 @pytest.mark.parametrize("records", [base64.b64encode(b"[" + NESTED + b"]").decode(), "é"], ids=["nested", "not ASCII"])
-def test_inline_cache(records):
+def test_malformed_json_in_inline_cache(records):
     with pytest.raises(InvalidArgument, match="invalid build cache"):
         steps_within(json.dumps({INLINE: records}).encode())
 
 
 @pytest.mark.parametrize("body", [NESTED, b'{"errors":[{"code":"\xff"}]}'], ids=["nested", "not UTF-8"])
-async def test_error_response(registries: Registries, registry: RegistryServer, body):
+async def test_malformed_json_in_error_response(registries: Registries, registry: RegistryServer, body):
     respond(registry, "/manifests/", body, status=400)
     with pytest.raises(ShoalError, match="unexpected HTTP status: 400"):
         await registries.distribution(f"{registry.host}/app", None)
 
 
-async def test_token_response(registries: Registries, registry: RegistryServer):
+async def test_malformed_json_in_token_response(registries: Registries, registry: RegistryServer):
     async def nested(_):
         return web.Response(body=NESTED)
 
@@ -66,7 +66,7 @@ async def test_token_response(registries: Registries, registry: RegistryServer):
 @pytest.mark.parametrize(
     "body", [NESTED, b"<html>", b'{"results":5,"repositories":5}'], ids=["nested", "not JSON", "no list"]
 )
-async def test_search_response(path, body):
+async def test_malformed_json_in_search_response(path, body):
     async def malformed(_):
         return web.Response(body=body)
 
@@ -77,7 +77,7 @@ async def test_search_response(path, body):
             await search(f"127.0.0.1:{server.port}/app", 10, {}, None, CONFIG)
 
 
-async def test_cache_service_response(registries: Registries, stack: AsyncExitStack):
+async def test_malformed_json_in_cache_service_response(registries: Registries, stack: AsyncExitStack):
     async def nested(_):
         return web.Response(body=NESTED)
 
@@ -92,7 +92,7 @@ async def test_cache_service_response(registries: Registries, stack: AsyncExitSt
 @pytest.mark.parametrize(
     "claims", [NESTED, json.dumps({"ac": f"[{NESTED.decode()}]"}).encode()], ids=["claims", "branches"]
 )
-def test_cache_service_token(claims):
+def test_malformed_json_in_cache_service_token(claims):
     jwt = f"header.{base64.urlsafe_b64encode(claims).decode()}.signature"
     with pytest.raises(InvalidArgument, match="nested too deeply"):
         service_of({"url_v2": "http://127.0.0.1/", "token": jwt, "version": "2"})

@@ -56,7 +56,7 @@ async def ask(base: str) -> None:
         await repository.check()
 
 
-async def test_logins_of_this_host_s_root_are_sent_to_nobody(server: Server) -> None:
+async def test_logins_of_this_hosts_root_are_sent_to_nobody(server: Server) -> None:
     base = f"http://127.0.0.1:{server.port}"
     await ask(base)
     assert server.asked == [(f"{base}/file", None, None), (f"{base}/v2/", None, None)]
@@ -93,7 +93,7 @@ def test_hosts_without_a_proxy(no_proxy: str, straight: str, by_proxy: str) -> N
     assert [each for each in by_proxy.split() if excepted(URL(each), no_proxy)] == []
 
 
-async def test_mirrors_are_asked_by_the_proxy(server: Server, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_mirrors_are_reached_through_the_proxy(server: Server, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("HTTP_PROXY", f"http://127.0.0.1:{server.port}")
     mirror = Endpoint(URL("http://mirror.invalid"), mirror=True)
     async with Repository(mirror, "app", None, RegistryConfig()) as repository:

@@ -117,7 +117,7 @@ async def test_an_index_gives_the_image_of_this_machine(registries: Registries, 
         await registries.pull(f"{registry.host}/multi:odd")
 
 
-async def test_blobs_behind_signed_addresses(registries: Registries, registry: RegistryServer) -> None:
+async def test_pull_with_blobs_behind_signed_addresses(registries: Registries, registry: RegistryServer) -> None:
     registry.add("app", "latest", two_layers())
     registry.store = "/store/a%2Fb%3Ac?key=AK%2F1%2Faws4&sig=x%2By%3D%3D&when=a+b%20c"
     await registries.pull(f"{registry.host}/app")
@@ -145,12 +145,14 @@ async def test_pull_retries_when_rate_limited(registries: Registries, registry: 
     ("text", "wait_s"),
     [("20", 20), ("Wed, 21 Oct 2026 07:28:30 GMT", 30), ("Wed, 21 Oct 2026 07:27:00 GMT", 0), ("", 0), ("soon", 0)],
 )
-def test_how_long_to_wait(text: str, wait_s: float) -> None:
+def test_the_delay_before_a_retry(text: str, wait_s: float) -> None:
     assert wait_of(text, datetime(2026, 10, 21, 7, 28, tzinfo=UTC)) == wait_s
 
 
 @pytest.mark.parametrize("skippable", [b"", b"\x5a\x2a\x4d\x18\x04\0\0\0size"])
-async def test_zstd_layers(host: Host, registries: Registries, registry: RegistryServer, skippable: bytes) -> None:
+async def test_pull_with_zstd_layers(
+    host: Host, registries: Registries, registry: RegistryServer, skippable: bytes
+) -> None:
     class Zstd(TestImage):
         def blobs(self) -> list[bytes]:
             return [skippable + zstandard.compress(layer) for layer in self.layers]
@@ -162,7 +164,7 @@ async def test_zstd_layers(host: Host, registries: Registries, registry: Registr
 
 
 @pytest.mark.promise("images.create.b10")
-async def test_all_tags(host: Host, registries: Registries, registry: RegistryServer) -> None:
+async def test_pull_of_all_tags(host: Host, registries: Registries, registry: RegistryServer) -> None:
     registry.add("app", "1", two_layers())
     registry.add("app", "2", TestImage([files({"c": b"3"})]))
     await registries.pull_tags(f"{registry.host}/app", "", None, lambda _message: None)
@@ -189,25 +191,25 @@ async def test_tag_may_be_a_digest(host: Host, registries: Registries, registry:
 
 
 class TestLogin:
-    async def test_an_anonymous_token(self, registries: Registries, registry: RegistryServer) -> None:
+    async def test_pull_with_an_anonymous_token(self, registries: Registries, registry: RegistryServer) -> None:
         registry.tokens_needed = True
         registry.add("app", "latest", two_layers())
         await registries.pull(f"{registry.host}/app")
         assert "GET /token repository:app:pull" in registry.requests
 
     @pytest.mark.promise("images.create.b12")
-    async def test_a_token_for_a_password(self, registries: Registries, registry: RegistryServer) -> None:
+    async def test_pull_with_a_token_for_a_password(self, registries: Registries, registry: RegistryServer) -> None:
         registry.tokens_needed, registry.password = True, "secret"
         registry.add("app", "latest", two_layers())
         await registries.pull(f"{registry.host}/app", AuthConfig(username="user", password="secret"))
 
-    async def test_a_basic_password(self, registries: Registries, registry: RegistryServer) -> None:
+    async def test_pull_with_a_basic_password(self, registries: Registries, registry: RegistryServer) -> None:
         registry.password = "secret"
         registry.add("app", "latest", two_layers())
         await registries.pull(f"{registry.host}/app", AuthConfig(username="user", password="secret"))
 
     @pytest.mark.parametrize("tokens", [True, False])
-    async def test_a_wrong_password(
+    async def test_pull_with_a_wrong_password(
         self, host: Host, registries: Registries, registry: RegistryServer, tokens: bool
     ) -> None:
         registry.tokens_needed, registry.password = tokens, "secret"
@@ -228,7 +230,7 @@ class TestLogin:
 
 class TestRefusals:
     @pytest.mark.promise("images.create.status.404", "images.create.b14")
-    async def test_an_unknown_tag(self, host: Host, registries: Registries, registry: RegistryServer) -> None:
+    async def test_pull_with_an_unknown_tag(self, host: Host, registries: Registries, registry: RegistryServer) -> None:
         registry.add("app", "latest", two_layers())
         with pytest.raises(NotFound) as caught:
             await registries.pull(f"{registry.host}/app:nope")
@@ -236,7 +238,7 @@ class TestRefusals:
         assert caught.value.message == expected
         assert await nothing_left(host)
 
-    async def test_an_unknown_repository(self, registries: Registries, registry: RegistryServer) -> None:
+    async def test_pull_with_an_unknown_repository(self, registries: Registries, registry: RegistryServer) -> None:
         with pytest.raises(NotFound) as caught:
             await registries.pull(f"{registry.host}/none")
         assert caught.value.message == (
@@ -244,13 +246,13 @@ class TestRefusals:
             "denied: requested access to the resource is denied"
         )
 
-    async def test_a_registry_that_is_not_there(self, registries: Registries) -> None:
+    async def test_pull_from_an_unreachable_registry(self, registries: Registries) -> None:
         with pytest.raises(Upstream, match=r"127\.0\.0\.1:1"):
             await registries.pull("127.0.0.1:1/app")
 
 
 @pytest.mark.parametrize(("downloads", "waiting"), [(1, 1), (2, 0)])
-async def test_as_many_layers_at_once_as_set(
+async def test_concurrent_layer_downloads_follow_the_setting(
     host: Host, registry: RegistryServer, downloads: int, waiting: int
 ) -> None:
     registry.add("app", "latest", two_layers())
@@ -271,7 +273,7 @@ def _unpacked(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -
 @pytest.mark.usefixtures("_unpacked")
 class TestFaults:
     @pytest.mark.parametrize("status", [429, 500, 503])
-    async def test_a_passing_problem_is_sat_out(
+    async def test_a_temporary_error_is_retried(
         self, registries: Registries, registry: RegistryServer, status: int
     ) -> None:
         image = two_layers()
@@ -279,7 +281,7 @@ class TestFaults:
         registry.fault = lambda _request, seen: web.Response(status=status) if seen < 2 else None
         assert await registries.pull(f"{registry.host}/app") == image.id
 
-    async def test_it_is_tried_as_often_as_set(self, host: Host, registry: RegistryServer) -> None:
+    async def test_download_attempts_follow_the_setting(self, host: Host, registry: RegistryServer) -> None:
         registry.add("app", "latest", two_layers())
         registry.fault = lambda _request, seen: web.Response(status=503) if seen < 2 else None
         with pytest.raises(Upstream, match="503"):
@@ -309,7 +311,7 @@ class TestFaults:
         registry.fault = cut
         assert await registries.pull(f"{registry.host}/app") == image.id
 
-    async def test_a_download_that_stays_short(
+    async def test_pull_with_a_download_that_stays_short(
         self, host: Host, registries: Registries, registry: RegistryServer
     ) -> None:
         image = two_layers()
@@ -320,7 +322,7 @@ class TestFaults:
             await registries.pull(f"{registry.host}/app")
         assert await nothing_left(host)
 
-    async def test_a_wrong_layer(self, host: Host, registries: Registries, registry: RegistryServer) -> None:
+    async def test_pull_with_a_wrong_layer(self, host: Host, registries: Registries, registry: RegistryServer) -> None:
         image = two_layers()
         registry.add("app", "latest", image)
         digest = digest_of(image.blobs()[0])
@@ -331,7 +333,7 @@ class TestFaults:
             await registries.pull(f"{registry.host}/app")
         assert await nothing_left(host)
 
-    async def test_a_layer_that_is_too_large(
+    async def test_pull_with_a_layer_that_is_too_large(
         self, host: Host, registries: Registries, registry: RegistryServer
     ) -> None:
         image = two_layers()
@@ -341,7 +343,9 @@ class TestFaults:
             await registries.pull(f"{registry.host}/app")
         assert await nothing_left(host)
 
-    async def test_a_wrong_configuration(self, host: Host, registries: Registries, registry: RegistryServer) -> None:
+    async def test_pull_with_a_wrong_configuration(
+        self, host: Host, registries: Registries, registry: RegistryServer
+    ) -> None:
         image = two_layers()
         registry.add("app", "latest", image)
         registry.blobs[image.id] = image.config.replace(b"amd64", b"amd65")
@@ -349,14 +353,14 @@ class TestFaults:
             await registries.pull(f"{registry.host}/app")
         assert await nothing_left(host)
 
-    async def test_a_wrong_manifest(self, registries: Registries, registry: RegistryServer) -> None:
+    async def test_pull_with_a_wrong_manifest(self, registries: Registries, registry: RegistryServer) -> None:
         digest = registry.add("app", "latest", two_layers())
         raw, kind = registry.manifests["app", digest]
         registry.manifests["app", digest] = (raw + b" ", kind)
         with pytest.raises(Upstream, match=f"manifest verification failed for digest {digest}"):
             await registries.pull(f"{registry.host}/app@{digest}")
 
-    async def test_a_layer_that_is_not_what_the_configuration_says(
+    async def test_pull_with_a_layer_that_is_not_what_the_configuration_says(
         self, host: Host, registries: Registries, registry: RegistryServer
     ) -> None:
         class Liar(TestImage):
@@ -392,7 +396,7 @@ class TestFaults:
         assert await nothing_left(host)
 
 
-async def test_a_mirror_that_fails_gives_way(host: Host, registry: RegistryServer) -> None:
+async def test_a_failing_mirror_is_skipped(host: Host, registry: RegistryServer) -> None:
     registry.add("library/app", "latest", two_layers())
     registries = Registries(
         host.store, RegistryConfig(mirrors=["http://127.0.0.1:1", f"http://{registry.host}"], retry_delay_s=0.01)
@@ -423,7 +427,7 @@ class TestPlatforms:
         [("", "amd64"), ("linux/arm/v7", "arm/v7"), ("arm", "arm/v6"), ("linux/arm/v8", "arm/v7"),
          ("linux/arm/v6", "arm/v6")],
     )  # fmt: skip
-    async def test_the_one_that_fits(
+    async def test_the_matching_platform_is_pulled(
         self,
         host: Host,
         registries: Registries,
@@ -470,7 +474,7 @@ class TestPlatforms:
         alone = await registries.fetch(f"{registry.host}/app:amd64", None, lambda _message: None, parse_platform("arm"))
         assert alone == images["amd64"], "the builder warns of the platform"
 
-    async def test_none_that_fits(
+    async def test_a_pull_fails_if_no_platform_matches(
         self, host: Host, registries: Registries, registry: RegistryServer, images: dict[str, str]
     ) -> None:
         for asked, kind, told in (

@@ -54,7 +54,7 @@ async def test_what_is_pushed_can_be_pulled(
     assert await registries.pull(f"{name}:v1") == image.id
 
 
-async def test_what_is_there_is_not_sent_again(
+async def test_existing_blobs_are_not_pushed_again(
     images: ImageService, registries: Registries, registry: RegistryServer
 ) -> None:
     image = two_layers()
@@ -68,7 +68,7 @@ async def test_what_is_there_is_not_sent_again(
     assert len([request for request in registry.requests if request.startswith("PUT /v2/app/blobs")]) == 3
 
 
-async def test_all_tags(images: ImageService, registries: Registries, registry: RegistryServer) -> None:
+async def test_push_of_all_tags(images: ImageService, registries: Registries, registry: RegistryServer) -> None:
     await load(images, two_layers(), f"{registry.host}/app:v1", f"{registry.host}/app:v2")
     await registries.push(f"{registry.host}/app", "", None, lambda _message: None)
     assert {tag for _name, tag in registry.manifests if not tag.startswith("sha256:")} == {"v1", "v2"}
@@ -76,7 +76,7 @@ async def test_all_tags(images: ImageService, registries: Registries, registry: 
 
 @pytest.mark.promise("images.push.b6")
 @pytest.mark.parametrize("tokens", [True, False])
-async def test_with_a_password(
+async def test_push_with_a_password(
     images: ImageService, registries: Registries, registry: RegistryServer, tokens: bool
 ) -> None:
     registry.tokens_needed, registry.password = tokens, "secret"
@@ -110,7 +110,7 @@ async def test_a_token_that_runs_out_during_an_upload(
     assert ("app", "v1") in registry.manifests
 
 
-async def test_an_unknown_image(registries: Registries, registry: RegistryServer) -> None:
+async def test_push_of_an_unknown_image(registries: Registries, registry: RegistryServer) -> None:
     with pytest.raises(NotFound, match=f"An image does not exist locally with the tag: {registry.host}/none"):
         await registries.push(f"{registry.host}/none", "v1", None, lambda _message: None)
 
@@ -159,7 +159,7 @@ async def test_a_base_that_may_not_be_mounted_is_uploaded(
 
 
 @pytest.mark.parametrize("status", [400, 403, 404, 405, 500])
-async def test_a_mount_that_fails_in_any_way_is_an_upload(
+async def test_a_failed_blob_mount_falls_back_to_an_upload(
     images: ImageService, registries: Registries, registry: RegistryServer, status: int
 ) -> None:
     registry.fault = lambda request, _seen: web.Response(status=status) if "mount" in request.query else None

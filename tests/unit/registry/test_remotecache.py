@@ -36,7 +36,7 @@ from worker.engine.remotecache.manifest import (
 pytestmark = [pytest.mark.root, pytest.mark.skipif(os.geteuid() != 0, reason="owners and whiteouts need root")]
 
 
-async def test_there_and_back(
+async def test_a_cache_survives_export_and_import(
     host: Host, registries: Registries, registry: RegistryServer, stack: AsyncExitStack
 ) -> None:
     name, index = f"{registry.host}/app:cache", host.store.index
@@ -74,7 +74,7 @@ async def test_there_and_back(
     assert registry.requests.count("GET /token repository:app:pull") == 1, "a build logs in once"
 
 
-async def test_what_is_no_cache(
+async def test_a_manifest_that_is_not_a_cache(
     host: Host, registries: Registries, registry: RegistryServer, stack: AsyncExitStack
 ) -> None:
     registry.add("app", "v1", STEPS[0])

@@ -38,7 +38,7 @@ def settings(address: str, rights: dict[str, int] | None = None, **more: str) ->
     return {"url_v2": address, "token": token(rights or {MAIN: READ | WRITE}), "version": "2", **more}
 
 
-async def test_there_and_back(
+async def test_a_cache_survives_export_and_import(
     host: Host, registries: Registries, service: tuple[ActionsService, str], stack: AsyncExitStack
 ) -> None:
     state, address = service
@@ -99,7 +99,7 @@ async def test_an_index_of_another_build_that_never_came(
 
 
 @pytest.mark.parametrize("status", [401, 503])
-async def test_a_service_in_problem(
+async def test_a_failing_cache_service(
     host: Host, registries: Registries, service: tuple[ActionsService, str], stack: AsyncExitStack, status: int
 ) -> None:
     state, address = service
@@ -122,7 +122,7 @@ async def test_addresses_that_have_expired(
     assert "sig=" not in refused.value.message
 
 
-def test_what_clients_say() -> None:
+def test_cache_options_of_clients_are_parsed() -> None:
     given = settings("http://a/x")
     assert service_of(given).address == "http://a/x/"
     assert service_of({**given, "url_v2": "", "url": "http://b/"}).address == "http://b/"

@@ -104,7 +104,7 @@ def calls(rng: random.Random) -> Iterator[bytes]:
 @pytest.mark.parametrize(
     "caps", [capabilities.DEFAULT, ("CAP_SYS_ADMIN", "CAP_SYS_TIME"), ()], ids=["default", "more", "none"]
 )
-def test_the_default_profile_decides_alike_and_sooner(caps: tuple[str, ...]) -> None:
+def test_the_optimized_default_profile_decides_the_same_in_fewer_steps(caps: tuple[str, ...]) -> None:
     old = compiled(tuple(caps))
     new = quickened(old, MACHINE)
     first, second = read(old), read(new)
@@ -133,7 +133,7 @@ def random_program(rng: random.Random) -> list[Instruction]:
 
 
 @pytest.mark.parametrize("seed", range(300))
-def test_random_programs_decide_alike(seed: int) -> None:
+def test_optimizing_random_programs_keeps_their_decisions(seed: int) -> None:
     rng = random.Random(seed)
     program = random_program(rng)
     quick = read(quickened(written(program), MACHINE))
@@ -150,7 +150,7 @@ def test_long_and_unknown_programs_stay_as_they_are() -> None:
     assert quickened(longest, MACHINE) == longest
 
 
-def test_what_a_program_says() -> None:
+def test_a_bpf_program_is_evaluated() -> None:
     program = [Instruction(0x20, 0, 0, 0), Instruction(0x15, 0, 1, 3), Instruction(0x06, 0, 0, ALLOW),
                Instruction(0x20, 0, 0, 16), Instruction(0x06, 0, 0, ERRNO)]  # fmt: skip
     assert decisions(program, NATIVE) == [(0, None), (3, ALLOW), (4, None)]

@@ -37,14 +37,14 @@ def hook(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> str:
         ),
     ],
 )
-def test_gpus(hook: str, request_: DeviceRequest, env: list[str]) -> None:
+def test_gpu_requests_are_resolved(hook: str, request_: DeviceRequest, env: list[str]) -> None:
     (found,) = edits([request_])
     assert found.env == env
     (program,) = found.hooks
     assert (program.moment, program.path, program.args) == ("prestart", hook, (NVIDIA_HOOK, "prestart"))
 
 
-def test_gpus_that_can_t_be_had(hook: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_unavailable_gpus_are_refused(hook: str, monkeypatch: pytest.MonkeyPatch) -> None:
     for request in (DeviceRequest(capabilities=[["tpu"]]), DeviceRequest(driver="odd", capabilities=GPU)):
         with pytest.raises(InvalidArgument, match="could not select device driver"):
             edits([request])
@@ -55,7 +55,7 @@ def test_gpus_that_can_t_be_had(hook: str, monkeypatch: pytest.MonkeyPatch) -> N
         edits([DeviceRequest(count=-1, capabilities=GPU)])
 
 
-def test_cdi(tmp_path: Path) -> None:
+def test_cdi_devices_are_resolved(tmp_path: Path) -> None:
     (tmp_path / "one").mkdir()
     (tmp_path / "one/a.yaml").write_text(
         "kind: acme.org/dev\n"

@@ -65,7 +65,7 @@ COMMANDS = {
     ("command", "told", "code", "words"),
     [(*about, words) for about, messages in COMMANDS.items() for words in messages],
 )
-def test_a_command_that_can_not_be_run(action: str, command: str, told: str, code: int, words: str) -> None:
+def test_error_for_a_command_that_cannot_run(action: str, command: str, told: str, code: int, words: str) -> None:
     error = failure(action, words, {"args": [command], "cwd": "/"})
     assert type(error) is InvalidArgument
     assert error.message == f'OCI runtime {action} failed: exec: "{command}": {told}: unknown'
@@ -73,7 +73,7 @@ def test_a_command_that_can_not_be_run(action: str, command: str, told: str, cod
 
 
 @pytest.mark.parametrize("words", ["chdir `/plain`: Not a directory", "chdir to `/plain`: Not a directory"])
-def test_a_working_directory_that_is_none(words: str) -> None:
+def test_error_for_a_workdir_that_is_not_a_directory(words: str) -> None:
     error = failure("create", words, {"args": ["executable"], "cwd": "/plain"})
     assert type(error) is InvalidArgument
     assert error.message.endswith('chdir to cwd ("/plain") set in config.json failed: not a directory: unknown')
@@ -102,7 +102,7 @@ def test_a_working_directory_that_is_none(words: str) -> None:
         ("container `x` already exists", Internal),
     ],
 )
-def test_other_failures_keep_their_words_but_for_the_capital_of_the_reason(words: str, kind: type[ShoalError]) -> None:
+def test_other_errors_keep_their_text_except_for_capitalization(words: str, kind: type[ShoalError]) -> None:
     error = failure("create", words, {"args": ["true"], "cwd": "/"})
     reason = words.rfind(": ") + 2 if ": " in words else 0
     told = f"OCI runtime create failed: {words[:reason]}{words[reason].lower()}{words[reason + 1 :]}: unknown"

@@ -26,7 +26,7 @@ def test_frames_survive_any_chopping(sent: list[tuple[int, bytes]], cuts: list[i
     assert received == sent
 
 
-def test_a_payload_beyond_the_limit_is_no_frame() -> None:
+def test_an_oversized_frame_is_refused() -> None:
     with pytest.raises(frames.FrameError):
         frames.Parser().feed(frames.HEADER.pack(1, frames.MAX_PAYLOAD + 1))
 

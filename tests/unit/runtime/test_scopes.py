@@ -24,7 +24,9 @@ from worker.engine.runtime.spec import cgroup_path
         ("/system.slice/own.service/jobs", True, False, "/system.slice/own.service/jobs/c1", None),
     ],
 )
-def test_place(parent: str, shared: bool, always_scope: bool, cgroup: str, slice_: str | None) -> None:
+def test_the_cgroup_of_a_container_is_chosen(
+    parent: str, shared: bool, always_scope: bool, cgroup: str, slice_: str | None
+) -> None:
     found, scope = choose_cgroup(cgroup_path("c1", parent), shared=shared, always_scope=always_scope)
     assert (found, scope and scope.slice) == (cgroup, slice_)
 

@@ -82,7 +82,7 @@ def test_everyday_calls_are_allowed(name: str) -> None:
     assert name in allowed(capabilities.DEFAULT)
 
 
-def test_keys_stay_closed_to_everyone() -> None:
+def test_keyring_calls_are_always_denied() -> None:
     assert not {"keyctl", "add_key", "request_key", "userfaultfd", "io_uring_setup"} & allowed(capabilities.ALL)
 
 
@@ -108,13 +108,13 @@ def test_clone_makes_no_namespace_and_clone3_is_not_there_without_sys_admin() ->
     assert {"clone", "clone3"} <= allowed(("CAP_SYS_ADMIN",))
 
 
-def test_unknown_calls_are_not_there_and_known_ones_are_refused() -> None:
+def test_unknown_calls_give_enosys_and_known_ones_are_denied() -> None:
     """Programs try an older call after ENOSYS, and give up after EPERM."""
     assert answer("a call of next year", 0) == errno.ENOSYS
     assert {answer(call, 0) for call in ("mount", "keyctl", "io_uring_setup", "bpf", "reboot")} == {errno.EPERM}
 
 
-def test_debuggers_may_not_fix_addresses_and_go_on() -> None:
+def test_disabling_address_randomization_is_denied() -> None:
     assert answer("personality", 0x0040000) == errno.EPERM
     assert answer("personality", 0xFFFFFFFF) == "allow"
 

@@ -41,7 +41,7 @@ def dockerds() -> dict[str, set[str]]:
 
 
 @pytest.mark.parametrize("capability", ["", *capabilities.ALL])
-def test_the_same_calls_are_allowed_but_for_those_with_a_reason(capability: str) -> None:
+def test_allowed_calls_match_dockerd_except_for_documented_ones(capability: str) -> None:
     groups = dockerds()
     everything = set().union(*groups.values(), DIFFERENT)
     allowed = groups["everybody"] | groups.get(capability, set())
@@ -50,7 +50,7 @@ def test_the_same_calls_are_allowed_but_for_those_with_a_reason(capability: str)
     assert ours ^ (allowed - by_arguments) == set(DIFFERENT)
 
 
-def test_what_no_list_has_stays_closed_with_every_capability() -> None:
+def test_unlisted_calls_are_denied_with_every_capability() -> None:
     everything = set().union(*dockerds().values(), DIFFERENT)
     rules = capabilities.ALL
     others = {"kexec_load", "kexec_file_load", "keyctl", "io_uring_setup", "userfaultfd", "swapon", "pivot_root"}

@@ -67,7 +67,7 @@ def test_shared_namespaces() -> None:
     assert mount_at(built, "/sys")["type"] == "sysfs", "a bind would bring the host's mounts below /sys along"
 
 
-def test_a_user_namespace_and_what_is_not_its_root_s_to_do() -> None:
+def test_a_user_namespace_omits_what_its_root_may_not_do() -> None:
     ids = IdMap(joined([(100000, 65536)]), joined([(200000, 10)]))
     built = build(userns=Path("/u"), ids=ids, ipc_ns="host", domainname="here")
     assert namespaces(built)["user"] == "/u"
@@ -80,7 +80,7 @@ def test_a_user_namespace_and_what_is_not_its_root_s_to_do() -> None:
     assert plain["linux"]["sysctl"] == {"kernel.domainname": "here"}
 
 
-async def test_crun_does_not_hear_who_root_is_outside(tmp_path: Path) -> None:
+async def test_crun_is_not_given_the_host_id_of_the_remapped_root(tmp_path: Path) -> None:
     """It would give him the host's /dev/null."""
     built = build(userns=Path("/u"), ids=IdMap(joined([(100000, 65536)]), joined([(100000, 65536)])))
     for name, told in (("crun", False), ("runc", True)):
@@ -174,7 +174,7 @@ def test_devices_are_made_and_allowed() -> None:
     assert {"allow": True, "type": "b", "major": 8, "access": "r"} in rules
 
 
-def test_resources() -> None:
+def test_resource_limits_reach_the_spec() -> None:
     wanted = spec.Resources(memory=100, cpu_quota=50000, cpu_shares=2, pids_limit=7, cpuset_cpus="0", blkio_weight=300)
     host = Host(blkio_weight=False)
     assert spec.oci_resources(wanted, host) == {

@@ -32,7 +32,7 @@ GROUP = "root:x:0:\nwww:x:33:\nadm:x:4:www,root\nvideo:x:44:other, www\nbad:x\n"
         ("7", User(1007, 1008, (1008,)), "/seven"),
     ],
 )
-def test_resolve(wish: str, user: User, home: str) -> None:
+def test_users_are_resolved_to_ids(wish: str, user: User, home: str) -> None:
     found = resolve(wish, PASSWD, GROUP)
     assert (found.user, found.home) == (user, home)
 

@@ -41,7 +41,7 @@ def test_a_pattern_covers_previews_only():
     assert list(filter(Scope("ci", "shop-pr-*").covers, stacks)) == ["shop-pr-1"]
 
 
-def test_paths_of_the_system_equal_root():
+def test_a_grant_of_a_system_path_counts_as_root_access():
     paths = ["/", "/var", "/var/run/docker.sock:ro", "//etc", "/home/ann", "/srv/{{.Service.Labels.a}}"]
     assert all(equals_root(f"bind:{path}") for path in paths)
     assert not any(equals_root(f"bind:{path}") for path in ("/srv/a", "/etc/localtime:ro", "/srv/{{.Task.Slot}}"))
@@ -91,7 +91,7 @@ async def test_an_administrators_login_and_key_stay_theirs(tmp_path):
         assert (await world.ok(world.ci, "POST", path))["Key"] != (await world.ok(world.admin, "POST", path))["Key"]
 
 
-async def test_what_a_certificate_means_for_the_swarm(tmp_path):
+async def test_a_stack_certificate_has_expiry_alerts_and_constrains_the_swarm(tmp_path):
     async with world_in(tmp_path) as world:
         view, access = world.manager.store.view(), world.manager.access
         notice = view.get(ApiClient, "ci").expires_at - NOTICE_NS

@@ -72,7 +72,7 @@ async def bench(tmp_path: Path) -> AsyncIterator[Bench]:
     await records.close()
 
 
-async def test_the_life_of_a_plugin_volume(bench: Bench) -> None:
+async def test_lifecycle_of_a_plugin_volume(bench: Bench) -> None:
     store = bench.store
     async with bench.plugin() as root:
         assert store.drivers() == ["local"]

@@ -33,7 +33,7 @@ def test_a_replica_that_was_scaled_away_does_not_count() -> None:
     assert chosen(("db.1", "ours"), ("db.2", "ours")) == 0
 
 
-def test_a_manual_snapshot_is_not_passed_over_for_an_older_scheduled_one() -> None:
+def test_a_manual_snapshot_is_not_skipped_for_an_older_scheduled_one() -> None:
     with pytest.raises(InvalidArgument, match="choose one with --slot"):
         chosen(("db.1", "ours"), ("db", MANUAL))
 

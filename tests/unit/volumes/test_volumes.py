@@ -49,7 +49,7 @@ async def store(records: Records, tmp_path: Path) -> AsyncIterator[VolumeStore]:
     "volumes.inspect.b6",
     "volumes.inspect.b7",
 )
-async def test_create_answers_what_inspect_answers(store: VolumeStore, tmp_path: Path) -> None:
+async def test_create_and_inspect_return_the_same_volume(store: VolumeStore, tmp_path: Path) -> None:
     made = await store.create(VolumeCreate(name="data", labels={"a": "b"}))
     assert made == await store.inspect("data")
     json = msgspec.json.decode(msgspec.json.encode(made))
@@ -77,7 +77,7 @@ async def test_create_again_answers_the_same_volume(store: VolumeStore) -> None:
 
 
 @pytest.mark.parametrize("name", ["a", "../up", "a/b", ".hidden", "a b", "x" * 256])
-async def test_names_that_cannot_be(store: VolumeStore, name: str, tmp_path: Path) -> None:
+async def test_invalid_names_are_refused(store: VolumeStore, name: str, tmp_path: Path) -> None:
     with pytest.raises(InvalidArgument):
         await store.create(VolumeCreate(name=name))
     assert list((tmp_path / "volumes").iterdir()) == []
@@ -89,7 +89,7 @@ async def test_unknown_driver_is_not_found(store: VolumeStore) -> None:
 
 
 @pytest.mark.promise("volumes.remove.b2", "volumes.remove.b1", "volumes.remove.b3", "volumes.inspect.b8")
-async def test_a_held_volume_stays_and_a_free_one_goes(store: VolumeStore) -> None:
+async def test_only_an_unused_volume_can_be_removed(store: VolumeStore) -> None:
     made = await store.create(VolumeCreate(name="data"))
     await store.hold("data", "c1")
     await store.hold("data", "c1")
@@ -158,7 +158,7 @@ async def test_a_volume_set_aside_whose_record_did_not_go_is_whole_again(records
     "volumes.list.query.filters.dangling",
     "volumes.list.query.filters.driver",
 )
-async def test_filters(store: VolumeStore) -> None:
+async def test_volume_filters(store: VolumeStore) -> None:
     for name in ("alpha", "beta", "gamma"):
         await store.create(VolumeCreate(name=name, labels={"tier": name[0]}))
     await store.hold("beta", "c1")
@@ -221,12 +221,12 @@ def test_passwords_stay_out_of_errors() -> None:
         ({"size": "1g"}, "quota"),
     ],
 )
-def test_options_that_cannot_be(options: dict[str, str], text: str) -> None:
+def test_invalid_options_are_refused(options: dict[str, str], text: str) -> None:
     with pytest.raises(InvalidArgument, match=text):
         check_options("v", options)
 
 
-async def test_events(records: Records, tmp_path: Path) -> None:
+async def test_volume_events(records: Records, tmp_path: Path) -> None:
     heard = Heard()
     store = VolumeStore(records, tmp_path, heard)
     await store.start_up()

@@ -25,7 +25,7 @@ def test_the_version_of_a_directory_follows_everything_but_times(tmp_path: Path)
     assert len(set(seen)) == 4
 
 
-def test_what_cannot_travel_has_no_copy(tmp_path: Path) -> None:
+def test_paths_that_cannot_be_sent_to_nodes_are_not_copied(tmp_path: Path) -> None:
     for name in ("empty", "pipe", "random", "zeros"):
         (tmp_path / name).mkdir()
     os.mkfifo(tmp_path / "pipe/a")

@@ -39,7 +39,7 @@ def notes(services: dict, nodes: int = 3, **top) -> list[str]:
         ({"environment": {"VIRTUAL_HOST": "a"}}, differences.UNSEEN),
     ],
 )
-def test_what_differs_only_with_several_nodes(keys: dict, text: str) -> None:
+def test_warnings_that_apply_only_with_several_nodes(keys: dict, text: str) -> None:
     assert (notes({"a": keys}), notes({"a": keys}, nodes=1)) == ([f"s_a: {text}"], [])
 
 
@@ -83,13 +83,13 @@ def test_an_ordinary_file_gets_no_warning() -> None:
         ({"environment": {"ALLOWED_HOSTS": "proxy", "UPSTREAM": "proxy"}}, ""),
     ],
 )
-def test_settings_that_name_another_service(keys: dict, text: str) -> None:
+def test_detects_settings_that_name_another_service(keys: dict, text: str) -> None:
     attached = {"networks": {"n": None}}
     found = notes({"a": keys | attached, "proxy": attached}, networks={"n": {}})
     assert [text in note for note in found] == ([True] if text else [])
 
 
-def test_a_network_with_ipv6_has_no_way_out() -> None:
+def test_an_ipv6_network_has_no_outbound_ipv6() -> None:
     _, findings = stack_of({"a": {"networks": {"n": None}}}, networks={"n": {"enable_ipv6": True}})
     assert "cannot connect to the internet" in findings.notes[0]
 
@@ -119,12 +119,12 @@ def test_a_common_warning_is_one_line_for_the_stack() -> None:
         ({"KAFKA_ADVERTISED_LISTENERS": "PLAINTEXT://a:9092", "BIND": "all"}, ""),
     ],
 )
-def test_settings_that_rely_on_the_addresses_of_compose(variables: dict, text: str) -> None:
+def test_detects_settings_that_rely_on_the_addresses_of_compose(variables: dict, text: str) -> None:
     found = notes({"a": {"environment": variables, "networks": {"n": None}}}, networks={"n": {}})
     assert found == ([f"s_a: {text}"] if text else [])
 
 
-def test_a_port_of_a_service_on_internal_networks() -> None:
+def test_detects_a_port_of_a_service_on_internal_networks() -> None:
     found = notes({"a": {"ports": [PORT], "networks": {"n": None}}}, nodes=1, networks={"n": {"internal": True}})
     assert found == [f"s_a: {differences.NOT_INTERNAL}"]
 
@@ -137,12 +137,12 @@ def test_a_port_of_a_service_on_internal_networks() -> None:
         ("public", "1000", False),
     ],
 )
-def test_a_file_that_the_user_may_be_unable_to_read(path: str, user: str, warned: bool) -> None:
+def test_detects_a_file_that_the_user_may_be_unable_to_read(path: str, user: str, warned: bool) -> None:
     found = notes({"a": {"user": user, "volumes": [bind(f"/p/{path}", read_only=True)]}})
     assert any("only user 999 can read" in note for note in found) == warned
 
 
-def test_an_awaited_job_that_does_not_run_again() -> None:
+def test_detects_an_awaited_job_that_does_not_run_again() -> None:
     stack, _ = stack_of({"seed": {}, "a": {"depends_on": {"seed": {"condition": "service_completed_successfully"}}}})
     assert "--service seed" in next(differences.unchanged_jobs(stack, {"s_a"}))
     assert not [*differences.unchanged_jobs(stack, {"s_a", "s_seed"}), *differences.unchanged_jobs(stack, set())]
@@ -171,14 +171,14 @@ def test_configuration_without_ro_is_copied_on_request() -> None:
     ("subnet", "refused", "warned"),
     [("172.19.0.0/16", 1, 0), ("172.18.0.0/24", 0, 1), ("172.19.5.0/24", 0, 0), ("172.16.0.0/12", 0, 0)],
 )
-def test_a_subnet_that_hides_the_gateway(subnet: str, refused: int, warned: int) -> None:
+def test_detects_a_subnet_that_hides_the_gateway(subnet: str, refused: int, warned: int) -> None:
     stack, _ = stack_of({"a": {"networks": {"n": None}}}, networks={"n": {"ipam": {"config": [{"subnet": subnet}]}}})
     pool = IPAMConfig(subnet="172.19.0.0/16", gateway="172.19.0.1")
     bridge = replace(stack.networks[0], name="docker_gwbridge", ipam=IPAM(config=[pool]))
     assert [len(found) for found in hostnetworks.check_subnets(stack, [bridge])] == [refused, warned]
 
 
-def test_what_no_node_can_run() -> None:
+def test_detects_what_no_node_can_run() -> None:
     nodes, plain = [make.node("n1")], spec_of()
 
     def with_task(**parts):

@@ -90,7 +90,7 @@ class Manager:
         ({"mode": "host"}, ("tcp", "0.0.0.0"), False),
     ],
 )
-def test_a_port_that_a_program_of_any_node_listens_on(port, listener, is_refused):
+def test_detects_a_port_that_a_program_of_any_node_listens_on(port, listener, is_refused):
     stack, _ = stack_of({"a": {"ports": [{"target": 22, "published": "22"} | port]}})
     expected = [f"s_a: a program listens on port 22/{listener[0]} on w1"]
     assert usedports.refusals(Manager(listener), stack, {}) == (expected if is_refused else [])
@@ -123,7 +123,7 @@ def test_a_port_that_is_published_already_or_taken_on_purpose_passes():
         (0, "missing", "", "no certificate yet: it is being ordered. See shoal http"),
     ],
 )
-def test_the_state_of_a_url(status, state, error, text):
+def test_the_displayed_state_of_a_url(status, state, error, text):
     times = {"not_after": "2027-03-01T00:00:00Z", "renews_at": "", "retry_at": ""}
     certificates = [CertificateReport(host="shop.test", state=state, error=error, **times)]
     counts = {"port": 80, "requests": 0, "errors": 0}

@@ -223,7 +223,7 @@ def test_a_replica_count_belongs_to_the_command_that_changed_it_last(counts: str
         ("found:0 succeeded:1 succeeded:0", set()),
     ],
 )
-def test_no_replicas_are_maintenance_only_if_no_deployment_has_set_them(counts: str, expected: set[str]) -> None:
+def test_zero_replicas_count_as_maintenance_unless_a_deployment_set_them(counts: str, expected: set[str]) -> None:
     pairs = [word.split(":") for word in counts.split()]
     history = history_with(*((result, spec("web", Mode={"Replicated": {"Replicas": int(n)}})) for result, n in pairs))
     assert stopped_by_hand(history, history.revisions[-1]) == expected

@@ -65,7 +65,7 @@ def test_dependencies_give_the_order_the_label_and_jobs() -> None:
     ("restart", "expected"),
     [(None, ("any", 0)), ("no", ("none", 0)), ("unless-stopped", ("any", 0)), ("on-failure:3", ("on-failure", 3))],
 )
-def test_restart(restart: str | None, expected: tuple[str, int]) -> None:
+def test_the_restart_key_becomes_a_restart_policy(restart: str | None, expected: tuple[str, int]) -> None:
     policy = spec_of(restart=restart).task_template.restart_policy
     assert policy is not None
     assert (policy.condition, policy.max_attempts) == expected
@@ -106,7 +106,7 @@ def test_options_of_docker_run() -> None:
 
 
 @pytest.mark.parametrize("value", ["{{ title }}", "{{", "{{{a}}}", '{"a":{"b":1}}', "{{.Name}} {{end}}"])
-def test_braces_of_an_application_reach_it(value: str) -> None:
+def test_literal_braces_reach_the_application_unexpanded(value: str) -> None:
     container = spec_of(environment={"A": value, "SLOT": "{{.Task.Slot}}", "UNSET": None}).task_template.container_spec
     assert templates.container(container, templates.names(labels={}, slot=2)).env == [f"A={value}", "SLOT=2"]
 

@@ -75,7 +75,7 @@ def test_a_host_name_that_a_wildcard_covers_stays():
     assert taken_away({"a": routed("a.shop.test")}, {"a": routed("*.shop.test")}) == []
 
 
-def test_only_an_address_that_works_is_worth_a_question():
+def test_only_the_removal_of_a_working_address_asks_for_confirmation():
     (withdrawal,) = withdrawals.find(specs_of({"a": routed("a.test")}), specs_of({"a": {}}).values(), [])
     assert withdrawal.works([Address(name="https://a.test/shop", host="a.test", service="s_a", works=True)])
     assert not withdrawal.works([Address(name="https://b.test", host="b.test", service="s_a", works=True)])
@@ -89,7 +89,7 @@ def returning(services, changed, removed=()):
     return verdict.choose_returning({"s_web"}, suspects, stack, current, removed)
 
 
-def test_the_site_and_its_dependencies_return_but_no_database_and_no_other_site():
+def test_the_site_and_its_dependencies_are_rolled_back_but_no_database_or_other_site():
     needs = {"depends_on": {name: {"condition": "service_started"} for name in ("api", "db")}}
     services = {"web": PORT | needs, "api": {}, "db": DATA, "blog": routed("blog.test")}
     assert returning(services, ["s_web", "s_api", "s_db", "s_blog"]) == {"s_web", "s_api"}

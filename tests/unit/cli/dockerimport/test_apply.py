@@ -117,7 +117,7 @@ def carried(
     return carrier
 
 
-def test_everything_comes_once(engine: Engine, source: DataRoot) -> None:
+def test_each_object_is_imported_once(engine: Engine, source: DataRoot) -> None:
     out = io.StringIO()
     carrier = carried(engine, source, Reporter(out, 4))
     assert (carrier.done, carrier.failed) == (
@@ -132,7 +132,7 @@ def test_everything_comes_once(engine: Engine, source: DataRoot) -> None:
     assert (again.done, again.failed) == ([], [])
 
 
-def test_what_was_half_made_is_made_again(engine: Engine, source: DataRoot) -> None:
+def test_an_incomplete_object_is_imported_again(engine: Engine, source: DataRoot) -> None:
     """A volume that is empty, one whose copy was begun, and a container that is not whole."""
     engine.post("/volumes/create", {"Name": "db"})
     docker.write(engine.home / "volumes/db.importing/old", b"half")
@@ -194,7 +194,7 @@ def test_a_subnet_that_dockerd_still_has_is_not_taken(engine: Engine, tmp_path: 
     assert engine.networks["fixed"]["IPAM"]["Config"] == [{"Subnet": "10.1.0.0/24"}]
 
 
-def test_two_imports_do_not_meet(engine: Any) -> None:
+def test_two_imports_cannot_run_at_once(engine: Any) -> None:
     with alone(engine), pytest.raises(Conflict), alone(engine):
         pass
     with alone(engine):

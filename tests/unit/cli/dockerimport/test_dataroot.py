@@ -45,7 +45,7 @@ def test_a_volume_behind_a_link_is_shown_with_its_real_place(tmp_path: Path) -> 
     assert plan.lines() == [f"volume db, from {tmp_path}/disk", "volume near"]
 
 
-def test_what_does_not_come_over_has_a_reason(tmp_path: Path) -> None:
+def test_each_skipped_object_has_a_reason(tmp_path: Path) -> None:
     image = docker.image(tmp_path, ["app:1"])
     docker.volumes(tmp_path, **{"plugged": {"Driver": "rclone"}, "/odd/name": {"Driver": "nfs"}})
     docker.networks(

@@ -16,11 +16,11 @@ from cli.host.dockerimport.owners import moved, root_of
         ("/srv/docker-1.2", (0, 0)),
     ],
 )
-def test_who_is_root_there(data_root: str, root: tuple[int, int]) -> None:
+def test_the_remapped_root_of_the_source_is_detected(data_root: str, root: tuple[int, int]) -> None:
     assert root_of(data_root) == root
 
 
-def test_ids_move_with_their_root_and_the_host_s_own_stay() -> None:
+def test_remapped_ids_are_shifted_and_host_ids_stay() -> None:
     down, across = moved((100000, 200000)), moved((100000, 200000), (300000, 300000))
     assert (down(100005, 200006), down(0, 33)) == ((5, 6), (0, 33))
     assert across(100005, 200006) == (300005, 300006)

@@ -35,7 +35,7 @@ def a_container(name: str = "web", letter: str = "c", host: dict[str, Any] | Non
     return Container(**(basis | fields))
 
 
-def test_what_is_there_is_skipped_and_names_stay_with_their_images() -> None:
+def test_existing_objects_are_skipped_and_images_keep_their_names() -> None:
     source = Source([APP, OLD], [VOLUME], (), [a_container()])
     plan = planned(source, Existing(), KINDS)
     assert plan.lines() == ["image app:1", "volume db", "container web"]
@@ -51,7 +51,7 @@ def test_what_is_there_is_skipped_and_names_stay_with_their_images() -> None:
     assert planned(source, Existing(), ["volume"]).lines() == ["volume db"]
 
 
-def test_a_volume_that_is_empty_there_is_filled_if_there_is_something() -> None:
+def test_an_empty_target_volume_is_filled_if_the_source_has_data() -> None:
     there = Existing(volumes={"db"}, empty={"db"})
     assert planned(Source((), [VOLUME]), there, KINDS).lines() == ["volume db"]
     assert planned(Source((), [replace(VOLUME, empty=True)]), there, KINDS).lines() == []

@@ -8,7 +8,7 @@ from cli.host.dockerimport.report import INTERVAL_S, Reporter, summary
 from cli.host.dockerimport.source import Skipped
 
 
-def test_large_things_are_reported_now_and_then() -> None:
+def test_large_copies_report_progress_periodically() -> None:
     now = [0.0]
     out = io.StringIO()
     tell = Reporter(out, 2, lambda: now[0])

@@ -36,7 +36,7 @@ def test_wireguard_needs_a_rule_for_its_link(link: str, level: Level) -> None:
     assert only.level is level
 
 
-def test_gates_of_others_are_found() -> None:
+def test_filter_chains_of_other_programs_are_found() -> None:
     plain = {"chain": {"family": "inet", "table": "filter", "name": "helper"}}
     found = ingress_endpoints(
         listing(chain("filter"), chain("shoal_1234"), chain("x", "output"), chain("y", type="nat"), plain)
@@ -61,11 +61,11 @@ def accepting(*conditions: str) -> Chain:
         (accepting('iifname "shoal*"', 'oifname "shoal*"', 'iifname "br-*"', 'oifname "br-*"'), Level.OK),
     ],
 )
-def test_who_refuses_all_that_is_forwarded_is_named(theirs: Chain, level: Level) -> None:
+def test_a_firewall_that_drops_all_forwarding_is_named(theirs: Chain, level: Level) -> None:
     assert told(BaseChain(THEIRS, "forward", theirs))[0] is level
 
 
-def test_the_daemon_makes_its_way_through_those_it_knows() -> None:
+def test_a_known_firewall_is_no_fault_if_the_daemon_has_added_its_rules() -> None:
     closed, called = Chain(True, ()), Chain(True, (("jump SHOAL-1", 1),))
     assert told(BaseChain(FOREIGN_CHAINS[0], "forward", called))[0] is Level.OK
     assert told(BaseChain(FOREIGN_CHAINS[0], "forward", closed), running=False)[0] is Level.OK

@@ -30,7 +30,7 @@ def bad(host: HostFacts, *, running: bool = True) -> list[Finding]:
     return [each for each in judge(host, running=running) if each.level is not Level.OK]
 
 
-def test_nothing_is_wrong_with_a_host_that_is_well() -> None:
+def test_a_healthy_host_has_no_findings() -> None:
     assert bad(WELL) == []
     assert not wrong(list(judge(WELL, running=True)))
 
@@ -83,7 +83,7 @@ def test_a_large_disk_may_be_nearly_full() -> None:
     assert bad(replace(WELL, disk=replace(DISK, total_bytes=10_000 * GIB, free_bytes=400 * GIB))) == []
 
 
-def test_inodes_without_number_are_enough() -> None:
+def test_a_file_system_without_an_inode_count_is_no_fault() -> None:
     assert bad(replace(WELL, disk=replace(DISK, inodes=0, free_inodes=0))) == []
 
 
@@ -103,7 +103,7 @@ def test_only_a_running_daemon_needs_forwarding() -> None:
         (-0.01, 0.03, True, Level.OK),  # an hour is its whole life
     ],
 )
-def test_certificates_end(begins: float, ends: float, swarm: bool, level: Level) -> None:
+def test_expiring_certificates_are_reported(begins: float, ends: float, swarm: bool, level: Level) -> None:
     certificate = Certificate("/c", int(NOW + begins * DAY_NS), int(NOW + ends * DAY_NS), swarm)
     told = list(judge(replace(WELL, certificates=[certificate]), running=True))
     assert told[-1].level is level

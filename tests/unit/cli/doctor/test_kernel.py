@@ -41,12 +41,12 @@ def test_a_feature_is_there_if_it_is_built_in_or_can_be_loaded(found: Kernel, ex
     assert has(found, OVERLAY) is expected
 
 
-def test_a_whole_kernel_gets_one_line() -> None:
+def test_a_kernel_with_all_features_gets_one_line() -> None:
     (only,) = judge(kernel(BUILT_IN), in_swarm=True, encrypted=False)
     assert only.level is Level.OK
 
 
-def test_one_that_tells_nothing_is_no_fault() -> None:
+def test_a_kernel_with_unknown_configuration_is_no_fault() -> None:
     (only,) = judge(kernel(None), in_swarm=True, encrypted=False)
     assert (only.level, "cannot determine" in only.what) == (Level.OK, True)
 

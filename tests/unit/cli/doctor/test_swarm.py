@@ -61,7 +61,7 @@ def bad(facts: SwarmFacts) -> list[Finding]:
     return [each for each in judge(facts) if each.level is not Level.OK]
 
 
-def test_nothing_is_wrong_with_a_swarm_that_is_well() -> None:
+def test_a_healthy_swarm_has_no_findings() -> None:
     assert bad(WELL) == []
     assert bad(replace(WELL, swarm=SwarmInfo(local_node_state="active"), nodes=[])) == []  # seen from a worker
 
@@ -141,7 +141,7 @@ def test_a_busy_host_does_not_call_its_managers_slow(here: str) -> None:
         (replace(WELL, swarm=SwarmInfo(local_node_state="error", error="gone")), Level.FAULT, "(error): gone"),
     ],
 )
-def test_what_is_wrong_is_reported(facts: SwarmFacts, level: Level, what: str) -> None:
+def test_swarm_faults_are_reported(facts: SwarmFacts, level: Level, what: str) -> None:
     (only,) = bad(facts)
     assert (only.level, what in only.what) == (level, True), only
 

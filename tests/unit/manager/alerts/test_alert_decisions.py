@@ -251,7 +251,7 @@ def test_many_faults_are_all_sent_in_messages_of_limited_size() -> None:
     assert len(formats.request("ntfy", message).body) < 4096
 
 
-def test_users_text_stays_text() -> None:
+def test_user_text_is_not_interpreted_as_markup() -> None:
     what = '<!channel> @here <https://x|y> & "ü"\r\nBcc: other@example.com =?utf-8?q?a=0Ab?='
     message = decide.new_message(FIRING, [replace(CRASH, what=what)], ORIGIN, NOW)
     assert json.loads(formats.request("webhook", message).body)["Problems"][0]["What"] == what

@@ -33,7 +33,7 @@ def numbers(endpoint: Endpoint | Exhausted) -> list[int]:
     return [port.published_port for port in endpoint.ports]
 
 
-def test_open_ports_come_from_the_range_and_named_ones_stay() -> None:
+def test_unspecified_ports_come_from_the_range_and_explicit_ones_stay() -> None:
     service = published(PortConfig(target_port=80), PortConfig(target_port=81, published_port=DYNAMIC_MIN))
     assert numbers(allocate(service, set())) == [DYNAMIC_MIN + 1, DYNAMIC_MIN]
     assert numbers(allocate(service, {("tcp", DYNAMIC_MIN + 1), ("udp", DYNAMIC_MIN + 2)}))[0] == DYNAMIC_MIN + 2
@@ -45,7 +45,7 @@ def test_a_port_keeps_its_number_over_an_update() -> None:
     assert numbers(allocate(service, set())) == [30_500, DYNAMIC_MIN]
 
 
-def test_a_full_range_is_said() -> None:
+def test_an_exhausted_port_range_is_reported() -> None:
     taken = {("tcp", number) for number in range(DYNAMIC_MIN, DYNAMIC_MAX + 1)}
     assert allocate(published(PortConfig(target_port=80)), taken) == Exhausted("tcp")
 
@@ -87,7 +87,7 @@ async def test_tasks_become_pending_with_their_services_endpoint() -> None:
     assert sorted(ports) == [[DYNAMIC_MIN], [DYNAMIC_MIN + 1]]
 
 
-async def test_a_task_says_what_its_service_can_not_get() -> None:
+async def test_a_task_says_what_its_service_cannot_get() -> None:
     store, _ = new_store()
     every = [PortConfig(target_port=80, published_port=number) for number in range(DYNAMIC_MIN, DYNAMIC_MAX + 1)]
 

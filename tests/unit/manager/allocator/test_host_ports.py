@@ -69,7 +69,7 @@ def test_a_port_on_a_labelled_address_needs_a_node_with_the_label() -> None:
     assert (placed.node_id, placed.labels) == ("n2", {"shoal.publish.8080": "192.0.2.1"})
 
 
-def test_the_mesh_has_nothing_to_do_with_them() -> None:
+def test_the_mesh_ignores_host_mode_ports() -> None:
     service = Service(id="a", spec=ServiceSpec(name="a", endpoint_spec=on_host(0, 8080)))
     endpoint = allocate(service, set())
     assert isinstance(endpoint, Endpoint)
@@ -78,7 +78,7 @@ def test_the_mesh_has_nothing_to_do_with_them() -> None:
     assert wanted_networks(service, "ingress", ()) == {}
 
 
-async def test_services_share_a_port_of_mode_host_alone() -> None:
+async def test_services_can_share_a_port_only_in_host_mode() -> None:
     _, writes, _ = await api()
     for name in ("a", "b"):
         await writes.create_service(ops.CreateService(spec=replace(spec(name), endpoint_spec=on_host(8080))))

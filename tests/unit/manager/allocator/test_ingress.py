@@ -63,7 +63,7 @@ def ingress_endpoints(store: Store) -> set[str]:
 
 
 @pytest.mark.promise("1.29/networks.remove.ingress")
-async def test_it_can_be_removed_while_nothing_is_published_by_the_mesh() -> None:
+async def test_ingress_can_be_removed_while_the_mesh_publishes_nothing() -> None:
     store, writes = await swarm()
     service_id = await writes.create_service(ops.CreateService(spec=published()))
     with pytest.raises(errors.InvalidArgument) as caught:
@@ -78,7 +78,7 @@ async def test_it_can_be_removed_while_nothing_is_published_by_the_mesh() -> Non
     assert all(node_settled(store.view(), node) for node in store.view().all(Node))
 
 
-async def test_while_there_is_none_only_services_of_the_mesh_are_refused() -> None:
+async def test_without_ingress_only_services_of_the_mesh_are_refused() -> None:
     store, writes = await without()
     for fine in (spec("plain"), replace(spec("edge"), endpoint_spec=ON_HOST)):
         await writes.create_service(ops.CreateService(spec=fine))
@@ -93,7 +93,7 @@ async def test_while_there_is_none_only_services_of_the_mesh_are_refused() -> No
         assert caught.value.message == "service needs ingress network, but no ingress network is present"
 
 
-async def test_a_service_can_not_go_back_to_published_ports_either() -> None:
+async def test_without_ingress_a_service_cannot_roll_back_to_published_ports() -> None:
     store, writes = await swarm()
     await writes.create_service(ops.CreateService(spec=published()))
     first = store.view().service_named("web")
@@ -108,7 +108,7 @@ async def test_a_service_can_not_go_back_to_published_ports_either() -> None:
 
 
 @pytest.mark.promise("1.29/networks.create.body.Ingress")
-async def test_another_one_takes_its_place() -> None:
+async def test_a_new_ingress_network_replaces_the_removed_one() -> None:
     store, writes = await swarm()
     (old,) = store.view().all(SwarmNetwork)
     with pytest.raises(errors.Conflict) as caught:
@@ -134,7 +134,7 @@ async def test_another_one_takes_its_place() -> None:
         await writes.create_service(ops.CreateService(spec=replace(spec("on"), networks=["my-ingress"])))
 
 
-async def test_any_network_may_have_the_name_then() -> None:
+async def test_any_network_may_take_the_name_of_the_removed_ingress() -> None:
     store, writes = await without()
     await writes.create_network(ops.CreateNetwork(spec=NetworkSpec(name="ingress", attachable=True)))
     await writes.create_service(ops.CreateService(spec=replace(spec("on"), networks=["ingress"])))
@@ -144,7 +144,7 @@ async def test_any_network_may_have_the_name_then() -> None:
     assert await writes.create_network(ops.CreateNetwork(spec=OWN))
 
 
-async def test_nodes_are_reported_of_its_settings() -> None:
+async def test_nodes_receive_the_ingress_settings() -> None:
     nodes = [replace(make.node(name), status=NodeStatus(addr=f"192.168.0.{name[1]}")) for name in ("n1", "n2")]
     store, writes = await without(*nodes)
     made = await writes.create_network(ops.CreateNetwork(spec=OWN))
@@ -169,7 +169,7 @@ def test_a_task_shows_what_its_user_chose() -> None:
         assert (configs and [each["Subnet"] for each in configs]) == subnets
 
 
-async def test_a_service_that_went_back_by_itself_waits_for_the_next_one() -> None:
+async def test_a_service_that_rolled_back_automatically_waits_for_a_new_ingress() -> None:
     model = Model()
     await model.begin(1)
     await model.settle(2)
@@ -184,7 +184,7 @@ async def test_a_service_that_went_back_by_itself_waits_for_the_next_one() -> No
     assert model.counts() == {"svc": 1}
 
 
-async def test_who_removes_or_makes_one_hears_of_it_when_all_nodes_have_moved() -> None:
+async def test_removing_or_creating_ingress_returns_once_all_nodes_have_applied_it() -> None:
     store, writes = await swarm()
     handlers = Convergence(store).handlers(writes.handlers())
     for operation in (ops.RemoveNetwork(ref="ingress"), ops.CreateNetwork(spec=OWN)):

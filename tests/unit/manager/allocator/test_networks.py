@@ -74,12 +74,12 @@ async def test_a_network_gets_the_id_that_its_user_chose() -> None:
             control.network_spec(NetworkSpec(name="n", driver_configuration=Driver(options={option: wrong})))
 
 
-def test_a_pool_that_cannot_be_is_said() -> None:
+def test_an_invalid_address_pool_is_refused() -> None:
     spec = NetworkSpec(name="b", ipam_options=IPAMOptions(configs=[IPAMPool(subnet="10.0.1.0/31")]))
     assert isinstance(allocate_network(SwarmNetwork(id="b", spec=spec), [], []), errors.InvalidArgument)
 
 
-def test_every_address_is_given_out_once_and_rests_before_it_comes_again() -> None:
+def test_an_address_is_allocated_once_and_not_reused_at_once() -> None:
     last: dict[str, int] = {}
     addresses = Addresses([network()], [service()], [], [], last)
     given = [addresses.take("net") for _ in range(5)]
@@ -93,7 +93,7 @@ def test_every_address_is_given_out_once_and_rests_before_it_comes_again() -> No
     ("options", "mtu"),
     [({}, 1450), ({MTU: "1400"}, 1350), ({MTU: "1450", "encrypted": ""}, 1364)],
 )
-def test_headers_need_room_between_the_hosts(options: dict[str, str], mtu: int) -> None:
+def test_the_mtu_leaves_room_for_tunnel_headers(options: dict[str, str], mtu: int) -> None:
     assert inner_mtu(NetworkSpec(driver_configuration=Driver(options=options))) == mtu
 
 
@@ -136,7 +136,7 @@ async def test_the_ingress_network_comes_out_of_the_pools_that_the_user_chose() 
     assert [pool.subnet for pool in ingress.pools] == ["10.148.0.0/26"]
 
 
-async def test_the_loop_allocates_the_ingress_network_services_gates_and_tasks() -> None:
+async def test_the_loop_allocates_the_ingress_network_services_gateways_and_tasks() -> None:
     store, _ = new_store()
     ports = EndpointSpec(ports=[PortConfig(target_port=80, published_port=8080)])
     template = TaskSpec(networks=[NetworkAttachmentConfig(target="net")])
@@ -214,7 +214,7 @@ async def test_a_task_without_an_address_says_so_and_is_placed_when_one_is_freed
         ),
     ],
 )
-def test_networks_that_cannot_be(spec: NetworkSpec, kind: type[errors.ShoalError], words: str) -> None:
+def test_invalid_networks_are_refused(spec: NetworkSpec, kind: type[errors.ShoalError], words: str) -> None:
     with pytest.raises(kind, match=words):
         control.network_spec(spec)
 
@@ -247,7 +247,7 @@ async def test_tasks_keep_a_network_as_long_as_they_have_a_service() -> None:
     control.check_unused(removed.view(), network())
 
 
-def test_a_mesh_that_is_not_offered_is_refused() -> None:
+def test_an_unknown_mesh_mode_is_refused() -> None:
     for wrong in ("lokal", "Proxy", ""):
         with pytest.raises(errors.InvalidArgument, match=f"shoal.mesh: '{wrong}' is neither local nor proxy"):
             check_labels(ServiceSpec(name="s", labels={"shoal.mesh": wrong}))
@@ -255,7 +255,7 @@ def test_a_mesh_that_is_not_offered_is_refused() -> None:
         check_labels(ServiceSpec(name="s", labels={"shoal.mesh": offered}))
 
 
-async def test_both_places_of_a_service_s_networks_mean_the_same() -> None:
+async def test_both_network_fields_of_a_service_spec_are_equivalent() -> None:
     store, _ = new_store()
     await fill(store, network(), network("two", "10.2.0.0/29"))
     old_place = ServiceSpec(name="s", networks=[NetworkAttachmentConfig(target="net", aliases=["a"])])
@@ -272,7 +272,7 @@ async def test_both_places_of_a_service_s_networks_mean_the_same() -> None:
 # --- what nodes are told ------------------------------------------------------------------------------------------
 
 
-async def test_a_node_is_reported_of_the_networks_of_its_tasks_alone() -> None:
+async def test_a_node_receives_only_the_networks_of_its_tasks() -> None:
     store, truth = await told(task("t", "10.1.0.3"))
     here, there = wanted(truth, store, "n1"), wanted(truth, store, "n2")
     assert list(here.networks) == ["net"]
@@ -311,7 +311,7 @@ async def test_nodes_hear_the_host_names_of_tasks(hostname: str, told_name: str)
         (TaskState.ORPHANED, TaskState.SHUTDOWN, NodeState.READY, False, False),
     ],
 )
-async def test_only_running_tasks_that_are_meant_to_serve(
+async def test_only_running_tasks_that_are_not_being_stopped_get_traffic(
     state: TaskState, desired: TaskState, node_state: NodeState, present: bool, serving: bool
 ) -> None:
     other = task("t", "10.1.0.4", "n2", state, desired_state=desired)
@@ -322,7 +322,7 @@ async def test_only_running_tasks_that_are_meant_to_serve(
     assert found == ({"mine": True, "t": serving} if present else {"mine": True})
 
 
-async def test_a_node_that_gets_on_concerns_others_when_it_has_a_gate_where_somebody_is() -> None:
+async def test_a_node_change_is_sent_to_others_only_if_it_has_a_gateway_on_a_network_in_use() -> None:
     store, truth = await told(task("t", "10.1.0.3"))
 
     def concerns(old: Node, new: Node) -> bool:
@@ -382,7 +382,7 @@ async def test_a_port_on_chosen_addresses_is_kept_from_nodes_that_would_publish_
     assert (told_front.mtu, told_six.mtu) == (1450, 1430), "IPv6 between the nodes needs more room"
 
 
-async def test_differences_lead_from_what_was_sent_to_what_is_wanted() -> None:
+async def test_applying_the_diff_to_the_sent_state_gives_the_desired_state() -> None:
     store, truth = await told(task("t", "10.1.0.3"))
     sent = wanted(truth, store, "n1")
     assert network_difference(NodeNetworks(), sent) == (

@@ -50,7 +50,7 @@ def allocated(wish: NetworkSpec, *others: SwarmNetwork, network_id: str = "net")
         ),
     ],
 )
-def test_ipv6_that_cannot_be(wish: NetworkSpec, kind: type[errors.ShoalError], words: str) -> None:
+def test_invalid_ipv6_settings_are_refused(wish: NetworkSpec, kind: type[errors.ShoalError], words: str) -> None:
     with pytest.raises(kind, match=words):
         control.network_spec(wish)
 
@@ -62,7 +62,7 @@ def test_a_network_has_the_subnet_that_it_asks_for_beside_one_of_ipv4() -> None:
     assert allocated(spec(ipv6=False)).pool6 is None
 
 
-def test_one_that_names_none_gets_unique_local_addresses_of_its_own() -> None:
+def test_a_network_without_a_subnet_gets_unique_local_addresses() -> None:
     first = allocated(spec())
     assert first.pool6 is not None
     assert IPv6Network(first.pool6.subnet).subnet_of(IPv6Network("fd00::/8"))
@@ -80,7 +80,7 @@ async def test_subnets_of_two_networks_do_not_overlap() -> None:
         control.check_new(store.view(), msgspec.structs.replace(wish, name="other"))
 
 
-def test_a_task_has_an_address_of_each_kind_and_none_is_anybody_else_s() -> None:
+def test_a_task_gets_a_unique_address_of_each_family() -> None:
     gateway = IPAMPool(subnet="fd00:77::/64", gateway="fd00:77::a00:2", auxiliary={"printer": "fd00:77::a00:3"})
     addresses = Addresses([allocated(spec(gateway))], [], [], [])
     (place,) = attach({"net": NetworkAttachmentConfig(target="net")}, addresses)  # type: ignore[misc]
@@ -91,7 +91,7 @@ def test_a_task_has_an_address_of_each_kind_and_none_is_anybody_else_s() -> None
     assert place.addresses == ["10.0.0.2/24", "fd00:77::5:a00:2/64"], "the gateway is not in the range"
 
 
-async def test_nodes_are_reported_of_both_addresses_of_tasks_and_attachments() -> None:
+async def test_nodes_are_informed_of_both_addresses_of_tasks_and_attachments() -> None:
     pool = IPAMPool(subnet="fd00:77::/64", gateway="fd00:77::1")
     net = msgspec.structs.replace(network(attachable=True), pool6=pool)
     both = [NetworkAttachment(network_id="net", addresses=["10.1.0.3/29", "fd00:77::a01:3/64"])]

@@ -48,7 +48,7 @@ async def test_a_spec_waits_until_all_managers_know_its_fields() -> None:
     assert len(leader.asked) == 1
 
 
-async def test_a_manager_that_knows_a_label_no_more_than_its_records_stays_out() -> None:
+async def test_a_manager_that_does_not_know_a_label_in_use_cannot_join() -> None:
     """An older manager would forget what it can't read of such a service."""
     service = make.service()
     store, _, _ = await api(make.node("m1", manager_status=ManagerStatus(raft_id=1)))

@@ -47,7 +47,7 @@ async def test_a_removal_waits_for_the_change_that_is_under_way(monkeypatch: pyt
 
 
 @pytest.mark.parametrize("refusal", [LeadershipLost(), Conflict("this would result in a loss of quorum")])
-async def test_what_will_not_change_by_waiting_is_reported_at_once(refusal: Exception) -> None:
+async def test_a_permanent_refusal_is_reported_at_once(refusal: Exception) -> None:
     raft = BusyRaft(refusal)
     with pytest.raises(type(refusal)):
         await under(raft).remove(7)

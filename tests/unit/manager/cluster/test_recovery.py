@@ -38,7 +38,7 @@ pytestmark = pytest.mark.virtual_time
 replace = msgspec.structs.replace
 
 
-async def test_the_last_manager_of_three_begins_again_with_everything_and_takes_new_ones(tmp_path: Path) -> None:
+async def test_the_last_of_three_managers_forces_a_cluster_with_all_state_and_admits_new_ones(tmp_path: Path) -> None:
     async with Swarm(tmp_path) as swarm:
         first, second, third = swarm.first, await swarm.add_manager("m2"), await swarm.add_manager("m3")
         await first.control().create_service(service_spec(replicas=2))
@@ -192,7 +192,7 @@ async def test_a_manager_that_moves_before_it_heard_of_its_vote_is_found(
         await second.control().list_nodes({})
 
 
-async def test_a_lone_manager_that_moved_needs_nobody(tmp_path: Path) -> None:
+async def test_a_single_manager_changes_its_address_without_help(tmp_path: Path) -> None:
     async with Swarm(tmp_path) as swarm:
         first = swarm.first
         await first.kill()

@@ -60,7 +60,7 @@ async def follow(store: Store, name: str, digest: str) -> None:
     await store.update(Component.MANAGER, lambda batch: batch.put(told))
 
 
-async def test_every_step_may_be_another_leaders() -> None:
+async def test_root_rotation_survives_a_leader_change_at_every_step() -> None:
     store = await new_store()
     await leads_for_a_moment(store)
     assert cluster_of(store).root_rotation is None, "nobody asked for it"

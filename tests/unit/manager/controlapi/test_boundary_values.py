@@ -128,7 +128,7 @@ async def world(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> AsyncIterat
 
 
 @pytest.mark.parametrize("cases", batches(SERVICE_CASES, 120, 120))
-async def test_services(world: World, cases: list[Case]) -> None:
+async def test_boundary_values_in_services(world: World, cases: list[Case]) -> None:
     assert await world.post("/secrets/create", {"Name": "key", "Data": "eA=="}, cases[0])
     accepted: dict[str, Case] = {}
     for number, case in enumerate(cases):
@@ -152,7 +152,7 @@ async def test_services(world: World, cases: list[Case]) -> None:
 
 
 @pytest.mark.parametrize("cases", batches(SWARM_CASES, 12, 30))
-async def test_swarm_settings(world: World, cases: list[Case]) -> None:
+async def test_boundary_values_in_swarm_settings(world: World, cases: list[Case]) -> None:
     original = (await world.get("/swarm"))["Spec"]
     original["Raft"]["SnapshotInterval"] = 5
     for case in cases:
@@ -163,14 +163,14 @@ async def test_swarm_settings(world: World, cases: list[Case]) -> None:
 
 
 @pytest.mark.parametrize("cases", batches(NODE_CASES, 4, 60))
-async def test_nodes(world: World, cases: list[Case]) -> None:
+async def test_boundary_values_in_nodes(world: World, cases: list[Case]) -> None:
     for case in cases:
         if await world.update(f"/nodes/{world.swarm.hosts['w1'].identity.node_id}", case.applied, case):
             await world.check(str(case))
 
 
 @pytest.mark.parametrize("cases", batches(NETWORK_CASES, 30, 100))
-async def test_networks(world: World, cases: list[Case]) -> None:
+async def test_boundary_values_in_networks(world: World, cases: list[Case]) -> None:
     """From behind the route, which needs a host's engine."""
     for number, case in enumerate(cases):
         base = {
@@ -189,7 +189,7 @@ async def test_networks(world: World, cases: list[Case]) -> None:
 
 
 @pytest.mark.parametrize("cases", batches(SECRET_CASES, 10, 100))
-async def test_secrets(world: World, cases: list[Case]) -> None:
+async def test_boundary_values_in_secrets(world: World, cases: list[Case]) -> None:
     for number, case in enumerate(cases):
         base = {"Name": f"secret{number}", "Data": "eA==", "Labels": {"shoal.follow": "true"}}
         await world.post("/secrets/create", case.applied(base), case)

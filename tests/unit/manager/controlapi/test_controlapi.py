@@ -123,7 +123,7 @@ def test_images_by_any_name(image: str) -> None:
     validate.service_spec(spec(image=image))
 
 
-def test_words_and_lines_that_dockerd_takes() -> None:
+def test_spec_values_that_dockerd_accepts_are_accepted() -> None:
     port = PortConfig(target_port=1, protocol="TCP", publish_mode="Host")
     preferences = [
         PlacementPreference(spread=SpreadOver(spread_descriptor=key)) for key in ("node.role", "node.labels.a")
@@ -162,7 +162,7 @@ def test_defaults_are_canonical_and_stable() -> None:
     assert validate.service_spec(once) == once
 
 
-def test_an_empty_word_means_what_leaving_it_out_means() -> None:
+def test_an_empty_string_equals_an_omitted_field() -> None:
     """So `docker stack deploy` sends them."""
     unsaid = UpdateConfig(failure_action="", order="", parallelism=1)
     ports = [PortConfig(target_port=80, protocol="", publish_mode="")]
@@ -239,7 +239,7 @@ async def test_a_service_without_a_name_gets_one() -> None:
     assert "_" in service.spec.name
 
 
-async def test_a_spec_has_a_size_that_its_updates_have_room_for() -> None:
+async def test_the_size_limit_of_a_spec_leaves_room_for_updates() -> None:
     store, writes, _ = await api()
     large = replace(spec(), labels={"notes": "x" * 299_000})
     await writes.create_service(ops.CreateService(spec=large))

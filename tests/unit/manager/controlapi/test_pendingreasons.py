@@ -48,7 +48,7 @@ def test_a_task_that_is_started_no_more_says_so() -> None:
     assert "docker service update --force" in only.hint
 
 
-def test_a_task_that_fails_again_and_again_is_counted_from_its_first_failure() -> None:
+def test_a_task_that_fails_repeatedly_is_counted_from_its_first_failure() -> None:
     service = make.service()
     failed = saying(
         "task: non-zero exit (3)", make.task(service, 1, state=TaskState.FAILED, on="n1", at=1_300, created=9)

@@ -71,7 +71,7 @@ def using(*files: str, secret_id: str, name: str = "key", **target: Any) -> Serv
         ("config", kept(labels={"x": "y" * 100_000}), "Labels: at most 100000 bytes"),
     ],
 )
-async def test_what_can_not_be_kept(kind: Kind, spec: DependencySpec, words: str) -> None:
+async def test_invalid_secrets_and_configs_are_refused(kind: Kind, spec: DependencySpec, words: str) -> None:
     store, _ = new_store()
     with pytest.raises(errors.InvalidArgument) as caught:
         await create(store, kind, spec)
@@ -79,7 +79,7 @@ async def test_what_can_not_be_kept(kind: Kind, spec: DependencySpec, words: str
     assert "hunter2" not in caught.value.message
 
 
-async def test_the_largest_fit_into_the_log() -> None:
+async def test_the_largest_secret_and_config_fit_into_the_raft_log() -> None:
     store, _ = new_store()
     for kind, size in DATA_BYTES.items():
         await create(store, kind, kept(data=b"x" * (size - 1), labels={"l": "y" * 99_000}))
@@ -94,7 +94,7 @@ async def test_a_name_is_taken_once_by_each_kind_and_in_any_case() -> None:
         await create(store, "secret", kept("KEY"))
 
 
-async def test_only_labels_change() -> None:
+async def test_only_the_labels_of_a_secret_can_be_updated() -> None:
     store, _ = new_store()
     made = await create(store, "secret", kept(templating=Driver(name="golang")))
     writes = DependencyMutations(store)
@@ -112,7 +112,7 @@ async def test_only_labels_change() -> None:
     assert found.spec == kept(templating=Driver(name="golang"), labels={"a": "b"})
 
 
-async def test_they_are_found_by_id_name_and_beginning() -> None:
+async def test_secrets_are_found_by_id_name_and_prefix() -> None:
     store, _ = new_store()
     ids = [await create(store, "config", kept(name, labels={"of": name})) for name in ("one", "only", "two")]
     view_ = store.view()
@@ -133,7 +133,7 @@ async def test_they_are_found_by_id_name_and_beginning() -> None:
     assert names(label=["of", "of=two"]) == ["two"]
 
 
-async def test_data_is_in_no_representation_and_a_secrets_in_no_answer() -> None:
+async def test_data_is_in_no_repr_and_secret_data_in_no_response() -> None:
     store, _ = new_store()
     secret, config = [find(store.view(), kind, await create(store, kind)) for kind in DATA_BYTES]
     body = msgspec.json.decode(msgspec.json.encode({"Name": "key", "Data": DATA}), type=SecretBody)
@@ -150,7 +150,7 @@ async def test_data_is_in_no_representation_and_a_secrets_in_no_answer() -> None
 # --- services --------------------------------------------------------------------------------------------------------
 
 
-async def test_what_a_service_uses_stays() -> None:
+async def test_a_secret_in_use_cannot_be_removed() -> None:
     store, writes, _ = await api()
     made = await create(store)
     remove = ops.RemoveDependency(kind="secret", ref="key")
@@ -167,7 +167,7 @@ async def test_what_a_service_uses_stays() -> None:
     assert store.view().dependencies("secret") == []
 
 
-async def test_references_that_can_not_be() -> None:
+async def test_invalid_references_are_refused() -> None:
     store, writes, _ = await api()
     made = await create(store)
     whole = ConfigReference(config_id="x", config_name="y")
@@ -211,7 +211,7 @@ async def test_a_table_keeps_out_managers_below_its_level(monkeypatch: pytest.Mo
 # --- nodes -----------------------------------------------------------------------------------------------------------
 
 
-async def test_a_node_has_them_while_a_task_there_needs_them() -> None:
+async def test_a_node_has_secrets_only_while_its_tasks_need_them() -> None:
     store, _ = new_store()
     made = await create(store, "secret", kept(labels={"a": "b"}))
     service = make.service(task=using("a", secret_id=made).task_template)
@@ -228,7 +228,7 @@ async def test_a_node_has_them_while_a_task_there_needs_them() -> None:
 
 @settings(max_examples=30, deadline=None)
 @given(st.lists(st.integers(0, 3000), max_size=12))
-def test_parts_bring_each_once(sizes: list[int]) -> None:
+def test_chunked_assignments_deliver_each_secret_once(sizes: list[int]) -> None:
     dependencies = [Dependency(id=str(number), spec=kept(data=b"x" * size)) for number, size in enumerate(sizes)]
     tasks = [make.task(make.service(), slot) for slot in range(1, 4)]
     whole = AssignmentsMessage(

@@ -20,7 +20,7 @@ def message(count: int, size: int) -> AssignmentsMessage:
 
 
 @pytest.mark.parametrize(("count", "size"), [(0, 0), (3, 10), (40, 1_000), (7, 20_000)])
-def test_parts_are_small_and_come_together_again(count: int, size: int) -> None:
+def test_a_message_is_split_into_small_chunks_and_reassembled(count: int, size: int) -> None:
     whole = message(count, size)
     cut = list(parts(whole, 10_000))
     assert joined(cut) == whole

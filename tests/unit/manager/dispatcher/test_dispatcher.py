@@ -45,7 +45,7 @@ def wanted(tasks):
     return {task.id: task for task in tasks if is_wanted(task)}
 
 
-def test_the_difference_leads_from_what_was_sent_to_what_is_wanted() -> None:
+def test_applying_the_diff_to_the_sent_state_gives_the_desired_state() -> None:
     service = make.service()
     stays, changes, goes, comes = (make.task(service, slot) for slot in range(1, 5))
     sent = wanted([stays, changes, goes])
@@ -86,7 +86,7 @@ def test_three_missed_heartbeats_are_too_many() -> None:
     assert liveness.overdue(["new"], 129.9, 5) == ["new"], "one never heard of gets one full grace"
 
 
-def test_a_manager_that_was_away_blames_nobody_for_it() -> None:
+def test_a_manager_that_was_paused_marks_no_node_as_down() -> None:
     liveness = Liveness()
     assert liveness.overdue([], 100, 5) == []
     liveness.heard("a", now=100, period_s=5)
@@ -230,7 +230,7 @@ async def test_a_session_makes_the_node_ready(bench: Bench) -> None:
         assert node.description == NodeDescription(hostname="n1", level=LEVEL)
 
 
-async def test_a_stranger_gets_no_session(bench: Bench) -> None:
+async def test_an_unknown_node_gets_no_session(bench: Bench) -> None:
     async with bench.session("stranger") as stream:
         with pytest.raises(errors.Forbidden, match="not part of the swarm"):
             await first(stream)

@@ -47,14 +47,14 @@ async def test_a_node_gets_the_keys_of_packets_to_itself_and_of_no_others() -> N
     ], "n3 has no task on it"
 
 
-async def test_on_an_ingress_network_the_nodes_with_a_gate_are_heard_too() -> None:
+async def test_nodes_with_an_ingress_gateway_are_encryption_peers_too() -> None:
     gate = NetworkAttachment(network_id="net", addresses=["10.1.0.6/29"])
     third = msgspec.structs.replace(able(3, 31), attachments=[gate])
     store, truth = await swarm(able(1, 11), able(2, 21), third)
     assert [each.spi for each in seen(store, truth, "n1").keys or ()] == [21, 31]
 
 
-async def test_a_node_of_an_older_version_is_not_reported_of_the_network() -> None:
+async def test_a_node_of_an_older_version_is_not_informed_of_the_network() -> None:
     store, truth = await swarm(able(1, 11), node("n2", "192.168.0.2"))
     assert not wanted(truth, store, "n2").networks
     assert not wanted(truth, store, "n2").services

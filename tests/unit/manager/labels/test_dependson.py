@@ -57,7 +57,7 @@ def test_a_task_starts_once_a_job_is_done() -> None:
 
 
 @pytest.mark.parametrize(("text", "why"), [(" , ", "names no service"), ("db,web", "would wait for itself")])
-def test_an_order_that_can_t_be_is_refused(text: str, why: str) -> None:
+def test_an_impossible_start_order_is_refused(text: str, why: str) -> None:
     with pytest.raises(InvalidArgument, match=why):
         check_order("shop_web", STACK | {"shoal.after": text})
 

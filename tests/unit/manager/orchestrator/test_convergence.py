@@ -36,7 +36,7 @@ def images(model: Model) -> Counter[str]:
 
 
 @pytest.mark.parametrize("interrupted_after", range(1, STEPS, 3))
-async def test_a_leader_lost_after_any_step_of_an_update(interrupted_after: int) -> None:
+async def test_the_swarm_converges_with_a_leader_lost_after_any_step_of_an_update(interrupted_after: int) -> None:
     model = Model(interrupted_after)
     await model.begin(3)
     await model.put_service(service("web", 5))
@@ -54,7 +54,9 @@ async def test_a_leader_lost_after_any_step_of_an_update(interrupted_after: int)
 
 @pytest.mark.parametrize("interrupted_after", range(1, 16, 2))
 @pytest.mark.parametrize("replicas", [0, 2, 9])
-async def test_a_leader_lost_after_any_step_of_scaling(replicas: int, interrupted_after: int) -> None:
+async def test_the_swarm_converges_with_a_leader_lost_after_any_step_of_scaling(
+    replicas: int, interrupted_after: int
+) -> None:
     model = Model(interrupted_after)
     await model.begin(3)
     await model.put_service(service("web", 5))
@@ -67,7 +69,7 @@ async def test_a_leader_lost_after_any_step_of_scaling(replicas: int, interrupte
 
 
 @pytest.mark.parametrize("interrupted_after", range(1, 10))
-async def test_a_leader_lost_after_any_step_of_a_removal(interrupted_after: int) -> None:
+async def test_the_swarm_converges_with_a_leader_lost_after_any_step_of_a_removal(interrupted_after: int) -> None:
     model = Model(interrupted_after)
     await model.begin(2)
     await model.put_service(service("web", 4))
@@ -111,7 +113,7 @@ SEEDS = 84 if os.environ.get("SHOAL_LONG") else 12
 
 
 @pytest.mark.parametrize("seed", range(SEEDS))
-async def test_random_users_faults_and_leaders(seed: int) -> None:
+async def test_the_swarm_converges_with_random_users_faults_and_leaders(seed: int) -> None:
     model = Model(seed)
     rng = model.rng
     await model.begin(4)
@@ -176,7 +178,7 @@ async def test_no_spec_is_too_large_for_many_tasks() -> None:
     assert model.store.view().all(Task) == []
 
 
-async def test_a_service_that_can_not_be_planned_holds_up_no_other(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_service_that_cannot_be_planned_holds_up_no_other(monkeypatch: pytest.MonkeyPatch) -> None:
     def flawed(context: Context, tasks: Sequence[Task], steady: Collection[int]) -> ServicePlan:
         if context.service.id == "bad":
             raise ZeroDivisionError

@@ -98,7 +98,7 @@ async def test_an_update_begins_again_when_the_tasks_before_have_stopped() -> No
 
 
 @pytest.mark.parametrize("attempts", [0, 1])
-async def test_the_history_of_a_job_has_an_end(attempts: int) -> None:
+async def test_the_task_history_of_a_job_is_bounded(attempts: int) -> None:
     """A job that runs each minute would fill the store with tasks, and its nodes with containers."""
     model = Model()
     await model.begin(2)
@@ -153,7 +153,7 @@ async def test_a_global_job_runs_once_on_each_node_that_was_there() -> None:
 
 
 @pytest.mark.parametrize("seed", range(12))
-async def test_random_faults_and_updates(seed: int) -> None:
+async def test_jobs_under_random_faults_and_updates(seed: int) -> None:
     model = Model(seed)
     rng = model.rng
     await model.begin(4)
@@ -193,7 +193,7 @@ async def test_an_iteration_begins_no_earlier_than_its_nodes_came() -> None:
     assert counts(model) == (2, 2, 0)
 
 
-async def test_a_run_by_the_clock_stays_in_the_history_when_the_next_replaces_it() -> None:
+async def test_a_scheduled_run_stays_in_the_history_when_the_next_replaces_it() -> None:
     model = Model()
     await model.begin(1)
     await execute(model, job(1))

@@ -51,19 +51,19 @@ def test_a_single_replica_with_data_has_one_host_name(source):
     assert first.hostname == next_task(service, having_run(service, hostname=first.hostname)).hostname == "s-db-1"
 
 
-def test_a_running_one_keeps_the_id_of_its_container_as_its_name():
+def test_a_running_replica_keeps_its_container_id_as_host_name():
     service = service_of(at("data"), slots={1: SlotStatus(home="n1")})
     service, old = replace(service, data=records.record_of(service)), having_run(service)
     assert next_task(service, old).hostname == "0123456789ab"
     assert next_task(hostnames.recorded(service, [old])).hostname == "0123456789ab"
 
 
-def test_other_tasks_resolve_that_name():
+def test_other_tasks_resolve_the_kept_host_name():
     assert networks._hostname(next_task(service_of(at("data"))), make.node("n1")) == "s-db-1"
 
 
 @pytest.mark.parametrize("entry", [{"image": "app"}, at("data", replicas=2)])
-def test_other_tasks_have_the_ids_of_their_containers(entry):
+def test_other_tasks_use_their_container_id_as_host_name(entry):
     assert next_task(service_of(entry)).hostname == ""
 
 

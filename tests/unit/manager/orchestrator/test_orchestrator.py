@@ -20,14 +20,14 @@ from tests.unit.manager import make
 # --- replicas ----------------------------------------------------------------------------------------------------
 
 
-def test_a_new_service_gets_a_task_a_slot() -> None:
+def test_a_new_service_gets_one_task_per_slot() -> None:
     found = plan(make.service(3), [])
     assert summary(found) == [[("new", slot, "running")] for slot in (1, 2, 3)]
     task = found.groups[0][0]
     assert (task.status.state, task.spec_version, task.node_id) == (S.NEW, 1, "")
 
 
-def test_what_is_as_wanted_is_left_alone() -> None:
+def test_a_converged_service_is_left_alone() -> None:
     service = make.service(2)
     found = plan(service, [make.task(service, 1), make.task(service, 2, state=S.PENDING, on="")])
     assert (found.groups, found.service, found.wake_at) == ([], None, None)
@@ -167,7 +167,7 @@ def test_restart_conditions(condition: str, state: TaskState, restarts: bool) ->
 @pytest.mark.parametrize(
     ("attempts", "failures", "restarts"), [(2, 1, True), (2, 2, True), (2, 3, False), (0, 50, True)]
 )
-def test_max_attempts(attempts: int, failures: int, restarts: bool) -> None:
+def test_max_attempts_limits_restarts(attempts: int, failures: int, restarts: bool) -> None:
     service = make.service(task=make.template(restart=RestartPolicy(max_attempts=attempts)))
     tasks = [make.task(service, 1, state=S.FAILED, desired=S.SHUTDOWN) for _ in range(failures - 1)]
     tasks.append(make.task(service, 1, state=S.FAILED))

@@ -55,7 +55,7 @@ async def test_tasks_move_to_a_node_that_has_come_back() -> None:
 
 
 @pytest.mark.parametrize("interrupted_after", range(1, 24))
-async def test_a_leader_lost_after_any_step_of_a_move(interrupted_after: int) -> None:
+async def test_the_swarm_converges_with_a_leader_lost_after_any_step_of_a_move(interrupted_after: int) -> None:
     model = Model(interrupted_after)
     await uneven(model)
     model.proposer.left = interrupted_after
@@ -138,7 +138,7 @@ def moves(tasks: list[Task], nodes: list[make.Node], of: Service | None = None, 
     return f"{move.source} > {move.target}" if move is not None else ""
 
 
-def test_where_nothing_can_move() -> None:
+def test_cases_in_which_no_task_can_be_rebalanced() -> None:
     three = [running(slot, "a") for slot in (1, 2, 3)]
     a, b = make.node("a"), make.node("b")
     assert moves(three, [a, b]) == "a > b"
@@ -180,7 +180,7 @@ def test_the_dry_run_says_why_nothing_moves() -> None:
     assert why([failed, *three], make.service(3)) == expected
 
 
-def test_updates_go_first() -> None:
+def test_rebalancing_waits_for_updates() -> None:
     three = [running(slot, "a") for slot in (1, 2, 3)]
     nodes = [make.node("a"), make.node("b")]
     for state, expected in (("updating", ""), ("paused", ""), ("completed", "a > b")):
@@ -190,7 +190,7 @@ def test_updates_go_first() -> None:
     assert moves(three, nodes, changed) == "", "an update is about to begin"
 
 
-def test_a_node_without_room_or_that_the_constraints_exclude_is_no_place() -> None:
+def test_a_full_or_excluded_node_is_not_a_target() -> None:
     three = [running(slot, "a") for slot in (1, 2, 3)]
     large = make.template(memory=2**30)
     reserved = [msgspec.structs.replace(task, spec=large) for task in three]

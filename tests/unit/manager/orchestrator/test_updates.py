@@ -23,7 +23,7 @@ def updated(replicas: int, config: UpdateConfig | None, **more: object) -> tuple
 
 @pytest.mark.promise("services.create.b16", "services.update.b17")
 @pytest.mark.parametrize(("parallelism", "slots"), [(1, [1]), (2, [1, 2]), (0, [1, 2, 3, 4])])
-def test_parallelism(parallelism: int, slots: list[int]) -> None:
+def test_parallelism_limits_concurrent_replacements(parallelism: int, slots: list[int]) -> None:
     service, tasks = updated(4, UpdateConfig(parallelism=parallelism))
     found = plan(service, tasks)
     assert replaced(found) == slots
@@ -71,7 +71,7 @@ def test_an_update_completes_when_all_run() -> None:
 
 @pytest.mark.promise("services.create.b17")
 @pytest.mark.parametrize(("action", "state"), [("pause", "paused"), ("continue", "updating")])
-def test_a_failure_pauses_or_not(action: str, state: str) -> None:
+def test_the_failure_action_decides_whether_an_update_pauses(action: str, state: str) -> None:
     updating = UpdateStatus(state="updating", started_at=1 * NS, message="update in progress")
     config = UpdateConfig(parallelism=1, failure_action=action)
     service, tasks = updated(2, config, update_status=updating)
@@ -216,7 +216,7 @@ def test_a_node_that_leaves_takes_the_old_task_also_from_start_first() -> None:
 
 @pytest.mark.promise("1.25/services.create.body.UpdateConfig.MaxFailureRatio")
 @pytest.mark.parametrize(("ratio", "state"), [(0.0, "paused"), (0.2, "paused"), (0.25, "updating")])
-def test_so_many_slots_may_fail(ratio: float, state: str) -> None:
+def test_the_failure_ratio_limits_the_failed_slots(ratio: float, state: str) -> None:
     status = UpdateStatus(state="updating", started_at=1 * NS)
     service, tasks = updated(4, UpdateConfig(parallelism=1, max_failure_ratio=ratio), update_status=status)
     ended = [msgspec.structs.replace(tasks[0], desired_state=S.SHUTDOWN)]

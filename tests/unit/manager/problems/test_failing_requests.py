@@ -323,7 +323,7 @@ def test_a_silence_of_errors_does_not_hide_an_outage():
     assert [problem.key for problem in site.mailbox.queue[0].problems] == [f"site-down/{site.service.id}"]
 
 
-def test_a_silence_of_a_service_s_key_covers_its_named_routes():
+def test_a_silence_of_a_services_key_covers_its_named_routes():
     site = Site()
     site.silences = [Silence(target=f"http-errors/{site.service.id}", until=NOW + 3600 * NS)]
     assert site.run(100, Client(0.25, route="api"), Client(1, fails=1, route="api")) == {}
@@ -331,7 +331,7 @@ def test_a_silence_of_a_service_s_key_covers_its_named_routes():
 
 
 @pytest.mark.parametrize(("begun", "slow", "abandoned"), [({"a"}, {4: 1}, {}), (set(), {}, {4: 1})])
-def test_a_response_that_is_still_being_sent_is_one(begun, slow, abandoned):
+def test_a_response_in_progress_counts_as_a_response(begun, slow, abandoned):
     traffic, pools = Traffic(), {"web.": Outcomes({}, 0, 0, 0)}
     for second in (0, 2, 4):
         traffic.read(pools, [OpenRequest("a", "web.", False)], (), second)

@@ -69,7 +69,7 @@ def after_crashes(service: Service, count: int, lived_s: int, err: str = EXIT, n
         (3, 60, "task: non-zero exit (255): the container ended while the daemon was away", ""),
     ],
 )
-def test_slow_crash_loops(count: int, lived_s: int, err: str, said: str) -> None:
+def test_slow_crash_loops_are_reported(count: int, lived_s: int, err: str, said: str) -> None:
     web = make.service()
     tasks = after_crashes(web, count, lived_s, err)
     assert faults(web, *tasks) == ([said] if said else [])

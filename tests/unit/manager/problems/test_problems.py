@@ -69,12 +69,12 @@ def said(*items: Task, service: Service | None = None) -> list[str]:
         ("starting container failed: no such file", None, "web fails to start, 14 times in 20 min"),
     ],
 )
-def test_a_service_that_fails_again_and_again_says_how(err: str, ran_s: float | None, told: str) -> None:
+def test_a_service_that_fails_repeatedly_says_how(err: str, ran_s: float | None, told: str) -> None:
     web = make.service()
     assert said(ended(web, err, at=NOW_S - 3, ran_s=ran_s), again(web, 14, since_s=1205)) == [told]
 
 
-def test_a_service_is_in_problem_while_its_next_task_runs_no_longer_than_the_last() -> None:
+def test_a_service_is_reported_as_failing_while_its_next_task_runs_no_longer_than_the_last() -> None:
     web = make.service()
     last = ended(web, "task: non-zero exit (3)", at=NOW_S - 30, ran_s=10)
     young, old = (again(web, 5, since_s=100, state=TaskState.RUNNING, at=NOW_S - age) for age in (8, 29))
@@ -83,7 +83,7 @@ def test_a_service_is_in_problem_while_its_next_task_runs_no_longer_than_the_las
     assert not is_sound(view(web, last, young), web)
 
 
-def test_a_service_is_in_problem_between_two_of_its_tasks() -> None:
+def test_a_service_is_reported_as_failing_between_two_of_its_tasks() -> None:
     web = make.service()
     ends = changed(again(web, 5, since_s=100, state=TaskState.FAILED, at=NOW_S - 1), exit_code=3, timestamp=NOW)
     assert said(ends) == ["web exits with code 3 after 1 s, 5 times in 100 s"]
@@ -116,7 +116,7 @@ def test_a_task_says_how_its_predecessors_ended_where_it_has_no_error_of_its_own
         (TaskState.RUNNING, 700, False),
     ],
 )
-def test_what_takes_its_time_is_no_problem(state: TaskState, waited_s: int, bad: bool) -> None:
+def test_a_starting_task_is_a_problem_only_after_its_time_limit(state: TaskState, waited_s: int, bad: bool) -> None:
     web = make.service()
     begun = make.task(web, state=state, created=NOW_S - waited_s, at=NOW_S - waited_s)
     assert said(begun) == (["web is missing 1 task"] if bad else [])
@@ -166,7 +166,7 @@ def test_nodes_tell_what_is_wrong_with_them() -> None:
     assert [each.what for each in judge(view(well), [], Observations(""), NOW)] == ["The swarm has no leader"]
 
 
-def test_a_node_that_comes_and_goes_is_reported_while_it_is_there() -> None:
+def test_a_flapping_node_is_reported_while_it_is_up() -> None:
     up = make.node("n1")
     for age_s in (500, 300, 100):
         up = absences.lost(up, NOW - age_s * NS)

@@ -52,7 +52,7 @@ def test_what_a_node_offers_is_counted_or_named() -> None:
         (["gpu=-1"], "cannot ask for negative resource gpu"),
     ],
 )
-def test_what_can_not_be_offered(terms: list[str], words: str) -> None:
+def test_invalid_generic_resources_are_refused(terms: list[str], words: str) -> None:
     with pytest.raises(InvalidArgument, match=f"could not parse GenericResource: {words}"):
         parse(terms)
 

@@ -69,6 +69,6 @@ def test_tasks_with_their_data_are_not_moved_to_even_out_a_swarm() -> None:
         assert hindrance(of, tasks, nodes, 10**15) == ""
 
 
-def test_another_word_is_refused() -> None:
+def test_an_unknown_volume_policy_is_refused() -> None:
     with pytest.raises(InvalidArgument, match=r"label shoal\.volumes: 'here' is not stay, prefer, move or replicated"):
         service_spec(service("here").spec)

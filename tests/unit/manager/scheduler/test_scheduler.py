@@ -28,7 +28,7 @@ def test_equal_tasks_spread_evenly() -> None:
     assert sorted(placed.values()) == [2, 2, 2, 3, 3]
 
 
-def test_a_node_where_the_service_fails_again_and_again_comes_last() -> None:
+def test_a_node_where_the_service_fails_repeatedly_comes_last() -> None:
     service = make.service()
     failed = [make.task(service, 1, state=TaskState.FAILED, on="n1", at=100) for _ in range(3)]
     busy = [make.task(service, slot, on="n2") for slot in (2, 3)]
@@ -251,7 +251,7 @@ def test_a_preassigned_task_stays_on_its_node() -> None:
         ("node.ip != nowhere", False),
     ],
 )
-def test_constraints(expression: str, met: bool) -> None:
+def test_constraints_select_nodes(expression: str, met: bool) -> None:
     node = make.node("n1", labels={"zone": "A"})
     description = NodeDescription(hostname="host-n1", engine=EngineDescription(labels={"disk": "ssd"}))
     node = replace(node, description=description, status=NodeStatus(addr="10.99.0.7"))

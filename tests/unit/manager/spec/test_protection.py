@@ -116,7 +116,7 @@ async def test_a_protection_that_was_removed_by_a_label_ends_at_once_and_does_no
     assert site.policy().users_secret == ""
 
 
-async def test_new_names_and_paths_do_not_lead_around_it() -> None:
+async def test_new_host_names_and_paths_do_not_bypass_a_protection() -> None:
     site = await Site().create(release("1", LOGIN | {"route.pub.path": "/pub", "route.pub.basic-auth": "off"}))
     await site.update(release("2", {"host": "new.test, shop.test", "route.api.path": "/api"}))
     for host in ("new.test", "shop.test"):

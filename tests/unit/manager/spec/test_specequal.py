@@ -19,19 +19,19 @@ EMPTY = replace(
 )
 
 
-def test_an_empty_part_says_as_much_as_none() -> None:
+def test_an_empty_section_equals_a_missing_one() -> None:
     assert BARE != EMPTY
     assert specs_equal(BARE, EMPTY)
     assert specs_equal(EMPTY, BARE)
 
 
-def test_what_says_something_makes_other_tasks() -> None:
+def test_a_nonempty_section_changes_the_tasks() -> None:
     assert not specs_equal(BARE, replace(EMPTY, placement=Placement(constraints=["node.role==manager"])))
     assert not specs_equal(BARE, replace(BARE, force_update=1))
     assert not specs_equal(BARE, replace(BARE, restart_policy=RestartPolicy(condition="none")))
 
 
-def test_no_task_is_replaced_for_it() -> None:
+def test_an_empty_section_replaces_no_task() -> None:
     from manager.orchestrator.slots import is_dirty
 
     task = make.task(make.service(task=BARE))

@@ -88,7 +88,7 @@ def names(batch: Batch) -> list[str]:
     return [service.spec.name for service in batch.view.all(Service)]
 
 
-async def test_each_is_decided_on_what_those_before_it_leave() -> None:
+async def test_each_transaction_sees_the_pending_ones_before_it() -> None:
     writers = Writers()
     tasks = [await writers.write(change) for change in (create("a", "web"), label("a", "x"), label("a", "y"))]
     assert len(writers.proposer.held) == 3, "nobody waits for another's commit"
@@ -100,7 +100,7 @@ async def test_each_is_decided_on_what_those_before_it_leave() -> None:
     assert service.spec_version == 1
 
 
-async def test_a_refusal_is_its_own() -> None:
+async def test_a_refused_transaction_does_not_affect_others() -> None:
     writers = Writers()
     first = await writers.write(create("a", "web"))
     twin = await writers.write(create("b", "web"))
@@ -119,7 +119,7 @@ async def test_a_refusal_is_its_own() -> None:
     assert [service.id for service in writers.store.view().all(Service)] == ["a", "d"]
 
 
-async def test_what_a_change_raises_comes_once_its_reason_is_true() -> None:
+async def test_an_error_is_raised_only_once_the_state_that_caused_it_is_committed() -> None:
     writers = Writers()
 
     def refuse(batch: Batch) -> None:
@@ -133,7 +133,7 @@ async def test_what_a_change_raises_comes_once_its_reason_is_true() -> None:
     assert isinstance(await refused, errors.Conflict)
 
 
-async def test_a_reader_hears_nothing_that_may_still_be_lost() -> None:
+async def test_readers_see_no_uncommitted_change() -> None:
     writers = Writers()
     await writers.write(create("a", "web"))
     reader = await writers.write(names)
@@ -169,7 +169,7 @@ async def test_what_a_cancelled_writer_sent_is_seen_by_the_next() -> None:
     assert first.cancelled()
 
 
-async def test_a_snapshot_replaces_what_was_on_its_way() -> None:
+async def test_a_snapshot_replaces_pending_changes() -> None:
     writers, source = Writers(), Writers()
     await source.write(create("z", "other"))
     source.proposer.agree_to(1)
@@ -180,7 +180,7 @@ async def test_a_snapshot_replaces_what_was_on_its_way() -> None:
 
 
 @pytest.mark.parametrize("seed", range(20))
-async def test_the_view_ahead_is_the_view_to_come(seed: int) -> None:
+async def test_the_pending_view_equals_the_later_committed_view(seed: int) -> None:
     """Whatever is on its way: a transaction reads exactly what will be applied before it."""
     rng, writers = random.Random(seed), Writers()
     seen: list[Any] = []

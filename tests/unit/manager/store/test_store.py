@@ -81,7 +81,7 @@ async def test_apply_is_a_function_of_the_log() -> None:
     assert other.snapshot() == store.snapshot()
 
 
-async def test_nothing_put_nothing_proposed() -> None:
+async def test_a_transaction_without_changes_proposes_nothing() -> None:
     store, proposer = new_store()
     assert await store.update(Component.MANAGER, lambda batch: 7) == 7
     assert proposer.log == []
