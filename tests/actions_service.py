@@ -139,7 +139,7 @@ class ActionsService:
         asked = await request.json()
         if any(name not in asked for name in needed):
             raise _refused(400, "invalid_argument", f"{needed} are required")
-        return asked, {each["Scope"]: each["Permission"] for each in json.loads(claims["ac"])}
+        return asked, {permission["Scope"]: permission["Permission"] for permission in json.loads(claims["ac"])}
 
     # --- the object store ---
 

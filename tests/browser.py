@@ -53,7 +53,7 @@ class Browser:
             trusted: the fingerprint of a key (SHA-256, base64) whose certificates are not complained of.
         """
         known = "".join(f"MAP {name} {address} , " for name, address in (hosts or {}).items())
-        excluded = "".join(f" , EXCLUDE {each}" for each in ("localhost", "127.0.0.1", *(hosts or {}).values()))
+        excluded = "".join(f" , EXCLUDE {host}" for host in ("localhost", "127.0.0.1", *(hosts or {}).values()))
         self._flags = [*FLAGS, f"--host-resolver-rules={known}MAP * ~NOTFOUND{excluded}"]
         self._flags += [f"--ignore-certificate-errors-spki-list={trusted}"] if trusted else []
         self._namespace = Path(f"/proc/{beside or os.getpid()}/ns/net")
@@ -143,7 +143,7 @@ class Tab:
         elif message.get("method") == "Log.entryAdded" and told["entry"]["level"] == "error":
             self.complaints.append(f"{told['entry']['text']} {told['entry'].get('url', '')}")
         # Chromium breaks off requests when links and addresses of its host change, as they do around containers.
-        self.complaints = [each for each in self.complaints if "ERR_NETWORK_CHANGED" not in each]
+        self.complaints = [complaint for complaint in self.complaints if "ERR_NETWORK_CHANGED" not in complaint]
 
     async def resize(self, width: int, height: int) -> None:
         await self.call(

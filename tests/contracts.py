@@ -28,7 +28,7 @@ class PureModules(Contract):
         forbidden: set[str] = self.forbidden_modules  # type: ignore[assignment]
         own = {name for name in graph.modules if not graph.is_module_squashed(name)}
         says = {name for name in own if _PURE.search(docstring(name))}
-        pure = {name for name in own if any(name == each or name.startswith(f"{each}.") for each in says)}
+        pure = {name for name in own if any(name == word or name.startswith(f"{word}.") for word in says)}
         found = sorted(
             (name, imported)
             for name in pure

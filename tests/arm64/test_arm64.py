@@ -62,7 +62,7 @@ def test_copy_exec_and_commit(api: Api) -> None:
     assert api.exec(container, "sh", "-c", "echo hello >/note") == (0, "")
     archive = api("GET", f"/containers/{container}/archive", path="/note").body
     with tarfile.open(fileobj=io.BytesIO(archive)) as tar:
-        assert [(each.name, each.size) for each in tar] == [("note", 6)]
+        assert [(member.name, member.size) for member in tar] == [("note", 6)]
     api.ok("POST", "/commit", container=container, repo="made")
     assert api.ok("GET", "/images/made/json")["Architecture"] == "arm64"
     assert api.output("cat", "/note", Image="made") == "hello\n"

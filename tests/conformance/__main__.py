@@ -18,7 +18,12 @@ DOCUMENTED = Path(__file__).with_name("documented.md")
 
 def proven() -> set[str]:
     """Ids named by tests that passed."""
-    return {each for file in RESULTS.glob("*.json") for ids in json.loads(file.read_text()).values() for each in ids}
+    return {
+        promise_id
+        for file in RESULTS.glob("*.json")
+        for ids in json.loads(file.read_text()).values()
+        for promise_id in ids
+    }
 
 
 def documented() -> set[str]:
@@ -26,7 +31,7 @@ def documented() -> set[str]:
     patterns = set(re.findall(r"`((?:1\.\d\d/)?[a-z-]+\.[a-z-]*[^`\s]*)`", DOCUMENTED.read_text()))
     exact = patterns & set(all_promises())
     wild = [pattern for pattern in patterns if "*" in pattern]
-    return exact | {each for each in all_promises() for pattern in wild if fnmatchcase(each, pattern)}
+    return exact | {promise for promise in all_promises() for pattern in wild if fnmatchcase(promise, pattern)}
 
 
 def main() -> int:

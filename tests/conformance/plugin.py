@@ -23,8 +23,8 @@ class Recorder:
 
     def pytest_collection_modifyitems(self, items: list[pytest.Item]) -> None:
         for item in items:
-            ids = tuple(str(each) for mark in item.iter_markers("promise") for each in mark.args)
-            if unknown := [each for each in ids if each not in all_promises()]:
+            ids = tuple(str(promise_id) for mark in item.iter_markers("promise") for promise_id in mark.args)
+            if unknown := [promise_id for promise_id in ids if promise_id not in all_promises()]:
                 raise pytest.UsageError(f"{item.nodeid} names unknown promises: {', '.join(unknown)}")
             if ids:
                 self._named[item.nodeid] = ids

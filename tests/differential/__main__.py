@@ -17,8 +17,12 @@ from tests.differential.run import play_all
 def main(argv: list[str]) -> int:
     """Exit status 1 if anything differs that is not known."""
     verbose, age = "-v" in argv, NEWEST if "--v1.51" in argv else TODAY if "--v1.44" in argv else FIRST
-    sockets, words = (plain := [each for each in argv if not each.startswith("-")])[:2], plain[2:]
-    chosen = [each for each in scenario.load(age.scenarios) if not words or any(word in each.id for word in words)]
+    sockets, words = (plain := [word for word in argv if not word.startswith("-")])[:2], plain[2:]
+    chosen = [
+        candidate
+        for candidate in scenario.load(age.scenarios)
+        if not words or any(word in candidate.id for word in words)
+    ]
     common = scenario.everywhere(age.scenarios)
     began, bad, owed = time.monotonic(), 0, 0
     with tempfile.TemporaryDirectory(prefix="differ-") as scratch:
@@ -27,15 +31,15 @@ def main(argv: list[str]) -> int:
             for socket, name in zip(sockets, ("dockerd", "shoald"), strict=True)
         ]
         theirs, ours = (play_all(chosen, engine) for engine in engines)
-        for each in chosen:
-            left, right = theirs[each.id].result(), ours[each.id].result()
-            changed = accepted.changed(each, right, age.scenarios)
-            verdict = compare.judge(each.steps, right, left, each.known, common, changed=changed)
+        for played in chosen:
+            left, right = theirs[played.id].result(), ours[played.id].result()
+            changed = accepted.changed(played, right, age.scenarios)
+            verdict = compare.judge(played.steps, right, left, played.known, common, changed=changed)
             owed += len(verdict.open)
             if verdict.bugs or verdict.stale or verbose:
                 bad += bool(verdict.bugs or verdict.stale)
-                print(f"\n=== {each.id}")
-                for number, (step, outcome) in enumerate(zip(each.steps, left, strict=True), 1):
+                print(f"\n=== {played.id}")
+                for number, (step, outcome) in enumerate(zip(played.steps, left, strict=True), 1):
                     print(f"  {number}: {step.command}")
                     if verbose:
                         print(f"     -> {outcome}")

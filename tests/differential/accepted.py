@@ -34,8 +34,10 @@ def shown(scenario: Scenario, outcomes: Sequence[Outcome]) -> Values:
         for place, value in values.items():
             parts = place.split("/")
             above = ["/".join(parts[:end]) for end in range(1, len(parts) + 1)]
-            entries = [each for each in scenario.known if any(map(each.covers, above))]
-            if entries and not any(each.shoald for each in entries):
+            entries = [
+                known_difference for known_difference in scenario.known if any(map(known_difference.covers, above))
+            ]
+            if entries and not any(entry.shoald for entry in entries):
                 found[place] = value
     return found
 

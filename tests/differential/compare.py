@@ -74,8 +74,8 @@ def judge(
         if step.compared
         for difference in differences(number, ours, theirs)
     ]
-    bugs = [each for each in found if not any(accepts(one, each) for one in (*known, *everywhere))]
-    shown = [one for one in known if any(one.covers(each.place) for each in found)]
+    bugs = [difference for difference in found if not any(accepts(one, difference) for one in (*known, *everywhere))]
+    shown = [one for one in known if any(one.covers(difference.place) for difference in found)]
     return Verdict(
         bugs=tuple(bugs),
         open=tuple(one for one in shown if one.kind is Kind.OPEN),
@@ -115,7 +115,7 @@ def _values(
         return found
     if isinstance(ours, list) and isinstance(theirs, list) and len(ours) == len(theirs):
         pairs = enumerate(zip(ours, theirs, strict=True))
-        return [each for index, pair in pairs for each in _values(f"{place}/{index}", *pair, str(index), path)]
+        return [value for index, pair in pairs for value in _values(f"{place}/{index}", *pair, str(index), path)]
     # True == 1 in Python, not in JSON.
     if ours == theirs and type(ours) is type(theirs):
         return []

@@ -26,8 +26,8 @@ Oracle = Callable[[Scenario], None]
 def each_of(age: Age) -> list[Any]:
     """The age's scenarios as parameters, each with the promises that it proves."""
     return [
-        pytest.param(each, id=each.id, marks=[pytest.mark.promise(*each.promises)] if each.promises else [])
-        for each in scenario.load(age.scenarios)
+        pytest.param(case, id=case.id, marks=[pytest.mark.promise(*case.promises)] if case.promises else [])
+        for case in scenario.load(age.scenarios)
     ]
 
 
@@ -82,9 +82,12 @@ def judge(request: pytest.FixtureRequest) -> Iterator[Oracle]:
             steps = "\n".join(f"  {number}: {step.command}" for number, step in enumerate(scenario.steps, 1))
             assert not verdict.bugs, f"{scenario.id}\n{steps}\n" + "\n".join(map(str, verdict.bugs))
             # That a difference has gone is good news for whoever repaired it, and no reason to fail.
-            stale.extend(f"{scenario.id}: {each.kind.value} {each.place} -- {each.reason}" for each in verdict.stale)
+            stale.extend(
+                f"{scenario.id}: {known_difference.kind.value} {known_difference.place} -- {known_difference.reason}"
+                for known_difference in verdict.stale
+            )
             if verdict.open:
-                pytest.xfail("; ".join(each.reason for each in verdict.open))
+                pytest.xfail("; ".join(difference.reason for difference in verdict.open))
 
         yield decide
         hasty += judge.hasty

@@ -76,7 +76,7 @@ _UNORDERED = ("Binds", "Env")
 def value(found: Json, places: dict[str, str] | None = None, key: str = "") -> Json:
     """A JSON value without what is of one run only."""
     if isinstance(found, dict):
-        return {text(each): value(inner, places, each) for each, inner in sorted(found.items())}
+        return {text(item): value(inner, places, item) for item, inner in sorted(found.items())}
     if isinstance(found, list):
         items = [value(inner, places) for inner in found]
         if key in _UNORDERED:

@@ -32,7 +32,7 @@ class Oracle:
         self._known = {} if live else recorded.load(age.version, chosen)
         self._dockerd: Engine | None = None
         self.hasty: list[str] = []
-        unknown = [each for each in chosen if each.id not in self._known]
+        unknown = [candidate for candidate in chosen if candidate.id not in self._known]
         if unknown:
             self._dockerd, shoald = place.both()
         else:

@@ -26,11 +26,11 @@ def load(version: str, scenarios: Iterable[Scenario]) -> dict[str, list[Outcome]
     """dockerd's outcomes by scenario, of those whose commands have not changed since."""
     kept = _records(version)
     return {
-        each.id: [
-            Outcome(code, *(text.replace(_TAG, each.tag) for text in streams)) for code, *streams in record["steps"]
+        scenario.id: [
+            Outcome(code, *(text.replace(_TAG, scenario.tag) for text in streams)) for code, *streams in record["steps"]
         ]
-        for each in scenarios
-        if (record := kept.get(each.id)) and record["commands"] == _commands(each)
+        for scenario in scenarios
+        if (record := kept.get(scenario.id)) and record["commands"] == _commands(scenario)
     }
 
 
@@ -38,12 +38,15 @@ def save(version: str, played: dict[str, list[Outcome]], scenarios: Iterable[Sce
     """Write these outcomes into the records, a file for each group; records of scenarios that are gone are dropped."""
     groups: dict[str, dict[str, object]] = {}
     old = _records(version)
-    for each in scenarios:
-        if each.id in played:
-            steps = [[step.code, _kept(step.out, each.tag), _kept(step.err, each.tag)] for step in played[each.id]]
-            groups.setdefault(each.group, {})[each.id] = {"commands": _commands(each), "steps": steps}
-        elif each.id in old:
-            groups.setdefault(each.group, {})[each.id] = old[each.id]
+    for scenario in scenarios:
+        if scenario.id in played:
+            steps = [
+                [step.code, _kept(step.out, scenario.tag), _kept(step.err, scenario.tag)]
+                for step in played[scenario.id]
+            ]
+            groups.setdefault(scenario.group, {})[scenario.id] = {"commands": _commands(scenario), "steps": steps}
+        elif scenario.id in old:
+            groups.setdefault(scenario.group, {})[scenario.id] = old[scenario.id]
     directory = DIRECTORY / version
     directory.mkdir(parents=True, exist_ok=True)
     for path in directory.glob("*.json"):

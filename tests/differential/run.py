@@ -94,24 +94,24 @@ def play_all(scenarios: list[Scenario], engine: Engine) -> dict[str, Future[list
     """Start to play the scenarios: first those that need nothing, several at a time; then those that need a swarm, also
     several at a time (the engine is one from then on); at last those that must be alone, one by one."""
     phases = (
-        ([each for each in scenarios if not each.alone and not each.swarm], PARALLEL),
-        ([each for each in scenarios if each.swarm and not each.alone], SWARM_PARALLEL),
-        ([each for each in scenarios if each.alone], 1),
+        ([scenario for scenario in scenarios if not scenario.alone and not scenario.swarm], PARALLEL),
+        ([scenario for scenario in scenarios if scenario.swarm and not scenario.alone], SWARM_PARALLEL),
+        ([scenario for scenario in scenarios if scenario.alone], 1),
     )
     started: dict[str, Future[list[Outcome]]] = {}
     for number, (phase, width) in enumerate(phases):
         before, pool = list(started.values()), ThreadPoolExecutor(width)
         ready = pool.submit(_begin, before, engine if number == 1 and phase else None)
-        started |= {each.id: pool.submit(_after, ready, each, engine) for each in phase}
+        started |= {candidate.id: pool.submit(_after, ready, candidate, engine) for candidate in phase}
         pool.shutdown(wait=False)
     return started
 
 
 def _begin(before: list[Future[list[Outcome]]], swarm: Engine | None) -> None:
     """Wait for the end of an earlier phase, and make the engine a swarm if the next one needs it."""
-    for each in before:
+    for future in before:
         with contextlib.suppress(CancelledError):
-            each.exception()
+            future.exception()
     if swarm is not None:
         Docker(swarm.socket).run("swarm", "init", "--advertise-addr", "127.0.0.1")
 
@@ -129,7 +129,7 @@ def sweep(engine: Engine, tag: str) -> None:
         if row["Spec"]["Name"].startswith(tag):
             docker.http("DELETE", f"/v1.24/services/{row['ID']}")
     for row in _listed(docker, f"/containers/json?all=1&filters={_quoted(name)}"):
-        if any(each.lstrip("/").startswith(tag) for each in row["Names"]):
+        if any(name.lstrip("/").startswith(tag) for name in row["Names"]):
             if row["State"] == "paused":
                 docker.http("POST", f"/v1.24/containers/{row['Id']}/unpause")
             docker.http("DELETE", f"/v1.24/containers/{row['Id']}?force=1&v=1")

@@ -116,7 +116,7 @@ def load(directory: Path = DIRECTORY) -> list[Scenario]:
             )
             if not draft.steps:
                 raise BadScenario(f"{draft.where}: {draft.name} has no steps")
-    names = [each.id for each in found]
+    names = [known_difference.id for known_difference in found]
     if twice := sorted({name for name in names if names.count(name) > 1}):
         raise BadScenario(f"used twice: {', '.join(twice)}")
     return found
@@ -131,7 +131,7 @@ def everywhere(directory: Path = DIRECTORY) -> tuple[Known, ...]:
         for number, line in enumerate(lines, 1)
         if line.strip() and not line.startswith("#")
     )
-    if lacking := [each.place for each in found if not each.shoald]:
+    if lacking := [known_difference.place for known_difference in found if not known_difference.shoald]:
         raise BadScenario(f"{path.name}: no pattern for shoald's value at {', '.join(lacking)}")
     return found
 

@@ -57,7 +57,7 @@ def test_shoal_and_buildkit_use_each_others_build_cache(
     }
     imports = {name: f"type=registry,ref={CACHE}:{name}" for name in exports}
     imports["local"] = f"type=local,src={tmp_path}/cache"
-    options = [f"--cache-to={each}" for each in exports.values()]
+    options = [f"--cache-to={export}" for export in exports.values()]
     forget(both[maker])
     build(both[maker], tmp_path, f"--output=type=image,name={CACHE}:inline,push=true", *options)
 

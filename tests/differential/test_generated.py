@@ -44,6 +44,10 @@ def test_the_examples_show_only_accepted_differences() -> None:
     """Prints the entries that no example needed: races, and differences from dockerd 26 alone."""
     with arena(f"{RUN}-gen", NEWEST) as engines:
         both = duel(*engines)
-        found = ["\n".join(map(str, (*each, *differences))) for each in examples() if (differences := both.play(each))]
+        found = [
+            "\n".join(map(str, (*example, *differences)))
+            for example in examples()
+            if (differences := both.play(example))
+        ]
     print(*unused(both.used), sep="\n")
     assert not found, "\n\n".join(found)

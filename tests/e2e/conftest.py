@@ -54,8 +54,8 @@ SECRETS = re.compile(
 def unexpected(request: pytest.FixtureRequest) -> Iterator[None]:
     """An engine that logs a traceback has met what nobody thought of, whatever the test saw of it."""
     yield
-    labs = {id(each): each for each in (request.node.funcargs or {}).values() if isinstance(each, Lab)}
-    written = [each for lab in labs.values() for each in _new_lines(lab)]
+    labs = {id(funcarg): funcarg for funcarg in (request.node.funcargs or {}).values() if isinstance(funcarg, Lab)}
+    written = [line for lab in labs.values() for line in _new_lines(lab)]
     told = [f"{host}: {line}" for host, lines in written for line in lines if SECRETS.search(line)]
     assert not told, "an engine wrote a secret into its log:\n" + "\n".join(told)
     found = [text for host, lines in written for text in _tracebacks(host, lines)]

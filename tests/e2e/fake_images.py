@@ -70,8 +70,10 @@ def layer() -> bytes:
 def _with_byte_code(listed: str, home: Path) -> list[Path]:
     """Without byte code, each container would compile what it imports."""
     sources = [Path(line) for line in listed.splitlines() if line.startswith(str(home))]
-    compiled = [each.parent / "__pycache__" / f"{each.stem}.{sys.implementation.cache_tag}.pyc" for each in sources]
-    return [*sources, *(each for each in compiled if each.exists())]
+    compiled = [
+        source.parent / "__pycache__" / f"{source.stem}.{sys.implementation.cache_tag}.pyc" for source in sources
+    ]
+    return [*sources, *(path for path in compiled if path.exists())]
 
 
 def main(registry: str) -> None:

@@ -53,7 +53,7 @@ def fetch(place: str, path: str = "/", method: str = "GET", body: bytes = b"", h
 
 
 def addresses(name: str) -> list[str]:
-    return sorted({str(each[4][0]) for each in socket.getaddrinfo(name, None, socket.AF_INET)})
+    return sorted({str(address_info[4][0]) for address_info in socket.getaddrinfo(name, None, socket.AF_INET)})
 
 
 def serve(port: int, answer: Answer) -> None:
@@ -125,7 +125,7 @@ def portainer_agent() -> None:
 def portainer(*flags: str) -> None:
     """Lists what all agents tell."""
     name, _, port = flags[flags.index("-H") + 1].removeprefix("tcp://").rpartition(":")
-    serve(9000, lambda *_: json.dumps([json.loads(fetch(f"{each}:{port}")) for each in addresses(name)]))
+    serve(9000, lambda *_: json.dumps([json.loads(fetch(f"{address}:{port}")) for address in addresses(name)]))
 
 
 def swarmpit() -> None:
@@ -227,7 +227,7 @@ def prometheus(*flags: str) -> None:
     def scrape(*_: Any) -> str:
         return json.dumps(
             {
-                job: [json.loads(fetch(f"{each}:{port}")) for each in addresses(f"tasks.{job}")]
+                job: [json.loads(fetch(f"{address}:{port}")) for address in addresses(f"tasks.{job}")]
                 for job, port in jobs.items()
             }
         )
@@ -271,6 +271,6 @@ if __name__ == "__main__":
         curl(*sys.argv[1:])
     elif sys.argv[1] == "--modules":  # files of the modules that it needs, also for looking up a name
         "x".encode("idna")
-        print(*(each.__file__ for each in [*sys.modules.values()] if getattr(each, "__file__", None)), sep="\n")
+        print(*(module.__file__ for module in [*sys.modules.values()] if getattr(module, "__file__", None)), sep="\n")
     else:
         PROGRAMS[sys.argv[1]](*sys.argv[2:])

@@ -20,8 +20,8 @@ def assert_fields(value: Any, fields: Mapping[str, Kinds]) -> None:
         found = list(_at(value, path.replace("[]", ".[]").strip(".").split(".")))
         assert found, f"{path}: nothing there in {value}"
         allowed = kinds if isinstance(kinds, tuple) else (kinds,)
-        for each in found:
-            assert type(each) in allowed, f"{path}: {each!r} is none of {allowed}"
+        for item in found:
+            assert type(item) in allowed, f"{path}: {item!r} is none of {allowed}"
 
 
 def _at(value: Any, steps: list[str]) -> Iterator[Any]:

@@ -54,8 +54,10 @@ def _links() -> list[str]:
 def _ports(family: str) -> list[int]:
     """Ports that rules of this family lead to containers."""
     shown = subprocess.run([sys.argv[1], "-j", "list", "ruleset"], capture_output=True, check=True).stdout
-    maps = [each["map"] for each in json.loads(shown)["nftables"] if "map" in each and each["map"]["family"] == family]
-    return sorted(key for each in maps if each["name"] == "tcp_any" for key, _ in each.get("elem", []))
+    maps = [
+        entry["map"] for entry in json.loads(shown)["nftables"] if "map" in entry and entry["map"]["family"] == family
+    ]
+    return sorted(key for nft_map in maps if nft_map["name"] == "tcp_any" for key, _ in nft_map.get("elem", []))
 
 
 def _proxied() -> list[int]:
@@ -90,33 +92,43 @@ def differences(lab: Lab, docker: Docker) -> list[str]:
 
     real = json.loads(lab.run("m1", sys.executable, "-I", __file__, str(program("nft"))).stdout)
     listed = docker.http("GET", "/v1.24/containers/json?all=1").value
-    containers = {each["Id"]: docker.http("GET", f"/v1.24/containers/{each['Id']}/json").value for each in listed}
-    running = {key: each for key, each in containers.items() if each["State"]["Running"]}
+    containers = {
+        container["Id"]: docker.http("GET", f"/v1.24/containers/{container['Id']}/json").value for container in listed
+    }
+    running = {key: container for key, container in containers.items() if container["State"]["Running"]}
     networks = docker.http("GET", "/v1.24/networks").value
     volumes = docker.http("GET", "/v1.24/volumes").value["Volumes"]
-    endpoints = sorted((key, name) for key, each in running.items() for name in each["NetworkSettings"]["Networks"])
+    endpoints = sorted(
+        (key, name) for key, container in running.items() for name in container["NetworkSettings"]["Networks"]
+    )
     members = sorted((key, network["Name"]) for network in networks for key in network["Containers"])
-    settings = [each["NetworkSettings"] for each in running.values()]
-    bindings = [(each, binding) for each in settings for ports in each["Ports"].values() for binding in ports or ()]
-    six = [(each, int(binding["HostPort"])) for each, binding in bindings if binding["HostIp"] == "::"]
+    settings = [container["NetworkSettings"] for container in running.values()]
+    bindings = [
+        (setting, binding) for setting in settings for ports in setting["Ports"].values() for binding in ports or ()
+    ]
+    six = [(bind_address, int(binding["HostPort"])) for bind_address, binding in bindings if binding["HostIp"] == "::"]
     said: dict[str, Any] = {
         "mounts": [
             *(f"{DATA}/containers/{key}/merged" for key in running),
             *(f"{RUN}/netns/{n}" for n in real["netns"]),
         ],
-        "bridges": [f"br-{each['Id'][:12]}" for each in networks if each["Name"] not in ("bridge", "host", "none")],
+        "bridges": [
+            f"br-{network['Id'][:12]}" for network in networks if network["Name"] not in ("bridge", "host", "none")
+        ],
         "cgroups": running,
         "containers": containers,
-        "volumes": [each["Name"] for each in volumes],
+        "volumes": [volume["Name"] for volume in volumes],
         "runtime": running,
         "monitors": running,
         "execs": [],
         "ports": [int(binding["HostPort"]) for _, binding in bindings if binding["HostIp"] == "0.0.0.0"],
         "ports to IPv6": [
-            port for each, port in six if any(place["GlobalIPv6Address"] for place in each["Networks"].values())
+            port
+            for container, port in six
+            if any(place["GlobalIPv6Address"] for place in container["Networks"].values())
         ],
         "relayed ports": [port for _, port in six],
-        "processes": [each["State"]["Pid"] for each in running.values()],
+        "processes": [container["State"]["Pid"] for container in running.values()],
     }
     found = [f"{what}: said {sorted(s)}, real {real[what]}" for what, s in said.items() if sorted(s) != real[what]]
     for what, count in (("netns", len(running)), ("links", len(endpoints))):

@@ -61,7 +61,9 @@ def until_settled(lab: Lab, count: int, via: str = "m1", reachable: int = 3, *, 
         until(lambda: settled(lab, count, via, reachable), timeout_s=timeout_s, what="a sound swarm")
     except LabError as error:
         told = {name: cli(lab, name).run("node", "ls") for name in MANAGERS}
-        raise AssertionError("\n".join([str(error), *(f"{each}: {words}" for each, words in told.items())])) from error
+        raise AssertionError(
+            "\n".join([str(error), *(f"{setting}: {words}" for setting, words in told.items())])
+        ) from error
 
 
 @contextlib.contextmanager

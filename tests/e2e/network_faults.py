@@ -83,7 +83,7 @@ def restart_daemon(lab: Lab, host: str) -> None:
 def peer_state(lab: Lab, host: str, peer: str) -> str:
     """What the probes of `host` say about `peer`."""
     peers = cli(lab, host).http("GET", "/debug/node").value.get("Peers") or []
-    return next((str(each["State"]) for each in peers if each["Addr"] == lab.host(peer).address), "")
+    return next((str(other_peer["State"]) for other_peer in peers if other_peer["Addr"] == lab.host(peer).address), "")
 
 
 def create_named(lab: Lab, name: str, *options: str) -> None:
@@ -184,10 +184,12 @@ class Client:
             self.responses.append(Response(*json.loads(line)))
 
     def since(self, since_s: float, service: str, way: str) -> list[Response]:
-        return [each for each in self.responses if each.began_s >= since_s and (service, way) == each[1:3]]
+        return [
+            response for response in self.responses if response.began_s >= since_s and (service, way) == response[1:3]
+        ]
 
     def assert_right_services(self) -> None:
-        wrong = [each for each in self.responses if each.body not in ("", each.service)]
+        wrong = [response for response in self.responses if response.body not in ("", response.service)]
         assert not wrong, f"{len(wrong)} responses to {self.name} on {self.host} from a wrong service: {wrong[:6]}"
 
     def assert_recovers(self, service: str, since_s: float, within_s: float = RECOVERY_S) -> None:
@@ -196,11 +198,11 @@ class Client:
 
             def steady(way: str = way) -> bool:
                 seen = self.since(since_s, service, way)
-                late = [each for each in seen if not each.body and each.began_s > since_s + within_s]
+                late = [result for result in seen if not result.body and result.began_s > since_s + within_s]
                 if late:
                     delay_s = late[0].began_s - since_s
                     raise LimitExceeded(f"{self.name} on {self.host}, {delay_s:.1f} s later: {late[0]}")
-                return len(seen) >= STREAK and all(each.body for each in seen[-STREAK:])
+                return len(seen) >= STREAK and all(result.body for result in seen[-STREAK:])
 
             until(steady, what=f"responses of {service} to {self.name} by {way}")
 

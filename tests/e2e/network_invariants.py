@@ -96,7 +96,7 @@ def truth(lab: Lab, network: str, via: str) -> Truth:
             raise LabError(f"GET {path}: {answer.status} {answer.body.decode()}")
         return list(answer.value)
 
-    (network_id,) = [each["Id"] for each in ask("networks") if each["Name"] == network]
+    (network_id,) = [row["Id"] for row in ask("networks") if row["Name"] == network]
     nodes = {node["ID"]: node for node in ask("nodes")}
     tasks = ask("tasks")
     found = Truth(network_id)
@@ -181,7 +181,7 @@ def deviations(lab: Lab, network: str, host: str, wanted: Truth, *, connect: boo
 
 def _balancing(listed: list[dict[str, Any]]) -> dict[str, set[str]]:
     """VIP to backends, of a table's listing."""
-    elements = {each["name"]: each.get("elem", []) for item in listed for each in item.values() if "elem" in each}
+    elements = {entry["name"]: entry.get("elem", []) for item in listed for entry in item.values() if "elem" in entry}
     found: dict[str, set[str]] = {vip: set() for vip in elements.get("vips_refused", [])}
     served = {vip for vip, _ in elements.get("vips", [])}
     for key, backend in elements.get("vips_backends", []):

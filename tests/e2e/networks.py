@@ -79,7 +79,7 @@ def addresses(lab: Lab, service: str, network: str = "net") -> dict[str, str]:
 def vip(lab: Lab, service: str, network: str = "net") -> str:
     network_id = cli(lab).ok("network", "inspect", "--format", "{{.Id}}", network)
     vips = cli(lab).http("GET", f"/v1.24/services/{service}").value["Endpoint"]["VirtualIPs"]
-    (found,) = [each["Addr"].partition("/")[0] for each in vips if each["NetworkID"] == network_id]
+    (found,) = [vip["Addr"].partition("/")[0] for vip in vips if vip["NetworkID"] == network_id]
     return str(found)
 
 

@@ -29,7 +29,7 @@ def grown(value: Any) -> Any:
         return value
     for key, inner in value.items():
         if key == "messages":
-            value[key] = [grown(each) for each in inner]
+            value[key] = [grown(item) for item in inner]
         elif key == "entries":
             value[key] = [[*entry, "added"] for entry in inner]
     return value | UNKNOWN

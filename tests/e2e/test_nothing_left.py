@@ -48,7 +48,7 @@ def snapshot() -> Snapshot:
         "cgroups": {path for h in cgroups.hierarchies() for path, _, _ in os.walk(h.mount)},
         "processes in other namespaces": foreign,
     }
-    return {kind: {each for each in entries if not _names_another_run(each)} for kind, entries in found.items()}
+    return {kind: {entry for entry in entries if not _names_another_run(entry)} for kind, entries in found.items()}
 
 
 def _names_another_run(text: str) -> bool:

@@ -194,7 +194,7 @@ def test_a_container_and_a_service_beside_firewalld(vm: VirtualMachine) -> None:
         vm.run(disturbance)
         check()
     findings = json.loads(vm.ask("shoald doctor --json").stdout)
-    assert [each for each in findings if each["About"] == "firewall" and each["Level"] == "fault"] == []
+    assert [finding for finding in findings if finding["About"] == "firewall" and finding["Level"] == "fault"] == []
 
 
 def test_containers_stop_before_the_network_and_return_after_a_reboot(vm: VirtualMachine) -> None:

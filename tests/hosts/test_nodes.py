@@ -100,9 +100,9 @@ def test_a_site_of_the_last_release_is_upgraded_and_rebooted(package, old_packag
         def rules():
             return site.shell("a", "ufw status"), site.shell("b", "firewall-cmd --list-rich-rules")
 
-        assert all(ADDRESSES["c"] in each for each in rules())
+        assert all(ADDRESSES["c"] in rule for rule in rules())
         site.node("remove", "c")
-        assert not any(ADDRESSES["c"] in each for each in rules())
+        assert not any(ADDRESSES["c"] in rule for rule in rules())
 
 
 def test_a_floating_address_fails_no_request_while_all_nodes_reboot(package, tmp_path):

@@ -72,7 +72,7 @@ def machine(disk: Path, release: str, name: str) -> Iterator[Machine]:
     clone = disk / "up/opt/shoal"
     clone.mkdir(parents=True)
     files = subprocess.run(["git", "ls-files", "-z"], cwd=ROOT, capture_output=True, check=True).stdout
-    there = b"\0".join(each for each in files.split(b"\0") if each and (ROOT / os.fsdecode(each)).exists())
+    there = b"\0".join(path for path in files.split(b"\0") if path and (ROOT / os.fsdecode(path)).exists())
     packed = subprocess.run(
         ["tar", "c", "--null", "-T", "-"], cwd=ROOT, input=there, capture_output=True, check=True
     ).stdout
@@ -103,12 +103,12 @@ def running(disk: Path, root: Path, name: str, *, all_services: bool = False) ->
 
 def connect(left: Machine, right: Machine) -> None:
     """A cable between two machines, which are 10.0.0.1 and 10.0.0.2 by it."""
-    spaces = [f"/proc/{each.first}/ns/net" for each in (left, right)]
+    spaces = [f"/proc/{host.first}/ns/net" for host in (left, right)]
     link = ["ip", "link", "add", "eth0", "netns", spaces[0], "type", "veth", "peer", "name", "eth0", "netns", spaces[1]]
     subprocess.run(link, check=True)
-    for number, each in enumerate((left, right), 1):
-        each.run("ip", "addr", "add", f"10.0.0.{number}/24", "dev", "eth0")
-        each.run("ip", "link", "set", "eth0", "up")
+    for number, machine in enumerate((left, right), 1):
+        machine.run("ip", "addr", "add", f"10.0.0.{number}/24", "dev", "eth0")
+        machine.run("ip", "link", "set", "eth0", "up")
 
 
 class _Relay(BaseHTTPRequestHandler):

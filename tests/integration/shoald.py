@@ -203,7 +203,7 @@ def running(*flags: str, checkout: Path | None = None, before: str = "", python:
         process.kill()
         process.wait()
         roots = [directory / "lib", *(directory / "lib").glob("[0-9]*.[0-9]*")]  # those of userns-remap, too
-        left = [each.name for root in roots for each in (root / "containers").glob("*")]
+        left = [path.name for root in roots for path in (root / "containers").glob("*")]
         _remove(directory)
         _remove_cgroups(left)
 

@@ -83,7 +83,7 @@ class Machine:
         """Returns when systemd has started what is to start."""
         entered = cgroups.create(self._lab, "host")
         found = cgroups.hierarchies()
-        kinds = ["v2"] if found[0].v2 else [word for each in found for word in (each.mount.name, _options(each))]
+        kinds = ["v2"] if found[0].v2 else [word for mount in found for word in (mount.mount.name, _options(mount))]
         command = ["unshare", *SPACES, "--propagation", "private", "--fork", "bash", "-c", _BOOT, "boot"]
         arguments = [str(self._disk), str(self._system), str(ROOT), " ".join(UNITS_OFF), self._services, *kinds]
         moves = "".join(f"echo $$ >'{directory}/cgroup.procs' && " for directory in entered)

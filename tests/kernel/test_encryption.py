@@ -86,7 +86,7 @@ class Wire:
     """What passes between the hosts (or, with `within`, a process's namespace on a host) while the block lasts."""
 
     def __init__(self, lab: Lab, marker: str = MARKER, host: str = "switch", within: int = 0) -> None:
-        hosts = [] if within else [each.address for each in lab.state().hosts.values()]
+        hosts = [] if within else [host.address for host in lab.state().hosts.values()]
         enter = ["nsenter", "-t", str(within), "-n"] if within else []
         command = lab.command(host, [*enter, sys.executable, "-I", WIRE, marker, *hosts])
         self._process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)

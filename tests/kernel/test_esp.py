@@ -102,8 +102,8 @@ class Pair:
             pools=[OverlayPool(subnet="10.77.0.0/24", gateway=host.inner)],
         )  # fmt: skip
         nodes = [
-            (each.address, Node(id=each.address, description=NodeDescription(encryption=each.description)))
-            for each in self.hosts
+            (host.address, Node(id=host.address, description=NodeDescription(encryption=host.description)))
+            for host in self.hosts
         ]
         (own,) = (node for address, node in nodes if address == host.address)
         return [with_keys(plain, own, nodes, [address for address, _ in nodes])]

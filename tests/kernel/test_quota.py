@@ -50,7 +50,11 @@ def written(api: Api, container: str) -> tuple[bool, int]:
 
 def test_each_container_has_its_own_limit(api: Api) -> None:
     small, large, plain = api.run(host=LIMITED), api.run(host={"StorageOpt": {"Size": "12m"}}), api.run()
-    assert [written(api, each) for each in (small, large, plain)] == [(True, 8), (True, 12), (False, 20)]
+    assert [written(api, container_id) for container_id in (small, large, plain)] == [
+        (True, 8),
+        (True, 12),
+        (False, 20),
+    ]
     assert api.exec(small, "df", "-k", "/")[1].splitlines()[1].split()[1] == "8192"
     assert api.inspect(small)["HostConfig"]["StorageOpt"] == {"size": "8m"}
 

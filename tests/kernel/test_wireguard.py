@@ -35,9 +35,9 @@ class Host:
 
     def apply(self, *others):
         peers = [
-            WireGuardPeer(public_key=each.public_key, endpoint=f"10.0.0.{n}", addresses=[f"198.18.0.{n}"])
-            for each in others
-            for n in [each.number]
+            WireGuardPeer(public_key=other.public_key, endpoint=f"10.0.0.{n}", addresses=[f"198.18.0.{n}"])
+            for other in others
+            for n in [other.number]
         ]
         address = f"198.18.0.{self.number}/16"
         plan = WireGuardPlan(phase=Phase.ENFORCED, address=address, port=PORT, data_port=4789, peers=peers)
@@ -63,11 +63,11 @@ def hosts(tmp_path, monkeypatch):
     monkeypatch.setenv("PATH", f"{WIREGUARD_TOOLS}:{os.environ['PATH']}")
     one, two = both = Host(1, tmp_path), Host(2, tmp_path)
     one.ip(f"link add eth0 type veth peer name eth0 netns {two.path}")
-    for each in both:
-        each.ip(f"address add 10.0.0.{each.number}/24 dev eth0", "link set eth0 up", "link set lo up")
+    for host in both:
+        host.ip(f"address add 10.0.0.{host.number}/24 dev eth0", "link set eth0 up", "link set lo up")
     yield both
-    for each in both:
-        netns.remove(each.path)
+    for host in both:
+        netns.remove(host.path)
 
 
 def send(one, two, wait_s):

@@ -60,7 +60,7 @@ def undo_bad_release(site: Site) -> None:
     )
     site.version = "bad"
     site.wait_serving()
-    assert all("VERSION=bad" in each["Env"] for specs in containers().values() for each in specs)
+    assert all("VERSION=bad" in spec["Env"] for specs in containers().values() for spec in specs)
     site.shoal("rollback", "site")
     site.version = good
     assert containers() == before

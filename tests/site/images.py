@@ -120,5 +120,5 @@ def push(registry: str, name: str) -> None:
 
 
 if __name__ == "__main__":
-    for each in sys.argv[2:]:
-        push(sys.argv[1], each)
+    for image_directory in sys.argv[2:]:
+        push(sys.argv[1], image_directory)

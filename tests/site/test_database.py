@@ -112,7 +112,7 @@ def test_drains_a_failover_and_a_restore(tmp_path: Path, capsys: pytest.CaptureF
         made += volume(lab, "backup", STORES)
         fail_over(site, stores)
     with capsys.disabled():
-        print(f"\noutages of three drains: {', '.join(f'{each:.1f} s' for each in outages)}\n{made}")
+        print(f"\noutages of three drains: {', '.join(f'{outage:.1f} s' for outage in outages)}\n{made}")
 
     with running(LAB, **SIZE) as lab:
         swarm.form(lab, timeout_s=DEADLINE_S)

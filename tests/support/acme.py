@@ -60,7 +60,7 @@ class AcmeServer:
         )
 
     def names(self, order: int) -> list[str]:
-        return [each["value"] for each in self.orders[order]["identifiers"]]
+        return [identifier["value"] for identifier in self.orders[order]["identifiers"]]
 
     async def serve(self, request: web.BaseRequest) -> web.StreamResponse:
         self.transports.add(request.transport)

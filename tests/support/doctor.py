@@ -36,8 +36,8 @@ def doctor(api: Api, *more: str) -> tuple[int, dict[str, list[str]]]:
     assert time.monotonic() - began < LIMIT_S
     assert not done.stderr
     found: dict[str, list[str]] = {}
-    for each in json.loads(done.stdout):
-        if each["Level"] != "ok":
-            assert each["Cure"], each
-            found.setdefault(each["About"], []).append(f"{each['Level']}: {each['What']}")
+    for finding in json.loads(done.stdout):
+        if finding["Level"] != "ok":
+            assert finding["Cure"], finding
+            found.setdefault(finding["About"], []).append(f"{finding['Level']}: {finding['What']}")
     return done.returncode, found

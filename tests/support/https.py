@@ -126,7 +126,7 @@ def no_failed_request(lab: Lab, nodes: Sequence[str], host: str, roots: str) -> 
         stop.set()
         for thread in threads:
             thread.join()
-    assert set(results) == {200}, [each for each in results if each != 200][:20]
+    assert set(results) == {200}, [result for result in results if result != 200][:20]
 
 
 def write_pebble_files(directory: Path, host: str, lifetime_s: int) -> bytes:

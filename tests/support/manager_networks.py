@@ -71,8 +71,8 @@ async def told(
 ) -> tuple[Store, NetworkState]:
     store, _ = new_store()
     await fill(store, net or network(), service(), *(nodes or (node("n1", "192.168.0.1"), node("n2", "192.168.0.2"))))
-    for each in tasks:  # the store lets tasks in only as new ones
-        store._memory.rows["tasks"].put(each)
+    for task in tasks:  # the store lets tasks in only as new ones
+        store._memory.rows["tasks"].put(task)
     truth = NetworkState()
     truth.refresh(store.view(), None)
     return store, truth

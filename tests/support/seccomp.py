@@ -14,13 +14,13 @@ def answer(
     found: set[str | int] = set()
     for rule in profile["syscalls"]:
         compared = rule.get("args", [])
-        for each in compared:
-            assert each["index"] == 0
-            if each["op"] == "SCMP_CMP_EQ" and argument != each["value"]:
+        for comparison in compared:
+            assert comparison["index"] == 0
+            if comparison["op"] == "SCMP_CMP_EQ" and argument != comparison["value"]:
                 break
-            if each["op"] == "SCMP_CMP_GT" and argument <= each["value"]:
+            if comparison["op"] == "SCMP_CMP_GT" and argument <= comparison["value"]:
                 break
-            if each["op"] == "SCMP_CMP_MASKED_EQ" and argument & each["value"] != each["valueTwo"]:
+            if comparison["op"] == "SCMP_CMP_MASKED_EQ" and argument & comparison["value"] != comparison["valueTwo"]:
                 break
         else:
             if call in rule["names"]:

@@ -44,7 +44,10 @@ def wait_running(lab: Lab, service: str, count: int, *, via: str = "m1", timeout
 def containers(lab: Lab, service: str, hosts: tuple[str, ...] = HOSTS) -> dict[str, list[str]]:
     """Running containers of a service on each host, as its engine sees them: short ids."""
     label = [f"com.docker.swarm.service.name={service}"]
-    return {host: [each["Id"][:12] for each in Swarm(lab, host).get("/containers/json", label=label)] for host in hosts}
+    return {
+        host: [container["Id"][:12] for container in Swarm(lab, host).get("/containers/json", label=label)]
+        for host in hosts
+    }
 
 
 def node_is(lab: Lab, host: str, status: str, via: str = "m1") -> Callable[[], bool]:

@@ -89,7 +89,7 @@ class Writer:
         """Waits until the task runs, and no transfer is under way. Returns its node."""
 
         def look() -> str:
-            names = {each["ID"]: each["Description"]["Hostname"] for each in self.api.get("/nodes")}
+            names = {node["ID"]: node["Description"]["Hostname"] for node in self.api.get("/nodes")}
             tasks = [task for task in self.api.tasks(self.name, "running") if task["DesiredState"] == "running"]
             found = names[tasks[0]["NodeID"]] if len(tasks) == 1 else ""
             row = self.row()
@@ -110,7 +110,7 @@ class Writer:
         return (self.row() or {}).get("Standby") or {"Node": "", "Time": ""}
 
     def problems(self) -> str:
-        return json.dumps([each for each in self.api.get("/swarm/troubles") if each.get("Name") == self.name])
+        return json.dumps([problem for problem in self.api.get("/swarm/troubles") if problem.get("Name") == self.name])
 
     def command(self, *words: str) -> subprocess.CompletedProcess[str]:
         return shoald(self.lab, self.manager, "volume", *words)

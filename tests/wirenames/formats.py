@@ -211,7 +211,7 @@ def names() -> Iterator[str]:
         yield from (f"sql {' '.join(statement.split())}" for statement in schema.split(";") if statement.strip())
     for protocol, modules in DICT_PROTOCOLS.items():
         yield from (f"key of {protocol}: {key}" for module in modules for key in source.json_keys(module))
-    yield from (f"task state {each.value}: {each.label}" for each in TaskState)
+    yield from (f"task state {state.value}: {state.label}" for state in TaskState)
     yield from (f"constant {name}: {value!r}" for name, value in CONSTANTS.items())
     yield from (f"monitor frame {name}: {number}" for name, number in FRAMES.items())
     yield from (f"text {text!r}" for text in TEXTS if text in source.literals())

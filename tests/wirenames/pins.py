@@ -28,18 +28,18 @@ def read() -> set[str]:
 
 def structs() -> set[type[msgspec.Struct]]:
     values = (value for module in source.modules() for value in vars(module).values())
-    return {each for each in values if isinstance(each, type) and issubclass(each, msgspec.Struct)}
+    return {value for value in values if isinstance(value, type) and issubclass(value, msgspec.Struct)}
 
 
 def difference(pinned: set[str]) -> Difference:
     types = schema.compare(formats.roots(), pinned)
     lines = types.lines | set(formats.names())
     # Bodies of the HTTP API have no root. Each is pinned as a set of keys, which some struct must still have.
-    bodies = [each for each in structs() - types.classes if _is_api_body(each)]
-    present = [set(each.__struct_encode_fields__) for each in bodies]
+    bodies = [struct for struct in structs() - types.classes if _is_api_body(struct)]
+    present = [set(body.__struct_encode_fields__) for body in bodies]
     recorded = {line: set(line.split()[1:]) for line in pinned if line.startswith(JSON)}
-    everywhere = present + [set(each.__struct_encode_fields__) for each in types.classes & structs()]
-    lines |= {line for line, keys in recorded.items() if any(keys <= each for each in everywhere)}
+    everywhere = present + [set(struct.__struct_encode_fields__) for struct in types.classes & structs()]
+    lines |= {line for line, keys in recorded.items() if any(keys <= field_names for field_names in everywhere)}
     lines |= {JSON + " ".join(sorted(keys)) for keys in present if keys}
     return Difference(sorted(types.missing | (pinned - lines)), sorted(lines - pinned), types.classes)
 

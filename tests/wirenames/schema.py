@@ -82,14 +82,14 @@ def compare(roots: dict[str, Any], pinned: set[str]) -> Comparison:
             if known:
                 unpinned.append((owner, fact))
                 continue
-            names = [label_of(each.cls) for each in fact.references]
+            names = [label_of(reference.cls) for reference in fact.references]
         value = fact.value
         for name, reference in zip(names, fact.references, strict=True):
             value = value.replace("\0", name, 1)
             labels.setdefault(reference.cls, name)
             if (name, reference.cls) not in seen:
                 seen.add((name, reference.cls))
-                pending.extend(((name, reference.cls), each) for each in _facts(reference))
+                pending.extend(((name, reference.cls), fact) for fact in _facts(reference))
         own_lines[owner].add(f"{owner[0]} {fact.key}: {value}" if value else f"{owner[0]} {fact.key}")
     for owner, own in own_lines.items():
         lines |= own

@@ -41,7 +41,9 @@ def literals() -> set[str]:
     """All strings and bytes in the code, including the fixed parts of f-strings."""
     values = (node.value for module in trees() for node in nodes(module) if isinstance(node, ast.Constant))
     return {
-        each.decode("latin-1") if isinstance(each, bytes) else each for each in values if isinstance(each, str | bytes)
+        value.decode("latin-1") if isinstance(value, bytes) else value
+        for value in values
+        if isinstance(value, str | bytes)
     }
 
 
@@ -65,7 +67,7 @@ def routes() -> Iterator[str]:
     for module in modules():
         for node in nodes(module.__name__):
             if isinstance(node, ast.Call) and getattr(node.func, "id", "") == "Route" and len(node.args) > 1:
-                method, path = (_string(each, module) for each in node.args[:2])
+                method, path = (_string(argument, module) for argument in node.args[:2])
                 if method and path:
                     yield f"{method} {path}"
 
@@ -82,7 +84,7 @@ def json_keys(module: ModuleType) -> Iterator[str]:
 
 
 def _beside_code(node: ast.AST) -> bool:
-    return any(isinstance(each, ast.Name) and each.id == "__file__" for each in ast.walk(node))
+    return any(isinstance(child, ast.Name) and child.id == "__file__" for child in ast.walk(node))
 
 
 def _string(node: ast.AST | None, module: ModuleType) -> str:

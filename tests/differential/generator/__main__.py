@@ -102,9 +102,9 @@ class Search:
     def _play(self, both: Runner) -> None:
         while (seed := self._next()) is not None:
             drawn = generate(seed, self._help, self._chosen.kinds)
-            found = {kind(each): each for each in both.play(drawn)}
+            found = {kind(difference): difference for difference in both.play(drawn)}
             with self._lock:
-                new = {name: each for name, each in found.items() if name not in self._seen}
+                new = {name: item for name, item in found.items() if name not in self._seen}
                 self._seen.update(found.keys())
                 self._differed += [seed] if found else []
             while new:
@@ -122,11 +122,16 @@ class Search:
         """Print the first of the new kinds of differences, and those that its few commands show as well."""
         name = next(iter(new))
         whole: bool = self._chosen.whole
-        least = drawn if whole else cut(drawn, lambda part: any(kind(each) == name for each in both.once(part)))
+        least = (
+            drawn if whole else cut(drawn, lambda part: any(kind(difference) == name for difference in both.once(part)))
+        )
         # What else the same few commands show needs no cutting of its own.
         shown = set(new) if whole else {name, *map(kind, both.once(least))}
         lines = [f"\n=== seed {seed}", *(f"$ {command}" for command in least)]
-        print("\n".join([*lines, *(str(new.pop(each)) for each in sorted(shown & new.keys()))]), flush=True)
+        print(
+            "\n".join([*lines, *(str(new.pop(difference_kind)) for difference_kind in sorted(shown & new.keys()))]),
+            flush=True,
+        )
 
 
 def longest(played: range, differed: Iterable[int]) -> range:

@@ -95,7 +95,7 @@ class Drawer:
         times = self.random.choice((1, 1, 2, 3)) if how == "+" else 1
         usual, odd = self.choices[name]
         chosen = (odd if odd and self.random.random() < _ODDNESS else usual for _ in range(times))
-        return " ".join(self.filled(self.random.choice(each)) for each in chosen)
+        return " ".join(self.filled(self.random.choice(choices)) for choices in chosen)
 
 
 _ODDNESS = 0.01
@@ -172,8 +172,10 @@ def main(argv: list[str]) -> int:
                     return
                 drawer = Drawer(Random(seed), choices, chosen.classic)
                 lines, flags = drawer.dockerfile(), drawer.flags()
-                tries = [builders.submit(build, each, tag, lines, flags, classic=chosen.classic) for each in engines]
-                theirs, ours = (each.result() for each in tries)
+                tries = [
+                    builders.submit(build, engine, tag, lines, flags, classic=chosen.classic) for engine in engines
+                ]
+                theirs, ours = (attempt.result() for attempt in tries)
                 if found := list(unequal(theirs, ours, words=chosen.words)):
                     differed.append(seed)
                     told = [f"  {place}\n    dockerd: {left}\n    shoald:  {right}" for place, left, right in found]

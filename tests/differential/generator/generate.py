@@ -99,7 +99,7 @@ class Draft:
     def flags(self, command: str, most: int) -> tuple[tuple[str, ...], ...]:
         """Some flags of the command, each with a value."""
         known = [(flag, *drawn(command, flag)) for flag in self.help[command]]
-        known = [each for each in known if each[1] or each[2]]
+        known = [entry for entry in known if entry[1] or entry[2]]
         chosen = self.random.sample(known, min(self.random.randint(0, most), len(known)))
         found = []
         for flag, usual, unusual in chosen:
@@ -196,7 +196,7 @@ def _simple(draft: Draft) -> Command:
 
 
 def _rm(draft: Draft) -> Command:
-    flags = tuple((each,) for each in ("-f", "-v") if draft.random.random() < 0.6)
+    flags = tuple((flag,) for flag in ("-f", "-v") if draft.random.random() < 0.6)
     return Command(("rm",), flags, (draft.container(),))
 
 
@@ -317,8 +317,8 @@ def _list(draft: Draft) -> Command:
     choices = VALUES["filters"][" ".join(verb[:2] if verb[0] != "ps" else ("ps",))]
     filters = [draft.random.choice(choices) for _ in range(draft.random.randint(1, 2))]
     # dockerd looks for the container of `before` or `since` only among those that other filters leave.
-    alone = [each for each in filters if each.startswith(("before=", "since="))][:1]
-    flags = tuple(("-f", draft.filled(each)) for each in alone or filters)
+    alone = [expression for expression in filters if expression.startswith(("before=", "since="))][:1]
+    flags = tuple(("-f", draft.filled(expression)) for expression in alone or filters)
     return Command((*verb, "--format", form), flags)
 
 

@@ -29,8 +29,8 @@ class Request(Command):
         for name, value in self.flags:
             *outer, last = name.split(".")
             place = whole
-            for each in outer:
-                place = place.setdefault(each, {})
+            for field in outer:
+                place = place.setdefault(field, {})
             place[last] = json.loads(value)
         return json.dumps(whole)
 

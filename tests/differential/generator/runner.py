@@ -64,8 +64,8 @@ def every_time(play: Callable[[], list[Difference]]) -> list[Difference]:
     for _ in range(TRIES - 1):
         if not found:
             break
-        again = {kind(each) for each in play()}
-        found = [each for each in found if kind(each) in again]
+        again = {kind(difference) for difference in play()}
+        found = [difference for difference in found if kind(difference) in again]
     return found
 
 
@@ -85,7 +85,7 @@ class Runner:
         found = every_time(lambda: self.once(sequence))
         if found and self.surveyors[self.dockerd].counts_removed():
             # Now and then dockerd goes on counting a container that it has removed, until the daemon ends.
-            found = [each for each in found if not _COUNTS.match(each.place)]
+            found = [difference for difference in found if not _COUNTS.match(difference.place)]
         return found
 
     def once(self, sequence: Sequence) -> list[Difference]:
@@ -119,7 +119,9 @@ class Runner:
             if any("{{.Labels}}" in word for word in words):  # the docker CLI writes labels in any order
                 outcome = replace(outcome, out="\n".join(map(_sorted_words, outcome.out.splitlines())))
             if "inspect" in command.verb and '"IPAM"' in outcome.out:
-                found = [members_by_name(each) if "IPAM" in each else each for each in json.loads(outcome.out)]
+                found = [
+                    members_by_name(network) if "IPAM" in network else network for network in json.loads(outcome.out)
+                ]
                 outcome = replace(outcome, out=json.dumps(found))
             if _UNORDERED & {*command.verb}:
                 # By what is compared of them: an identity may come before or after a word.
@@ -220,7 +222,7 @@ def _asked(engine: Engine, method: str, path: str, body: str) -> Outcome:
     if not isinstance(made, dict) or "create" not in path:
         return Outcome(answer.status, text, "")
     warnings = made.pop("Warnings", None)
-    told = "".join(f"WARNING: {each}\n" for each in warnings) if isinstance(warnings, list) else ""
+    told = "".join(f"WARNING: {warning}\n" for warning in warnings) if isinstance(warnings, list) else ""
     return Outcome(answer.status, json.dumps(made), told)
 
 
@@ -246,14 +248,16 @@ def duel(dockerd: Engine, shoald: Engine) -> Runner:
     # The client of dockerd 28 takes three times as long to start.
     dockerd, shoald = (replace(engine, program=newer("docker")) for engine in (dockerd, shoald))
     surveyors = {engine: Surveyor(engine) for engine in (dockerd, shoald)}
-    for each in surveyors.values():
-        each.clear()
+    for surveyor in surveyors.values():
+        surveyor.clear()
     return Runner(dockerd, shoald, surveyors)
 
 
 def unused(used: set[KnownDifference]) -> list[str]:
     """The entries that accepted nothing, for a report. After a long search, they may no longer apply."""
-    return [f"unused: {each.reason} ({each.shoald})" for each in (*KNOWN_DIFFERENCES, *REQUESTED) if each not in used]
+    return [
+        f"unused: {entry.reason} ({entry.shoald})" for entry in (*KNOWN_DIFFERENCES, *REQUESTED) if entry not in used
+    ]
 
 
 def compared(
@@ -281,12 +285,12 @@ def _differences(
     """Where a command succeeds on one engine alone, or fails for another reason, what follows differs, too."""
     for (name, commands), left, right in zip(steps, ours, theirs, strict=True):
         found = compare.differences(0, left, right)
-        found = [replace(each, place=name + each.place[1:], commands=commands) for each in found]
-        known = {each: meant(each, more) for each in found}
+        found = [replace(difference, place=name + difference.place[1:], commands=commands) for difference in found]
+        known = {difference: meant(difference, more) for difference in found}
         used.update(filter(None, known.values()))
-        if any(each is not None and each.ends for each in known.values()):
+        if any(entry is not None and entry.ends for entry in known.values()):
             return
-        new = [each for each, entry in known.items() if entry is None and not same_words(each)]
+        new = [difference for difference, entry in known.items() if entry is None and not same_words(difference)]
         yield from new
-        if any(".json" not in each.place for each in new):
+        if any(".json" not in difference.place for difference in new):
             return

@@ -15,14 +15,14 @@ def cut(sequence: Sequence, shows: Callable[[Sequence], bool]) -> Sequence:
     """
     size = max(1, len(sequence) // 2)
     while True:
-        shorter = next((each for each in _without(sequence, size) if shows(each)), None)
+        shorter = next((smaller for smaller in _without(sequence, size) if shows(smaller)), None)
         if shorter is not None:
             sequence = shorter
         elif size > 1:
             size //= 2
         else:
             break
-    while (lighter := next((each for each in _lighter(sequence) if shows(each)), None)) is not None:
+    while (lighter := next((smaller for smaller in _lighter(sequence) if shows(smaller)), None)) is not None:
         sequence = lighter
     return sequence
 

@@ -72,7 +72,9 @@ def events(found: list[dict[str, Any]]) -> dict[str, list[str]]:
         if not (same and event["Action"] == "kill" and attributes.get("signal") == "9"):
             same.append(shown)
     # Unnamed volumes are mounted as an engine's map happens to be walked.
-    return {name: sorted(each, key=normalize.text) if "(unnamed)" in name else each for name, each in told.items()}
+    return {
+        name: sorted(actions, key=normalize.text) if "(unnamed)" in name else actions for name, actions in told.items()
+    }
 
 
 def untold(found: list[dict[str, Any]], ended: Sequence[str]) -> list[str]:
@@ -108,8 +110,12 @@ class Surveyor:
         rows = self.get("/containers/json?all=1")
         inspected = {row["Names"][0]: self.get(f"/containers/{row['Id']}/json") for row in rows}
         # A container with `--rm` may go between the list and the look.
-        containers = {name: _in_small_letters(each) for name, each in inspected.items() if each != {"status": 404}}
-        told = self._events(since, [each["Id"] for each in containers.values() if each["State"]["Status"] == "exited"])
+        containers = {
+            name: _in_small_letters(container) for name, container in inspected.items() if container != {"status": 404}
+        }
+        told = self._events(
+            since, [container["Id"] for container in containers.values() if container["State"]["Status"] == "exited"]
+        )
         rows = self.get("/containers/json?all=1")  # for a moment after its end, dockerd lists a container as running
         found = {
             "events": events(told),
@@ -121,9 +127,9 @@ class Surveyor:
             "volumes": self._volumes(),
             "images": self._made_images(),
             "sees": {
-                name: seen(self.look(each["Id"]))
-                for name, each in containers.items()
-                if each["State"]["Running"] and not each["State"]["Paused"]
+                name: seen(self.look(container["Id"]))
+                for name, container in containers.items()
+                if container["State"]["Running"] and not container["State"]["Paused"]
             },
         }
         return Outcome(0, _CHOSEN6.sub("(chosen)", json.dumps(found)), "")
@@ -179,8 +185,8 @@ class Surveyor:
         """Without what says when they were made."""
         made = {name: self.get(f"/images/{quote(name)}/json") for name in self._names() - self._images}
         return {
-            name: _in_small_letters({key: each[key] for key in ("Config", "Author", "Comment") if key in each})
-            for name, each in made.items()
+            name: _in_small_letters({key: resource[key] for key in ("Config", "Author", "Comment") if key in resource})
+            for name, resource in made.items()
         }
 
     def _volumes(self) -> dict[str, Any]:
@@ -203,7 +209,7 @@ def _port(found: dict[str, Any]) -> tuple[int, str, str]:
 def members_by_name(network: dict[str, Any]) -> dict[str, Any]:
     """With its subnets in one order: that of IPv4 first."""
     subnets = sorted(network["IPAM"]["Config"] or [], key=lambda each: ":" in each.get("Subnet", ""))
-    members = {each["Name"]: each for each in network["Containers"].values()}
+    members = {container["Name"]: container for container in network["Containers"].values()}
     return network | {"Containers": members, "IPAM": network["IPAM"] | {"Config": subnets}}
 
 

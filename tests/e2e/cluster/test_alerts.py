@@ -72,24 +72,27 @@ class Drill:
         return [json.loads(line) for line in lines[self.checked :]]
 
     def told(self, status: str) -> list[dict[str, Any]]:
-        return [each for message in self.messages() if message["Status"] == status for each in message["Problems"]]
+        return [
+            problem for message in self.messages() if message["Status"] == status for problem in message["Problems"]
+        ]
 
     def problems(self) -> list[dict[str, Any]]:
         return list(self.docker.http("GET", "/swarm/troubles").value)
 
     def wait_running(self, *names: str) -> None:
         def runs() -> bool:
-            reports = {each["Name"]: each for each in self.docker.http("GET", "/swarm/status").value}
+            reports = {report["Name"]: report for report in self.docker.http("GET", "/swarm/status").value}
             return all(
-                each["RunningTasks"] == each["DesiredTasks"] > 0 and (each["Rollout"] or {}).get("State") != "updating"
-                for each in map(reports.__getitem__, names)
+                report["RunningTasks"] == report["DesiredTasks"] > 0
+                and (report["Rollout"] or {}).get("State") != "updating"
+                for report in map(reports.__getitem__, names)
             )
 
         until(runs, what=f"{names} to run", interval_s=0.5)
 
     def wait_for(self, status: str, names: Mapping[str, str], timeout_s: float) -> None:
         def all_told() -> bool:
-            return names.keys() <= {name_of(each) for each in self.told(status)}
+            return names.keys() <= {name_of(problem) for problem in self.told(status)}
 
         with suppress(Exception):
             until(all_told, timeout_s=timeout_s, what=status, interval_s=1)
@@ -101,18 +104,18 @@ class Drill:
         names = {name.partition(":")[2] for name in texts}
         first = {}
         for message in self.messages():
-            for each in message.get("Problems", []):
-                first.setdefault(name_of(each), (message, each))
-        for name, (message, each) in first.items():
-            assert each.get("Name", "") in names or "Cause" in each, message["Text"]
-            assert texts.get(name, "") in each["What"], message["Text"]
-            assert parse_time(message["Time"]) - parse_time(each["Since"]) < 120 * NS or "run-overdue" in name
+            for problem in message.get("Problems", []):
+                first.setdefault(name_of(problem), (message, problem))
+        for name, (message, problem) in first.items():
+            assert problem.get("Name", "") in names or "Cause" in problem, message["Text"]
+            assert texts.get(name, "") in problem["What"], message["Text"]
+            assert parse_time(message["Time"]) - parse_time(problem["Since"]) < 120 * NS or "run-overdue" in name
 
     def expect_resolutions(self, texts: Mapping[str, str], timeout_s: float = 150, *, once: bool = True) -> None:
         """Of all faults since the last call, with the same key and start time."""
         self.wait_for("resolved", dict.fromkeys(map(name_of, self.told("firing")), "") | dict(texts), timeout_s)
         firing, resolved = (
-            sorted((each["Key"], each["Since"] if once else "") for each in self.told(status))
+            sorted((problem["Key"], problem["Since"] if once else "") for problem in self.told(status))
             for status in ("firing", "resolved")
         )
         assert set(firing) == set(resolved), json.dumps(self.messages(), indent=1)
@@ -121,13 +124,13 @@ class Drill:
 
     def expect_silence(self) -> None:
         """A fault that is no longer listed cannot be sent any more, and the queue shows what is on its way."""
-        until(lambda: all(each["Severity"] != FAULT for each in self.problems()), what="no fault")
+        until(lambda: all(problem["Severity"] != FAULT for problem in self.problems()), what="no fault")
         (receiver,) = self.docker.http("GET", "/swarm/alerts").value["Receivers"]
         assert (self.messages(), receiver["Open"], receiver["Queued"]) == ([], [], 0)
 
     def wait_down(self, host: str) -> dict[str, Any]:
         def look() -> dict[str, Any] | None:
-            return next((each for each in self.problems() if each["What"] == f"Node {host} is down"), None)
+            return next((problem for problem in self.problems() if problem["What"] == f"Node {host} is down"), None)
 
         return until(look, what=f"{host} to be down", interval_s=0.5)
 
@@ -155,7 +158,7 @@ def name_of(problem: Mapping[str, Any]) -> str:
 
 
 def route(name: str, port: int = 80) -> tuple[str, ...]:
-    return tuple(f"--label=shoal.http.{each}" for each in (f"host={name}.test", f"port={port}", "tls=off"))
+    return tuple(f"--label=shoal.http.{label}" for label in (f"host={name}.test", f"port={port}", "tls=off"))
 
 
 @contextmanager
@@ -214,7 +217,7 @@ def test_faults_that_become_outages_are_sent_again() -> None:
             )
 
         def levels() -> dict[str, str]:
-            return {name_of(each): each["Level"] for each in drill.told("firing")}
+            return {name_of(problem): problem["Level"] for problem in drill.told("firing")}
 
         with visitors("/", "/", "/", "/cgi-bin/x"):
             drill.expect_faults(mild := {"http-errors:web": "web fails ", "missing-tasks:queue": "missing 1 task"})
@@ -224,7 +227,7 @@ def test_faults_that_become_outages_are_sent_again() -> None:
         with visitors("/cgi-bin/x"):
             outages = dict.fromkeys([*mild, "site-down:web", "node-down:w1"], "down")
             until(lambda: levels() == outages, what="the outages", interval_s=1)
-        assert any("got no response" in each.get("Why", "") for each in drill.told("firing"))
+        assert any("got no response" in problem.get("Why", "") for problem in drill.told("firing"))
 
 
 # --- the whole drill --------------------------------------------------------------------------------------------------
@@ -394,7 +397,7 @@ def test_alerts_for_incidents_of_hosts(drill: Drill) -> None:
 
 def test_alerts_for_a_host_at_its_memory_limit(drill: Drill) -> None:
     drill.alerts("set --delay 10s")
-    hierarchy = next(each for each in cgroups.hierarchies() if each.v2 or "memory" in each.options)
+    hierarchy = next(hierarchy for hierarchy in cgroups.hierarchies() if hierarchy.v2 or "memory" in hierarchy.options)
     limit = (
         hierarchy.mount / CGROUP / drill.lab.name / "m3" / ("memory.max" if hierarchy.v2 else "memory.limit_in_bytes")
     )

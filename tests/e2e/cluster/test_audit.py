@@ -92,7 +92,7 @@ def test_the_identity_survives_forwarding_to_the_leader_and_to_another_node(lab:
         done = docker(lab, "m2", ANN, *words)
         assert done.returncode == 0, done.stderr
     found = entries(lab, "m1", "--user", str(ANN))
-    assert [(each["Action"], each["Node"], each.get("ForwardedTo"), each["Result"]) for each in found] == [
+    assert [(entry["Action"], entry["Node"], entry.get("ForwardedTo"), entry["Result"]) for entry in found] == [
         ("container.exec", "m2", "m3", "ok"),
         ("exec.start", "m2", "m3", "ok"),
         ("container.copy-from", "m2", "m3", "ok"),
@@ -101,7 +101,7 @@ def test_the_identity_survives_forwarding_to_the_leader_and_to_another_node(lab:
     assert found[0]["Object"].startswith("shop_web.1.")
     assert found[0]["Summary"] == ["Cmd=echo <hidden>", *found[1]["Summary"]]
     assert (found[2]["Summary"], found[3]["Summary"][0]) == (["path=/etc/hostname"], "Env.TOKEN: added")
-    until(lambda: all(each["ID"] in files(lab, "m3") for each in found), what="the copies on m3")
+    until(lambda: all(entry["ID"] in files(lab, "m3") for entry in found), what="the copies on m3")
 
 
 def test_a_reader_is_denied_and_sees_no_values_of_other_nodes(lab: Lab) -> None:
@@ -131,7 +131,9 @@ def test_entries_name_their_object_and_the_changes(lab: Lab) -> None:
     run("service", "rm", service[:12])
     run("network", "rm", network[:12])
     run("node", "update", "--label-add=zone=a", "m3")
-    assert [(each["Action"], each["ObjectID"], each.get("Summary")) for each in entries(lab, "m1", "short")[1:]] == [
+    assert [
+        (entry["Action"], entry["ObjectID"], entry.get("Summary")) for entry in entries(lab, "m1", "short")[1:]
+    ] == [
         ("service.update", service, ["Labels.a: added"]),
         ("service.update", service, ["rollback=previous", "Labels.a: removed"]),
         ("service.remove", service, None),
@@ -174,8 +176,8 @@ def test_changes_in_the_web_ui_are_audited_with_their_user(lab: Lab) -> None:
     done = lab.run("m1", sys.executable, "-c", BROWSER, link["Address"], link["Key"], STACK, timeout_s=200)
     assert done.returncode == 0, done.stderr
     found = entries(lab, "m2", "page")
-    assert {(each["User"], each["Via"]) for each in found} == {("Zoë", "ui")}
-    assert {"config.create", "service.create", "service.remove"} <= {each["Action"] for each in found}
+    assert {(entry["User"], entry["Via"]) for entry in found} == {("Zoë", "ui")}
+    assert {"config.create", "service.create", "service.remove"} <= {entry["Action"] for entry in found}
 
 
 def test_no_log_has_a_secret_value(lab: Lab) -> None:
@@ -186,7 +188,7 @@ def test_no_log_has_a_secret_value(lab: Lab) -> None:
     assert swarm.call("POST", "/swarm/join", {"JoinToken": token, "RemoteAddrs": ["127.0.0.1"]}).status >= 400
     until(lambda: "swarm.join" in files(lab, "m1"), what="the last entry")
     texts = [files(lab, host) + lab.log(host).read_text() for host in ("m1", "m2", "m3")]
-    assert [each for each in (PLANTED, "cGxhbnRlZC03N2QwZTM", token) if each in "".join(texts)] == []
+    assert [secret for secret in (PLANTED, "cGxhbnRlZC03N2QwZTM", token) if secret in "".join(texts)] == []
 
 
 @pytest.mark.parametrize("query", ["tail=0", "tail=10001", "result=fine", "since=x"])
@@ -195,7 +197,7 @@ def test_an_invalid_query_is_refused(lab: Lab, query: str) -> None:
 
 
 def test_who_scaled_the_service_to_0_is_known_after_the_leader_has_died(lab: Lab) -> None:
-    leader = next(each for each in Swarm(lab).get("/nodes") if each["ManagerStatus"].get("Leader"))
+    leader = next(node for node in Swarm(lab).get("/nodes") if node["ManagerStatus"].get("Leader"))
     dead = leader["Description"]["Hostname"]
     other = next(host for host in ("m1", "m2", "m3") if host != dead)
     assert docker(lab, dead, ANN, "service", "scale", "-d", "shop_web=0").returncode == 0

@@ -67,7 +67,7 @@ def fail_all(lab: Lab, policy: str) -> list[str]:
 def doctor(lab: Lab, host: str) -> dict[str, str]:
     """The findings that are not `ok`: their subject by their text."""
     findings = json.loads(lab.run(host, str(VENV_BIN / "shoald"), "doctor", "--json").stdout)
-    return {each["What"]: each["About"] for each in findings if each["Level"] != "ok"}
+    return {finding["What"]: finding["About"] for finding in findings if finding["Level"] != "ok"}
 
 
 def lasting_tasks(lab: Lab, host: str) -> list[str]:

@@ -157,10 +157,10 @@ def test_the_history_survives_a_restart_of_all_managers(lab: Lab) -> None:
     def history() -> tuple[list[Json], bytes]:
         entries = swarm.get("/swarm/timeline?limit=1000")["Entries"]
         events = swarm.docker.http("GET", f"/v1.41/events?since=1&until={until_s}&filters={SERVICE_EVENTS}").body
-        return [each for each in entries if each["Name"] in ("shop_worker", "stuck")], events
+        return [entry for entry in entries if entry["Name"] in ("shop_worker", "stuck")], events
 
     def problems() -> list[bool]:
-        return [each["Ongoing"] for each in swarm.get("/swarm/timeline?service=stuck&kind=problem")["Entries"]]
+        return [entry["Ongoing"] for entry in swarm.get("/swarm/timeline?service=stuck&kind=problem")["Entries"]]
 
     until(lambda: problems() == [True], what="a problem")
     until_s = int(time.time())
@@ -173,8 +173,8 @@ def test_the_history_survives_a_restart_of_all_managers(lab: Lab) -> None:
     swarms.wait_ready(lab, 3)
     entries, events = after = history()
     assert after == before
-    assert any(each["Ended"] for each in entries)
-    assert {"create", "failed", "remove"} < {each["Action"] for each in entries}
+    assert any(entry["Ended"] for entry in entries)
+    assert {"create", "failed", "remove"} < {entry["Action"] for entry in entries}
     assert b'"name":"shop_worker"' in events
     assert set(rates) <= set(Swarm(lab).get("/swarm/rates?node=m1")["MemoryBytes"])
     assert "shop_worker.1 failed on w1: task: non-zero exit (3)" in shoal(lab, "timeline", "--node=w1", "-n1000").stdout
@@ -203,4 +203,4 @@ def test_a_node_that_does_not_respond_is_named(lab: Lab) -> None:
     done = shoal(lab, "logs", "web", "--grep=serving")
     assert (done.returncode, set(done.stdout.splitlines())) == (1, {"web@m1 | serving", "web@m2 | serving"})
     assert "node w1: " in done.stderr
-    assert [each["Node"] for each in Swarm(lab).get("/swarm/rates?service=web")["Missing"]] == ["w1"]
+    assert [node["Node"] for node in Swarm(lab).get("/swarm/rates?service=web")["Missing"]] == ["w1"]

@@ -82,7 +82,7 @@ def containers(lab: Lab, host: str) -> dict[str, str]:
     """When each running container was started: a task that was given up and begun again shows."""
     docker = cli(lab, host)
     ids = docker.ok("ps", "-q", "--no-trunc").split()
-    return {each: docker.state(each)["StartedAt"] for each in ids}
+    return {container_id: docker.state(container_id)["StartedAt"] for container_id in ids}
 
 
 def told(lab: Lab, host: str) -> tuple[str, str]:

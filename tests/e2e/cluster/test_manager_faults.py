@@ -153,7 +153,7 @@ def failing_fsync(lab: Lab, host: str) -> Iterator[None]:
     tracer = subprocess.Popen([*command, "-e", f"inject={calls}:error=EIO"], stderr=subprocess.DEVNULL)
     try:
         traced = [
-            Path(f"/proc/{daemon.pid}/task/{each.name}/status") for each in Path(f"/proc/{daemon.pid}/task").iterdir()
+            Path(f"/proc/{daemon.pid}/task/{path.name}/status") for path in Path(f"/proc/{daemon.pid}/task").iterdir()
         ]
         until(
             lambda: all(f"TracerPid:\t{tracer.pid}\n" in status.read_text() for status in traced if status.exists()),

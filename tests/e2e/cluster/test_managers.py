@@ -291,8 +291,8 @@ def test_two_nodes_join_while_a_third_is_removed(three: Lab) -> None:
             for name in ("m3", "w1")
         ]
         removal = pool.submit(docker.run, "node", "rm", "--force", gone["w1"])
-        done = [each.result() for each in (*joins, removal)]
-    assert [each.code for each in done] == [0, 0, 0], [each.err for each in done]
+        done = [future.result() for future in (*joins, removal)]
+    assert [result.code for result in done] == [0, 0, 0], [result.err for result in done]
     until(lambda: docker.run("node", "rm", "--force", gone["m3"]).code == 0, what="the old m3 to go")
     until_settled(three, 4, reachable=4)
     docker.ok("node", "demote", "w1")

@@ -60,7 +60,7 @@ def told(lab: Lab, host: str, since: float) -> list[tuple[str, str, dict[str, st
     wanted = quote(json.dumps({"scope": ["swarm"]}))
     answer = cli(lab, host).http("GET", f"/v1.44/events?since={since:.9f}&until={time.time():.9f}&filters={wanted}")
     events = [json.loads(line) for line in answer.body.splitlines()]
-    return [(each["Type"], each["Action"], each["Actor"]["Attributes"]) for each in events]
+    return [(event["Type"], event["Action"], event["Actor"]["Attributes"]) for event in events]
 
 
 def test_each_manager_reports_every_change(three: Lab) -> None:
@@ -185,7 +185,7 @@ def test_the_remaining_managers_report_the_new_leader(three: Lab) -> None:
 
     def heard(host: str) -> bool:
         changes = [attributes for _, _, attributes in told(three, host, since) if "leader.new" in attributes]
-        led = {each["name"]: each["leader.new"] for each in changes}
+        led = {change["name"]: change["leader.new"] for change in changes}
         return led.get(first) == "false" and "true" in led.values()
 
     for host in others:
@@ -193,7 +193,7 @@ def test_the_remaining_managers_report_the_new_leader(three: Lab) -> None:
 
     def reached(host: str) -> list[str]:
         changes = [attributes for _, _, attributes in told(three, host, since) if attributes["name"] == first]
-        return [each["reachability.new"] for each in changes if "reachability.new" in each]
+        return [change["reachability.new"] for change in changes if "reachability.new" in change]
 
     until(lambda: [reached(host) for host in others] == [["unreachable"]] * 2, what="who is gone")
     three.start(first)
@@ -208,9 +208,9 @@ def doctor(lab: Lab, host: str) -> tuple[int, dict[str, list[str]]]:
     assert time.monotonic() - began < DOCTOR_S
     assert not done.stderr, done.stderr
     found: dict[str, list[str]] = {}
-    for each in json.loads(done.stdout):
-        if each["Level"] != "ok":
-            found.setdefault(each["About"], []).append(each["What"])
+    for finding in json.loads(done.stdout):
+        if finding["Level"] != "ok":
+            found.setdefault(finding["About"], []).append(finding["What"])
     return done.returncode, found
 
 
@@ -258,5 +258,7 @@ async def test_web_ui_doctor_and_metrics_agree_about_a_node_that_fails_and_retur
         three.start("w1")
         until_settled(three, 4)
     # The earlier tests may have taken a manager down as often.
-    others = [each["Name"] for each in cli(three).http("GET", "/swarm/troubles").value if "flapping/" in each["Key"]]
+    others = [
+        problem["Name"] for problem in cli(three).http("GET", "/swarm/troubles").value if "flapping/" in problem["Key"]
+    ]
     await told_alike(three, {("nodes", name): f"Node {name} is flapping: down " for name in ("w1", *others)})

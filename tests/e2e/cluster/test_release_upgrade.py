@@ -65,7 +65,7 @@ class MixedSwarm:
         until(lambda: settled(self.lab, len(HOSTS), via=via), what=f"a healthy swarm with {host}")
         value = f"{host}-{version}"
         assert label(docker, value)
-        assert {mark(cli(self.lab, each)) for each in MANAGERS} == {value}, "all releases read the write"
+        assert {mark(cli(self.lab, manager)) for manager in MANAGERS} == {value}, "all releases read the write"
         duplicate = {"Name": "web", "TaskTemplate": {"ContainerSpec": {"Image": "busybox"}}}
         refused = docker.http("POST", "/v1.24/services/create", duplicate)
         assert refused.status == 409, f"an error of the leader keeps its kind: {refused.body}"
@@ -139,7 +139,7 @@ def check_mixed(lab: Lab, upgraded: str) -> None:
     missing = {'"Silent":[]', '"Whole":true'}  # the old leader reports which managers it reaches
     with subprocess.Popen(curl, stdout=subprocess.PIPE, text=True) as overview:
         while missing and (line := overview.stdout.readline()):
-            missing = {each for each in missing if each not in line}
+            missing = {path for path in missing if path not in line}
         overview.kill()
     assert not missing
 
@@ -163,7 +163,7 @@ def test_a_swarm_is_upgraded_and_downgraded_under_load(mixed: MixedSwarm) -> Non
             """No task was replaced, connections through earlier relays are still open, and new ones are accepted."""
             assert task_containers(lab) == tasks, cli(lab).ok("service", "ps", "--no-trunc", "web", "proxied")
             connections.extend(stack.enter_context(EchoConnection(lab, *port)) for port in ports)
-            assert [each.ping() for each in connections] == ["ping"] * len(connections)
+            assert [connection.ping() for connection in connections] == ["ping"] * len(connections)
 
         check_relays()
         shell = Shell(cli(lab), "old")
@@ -208,7 +208,7 @@ def restart(lab: Lab, *hosts: str, program: Sequence[str] = ()) -> None:
 
 
 def containers(lab: Lab) -> set[str]:
-    return {each for host in PAIR for each in cli(lab, host).ok("ps", "-q").split()}
+    return {container_id for host in PAIR for container_id in cli(lab, host).ok("ps", "-q").split()}
 
 
 def lease_end(lab: Lab, host: str) -> float:
@@ -279,12 +279,14 @@ def test_the_state_of_labels_is_migrated(pair: MixedSwarm) -> None:
         query = f'/v1.44/tasks?filters={{"service":["{service}"],"desired-state":["running"]}}'
         response = docker.http("GET", query)
         return (
-            [each for each in response.value if each["Status"]["State"] == "running"] if response.status == 200 else []
+            [problem for problem in response.value if problem["Status"]["State"] == "running"]
+            if response.status == 200
+            else []
         )
 
     def await_versions(*expected: int) -> None:
         def versions() -> list[int]:
-            return sorted(int(each["Spec"]["ContainerSpec"]["Env"][0][2:]) for each in running("web"))
+            return sorted(int(task["Spec"]["ContainerSpec"]["Env"][0][2:]) for task in running("web"))
 
         until(lambda: versions() == list(expected), what=f"the versions {expected}")
 

@@ -40,7 +40,7 @@ def run_everywhere(lab: Lab, *hosts: str) -> dict[str, list[str]]:
 
 
 def doctor(lab: Lab, host: str) -> str:
-    return "\n".join(each["What"] for each in json.loads(lab.run(host, SHOALD, "doctor", "--json").stdout))
+    return "\n".join(finding["What"] for finding in json.loads(lab.run(host, SHOALD, "doctor", "--json").stdout))
 
 
 def assert_majority_survives(lab: Lab, before: dict[str, list[str]]) -> None:

@@ -89,7 +89,7 @@ def listening(lab: Lab, host: str) -> list[str]:
     """`address:port` of the TCP sockets that the host listens on, IPv4 and IPv6."""
     lines = lab.run(host, "cat", "/proc/net/tcp", "/proc/net/tcp6").stdout.splitlines()
     found = [line.split()[1] for line in lines if len(line.split()) > 3 and line.split()[3] == "0A"]
-    return [f"{each.split(':')[0]}:{int(each.split(':')[1], 16)}" for each in found]
+    return [f"{listener.split(':')[0]}:{int(listener.split(':')[1], 16)}" for listener in found]
 
 
 @pytest.mark.promise(
@@ -106,7 +106,7 @@ def test_swarm_init_and_leave(lab: Lab, one: Docker) -> None:
     assert (len(node_id), json.dumps(node_id).encode()) == (25, answer.body.strip())
     (node,) = get(one, "/nodes")
     assert (node["ID"], node["ManagerStatus"]["Addr"]) == (node_id, f"{FIRST}:2377")
-    assert any(each.endswith(":2377") for each in listening(lab, "m1"))
+    assert any(listener.endswith(":2377") for listener in listening(lab, "m1"))
     again = init(one)
     assert (again.status, "already part of a swarm" in again.message) == (406, True)
     refused = post(one, "/swarm/leave")
@@ -135,7 +135,7 @@ def test_listen_and_advertise_addresses_of_a_manager(
     assert answer.status == 200, answer.body
     assert get(one, "/nodes/self")["ManagerStatus"]["Addr"] == addr
     port = listen.rpartition(":")[2] if ":" in listen else "2377"
-    bound = next(each for each in listening(lab, "m1") if each.endswith(f":{port}"))
+    bound = next(listener for listener in listening(lab, "m1") if listener.endswith(f":{port}"))
     # The kernel writes 10.99.0.11 with its bytes turned around (as IPv4, or mapped into IPv6).
     assert bound.rpartition(":")[0].endswith("0B00630A" if not listen.startswith("0.0.0.0") else "00000000")
 
@@ -228,7 +228,7 @@ def test_the_protocol_of_an_external_ca_is_checked(one: Docker) -> None:
 def test_a_port_that_is_taken_leaves_no_swarm(lab: Lab, one: Docker) -> None:
     holder = lab.run("m1", "sh", "-c", "busybox nc -l -p 2399 >/dev/null 2>&1 & echo $!").stdout.strip()
     try:
-        until(lambda: any(each.endswith(":2399") for each in listening(lab, "m1")), what="the listener")
+        until(lambda: any(listener.endswith(":2399") for listener in listening(lab, "m1")), what="the listener")
         answer = init(one, ListenAddr="0.0.0.0:2399")
         assert (answer.status, "2399" in answer.message) == (500, True)
         assert state(one) == "inactive"
@@ -258,7 +258,7 @@ def test_a_node_joins(one: Docker, two: Docker, role: str, listen: str, advertis
     assert (done.status, done.body, done.headers["content-length"]) == (200, b"", "0")
     again = join(two, tokens(one)[role])
     assert (again.status, "already part of a swarm" in again.message) == (406, True)
-    node = next(each for each in get(one, "/nodes") if "Leader" not in each.get("ManagerStatus", {}))
+    node = next(node for node in get(one, "/nodes") if "Leader" not in node.get("ManagerStatus", {}))
     assert node["Spec"]["Role"] == role.lower()
     if role == "Manager":
         assert node["ManagerStatus"]["Addr"] == addr
@@ -272,7 +272,7 @@ def test_a_join_that_fails_half_way_leaves_a_record_that_can_be_removed(lab: Lab
     assert init(one).status == 200
     holder = lab.run("m2", "sh", "-c", "busybox nc -l -p 2399 >/dev/null 2>&1 & echo $!").stdout.strip()
     try:
-        until(lambda: any(each.endswith(":2399") for each in listening(lab, "m2")), what="the listener")
+        until(lambda: any(listener.endswith(":2399") for listener in listening(lab, "m2")), what="the listener")
         failed = join(two, tokens(one)["Manager"], ListenAddr="0.0.0.0:2399")
         assert (failed.status, "2399" in failed.message, state(two)) == (500, True, "inactive")
     finally:
@@ -384,10 +384,10 @@ def test_without_a_majority_requests_fail_until_a_new_cluster_is_forced(lab: Lab
     # The other one comes back, and is a worker now.
     until(lambda: two.http("GET", "/v1.24/nodes").status == 406, what="the old manager to be a worker")
     rows = get(one, "/nodes")
-    until(lambda: {each["Status"]["State"] for each in get(one, "/nodes")} == {"ready"}, what="both ready")
-    assert sorted(each["Spec"]["Role"] for each in rows) == ["manager", "worker"]
+    until(lambda: {node["Status"]["State"] for node in get(one, "/nodes")} == {"ready"}, what="both ready")
+    assert sorted(row["Spec"]["Role"] for row in rows) == ["manager", "worker"]
 
 
 def _reachable(docker: Docker) -> list[str]:
     nodes = get(docker, "/nodes")
-    return [each["ID"] for each in nodes if each.get("ManagerStatus", {}).get("Reachability") == "reachable"]
+    return [node["ID"] for node in nodes if node.get("ManagerStatus", {}).get("Reachability") == "reachable"]

@@ -87,7 +87,7 @@ def test_writes_of_records_fail_on_nodes(one_of: int) -> None:
         told = {task["Status"]["ContainerStatus"]["ContainerID"] for task in services.running("web", 6)}
 
         def run() -> set[str]:
-            return {each for host in lab.state().hosts for each in containers_of(services, "web", host)}
+            return {container for host in lab.state().hosts for container in containers_of(services, "web", host)}
 
         until(lambda: run() == told, what="the containers of the tasks, and no others")
         docker.ok("service", "rm", "web")

@@ -122,8 +122,8 @@ def _dependencies(manager: sdk.DockerClient) -> tuple[dict[str, str], dict[str, 
     manager.secrets.get("other").remove()
     assert manager.configs.create(name="other", data=b"x").name == "other"
     manager.configs.get("other").remove()
-    assert [each["ID"] for each in manager.api.secrets({"label": "a=b"})] == [secret["ID"]]
-    assert [each["ID"] for each in manager.api.configs({"label": "a=b"})] == [config["ID"]]
+    assert [secret["ID"] for secret in manager.api.secrets({"label": "a=b"})] == [secret["ID"]]
+    assert [config["ID"] for config in manager.api.configs({"label": "a=b"})] == [config["ID"]]
     assert "Data" not in manager.api.inspect_secret(secret["ID"])["Spec"]
     assert manager.api.inspect_config("conf")["Spec"]["Data"] == "b3Blbg=="
     for call in (manager.api.remove_secret, manager.api.remove_config, manager.secrets.get, manager.configs.get):
@@ -167,7 +167,7 @@ def _services(manager: sdk.DockerClient, secret: dict[str, str], config: dict[st
     wanted = {"service": "web", "desired-state": "running"}  # others may go at any time
     task = until(lambda: next(iter(manager.api.tasks(wanted)), None), what="the updated task")
     assert manager.api.inspect_task(task["ID"])["ServiceID"] == service.id
-    assert [each["ID"] for each in manager.api.services({"name": "web"})] == [service.id]
+    assert [service["ID"] for service in manager.api.services({"name": "web"})] == [service.id]
     assert service.remove() is True
     other = manager.api.create_service(template, name="other")
     assert manager.api.remove_service(other["ID"]) is True

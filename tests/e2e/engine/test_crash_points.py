@@ -24,7 +24,7 @@ from tests.support.waiting import until
 LONG = bool(os.environ.get("SHOAL_LONG"))
 NEAR_ANOTHER = {"records.image_holds.before", "monitor.forked", "removal.volumes", "netns.removed"}
 """What they leave is what a neighbour leaves, too."""
-POINTS = ALL if LONG else [each for each in ALL if each not in NEAR_ANOTHER and not each.endswith(".after")]
+POINTS = ALL if LONG else [point for point in ALL if point not in NEAR_ANOTHER and not point.endswith(".after")]
 TIMES = (1, 2, 3, 4) if LONG else (1,)
 
 

@@ -58,12 +58,12 @@ def test_the_engine_recovers_from_crashes_at_random_moments(crashing: Lab) -> No
 
 def _clean_up(docker: Docker) -> None:
     """Everything can be removed by the API alone."""
-    for each in docker.http("GET", "/v1.24/containers/json?all=1").value:
-        assert docker.http("DELETE", f"/v1.24/containers/{each['Id']}?force=1&v=1").status == 204
-    for each in docker.http("GET", "/v1.24/volumes").value["Volumes"]:
-        answer = docker.http("DELETE", f"/v1.24/volumes/{each['Name']}")
+    for container in docker.http("GET", "/v1.24/containers/json?all=1").value:
+        assert docker.http("DELETE", f"/v1.24/containers/{container['Id']}?force=1&v=1").status == 204
+    for volume in docker.http("GET", "/v1.24/volumes").value["Volumes"]:
+        answer = docker.http("DELETE", f"/v1.24/volumes/{volume['Name']}")
         assert answer.status == 204, answer.body
-    for each in docker.http("GET", '/v1.24/networks?filters={"type":["custom"]}').value:
-        assert docker.http("DELETE", f"/v1.24/networks/{each['Id']}").status == 204
+    for network in docker.http("GET", '/v1.24/networks?filters={"type":["custom"]}').value:
+        assert docker.http("DELETE", f"/v1.24/networks/{network['Id']}").status == 204
     answer = docker.http("DELETE", "/v1.24/images/busybox?force=0")
     assert answer.status == 200, answer.body

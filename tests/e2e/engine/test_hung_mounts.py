@@ -51,13 +51,13 @@ def test_a_hung_mount_blocks_no_other_container(host):
         mounts = [f"{NAS}/sub:/n"] * 5 + [f"volume{number}:/n" for number in range(3)]
         for number in range(3):
             create_bind_volume(docker, f"volume{number}")
-        runs = [blocked.enter_context(docker.start("run", "-d", "-v", each, "busybox", "true")) for each in mounts]
+        runs = [blocked.enter_context(docker.start("run", "-d", "-v", mount, "busybox", "true")) for mount in mounts]
         runs.append(blocked.enter_context(docker.start("cp", "copied:/etc/passwd", "-")))
         bind = {"Mounts": [{"Type": "bind", "Source": f"{NAS}/task", "Target": "/n"}]}
         Swarm(host).create(spec("stuck", container=bind, Mode={"Replicated": {"Replicas": 8}}))
 
         def stalled():
-            return {each["Path"] for each in docker.http("GET", "/debug/stalled-paths").value}
+            return {path["Path"] for path in docker.http("GET", "/debug/stalled-paths").value}
 
         expected = {f"{NAS}/{name}" for name in ("sub", "task", "copied")}
         expected |= {f"{NAS}/volume{number} (volume volume{number})" for number in range(3)}
@@ -71,7 +71,7 @@ def test_a_hung_mount_blocks_no_other_container(host):
         assert f"the file system at {NAS}/sub has not responded" in findings
 
         host.stop("m1", timeout_s=PROMPT_S)
-        assert all(each.wait(PROMPT_S) != 0 for each in runs)
+        assert all(run.wait(PROMPT_S) != 0 for run in runs)
 
     host.start("m1")
     error = docker.bad("run", "--rm", "-v", f"{NAS}:/n", "busybox", "true").err

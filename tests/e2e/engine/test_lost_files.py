@@ -59,25 +59,31 @@ def host() -> Iterator[Lab]:
 def told(docker: Docker) -> dict[str, Any]:
     """All that a user counts on."""
     containers = {
-        each["Names"][0]: docker.http("GET", f"/v1.24/containers/{each['Id']}/json").value
-        for each in docker.http("GET", "/v1.24/containers/json?all=1").value
+        container["Names"][0]: docker.http("GET", f"/v1.24/containers/{container['Id']}/json").value
+        for container in docker.http("GET", "/v1.24/containers/json?all=1").value
     }
     return {
         "containers": {
             name: (
-                *(each["Id"], each["State"]["Pid"], each["State"]["ExitCode"], each["Config"]["Labels"], each["Image"]),
-                *(each["HostConfig"]["RestartPolicy"], each["NetworkSettings"]["Ports"], each["Mounts"]),
-                {key: value["IPAddress"] for key, value in each["NetworkSettings"]["Networks"].items()},
+                *(
+                    container["Id"],
+                    container["State"]["Pid"],
+                    container["State"]["ExitCode"],
+                    container["Config"]["Labels"],
+                    container["Image"],
+                ),
+                *(container["HostConfig"]["RestartPolicy"], container["NetworkSettings"]["Ports"], container["Mounts"]),
+                {key: value["IPAddress"] for key, value in container["NetworkSettings"]["Networks"].items()},
             )
-            for name, each in containers.items()
+            for name, container in containers.items()
         },
-        "volumes": {each["Name"] for each in docker.http("GET", "/v1.24/volumes").value["Volumes"]},
-        "networks": {each["Name"]: each["Id"] for each in docker.http("GET", "/v1.24/networks").value},
+        "volumes": {volume["Name"] for volume in docker.http("GET", "/v1.24/volumes").value["Volumes"]},
+        "networks": {network["Name"]: network["Id"] for network in docker.http("GET", "/v1.24/networks").value},
         "images": {
-            each["Id"]: sorted(each["RepoTags"] or ()) for each in docker.http("GET", "/v1.24/images/json").value
+            image["Id"]: sorted(image["RepoTags"] or ()) for image in docker.http("GET", "/v1.24/images/json").value
         },
         "data": docker.ok("exec", "web", "cat", "/data/file"),
-        "changed": {each["Path"] for each in docker.http("GET", "/v1.24/containers/ended/changes").value},
+        "changed": {path["Path"] for path in docker.http("GET", "/v1.24/containers/ended/changes").value},
     }
 
 
@@ -124,7 +130,7 @@ def test_the_engine_starts_after_the_loss_of_any_file(host: Lab) -> None:
     until that blob is back."""
     docker = Docker(host.socket("m1"))
     before = told(docker)
-    theirs = " ".join(f"-not -path '*/{each}/*'" for each in ("merged", "upper", "_data", "diff"))
+    theirs = " ".join(f"-not -path '*/{directory}/*'" for directory in ("merged", "upper", "_data", "diff"))
     wrong = []
     for file in host.run("m1", "sh", "-c", f"find {DATA} -type f {theirs}").stdout.splitlines():
         for harm in HARM:

@@ -96,7 +96,7 @@ def test_networks_work_with_more_descriptors_than_select_allows(node):
 
         found = libraries_with_select(daemon_pid(node))
         assert any(name.startswith("libc") for name in found)
-        unreviewed = [name for name in found if not any(re.fullmatch(each, name) for each in SELECT_USERS)]
+        unreviewed = [name for name in found if not any(re.fullmatch(user, name) for user in SELECT_USERS)]
         assert unreviewed == []
 
         # The host's long-lived context and new ones both move to the next helper process.

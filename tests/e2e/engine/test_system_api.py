@@ -67,7 +67,7 @@ def test_response_of_the_info_endpoint(docker: Docker) -> None:
     # The lab's engine has no labels of its own; the list is there, and test_labels fills it.
     assert info["Labels"] == []
     assert_fields(info | {"Labels": ["a=b"]}, INFO)
-    counts = [info[f"Containers{each}"] for each in ("Running", "Paused", "Stopped")]
+    counts = [info[f"Containers{state}"] for state in ("Running", "Paused", "Stopped")]
     assert counts == [1, 1, 1]
     assert info["Containers"] == sum(counts)
     assert all(type(pair) is list and len(pair) == 2 for pair in info["DriverStatus"])

@@ -43,11 +43,11 @@ def member(name: str, kind: bytes = tarfile.REGTYPE, **fields: object) -> tarfil
 def tar(*members: tarfile.TarInfo | tuple[str, bytes]) -> bytes:
     buffer = io.BytesIO()
     with tarfile.open(fileobj=buffer, mode="w", format=tarfile.PAX_FORMAT) as archive:
-        for each in members:
-            if isinstance(each, tuple):
-                archive.addfile(member(each[0], size=len(each[1])), io.BytesIO(each[1]))
+        for entry in members:
+            if isinstance(entry, tuple):
+                archive.addfile(member(entry[0], size=len(entry[1])), io.BytesIO(entry[1]))
             else:
-                archive.addfile(each)
+                archive.addfile(entry)
     return buffer.getvalue()
 
 

@@ -200,7 +200,7 @@ def test_volume_list_filters(docker: Docker) -> None:
     def names(filters: dict[str, list[str]]) -> list[str]:
         answer = docker.http("GET", "/v1.24/volumes?filters=" + json.dumps(filters, separators=(",", ":")))
         assert answer.status == 200, answer.body
-        return [each["Name"] for each in answer.value["Volumes"]]
+        return [volume["Name"] for volume in answer.value["Volumes"]]
 
     assert names({}) == ["alpha", "beta"]
     assert names({"name": ["lph"]}) == ["alpha"]

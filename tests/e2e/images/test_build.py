@@ -278,7 +278,7 @@ def _repository(bare: Path, work: Path) -> None:
 
     def git(*args: str) -> None:
         settings = ("user.name=t", "user.email=t@example.com", "init.defaultBranch=main", "protocol.file.allow=always")
-        flags = (word for each in settings for word in ("-c", each))
+        flags = (word for setting in settings for word in ("-c", setting))
         subprocess.run(["git", *flags, *args], cwd=work, check=True, capture_output=True, env=base_environment())
 
     def publish(path: Path) -> None:

@@ -63,8 +63,8 @@ def test_one_certificate_for_a_service_is_issued_and_renewed_before_it_expires(t
     old, new = map(x509.load_der_x509_certificate, (first, second))
     assert timedelta(seconds=15) <= new.not_valid_before_utc - old.not_valid_before_utc < timedelta(seconds=24)
     assert new.public_key() != old.public_key()
-    for each in (old, new):
-        names = each.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
+    for certificate in (old, new):
+        names = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
         assert sorted(names.get_values_for_type(x509.DNSName)) == list(hosts)
 
 

@@ -56,7 +56,7 @@ def start_client(lab: Lab, host: str, name: str = "cli") -> tuple[str, int]:
 
 
 def peers(lab: Lab, host: str) -> dict[str, dict[str, Any]]:
-    names = {each.address: each.name for each in lab.state().hosts.values()}
+    names = {host.address: host.name for host in lab.state().hosts.values()}
     return {names[peer["Addr"]]: peer for peer in cli(lab, host).http("GET", "/debug/node").value["Peers"]}
 
 
@@ -291,7 +291,7 @@ def test_overlays_follow_the_path_mtu() -> None:
 
         def mtus() -> set[str]:
             places = (("m1", container), ("w1", server))
-            return {cli(lab, host).ok("exec", each, "cat", "/sys/class/net/eth0/mtu") for host, each in places}
+            return {cli(lab, host).ok("exec", place, "cat", "/sys/class/net/eth0/mtu") for host, place in places}
 
         until(lambda: mtus() == {"1350"}, what="the MTU of the running containers to change")
         (address,) = addresses(lab, "web").values()

@@ -62,11 +62,11 @@ def httpd(lab: Lab, name: str, *options: str) -> None:
 
 def update(lab: Lab, name: str, *options: str) -> None:
     """Waits until the update has replaced all tasks."""
-    before = {each for ids in containers(lab, name, NODES).values() for each in ids}
+    before = {container_id for ids in containers(lab, name, NODES).values() for container_id in ids}
     Today(lab.socket("m1")).ok("service", "update", "--detach", "--update-order=start-first", *options, name)
 
     def replaced() -> bool:
-        now = {each for ids in containers(lab, name, NODES).values() for each in ids}
+        now = {container_id for ids in containers(lab, name, NODES).values() for container_id in ids}
         return len(now) == len(before) and not now & before
 
     until(replaced, what=f"new tasks of {name}", interval_s=0.2)
@@ -78,7 +78,7 @@ def test_every_node_serves_https_through_a_rolling_update(lab: Lab) -> None:
     for node in NODES:
         wait_served(lab, node, "shop.test", roots)
         assert get(lab, node, "shop.test", path="/a?b").location == "https://shop.test/a?b"
-    tasks = {each for ids in containers(lab, "shop", NODES).values() for each in ids}
+    tasks = {container_id for ids in containers(lab, "shop", NODES).values() for container_id in ids}
     until(lambda: {get(lab, "w1", "shop.test", roots).body for _ in tasks} == tasks, what="both tasks")
     with no_failed_request(lab, NODES, "shop.test", roots):
         update(lab, "shop", "--force")
@@ -131,8 +131,8 @@ def test_protected_routes_and_their_log(lab: Lab) -> None:
 
     def last_requests() -> list[tuple[str, str, int, str]]:
         lines = shoald(lab, "http", "logs", "--tail=2", "--json").splitlines()
-        found = ((each["Node"], each["Request"]) for each in map(json.loads, lines))
-        return [(node, each["Path"], each["Status"], each["Task"][:7]) for node, each in found]
+        found = ((entry["Node"], entry["Request"]) for entry in map(json.loads, lines))
+        return [(node, entry["Path"], entry["Status"], entry["Task"][:7]) for node, entry in found]
 
     until(lambda: last_requests() == [(node, "/b", 200, "shop.1.") for node in NODES], what="the log")
     lines = shoald(lab, "logs", "--access", "shop", "--since=10m", "--grep=/b 200").splitlines()
@@ -173,7 +173,7 @@ def test_services_on_different_networks_do_not_reach_each_other(lab: Lab) -> Non
         for node, (container,) in containers(lab, name, NODES).items():
             pid = cli(lab, node).state(container)["Pid"]
             shown = lab.run(node, "nsenter", "-t", str(pid), "-n", "ip", "-j", "-4", "addr").stdout
-            addresses = [each["local"] for link in json.loads(shown)[1:] for each in link["addr_info"]]
+            addresses = [address["local"] for link in json.loads(shown)[1:] for address in link["addr_info"]]
             tasks.append((name, node, pid, addresses))
     reached = {
         (name, other)
@@ -272,7 +272,7 @@ def test_settings_status_doctor_and_metrics(lab: Lab) -> None:
     wait_served(lab, "w1", "shop.test")
     expected = ('shoal_proxy_requests_total{node="w1"', 'shoal_proxy_route_info{host="shop.test",path="/"')
     until(
-        lambda: all(each in fetch(lab, "m1", "http://127.0.0.1:9323/metrics") for each in expected),
+        lambda: all(text in fetch(lab, "m1", "http://127.0.0.1:9323/metrics") for text in expected),
         what="metrics",
     )
     shoald(lab, "http", "set", "--http-port=8000", "--constraint=node.role==manager")

@@ -159,7 +159,7 @@ def test_everything_of_a_network_is_shown(docker: Docker) -> None:
 
     listed = docker.http("GET", "/v1.24/networks")
     assert_fields(listed.value, LISTED)
-    (same,) = [each for each in listed.value if each["Name"] == "full"]
+    (same,) = [network for network in listed.value if network["Name"] == "full"]
     assert same["Containers"][identity]["IPv4Address"] == member["IPv4Address"]
 
 
@@ -293,7 +293,7 @@ def test_network_list_filters(docker: Docker) -> None:
     def names(filters: dict[str, Any]) -> list[str]:
         answer = docker.http("GET", "/v1.24/networks?filters=" + json.dumps(filters, separators=(",", ":")))
         assert answer.status == 200, answer.body
-        return sorted(each["Name"] for each in answer.value)
+        return sorted(network["Name"] for network in answer.value)
 
     assert names({"driver": ["bridge"]}) == ["blue", "bridge", "green"]
     assert names({"driver": ["null"]}) == ["none"]

@@ -61,7 +61,7 @@ def test_containers_of_all_hosts_find_and_reach_each_other_by_ipv6(swarm_lab: La
     (shown,) = json.loads(m1.ok("network", "inspect", "six"))
     assert shown["EnableIPv6"] is True
     assert shown["IPAM"]["Config"][1] == {"Subnet": "fd00:77::/64", "Gateway": "fd00:77::1"}
-    assert [each["IPv6Address"] for each in shown["Containers"].values()] == [f"{own.address}/64"]
+    assert [container["IPv6Address"] for container in shown["Containers"].values()] == [f"{own.address}/64"]
     reports = [check(swarm_lab, host) for host in ("m1", "w1", "w2")]
     assert [(report["Repairs"], report["Failures"]) for report in reports] == [([], [])] * 3
     m1.ok("rm", "-f", "own")

@@ -104,7 +104,7 @@ def test_an_unreachable_node_stays_out_after_an_update_and_a_daemon_restart(lab:
             began_s = time.monotonic()
             restart_daemon(lab, "m1")
             client.wait_asked("shop", 20)
-            assert not [each for each in client.responses if each.began_s > began_s and not each.body]
+            assert not [response for response in client.responses if response.began_s > began_s and not response.body]
             assert f"{lab.host('w2').address} has stopped responding" in doctor(lab, "m1")
 
 

@@ -107,9 +107,9 @@ def no_failed_request(lab):
     try:
         yield
     finally:
-        results = [each.result() for each in loads]
-    assert [each["bad"] for each in results] == [[], []]
-    assert all(each["good"] for each in results)
+        results = [future.result() for future in loads]
+    assert [result["bad"] for result in results] == [[], []]
+    assert all(result["good"] for result in results)
 
 
 def test_wireguard_stays_off_if_a_node_cannot_use_it(lab):
@@ -131,8 +131,8 @@ def test_enabling_wireguard_fails_no_request_and_encrypts_the_traffic(lab):
     assert not accepts_plain_vxlan(lab)
     assert in_client(lab, "m1", "cat /sys/class/net/eth0/mtu") == "1370"
     key = (hosts.host_lib(lab.name, "w1") / "shoal/wireguard.key").read_bytes().strip()
-    managers_files = (each for each in hosts.host_lib(lab.name, "m1").glob("shoal/swarm/**/*") if each.is_file())
-    assert not any(key in each.read_bytes() for each in [*managers_files, lab.log("w1")])
+    managers_files = (path for path in hosts.host_lib(lab.name, "m1").glob("shoal/swarm/**/*") if path.is_file())
+    assert not any(key in path.read_bytes() for path in [*managers_files, lab.log("w1")])
 
 
 def test_wireguard_outlives_the_daemon_and_its_rules_are_repaired(lab):
@@ -165,7 +165,7 @@ def test_a_worker_behind_nat_is_relayed_and_loses_access_when_it_is_removed(lab)
     assert "w2 is behind NAT, so it cannot be a manager" in refused.err
 
     def peers():
-        return "".join(lab.run(each, str(WIREGUARD_TOOLS / "wg"), "show", "shoal-wg").stdout for each in ("m1", "w1"))
+        return "".join(lab.run(host, str(WIREGUARD_TOOLS / "wg"), "show", "shoal-wg").stdout for host in ("m1", "w1"))
 
     assert peers().count(f"{behind['Address']}/32") == 2
     assert "lose their overlay networks: w2" in wireguard(lab, "off", status=1)

@@ -33,7 +33,7 @@ def test_reboots_of_the_relay_fail_no_request_whether_or_not_it_leads():
             swarm.wait_ready(lab, 5)
             result = load.result()
             assert result["good"]
-            failed += [(leads, each) for each in result["bad"]]
+            failed += [(leads, failure) for failure in result["bad"]]
             led.add(leads)
         assert not failed, failed
 

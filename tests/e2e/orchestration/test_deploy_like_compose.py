@@ -198,7 +198,11 @@ def test_loopback_ports_and_the_network_of_the_host(lab: Lab, tmp_path: Path) ->
         """From `web` over the ingress network, which all stacks share."""
         (task,) = lab.docker("m1", "service", "ps", "-q", f"net_{service}").split()
         attachments = json.loads(lab.docker("m1", "inspect", task))[0]["NetworksAttachments"]
-        (address,) = (each["Addresses"][0] for each in attachments if each["Network"]["Spec"]["Name"] == "ingress")
+        (address,) = (
+            attachment["Addresses"][0]
+            for attachment in attachments
+            if attachment["Network"]["Spec"]["Name"] == "ingress"
+        )
         url = f"{address.partition('/')[0]}:{port}/hostname"
         return "yes" in in_tasks(lab, "net")("web", f"timeout 2 wget -qO- {url} && echo yes; true")
 

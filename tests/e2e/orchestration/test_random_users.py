@@ -98,7 +98,7 @@ class Users:
             del self.wanted[name]
 
     def kill_container(self) -> None:
-        host = self.rng.choice([each for each in HOSTS if each != self.off])
+        host = self.rng.choice([host for host in HOSTS if host != self.off])
         running = ask(self.lab.socket(host), "GET", "/v1.24/containers/json").value
         if running:
             ask(self.lab.socket(host), "POST", f"/v1.24/containers/{self.rng.choice(running)['Id']}/kill")
@@ -122,7 +122,7 @@ class Users:
 
     def ask(self, method: str, path: str, body: Json | None = None) -> Answer | None:
         """Through any manager that has power; None if nobody answered."""
-        manager = self.lab.socket(self.rng.choice([each for each in MANAGERS if each != self.off]))
+        manager = self.lab.socket(self.rng.choice([manager for manager in MANAGERS if manager != self.off]))
         headers = {"Content-Type": "application/json"} if body else {}
         try:
             return ask(manager, method, f"/v1.24{path}", json.dumps(body) if body else None, headers)
@@ -153,8 +153,8 @@ def running(lab: Lab) -> Counter[tuple[str, str]]:
     filters = quote(json.dumps({"label": ["com.docker.swarm.service.name"]}))
     found: Counter[tuple[str, str]] = Counter()
     for host in HOSTS:
-        for each in ask(lab.socket(host), "GET", f"/v1.24/containers/json?filters={filters}").value:
-            found[each["Labels"]["com.docker.swarm.service.name"], each["Labels"].get(EDITION, "")] += 1
+        for container in ask(lab.socket(host), "GET", f"/v1.24/containers/json?filters={filters}").value:
+            found[container["Labels"]["com.docker.swarm.service.name"], container["Labels"].get(EDITION, "")] += 1
     return found
 
 

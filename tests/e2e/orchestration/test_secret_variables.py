@@ -28,5 +28,5 @@ def test_execs_and_health_checks_get_the_value_after_a_restart_without_a_manager
             lambda: json.loads(lab.docker("w1", "inspect", container))[0]["State"]["Health"]["Log"] or None,
             what="a health check of the new daemon",
         )
-        assert {each["ExitCode"] for each in checks} == {0}
+        assert {check["ExitCode"] for check in checks} == {0}
         assert lab.run("w1", "grep", "-rl", "--devices=skip", "planted-3f1a", "/var/lib/shoal").stdout == ""

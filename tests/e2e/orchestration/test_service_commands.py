@@ -54,8 +54,8 @@ class Stack:
 
     def versions(self, service: str) -> list[str]:
         query = f'/v1.44/tasks?filters={{"service":["{service}"],"desired-state":["running"]}}'
-        running = [each for each in self.docker.http("GET", query).value if each["Status"]["State"] == "running"]
-        return sorted(each["Spec"]["ContainerSpec"]["Env"][0] for each in running)
+        running = [task for task in self.docker.http("GET", query).value if task["Status"]["State"] == "running"]
+        return sorted(task["Spec"]["ContainerSpec"]["Env"][0] for task in running)
 
 
 @pytest.fixture

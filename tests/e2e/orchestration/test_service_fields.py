@@ -106,7 +106,7 @@ FIELDS = named(
     "TaskTemplate.LogDriver", "TaskTemplate.LogDriver.Name", "TaskTemplate.LogDriver.Options",
     "TaskTemplate.Resources", "TaskTemplate.Resources.Limits", "TaskTemplate.Resources.Reservations",
 )  # fmt: skip
-FIELDS = [each for each in FIELDS if not each.startswith("services.update.body.TaskTemplate.LogDriver")]
+FIELDS = [field for field in FIELDS if not field.startswith("services.update.body.TaskTemplate.LogDriver")]
 
 
 @pytest.mark.promise(*FIELDS, "services.create.b1", "services.create.b8", "services.create.b10", "services.update.b1",
@@ -196,7 +196,7 @@ def test_a_container_that_does_not_stop_is_killed_after_its_grace(one: Swarm) ->
     def ended_after(task: Json) -> float:
         state = one.until(lambda: stopped(task), "deaf", "the container to be killed")
         assert state["ExitCode"] == 137
-        (now,) = [each for each in one.tasks("deaf") if each["ID"] == task["ID"]]
+        (now,) = [other_task for other_task in one.tasks("deaf") if other_task["ID"] == task["ID"]]
         return seconds(state["FinishedAt"]) - seconds(now["UpdatedAt"])
 
     asked = seconds(one.service("deaf")["UpdatedAt"])
@@ -234,13 +234,13 @@ def test_restart_policies(one: Swarm, by: str) -> None:
         restarting("unforgiven", "exit 1", Condition="any", Delay=6 * tenth, MaxAttempts=1, Window=0),
     ]
     if by == "update":
-        for each in specs:
-            one.create(spec(each["Name"], Mode={"Replicated": {"Replicas": 0}}))
-        for each in specs:
-            one.update(each["Name"], each)
+        for service_spec in specs:
+            one.create(spec(service_spec["Name"], Mode={"Replicated": {"Replicas": 0}}))
+        for service_spec in specs:
+            one.update(service_spec["Name"], service_spec)
     else:
-        for each in specs:
-            one.create(each)
+        for service_spec in specs:
+            one.create(service_spec)
 
     seen: dict[str, set[str]] = {}
 
@@ -402,7 +402,7 @@ def test_service_and_task_list_filters(one: Swarm) -> None:
     one.until(lambda: one.tasks("beta", "complete"), "beta", "a task to end")
 
     def services(**filters: list[str]) -> list[str]:
-        return sorted(each["Spec"]["Name"] for each in one.get("/services", **filters))
+        return sorted(service["Spec"]["Name"] for service in one.get("/services", **filters))
 
     assert services() == ["alpha", "beta"]
     assert services(id=[alpha["ServiceID"]]) == ["alpha"]
@@ -412,7 +412,7 @@ def test_service_and_task_list_filters(one: Swarm) -> None:
 
     def tasks(**filters: list[str]) -> set[str]:
         names = {alpha["ServiceID"]: "alpha", beta["ServiceID"]: "beta"}
-        found = (each["ServiceID"] for each in one.get("/tasks", **filters))
+        found = (task["ServiceID"] for task in one.get("/tasks", **filters))
         return {names[service] for service in found if service in names}  # tasks of earlier tests may still be there
 
     (node,) = one.get("/nodes")
@@ -421,10 +421,10 @@ def test_service_and_task_list_filters(one: Swarm) -> None:
     assert tasks(service=["alpha"]) == tasks(service=[alpha["ServiceID"]]) == {"alpha"}
     assert tasks(node=[node["ID"]]) == tasks(node=[node["Description"]["Hostname"]]) == {"alpha", "beta"}
     assert (tasks(label=["kind=a"]), tasks(label=["both"])) == ({"alpha"}, {"alpha", "beta"})
-    assert [each["ID"] for each in one.get("/tasks", **{"desired-state": ["running"]})] == [alpha["ID"]]
+    assert [task["ID"] for task in one.get("/tasks", **{"desired-state": ["running"]})] == [alpha["ID"]]
     ended = one.get("/tasks", **{"desired-state": ["shutdown"]})
-    assert {each["ServiceID"] for each in ended} == {beta["ServiceID"]}
-    assert all("PID" not in each["Status"]["ContainerStatus"] for each in ended)
+    assert {task["ServiceID"] for task in ended} == {beta["ServiceID"]}
+    assert all("PID" not in task["Status"]["ContainerStatus"] for task in ended)
     assert one.get("/tasks", **{"desired-state": ["accepted"]}) == []
     assert one.call("GET", "/services?filters=nonsense").status == 400
     assert one.call("GET", '/tasks?filters={"wonder":["x"]}'.replace('"', "%22")).status == 400
@@ -434,9 +434,9 @@ ENDPOINT = named("EndpointSpec", "EndpointSpec.Mode", "EndpointSpec.Ports",
                  *(f"EndpointSpec.Ports.{field}" for field in ("Protocol", "PublishedPort", "TargetPort")))  # fmt: skip
 ANY = (str, int, dict, list)
 ATTACHED = {
-    each.removeprefix("tasks.inspect.response."): ANY
-    for each in all_promises()
-    if each.startswith("tasks.inspect.response.NetworksAttachments")
+    promise.removeprefix("tasks.inspect.response."): ANY
+    for promise in all_promises()
+    if promise.startswith("tasks.inspect.response.NetworksAttachments")
 }
 VIRTUAL = ("Endpoint.VirtualIPs[]", "Endpoint.VirtualIPs[].NetworkID", "Endpoint.VirtualIPs[].Addr")
 
@@ -471,14 +471,14 @@ def test_endpoints_and_networks(one: Swarm, by: str) -> None:
     client = spec("client", task={"Networks": [{"Target": f"over-{by}"}]}, Networks=[other])
     robin = spec("robin", EndpointSpec={"Mode": "dnsrr"}, Networks=[f"over-{by}"])
     if by == "create":
-        for each in (published, client, robin):
-            one.create(each)
+        for service_spec in (published, client, robin):
+            one.create(service_spec)
     else:
-        for each in (spec("web", *web), spec("client"), spec("robin")):
-            one.create(each)
-            one.running(each["Name"])
-        for each in (published, client, robin):
-            one.update(each["Name"], each)
+        for service_spec in (spec("web", *web), spec("client"), spec("robin")):
+            one.create(service_spec)
+            one.running(service_spec["Name"])
+        for service_spec in (published, client, robin):
+            one.update(service_spec["Name"], service_spec)
         one.until(lambda: all(one.service(name).get("UpdateStatus", {}).get("State") == "completed"
                               for name in ("web", "client", "robin")), "web", "the updates")  # fmt: skip
     (server,), (asker,), _ = (one.running(name) for name in ("web", "client", "robin"))
@@ -498,7 +498,7 @@ def test_endpoints_and_networks(one: Swarm, by: str) -> None:
     assert one.service("robin")["Endpoint"]["Spec"]["Mode"] == "dnsrr"
     one.until(lambda: fetch(one.lab, "m1", "http://127.0.0.1:8088/passwd").startswith("root:"), "web", "the port")
     one.until(lambda: address in one.inside(asker, "nslookup", "web"), "client", "the service's name")
-    attached = {each["Network"]["ID"] for each in asker["NetworksAttachments"]}
+    attached = {attachment["Network"]["ID"] for attachment in asker["NetworksAttachments"]}
     assert attached == {network}, "the template's networks, not those of the older place"
     assert_fields(server, ATTACHED)
     assert one.get(f"/tasks/{server['ID']}") == server

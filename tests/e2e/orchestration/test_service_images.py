@@ -86,8 +86,8 @@ def test_an_update_follows_a_tag_that_has_moved(api: Swarm) -> None:
         assert done.returncode == 0, done.stderr
 
     def labels() -> set[str]:
-        found = (api.docker.inspect(each) for each in containers(api.lab, "moving", ("m1",))["m1"])
-        return {each["Config"]["Labels"]["lab"] for each in found}
+        found = (api.docker.inspect(container_id) for container_id in containers(api.lab, "moving", ("m1",))["m1"])
+        return {container["Config"]["Labels"]["lab"] for container in found}
 
     body = spec("moving", task={"Placement": {"Constraints": ["node.hostname == m1"]}}, container={
         "Image": f"{REGISTRY}:5000/moving:tag"}, **replicas(2))  # fmt: skip

@@ -22,9 +22,9 @@ def created(today: Today, service: str) -> list[float]:
     """When each run of a job began, in seconds, the first one first. A run goes on elsewhere if its node is lost."""
     found = today.http("GET", f'/v1.44/tasks?filters={{"service":["{service}"]}}').value
     runs: dict[int, str] = {}
-    for each in sorted(found, key=lambda task: str(task["CreatedAt"])):
-        runs.setdefault(each["JobIteration"].get("Index", 0), each["CreatedAt"])
-    return sorted(seconds(each) for each in runs.values())
+    for row in sorted(found, key=lambda task: str(task["CreatedAt"])):
+        runs.setdefault(row["JobIteration"].get("Index", 0), row["CreatedAt"])
+    return sorted(seconds(run) for run in runs.values())
 
 
 def leader_and_other(lab: Lab) -> tuple[str, str]:
@@ -101,8 +101,8 @@ def test_an_update_waits_for_its_promotion_also_under_a_new_leader(swarm_lab: La
     def versions() -> list[str]:
         """Of the running tasks."""
         found = today.http("GET", '/v1.44/tasks?filters={"service":["trial"],"desired-state":["running"]}').value
-        running = [each["Spec"]["ContainerSpec"] for each in found if each["Status"]["State"] == "running"]
-        return sorted("".join(each.get("Env") or ["V=1"]) for each in running)
+        running = [task["Spec"]["ContainerSpec"] for task in found if task["Status"]["State"] == "running"]
+        return sorted("".join(task.get("Env") or ["V=1"]) for task in running)
 
     until(lambda: versions() == ["V=1"] * 3, what="the first version")
     today.ok("service", "update", "--detach", "--env-add", "V=2", "trial")

@@ -35,7 +35,7 @@ def test_every_log_line_names_its_task(swarm_lab: Lab) -> None:
     seen = today.run("service", "logs", "--no-trunc", "web")
     for stream, word in ((seen.out, "one"), (seen.err, "two")):
         found = dict(re.findall(r"^web\.\d\.(\w+)@(\w+) +\| (?:one|two)$", stream, re.MULTILINE))
-        assert found == {each: nodes[task["NodeID"]] for each, task in tasks.items()}, stream
+        assert found == {task_id: nodes[task["NodeID"]] for task_id, task in tasks.items()}, stream
         assert stream.count(word) == 3
     assert re.fullmatch(r"(web\.\d@\w+ +\| one\n){3}", today.run("service", "logs", "--no-task-ids", "web").out)
     assert today.run("service", "logs", "--raw", "web").out == "one\n" * 3
@@ -97,9 +97,9 @@ def open_logs(lab: Lab) -> int:
     """So many log files do the engines read."""
     found = 0
     for host in HOSTS:
-        for each in Path(f"/proc/{lab.host(host).daemon.pid}/fd").iterdir():
+        for path in Path(f"/proc/{lab.host(host).daemon.pid}/fd").iterdir():
             try:
-                found += each.readlink().name.endswith("-json.log")
+                found += path.readlink().name.endswith("-json.log")
             except OSError:  # closed meanwhile
                 continue
     return found

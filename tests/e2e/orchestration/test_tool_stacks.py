@@ -78,10 +78,10 @@ def test_common_swarm_tools_work(tools: Today, swarm_lab: Lab) -> None:
     def agents() -> list[Any]:
         return list(told(swarm_lab, "http://127.0.0.1:9000/"))
 
-    until(lambda: sorted(each["node"] for each in agents()) == sorted(HOSTS), what="Portainer's agents")
+    until(lambda: sorted(agent["node"] for agent in agents()) == sorted(HOSTS), what="Portainer's agents")
     found = agents()
-    assert {each["agents"] for each in found} == {len(HOSTS)}
-    assert any("portainer_portainer_data" in each["volumes"] for each in found)
+    assert {response["agents"] for response in found} == {len(HOSTS)}
+    assert any("portainer_portainer_data" in response["volumes"] for response in found)
 
     # Swarmpit hears of each node, by its agents and from the manager.
     everybody = {"nodes": sorted(HOSTS), "told": sorted(HOSTS)}
@@ -90,8 +90,8 @@ def test_common_swarm_tools_work(tools: Today, swarm_lab: Lab) -> None:
     # Prometheus, behind Caddy, finds all exporters, and these the host and the engine's containers.
     scraped = told(swarm_lab, "http://127.0.0.1:9090/")
     assert scraped["cadvisor"] == [{"cadvisor": 1, "rootfs": True, "volumes": True}] * len(HOSTS)
-    assert sorted(each["node"] for each in scraped["node-exporter"]) == sorted(HOSTS)
-    assert len({each["id"] for each in scraped["node-exporter"]}) == len(HOSTS)
+    assert sorted(response["node"] for response in scraped["node-exporter"]) == sorted(HOSTS)
+    assert len({response["id"] for response in scraped["node-exporter"]}) == len(HOSTS)
 
     # swarm-cronjob starts a job again and again.
     until(lambda: tools.ok("service", "logs", "--raw", "cronjob_date").count("\n") > 0, what="two runs")

@@ -100,11 +100,11 @@ def test_plugin_lifecycle_from_pull_to_removal(single: Lab, docker: Docker) -> N
     pulled = docker.http("POST", f"/v1.24/plugins/pull?name={NAME}")
     assert pulled.status == 200
     assert int(pulled.headers["content-length"]) == len(pulled.body)
-    asked = {each["Name"]: (each["Description"], each["Value"]) for each in pulled.value}
+    asked = {privilege["Name"]: (privilege["Description"], privilege["Value"]) for privilege in pulled.value}
     assert asked["network"] == ("permissions to access a network", ["host"])
     assert asked["device"] == ("host device to access", ["/dev/zero"])
     assert asked["capabilities"] == ("list of additional capabilities required", ["CAP_SYS_ADMIN"])
-    assert {each["Name"] for each in pulled.value} == {"network", "device", "capabilities", "mount"}
+    assert {privilege["Name"] for privilege in pulled.value} == {"network", "device", "capabilities", "mount"}
 
     (listed,) = (answer := docker.http("GET", "/v1.24/plugins")).value
     assert answer.headers["content-type"] == "application/json"

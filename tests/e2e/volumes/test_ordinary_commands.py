@@ -53,7 +53,7 @@ class Operator:
 
     @property
     def other(self):
-        return next(each for each in WORKERS if each != self.node)
+        return next(worker for worker in WORKERS if worker != self.node)
 
     def deploy(self, labels=None):
         self.labels = self.labels if labels is None else labels
@@ -88,7 +88,7 @@ class Operator:
 
     def check_snapshots(self):
         found = json.loads(self.writer.ok("backups", "--json", "--node=m1", *self.repository))
-        assert {each["ID"] for each in found} == set(self.snapshots) - {""}
+        assert {task["ID"] for task in found} == set(self.snapshots) - {""}
 
     def waits(self, reason):
         self.until(lambda: reason in self.docker("service", "ps", "--no-trunc", SERVICE), f"the reason {reason!r}")
@@ -159,7 +159,7 @@ class Operator:
 
     def step_change_the_labels(self):
         kinds = [MOVE, STANDBY, {"shoal.volumes": "stay"}, self.backup, MOVE | self.backup]
-        self.deploy(self.random.choice([each for each in kinds if each != self.labels]))
+        self.deploy(self.random.choice([kind for kind in kinds if kind != self.labels]))
 
     def step_remove_the_labels_and_roll_back(self):
         labels = self.labels

@@ -150,7 +150,7 @@ def test_power_loss_at_every_step_of_a_restore(lab, tmp_path):
         assert only_copy(writer, before) == node
         replaced = point not in ("copy.restored", "copy.installed:1")
         assert [(writer.path(node, name) / "later").exists() for name in writer.volumes] == [not replaced] * 2
-        writer.until(lambda: not any(each.startswith("restore") for each in copies(lab, node)), "a clean-up")
+        writer.until(lambda: not any(copy.startswith("restore") for copy in copies(lab, node)), "a clean-up")
 
 
 def test_a_daemon_that_dies_during_a_freeze_leaves_the_task_running(lab):
@@ -166,8 +166,10 @@ def test_a_daemon_that_dies_during_a_freeze_leaves_the_task_running(lab):
         until(lambda: log.read() or None, what="the task to write again")
     lab.start(source)
     writer.until(lambda: writer.standby()["Time"], "the standby copy")
-    writer.until(lambda: [each["State"] for each in writer.containers(source)] == ["running"], "the container to run")
-    assert [each["ID"] for each in writer.api.running("frozen")] == [task["ID"]]
+    writer.until(
+        lambda: [container["State"] for container in writer.containers(source)] == ["running"], "the container to run"
+    )
+    assert [task["ID"] for task in writer.api.running("frozen")] == [task["ID"]]
 
 
 def test_a_full_disk_on_the_target_does_not_stop_the_task(lab):
@@ -189,6 +191,6 @@ def test_a_full_disk_on_the_target_does_not_stop_the_task(lab):
             writer.until(lambda: not copies(lab, target), "the copy to be removed")
         finally:
             os.spawnvp(os.P_WAIT, "nsenter", [*inside, "umount", directory])
-        assert [each["ID"] for each in writer.api.running("large")] == [task["ID"]]
+        assert [task["ID"] for task in writer.api.running("large")] == [task["ID"]]
     writer.ok("move", "large")
     assert (writer.path(writer.running(target)) / "holes").stat().st_blocks < 100

@@ -61,6 +61,6 @@ def test_the_data_of_release_0_2_0_survives_an_upgrade_and_a_wrong_standby_copy_
 
         writer.ok("backup", "old")
         listed = json.loads(writer.ok("backups", "--json", "old"))
-        assert [each["Files"] for each in listed][-2:] == [-1, 3]
+        assert [snapshot["Files"] for snapshot in listed][-2:] == [-1, 3]
         writer.ok("restore", "--replace", "--snapshot", listed[-2]["ID"], "old")
         assert (writer.path(writer.running()) / "balance").read_text() == "256"

@@ -109,7 +109,7 @@ def test_what_prevents_a_move_is_named_and_the_task_keeps_running(lab):
     writer.api.running("reader")
     docker(lab, "m1", "node", "update", "--availability", "drain", source)
     writer.until(lambda: "service reader also uses volume stuck-a" in writer.problems(), "the reason")
-    assert [each["ID"] for each in writer.api.running("stuck")] == [task["ID"]]
+    assert [task["ID"] for task in writer.api.running("stuck")] == [task["ID"]]
     assert "its volumes are copied first" in docker(lab, "m1", "service", "ps", "--no-trunc", "stuck")
 
     docker(lab, "m1", "service", "update", "-d", "--label-add", "shoal.volumes=move", "--constraint-rm",
@@ -131,7 +131,7 @@ def test_workers_that_do_not_reach_each_other_copy_through_a_manager(lab):
 
 def test_a_move_goes_on_under_a_new_leader(lab):
     leader = next(row["Hostname"] for row in swarm.nodes(lab, "m1") if row["ManagerStatus"] == "Leader")
-    writer = Writer(lab, "orphan", next(each for each in ("m1", "m2") if each != leader))
+    writer = Writer(lab, "orphan", next(host for host in ("m1", "m2") if host != leader))
     source = writer.create(MOVE)
     (writer.path(source) / "large").write_bytes(os.urandom(100 << 20))
     writer.ok("move", "-d", "orphan")
@@ -196,7 +196,9 @@ def test_backups_are_consistent_pruned_restored_and_readable_by_plain_restic(lab
         before = writer.lines(source)
         assert "made snapshot" in writer.ok("backup", "saved")
     snapshots = json.loads(writer.ok("backups", "--json", "saved"))
-    assert [(each["Name"], each["Volumes"]) for each in snapshots] == [("saved.1", ["saved-a", "saved-b"])] * 2
+    assert [(snapshot["Name"], snapshot["Volumes"]) for snapshot in snapshots] == [
+        ("saved.1", ["saved-a", "saved-b"])
+    ] * 2
     assert writer.row()["Backup"]["Snapshot"] == snapshots[-1]["ID"]
     assert copies(lab, source) == []
 
@@ -265,7 +267,7 @@ def test_data_follows_a_stack_through_redeploy_scale_to_zero_and_rollback(lab, t
     (task,) = writer.api.running("kept_db")
     deploy("1")
     writes(second, "1")
-    assert [each["ID"] for each in writer.api.running("kept_db")] == [task["ID"]]
+    assert [task["ID"] for task in writer.api.running("kept_db")] == [task["ID"]]
 
     deploy("2")
     writes(second, "2")

@@ -27,8 +27,8 @@ def test_containers_at_api_1_55(api: Api) -> None:
     api.run(Healthcheck={"Test": ["CMD", "false"], "Interval": 10**7, "Retries": 1})
 
     def health() -> list[tuple[str, bool]]:
-        found = [each["Health"] for each in api.ok("GET", "/containers/json")]
-        return [(each["Status"], each["FailingStreak"] > 1) for each in found]
+        found = [container["Health"] for container in api.ok("GET", "/containers/json")]
+        return [(response["Status"], response["FailingStreak"] > 1) for response in found]
 
     until(lambda: health() == [("unhealthy", True), ("none", False)], what="failed checks")
     assert "Health" not in api.at("1.51").ok("GET", "/containers/json")[0]
@@ -55,7 +55,7 @@ def test_logs_as_json(api: Api) -> None:
     path = f"/containers/{container}/logs"
 
     response = api("GET", path, stdout=1, stderr=1, format="json")
-    lines = {each.pop("Source"): each for each in map(json.loads, response.body.splitlines())}
+    lines = {entry.pop("Source"): entry for entry in map(json.loads, response.body.splitlines())}
     stamp = api("GET", path, stdout=1, timestamps=1).body[8:].split()[0].decode()
     assert response.headers["content-type"] == "application/x-ndjson"
     assert parse_time(lines["stdout"].pop("Timestamp")) == parse_time(stamp)
@@ -151,16 +151,18 @@ def test_platforms_and_attestations(images: Api, tmp_path: Path) -> None:
     Cli(api, tmp_path)("build", platforms, "--provenance=true", "--load", "-t", "three", str(tmp_path / "c"))
 
     def query(*architectures: str) -> str:
-        return "&".join(f'platform={{"os":"linux","architecture":"{each}"}}' for each in architectures)
+        return "&".join(f'platform={{"os":"linux","architecture":"{architecture}"}}' for architecture in architectures)
 
     def architectures() -> list[str]:
         manifests = api.ok("GET", "/images/three/json", manifests=1)["Manifests"]
-        return sorted(each["ImageData"]["Platform"]["architecture"] for each in manifests)
+        return sorted(manifest["ImageData"]["Platform"]["architecture"] for manifest in manifests)
 
     (found,) = api.ok("GET", f"/images/three/attestations?statement=1&{query('s390x')}")
     assert found["PredicateType"] == found["Statement"]["predicateType"]
     assert "s390x" in found["Statement"]["subject"][0]["name"]
-    assert [sorted(each) for each in api.ok("GET", "/images/three/attestations")] == [["Descriptor", "PredicateType"]]
+    assert [sorted(attestation) for attestation in api.ok("GET", "/images/three/attestations")] == [
+        ["Descriptor", "PredicateType"]
+    ]
     assert (
         api.ok("GET", "/images/three/attestations", type="other") == api.ok("GET", "/images/busybox/attestations") == []
     )

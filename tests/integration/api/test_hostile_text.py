@@ -63,8 +63,8 @@ def texts(kind: inspect.Type, path: tuple[str, ...] = ()) -> Iterator[tuple[str,
     """The way to every text in a type; `*` is a map's key, `[]` an item of a list."""
     match kind:
         case inspect.UnionType():
-            for each in kind.types:
-                yield from texts(each, path)
+            for member_type in kind.types:
+                yield from texts(member_type, path)
         case inspect.StructType():
             for field in kind.fields:
                 yield from texts(field.type, (*path, field.encode_name))

@@ -63,7 +63,7 @@ class Site:
             )
 
     def leaks(self, text: str) -> list[str]:
-        return [text[max(0, text.index(each) - 100) :][:200] for each in self.secrets if each in text]
+        return [text[max(0, text.index(secret) - 100) :][:200] for secret in self.secrets if secret in text]
 
 
 def plant(site: Site) -> None:
@@ -120,7 +120,7 @@ def plant(site: Site) -> None:
     api.ok("POST", "/services/create", {"Name": "quoted", "TaskTemplate": quoted})
     until(lambda: f'exec: \\"KEY={PLANTED}' in api("GET", "/tasks").body.decode(), what="a failed start")
     tasks = until(
-        lambda: [each for each in api.ok("GET", "/tasks") if each["Status"]["State"] == "running"] or None,
+        lambda: [task for task in api.ok("GET", "/tasks") if task["Status"]["State"] == "running"] or None,
         what="the task",
     )
     site.task = tasks[0]["ID"]
@@ -158,7 +158,7 @@ def requests(site: Site) -> Iterator[tuple[str, str, dict[str, Any]]]:
         elif route == "GET /containers/{name}/json":
             task = site.admin.ok("GET", f"/tasks/{site.task}")["Status"]["ContainerStatus"]["ContainerID"]
             yield from (
-                (route, f"/containers/{each}/json", {}) for each in ("it", "unstarted", "failed", "quoted", task)
+                (route, f"/containers/{name}/json", {}) for name in ("it", "unstarted", "failed", "quoted", task)
             )
         elif "transfers" not in path and path != "/swarm/picture":  # a stream without an end
             for name in names.get(path.split("/")[1], ["it"]) if "{" in path else [""]:
@@ -167,8 +167,8 @@ def requests(site: Site) -> Iterator[tuple[str, str, dict[str, Any]]]:
 
 def keys(value: Any, path: str = "") -> set[str]:
     if isinstance(value, dict):
-        return {found for key, each in value.items() for found in (f"{path}.{key}", *keys(each, f"{path}.{key}"))}
-    return {found for each in value for found in keys(each, path)} if isinstance(value, list) else set()
+        return {found for key, item in value.items() for found in (f"{path}.{key}", *keys(item, f"{path}.{key}"))}
+    return {found for item in value for found in keys(item, path)} if isinstance(value, list) else set()
 
 
 @pytest.mark.timeout(1800)  # every route at every version, so its duration grows with the load of the machine
@@ -233,7 +233,7 @@ def test_shoal_works_and_so_does_the_swarm_wide_socket(site: Site) -> None:
         assert ("denied" in done.stderr, bool(done.stdout), site.leaks(done.stdout)) == (False, True, []), done
     wide = Api(site.sockets / "swarm.sock", version=NEWEST)
     listed = wide.ok("GET", "/containers/json")
-    assert all("shoal.node" in each["Labels"] for each in listed)
+    assert all("shoal.node" in container["Labels"] for container in listed)
     assert (site.leaks(json.dumps(listed)), wide("POST", "/containers/it/kill").status) == ([], 403)
 
 
@@ -298,7 +298,7 @@ def test_a_certificate_gives_the_role(site: Site) -> None:
     assert admin.run("volume", "create", "new").returncode == 0
     found = site.admin.ok("GET", "/audit", action="volume.create", object="new")["Entries"]
     found += site.admin.ok("GET", "/audit", action="volume.create", user="ann")["Entries"]
-    assert [(each["User"], each["Via"], each["Result"]) for each in found] == [
+    assert [(target["User"], target["Via"], target["Result"]) for target in found] == [
         ("bob", "tls", "ok"),
         ("ann", "tls", "denied"),
     ]
@@ -334,17 +334,17 @@ def test_prometheus_discovers_tasks_services_nodes_and_containers(site: Site, tm
 
     def discovered() -> list[dict[str, str]] | None:
         try:
-            found = [each["discoveredLabels"] for each in Prometheus(site.admin).get("targets")["droppedTargets"]]
+            found = [target["discoveredLabels"] for target in Prometheus(site.admin).get("targets")["droppedTargets"]]
         except subprocess.CalledProcessError:
             return None
-        return found if {each["job"] for each in found} == set(discovery) else None
+        return found if {target["job"] for target in found} == set(discovery) else None
 
     with subprocess.Popen(command, stderr=subprocess.DEVNULL) as process:
         try:
             targets = until(discovered, what="targets of all four jobs")
         finally:
             process.terminate()
-    assert site.task in {each.get("__meta_dockerswarm_task_id") for each in targets}
+    assert site.task in {target.get("__meta_dockerswarm_task_id") for target in targets}
 
 
 @pytest.mark.skipif(shutil.which("micromamba") is None, reason="needs micromamba to fetch Traefik")

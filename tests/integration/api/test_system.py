@@ -120,13 +120,13 @@ def test_response_of_the_events_endpoint(api: Api) -> None:
     assert (died["Actor"]["ID"], attributes["exitCode"], len(attributes["execID"])) == (container, "3", 64)
     api.ok("POST", "/images/prune", filters={"until": ["2001-01-01"]})
     api.ok("POST", "/build/prune", filters={"id": ["nosuch"]})
-    assert [each["Type"] for each in told(api, began, event=["prune"])] == ["image", "builder"]
+    assert [event["Type"] for event in told(api, began, event=["prune"])] == ["image", "builder"]
     everything = told(api, began)
-    assert {each["scope"] for each in everything} == {"local"}
+    assert {event["scope"] for event in everything} == {"local"}
     assert told(api, began, scope=["local"]) == everything
     assert told(api, began, scope=["swarm"]) == []
     assert told(api, began, status=["start"]) == everything  # an unknown filter
-    assert not any("scope" in each for each in told(api.at("1.24"), began))
+    assert not any("scope" in event for event in told(api.at("1.24"), began))
 
 
 @pytest.mark.promise("1.39/misc.auth.status.401")

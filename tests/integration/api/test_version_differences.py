@@ -22,7 +22,7 @@ def test_aliases_are_those_that_were_asked_for(newest: Api) -> None:
         if begun:
             newest.ok("POST", f"/containers/{container}/start")
         found, older = (api.inspect(container) for api in (newest, newest.at("1.44")))
-        seen, before = (each["NetworkSettings"]["Networks"]["own"] for each in (found, older))
+        seen, before = (container["NetworkSettings"]["Networks"]["own"] for container in (found, older))
         assert (seen["Aliases"], before["Aliases"]) == (["a", "host"], ["a", "host", container[:12]])
     plain = newest.run("", host={"NetworkMode": "own"})
     assert newest.inspect(plain)["NetworkSettings"]["Networks"]["own"]["Aliases"] is None
@@ -216,7 +216,9 @@ def test_the_container_list_has_annotations(newest: Api) -> None:
     newest.create("noted", host={"Annotations": {"a": "b"}})
     newest.create("plain")
     listed = {version: newest.at(version).ok("GET", "/containers/json", all=1) for version in (NEWEST, "1.45")}
-    found = {version: [each["HostConfig"].get("Annotations") for each in some] for version, some in listed.items()}
+    found = {
+        version: [container["HostConfig"].get("Annotations") for container in some] for version, some in listed.items()
+    }
     assert found == {NEWEST: [None, {"a": "b"}], "1.45": [None, None]}
 
 
@@ -231,7 +233,7 @@ def test_response_of_the_info_endpoint(newest: Api) -> None:
     info, older = newest.ok("GET", "/info"), newest.at("1.48").ok("GET", "/info")
     assert (info["FirewallBackend"], "FirewallBackend" in older) == ({"Driver": "nftables"}, False)
     assert {name for name in older if name not in info} == {"BridgeNfIptables", "BridgeNfIp6tables"}
-    assert [each["RuncCommit"].keys() for each in (info, older)] == [{"ID"}, {"ID", "Expected"}]
+    assert [response["RuncCommit"].keys() for response in (info, older)] == [{"ID"}, {"ID", "Expected"}]
     gone = {"AllowNondistributableArtifactsCIDRs", "AllowNondistributableArtifactsHostnames"}
     assert gone == older["RegistryConfig"].keys() - info["RegistryConfig"].keys()
     assert not any("bridge-nf" in warning for warning in info["Warnings"])
@@ -274,4 +276,4 @@ def test_the_list_of_containers_has_the_aliases_of_an_inspection(newest: Api) ->
     for version, aliases in (("1.44", ["db", container[:12]]), ("1.45", ["db"])):
         (row,) = newest.at(version).ok("GET", "/containers/json")
         shown = (row, newest.at(version).inspect(container))
-        assert [each["NetworkSettings"]["Networks"]["own"]["Aliases"] for each in shown] == [aliases, aliases]
+        assert [container["NetworkSettings"]["Networks"]["own"]["Aliases"] for container in shown] == [aliases, aliases]

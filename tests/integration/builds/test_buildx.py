@@ -71,8 +71,8 @@ def test_a_build_is_reproducible(images: Api, docker: Cli, home: Path) -> None:
     assert shown["Created"] == "1970-01-12T13:46:40Z"
     base = len(images.ok("GET", "/images/busybox/history"))
     history = images.ok("GET", f"/images/{first}/history")
-    assert {each["Created"] for each in history[:-base]} == {1_000_000}
-    assert 1_000_000 not in {each["Created"] for each in history[-base:]}
+    assert {step["Created"] for step in history[:-base]} == {1_000_000}
+    assert 1_000_000 not in {step["Created"] for step in history[-base:]}
     assert docker(*build).strip() == first
     code, said = docker.told("build", "--build-arg=SOURCE_DATE_EPOCH=noon", str(home / "c"))
     assert (code, "invalid SOURCE_DATE_EPOCH: 'noon'" in said) == (1, True)
@@ -90,7 +90,7 @@ def test_build_for_several_platforms(images: Api, docker: Cli, home: Path) -> No
         made = images.ok("POST", "/containers/create", body, platform=platform)["Id"]
         image = images.inspect(made)["Image"]
         assert images.ok("GET", f"/images/{image}/json")["Architecture"] == architecture
-    assert {each["Image"] for each in images.ok("GET", "/containers/json", all=1)} == {"both"}
+    assert {container["Image"] for container in images.ok("GET", "/containers/json", all=1)} == {"both"}
     assert images("POST", "/containers/create", body, platform="linux/arm64").status == 404
     (home / "c/Dockerfile").write_text("FROM both\nCOPY file /x\n")
     code, said = docker.told("build", "--platform=linux/s390x", "-t", "upon", str(home / "c"))
@@ -116,7 +116,9 @@ def test_images_in_a_directory_of_the_client(images: Api, docker: Cli, home: Pat
         )
         assert code == 0, said
         for platform, name in (("linux_amd64", "amd64"), ("linux_s390x", "s390x")):
-            assert {(home / f"{number}/{platform}/{each}").read_text() for each in (name, "again")} == {"content\n"}
+            assert {(home / f"{number}/{platform}/{reference}").read_text() for reference in (name, "again")} == {
+                "content\n"
+            }
     left = [image for image in images.ok("GET", "/images/json") if not image["RepoTags"]]
     assert len(left) == 2, "the two results"
 
@@ -333,7 +335,11 @@ def test_neighbours_of_a_build_see_nothing_of_its_steps(images: Api, docker: Cli
     )
     try:
         steps = {"label": [BUILD_LABEL]}
-        until(lambda: [each["State"] for each in images.ok("GET", "/containers/json", filters=steps)] == ["running"])
+        until(
+            lambda: (
+                [container["State"] for container in images.ok("GET", "/containers/json", filters=steps)] == ["running"]
+            )
+        )
         step = images.ok("GET", "/containers/json", filters=steps)[0]["Id"]
         assert images.ok("GET", "/containers/json", all=1) == []
         info = images.ok("GET", "/info")

@@ -111,8 +111,8 @@ async def images(host: Host) -> ImageService:
     async def body(image: TestImage) -> AsyncIterator[bytes]:
         yield docker_archive(image)
 
-    for each in (IMAGE, OTHER):
-        await service.load(body(each), lambda _message: None)
+    for built_image in (IMAGE, OTHER):
+        await service.load(body(built_image), lambda _message: None)
     return service
 
 
@@ -235,7 +235,7 @@ async def test_buildx_options_reach_the_build_request(buildx: Buildx) -> None:
         "t", "linux/arm64", {"A": "b,c"}, {"l": "m"}
     )  # fmt: skip
     assert (first.no_cache, first.pull, first.extra_hosts, first.shm_size) == (True, True, ["far:10.0.0.1"], 1 << 20)
-    assert [(each.name, each.soft, each.hard) for each in first.ulimits] == [("nofile", 5, 6)]
+    assert [(ulimit.name, ulimit.soft, ulimit.hard) for ulimit in first.ulimits] == [("nofile", 5, 6)]
     assert (first.network_mode, first.cgroup_parent, first.cache_from) == ("none", "/p", ["user/image:1"])
     assert (second.no_cache, second.no_cache_stages, second.pull) == (False, ["one", "two"], False)
 
@@ -347,8 +347,8 @@ async def test_a_cache_in_a_directory(buildx: Buildx, images: ImageService) -> N
 
     async def read(request: BuildRequest, client: Client) -> None:
         ((directory, digest),) = request.client_caches.items()
-        for each in (IMAGE, OTHER):
-            await images.remove(each.id, force=True, prune=True)
+        for built_image in (IMAGE, OTHER):
+            await images.remove(built_image.id, force=True, prune=True)
         cache = await CacheImporter(registries).from_backend(client.caches(directory), digest)
         found.append(cache and cache.images)
         with pytest.raises(NotFound):
@@ -365,7 +365,7 @@ async def test_a_cache_in_a_directory(buildx: Buildx, images: ImageService) -> N
 
 
 def platforms_of(index: bytes) -> list[tuple[str, str]]:
-    return [(each["platform"]["architecture"], each["digest"]) for each in json.loads(index)["manifests"]]
+    return [(manifest["platform"]["architecture"], manifest["digest"]) for manifest in json.loads(index)["manifests"]]
 
 
 async def test_a_push_of_several_platforms(buildx: Buildx, images: ImageService) -> None:
@@ -421,16 +421,16 @@ async def test_files_of_several_platforms(buildx: Buildx, images: ImageService) 
 def statements_of(index: bytes, document: Callable[[str], bytes]) -> list[tuple[dict[str, Any], dict[str, Any]]]:
     """The image that each manifest of statements is about, as the index names it, and its statement. `document`:
     returns a blob or a manifest by its digest."""
-    manifests = {each["digest"]: each for each in json.loads(index)["manifests"]}
+    manifests = {manifest["digest"]: manifest for manifest in json.loads(index)["manifests"]}
     found = []
-    for each in manifests.values():
-        if each["platform"]["os"] != "unknown":
+    for descriptor in manifests.values():
+        if descriptor["platform"]["os"] != "unknown":
             continue
-        assert each["annotations"]["vnd.docker.reference.type"] == "attestation-manifest"
-        (layer,) = json.loads(document(each["digest"]))["layers"]
+        assert descriptor["annotations"]["vnd.docker.reference.type"] == "attestation-manifest"
+        (layer,) = json.loads(document(descriptor["digest"]))["layers"]
         statement = json.loads(document(layer["digest"]))
         assert layer["annotations"] == {"in-toto.io/predicate-type": statement["predicateType"]}
-        found.append((manifests[each["annotations"]["vnd.docker.reference.digest"]], statement))
+        found.append((manifests[descriptor["annotations"]["vnd.docker.reference.digest"]], statement))
     return found
 
 
@@ -488,7 +488,7 @@ async def test_the_provenance_of_files(buildx: Buildx) -> None:
         assert told["subject"][0]["name"] == "pkg:docker/some/name@3?platform=linux%2Famd64"
     await buildx("build", "--provenance=filename=from.json", "--output=out", ".")
     told = json.loads((buildx.home / "out/from.json").read_text())
-    assert [each["name"] for each in told["subject"]] == ["file", "second", "sub/file"]
+    assert [subject["name"] for subject in told["subject"]] == ["file", "second", "sub/file"]
     assert told["subject"][0]["digest"]["sha256"] == hashlib.sha256(b"content").hexdigest()
 
 

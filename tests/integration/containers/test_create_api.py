@@ -505,7 +505,7 @@ def test_an_exit_during_a_health_check_is_not_a_failed_check(api: Api) -> None:
         api.ok("POST", "/containers/web/kill")
         api.ok("POST", "/containers/web/wait")
         health = api.inspect("web")["State"]["Health"]
-        assert (health["FailingStreak"], {each["ExitCode"] for each in health["Log"]}) == (0, {0}), health
+        assert (health["FailingStreak"], {check["ExitCode"] for check in health["Log"]}) == (0, {0}), health
 
 
 def test_exec_names_the_missing_directory_and_not_the_command_in_it(api: Api) -> None:

@@ -65,11 +65,11 @@ async def test_the_last_of_several_users_unmounts(roots: Rootfs, layer: Path, tm
 
 async def test_removing_more_root_filesystems_than_the_queue_holds(roots: Rootfs, layer: Path, tmp_path: Path) -> None:
     ids = [f"c{number}" for number in range(MAX_BEHIND + 8)]
-    for each in ids:
-        await roots.create(each)
-    await asyncio.gather(*(roots.mount(each, [layer]) for each in ids))
+    for root_id in ids:
+        await roots.create(root_id)
+    await asyncio.gather(*(roots.mount(root_id, [layer]) for root_id in ids))
     async with asyncio.timeout(DEADLINE_S):
-        await asyncio.gather(*(roots.remove(each) for each in ids))
+        await asyncio.gather(*(roots.remove(root_id) for root_id in ids))
         await roots.close()
     assert mounts(tmp_path) == []
     assert list((tmp_path / "lib/containers").iterdir()) == []

@@ -40,7 +40,7 @@ def spoil(data: Path, kind: str, key: str, *, file: str = "engine.db", **fields:
 
 
 def names(api: Api) -> dict[str, str]:
-    return {each["Names"][0]: each["State"] for each in api.ok("GET", "/containers/json", all=1)}
+    return {container["Names"][0]: container["State"] for container in api.ok("GET", "/containers/json", all=1)}
 
 
 def test_the_rest_starts_when_one_record_of_each_kind_is_damaged(tmp_path: Path) -> None:
@@ -65,16 +65,16 @@ def test_the_rest_starts_when_one_record_of_each_kind_is_damaged(tmp_path: Path)
             assert f"key={key!r}" in log
         assert names(api) == {"/bad": "dead", f"/{worse}": "dead", "/good": "created"}
         api.ok("POST", f"/containers/{good}/start")
-        assert {"found", "bridge"} <= {each["Name"] for each in api.ok("GET", "/networks")}
-        assert [each["Name"] for each in api.ok("GET", "/volumes")["Volumes"]] == ["kept"]
+        assert {"found", "bridge"} <= {network["Name"] for network in api.ok("GET", "/networks")}
+        assert [volume["Name"] for volume in api.ok("GET", "/volumes")["Volumes"]] == ["kept"]
 
         # It is listed, says what is wrong with it, and can only be removed, with what it holds.
         assert "can't be read" in api.inspect("bad")["State"]["Error"]
         assert api("POST", "/containers/bad/start").status == 409
         assert api("POST", "/containers/bad/rename", name="other").status == 409
         assert api("DELETE", "/volumes/kept").status == 409
-        for each in ("bad", worse):
-            api.ok("DELETE", f"/containers/{each}")
+        for name in ("bad", worse):
+            api.ok("DELETE", f"/containers/{name}")
         api.ok("DELETE", "/volumes/kept")
         until(lambda: not (data / "containers" / bad).exists(), what="its files to go")
 
@@ -104,7 +104,7 @@ def test_a_plugin_whose_record_is_damaged_keeps_its_files_until_it_is_removed(tm
     with running("--data-root", str(data)) as api:
         for name in ("acme/bad", "acme/good"):
             assert api("POST", "/plugins/create", plugin_archive.archive(), name=name).status == 204
-        found = {each["Name"]: each["Id"] for each in api.ok("GET", "/plugins")}
+        found = {plugin["Name"]: plugin["Id"] for plugin in api.ok("GET", "/plugins")}
         api.ok("POST", "/plugins/acme/bad/enable")
         api.ok("POST", "/plugins/acme/bad/disable")
     damage(data, "plugins", found["acme/bad"], file="plugins/plugins.db", overrides=5)
@@ -112,7 +112,7 @@ def test_a_plugin_whose_record_is_damaged_keeps_its_files_until_it_is_removed(tm
     assert home.exists()
 
     with running("--data-root", str(data)) as api:
-        assert {each["Name"]: each["Id"] for each in api.ok("GET", "/plugins")} == found
+        assert {plugin["Name"]: plugin["Id"] for plugin in api.ok("GET", "/plugins")} == found
         api.ok("POST", "/plugins/acme/good/enable")
         assert home.exists()
         api.ok("DELETE", "/plugins/acme/bad")

@@ -124,11 +124,13 @@ def test_a_compose_project_keeps_working_after_the_import(images: Api, tmp_path:
 
     containers = images.ok("GET", "/containers/json", all=1)
     names = ["/a-peer", "/shop-db-1", "/shop-web-1"]
-    assert sorted((each["Names"][0], each["State"]) for each in containers) == [(name, "created") for name in names]
+    assert sorted((container["Names"][0], container["State"]) for container in containers) == [
+        (name, "created") for name in names
+    ]
     compose = project(images, tmp_path)
     compose("up", "-d")
-    ids = {each["Id"] for each in containers if each["Names"] != ["/a-peer"]}
-    assert {each["Id"] for each in images.ok("GET", "/containers/json")} == ids, "the same, and not made anew"
+    ids = {container["Id"] for container in containers if container["Names"] != ["/a-peer"]}
+    assert {container["Id"] for container in images.ok("GET", "/containers/json")} == ids, "the same, and not made anew"
     assert compose("exec", "-T", "db", "sh", "-c", LOOK) == SEEN
     assert "10.77.1.9" in Cli(images, tmp_path)("start", "-a", "a-peer")
     assert "10.77.1.9" in compose("exec", "-T", "db", "nslookup", "store")

@@ -104,7 +104,7 @@ def test_the_dashboard_queries_only_existing_metrics(prometheus: Prometheus) -> 
     ]
     assert len(targets) > 20
     prometheus.value("container_memory_usage_bytes")
-    served = {each["metric"]["__name__"] for each in prometheus.ask('{job="shoal"}')}
+    served = {series["metric"]["__name__"] for series in prometheus.ask('{job="shoal"}')}
     named = {name for _, text in targets for name in re.findall(r"\b(?:[a-z]+_)+[a-z]+(?=\{)", text)}
     assert named - served == set()
     for title, text in targets:

@@ -22,7 +22,7 @@ pytestmark = pytest.mark.root
 
 def objects(api: Api) -> list[set[str]]:
     return [
-        {each["Id"] for each in api.ok("GET", path, all=1)}
+        {resource["Id"] for resource in api.ok("GET", path, all=1)}
         for path in ("/containers/json", "/networks", "/images/json")
     ]
 

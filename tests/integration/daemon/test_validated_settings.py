@@ -141,15 +141,15 @@ def test_a_pidfile_that_cannot_be_written_is_a_plain_error() -> None:
 
 def test_the_daemon_names_settings_that_fail_or_are_not_in_force(tmp_path: Path) -> None:
     def warnings() -> list[str]:
-        return [each.removeprefix("WARNING: ") for each in api.at(NEWEST).ok("GET", "/info")["Warnings"]]
+        return [warning.removeprefix("WARNING: ") for warning in api.at(NEWEST).ok("GET", "/info")["Warnings"]]
 
     def reload(content: dict[str, Any], expected: str) -> None:
         flags(tmp_path, FAIL_LATER | content)
         os.kill(api.pid, signal.SIGHUP)
-        until(lambda: any(expected in each for each in warnings()), what=expected)
+        until(lambda: any(expected in warning for warning in warnings()), what=expected)
 
     with running(*flags(tmp_path, FAIL_LATER)) as api:
-        assert FAIL_LATER.keys() <= {each.partition(":")[0] for each in warnings()}
+        assert FAIL_LATER.keys() <= {warning.partition(":")[0] for warning in warnings()}
         flags(tmp_path, FAIL_LATER | {"ip-masq": False, "labels": ["rack=1"]})
         assert doctor(api)[1]["settings"][:2] == [
             "warning: the changed setting labels waits for a reload (SIGHUP) of shoald",
@@ -157,7 +157,7 @@ def test_the_daemon_names_settings_that_fail_or_are_not_in_force(tmp_path: Path)
         ]
         reload({"labels": ["no-value"]}, "the last reload failed")
         reload({"ip-masq": False}, "ip-masq waits for a restart")
-        assert not [each for each in warnings() if "reload" in each]
+        assert not [warning for warning in warnings() if "reload" in warning]
 
 
 def test_the_runtime_runc_is_runc(tmp_path: Path) -> None:

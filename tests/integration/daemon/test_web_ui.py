@@ -75,7 +75,7 @@ async def test_web_ui_shows_containers_of_a_host(page_api: Api, browser: Browser
         assert "spent" in await tab.run("document.querySelector('dialog').innerText")
         await tab.click("dialog button", "Remove")
         await tab.until("!document.querySelector('section[aria-label=Containers]').innerText.includes('spent')")
-        assert [each["Names"] for each in page_api.ok("GET", "/containers/json", all=1)] == [["/web"]]
+        assert [container["Names"] for container in page_api.ok("GET", "/containers/json", all=1)] == [["/web"]]
         page_api.ok("POST", "/networks/create", {"Name": "empty"})
         await tab.click("section[aria-label=Networks] button", "Remove unused")
         await tab.until("document.querySelector('dialog')?.innerText.includes('1 network would be removed')")
@@ -280,7 +280,7 @@ def compose(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
 async def test_a_stack_is_deployed_changed_and_removed(page_api: Api, browser: Browser) -> None:
     def replicas() -> dict[str, int]:
         found = page_api.ok("GET", "/services", filters='{"label":["com.docker.stack.namespace=store"]}')
-        return {each["Spec"]["Name"]: each["Spec"]["Mode"]["Replicated"]["Replicas"] for each in found}
+        return {task["Spec"]["Name"]: task["Spec"]["Mode"]["Replicated"]["Replicas"] for task in found}
 
     with shown(page_api.path) as link:
         tab = await browser.open(link)
@@ -308,7 +308,7 @@ async def test_a_stack_is_deployed_changed_and_removed(page_api: Api, browser: B
         await tab.until_text("Deployed.")
         assert replicas() == {"store_web": 1}
         assert len(page_api.ok("GET", "/configs")) == 1, "the latest file"
-        assert {each["Via"] for each in page_api.ok("GET", "/audit", object="store")["Entries"]} == {"ui"}
+        assert {entry["Via"] for entry in page_api.ok("GET", "/audit", object="store")["Entries"]} == {"ui"}
         await tab.click(".tabs a", "Deployments")
         await tab.until("document.querySelector('.revisions')?.innerText.match(/succeeded/g)?.length === 2")
 

@@ -77,7 +77,10 @@ def api() -> Iterator[Api]:
 
 
 def revisions(api: Api) -> list[tuple[str, int]]:
-    return [(each["Result"], each["RollbackTo"]) for each in api.ok("GET", "/swarm/stacks/shop/revisions")["Revisions"]]
+    return [
+        (revision["Result"], revision["RollbackTo"])
+        for revision in api.ok("GET", "/swarm/stacks/shop/revisions")["Revisions"]
+    ]
 
 
 async def shows(tab: Tab, selector: str, text: str, *, without: str = "\0") -> None:

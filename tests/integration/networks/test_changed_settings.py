@@ -38,9 +38,9 @@ def test_icc_changes_under_running_containers_and_the_rest_is_named(
 ) -> None:
     async def body() -> None:
         requests = [request(tmp_path, name) for name in ("web", "client")]
-        running = [each.container_id for each in requests]
+        running = [request.container_id for request in requests]
         async with controller(tmp_path) as networks:
-            web, client = [await networks.attach(each) for each in requests]
+            web, client = [await networks.attach(request) for request in requests]
             before = subnet(networks)
         with echo(web, 80):
             async with controller(tmp_path, config=CHANGED) as networks:
@@ -86,7 +86,9 @@ def test_a_bridge_that_dockerd_left_gets_the_configured_subnet(tmp_path: Path, l
             async with controller(tmp_path, config=config) as networks:
                 await networks.reconcile([])
                 assert subnet(networks) == "192.168.177.0/24"
-                assert [str(each) for each in addresses_of("docker0") if each.version == 4] == ["192.168.177.1/24"]
+                assert [str(address) for address in addresses_of("docker0") if address.version == 4] == [
+                    "192.168.177.1/24"
+                ]
 
     alone(body)
 

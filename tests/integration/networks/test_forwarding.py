@@ -88,7 +88,7 @@ def reached(source: Path, addresses: tuple[str, ...] = BEHIND, port: int = PORT)
 def pinged(source: Path, addresses: tuple[str, ...]) -> list[bool]:
     """Which addresses answer a ping from the namespace `source`."""
     ping = ["nsenter", f"--net={source}", "busybox", "ping", "-c1", "-W2"]
-    return [not subprocess.run([*ping, each], capture_output=True, check=False).returncode for each in addresses]
+    return [not subprocess.run([*ping, address], capture_output=True, check=False).returncode for address in addresses]
 
 
 async def with_ipv6(networks: NetworkController) -> None:

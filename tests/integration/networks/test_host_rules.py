@@ -221,12 +221,12 @@ def test_rules_are_right_while_networks_come_and_go(tmp_path: Path) -> None:
                 NetworkCreate(name="own address", options={OPTION_SOURCE: "192.0.2.7"}),
                 NetworkCreate(name="apart", options={OPTION_ICC: "false", OPTION_MASQUERADE: "false"}),
             ]
-            for each in bodies:
-                await networks.create(each)
-                assert (await networks.check_data_plane()).repairs == (), each.name
-            for each in reversed(bodies):
-                await networks.remove(each.name)
-                assert (await networks.check_data_plane()).repairs == (), each.name
+            for network_body in bodies:
+                await networks.create(network_body)
+                assert (await networks.check_data_plane()).repairs == (), network_body.name
+            for network_body in reversed(bodies):
+                await networks.remove(network_body.name)
+                assert (await networks.check_data_plane()).repairs == (), network_body.name
             # The table of IPv6 stays: it closes the way between the neighbours, for forwarding stays on.
             assert (await asyncio.to_thread(listed)).startswith(before)
 

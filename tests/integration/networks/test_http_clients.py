@@ -122,7 +122,7 @@ def test_chromium_sends_a_post_once(run: Run) -> None:
     async def test(node: Node) -> None:
         await shop(node)
         await node.chromium(f"https://shop.test/page?{urlencode({'html': page})}")
-        assert [each for each in node.received if each.startswith(("POST", "GET /got"))] == [
+        assert [request for request in node.received if request.startswith(("POST", "GET /got"))] == [
             "POST /crash",
             "GET /got502",
         ]
@@ -152,10 +152,13 @@ def test_grpc_calls_stream_fail_and_are_delivered_once(run: Run, request: pytest
 def test_a_prefix_confines_requests_and_paths_pass_unchanged(run: Run) -> None:
     outside = [
         *(
-            f"/public/{each}/admin"
-            for each in ("..", "%2e%2E", ".%2e", "%252e%252e", "..;a", "a/../..", "./..", "..%00")
+            f"/public/{segment}/admin"
+            for segment in ("..", "%2e%2E", ".%2e", "%252e%252e", "..;a", "a/../..", "./..", "..%00")
         ),
-        *(f"/public/{each}admin" for each in ("..%2f", "..\\", "..%5C", "a%2F..%2F..%2F", "a\\..\\..\\", "..%252f")),
+        *(
+            f"/public/{segment}admin"
+            for segment in ("..%2f", "..\\", "..%5C", "a%2F..%2F..%2F", "a\\..\\..\\", "..%252f")
+        ),
         *("/public/..", "/public/..?a", "/public/..#a", "//public/../admin", "/admin/../public", "/public%2f../admin"),
         *("/public../admin", "admin/public/", "admin?/public/", "http://shop.test/public/../admin"),
         *("http://shop.test?/public/", "/public/.\t./admin"),
@@ -173,7 +176,7 @@ def test_a_prefix_confines_requests_and_paths_pass_unchanged(run: Run) -> None:
             for method in ("GET", "PUT"):
                 for target in (*keys, "//public//a?b", "/./public/a?b"):
                     await node.curl("https://shop.test/", protocol, "-X", method, "--request-target", target)
-                assert node.received == [f"{method} {each}" for each in (*keys, "/public/a?b", "/public/a?b")]
+                assert node.received == [f"{method} {path}" for path in (*keys, "/public/a?b", "/public/a?b")]
                 node.received.clear()
         await node.curl("http://s3.test/", "-X", "PUT", "--request-target", "//bucket/../a%2F..%2Fb")
         assert node.received == ["PUT //bucket/../a%2F..%2Fb"]

@@ -70,7 +70,7 @@ async def shop(node: Node, options: dict[str, str], **listeners: Any) -> None:
 
 
 async def statuses(node: Node, path: str, *options: str) -> set[int]:
-    return {await node.status(URL + path, *each, *options) for each in REQUESTS}
+    return {await node.status(URL + path, *request, *options) for request in REQUESTS}
 
 
 async def received_headers(node: Node, path: str, *options: str) -> list[list[str]]:
@@ -106,9 +106,9 @@ def test_each_request_is_logged_once_with_its_task_and_reason(run: Run) -> None:
             ("shop", "GET", "/", 308, "", "redirected to HTTPS"),
         ]
         assert "handshake" in entries[7].reason
-        assert {each.client for each in entries} == {"127.0.0.1"}
+        assert {entry.client for entry in entries} == {"127.0.0.1"}
         assert (entries[0].host, entries[0].user_agent, entries[0].sent_bytes > 0) == ("shop.test", 'café\t"1"', True)
-        assert [each.path for each in await logged(node, 1, service_ids=["empty"])] == ["/"]
+        assert [entry.path for entry in await logged(node, 1, service_ids=["empty"])] == ["/"]
 
     run(test)
 
@@ -128,7 +128,7 @@ def test_a_post_without_a_response_is_logged_once(run: Run) -> None:
         await node.curl(f"{URL}/last")
         await eventually(lambda: node.access_log.read(AccessQuery(tail=1)).entries[0].path == "/last")
         entries = await logged(node, 4)
-        assert [each.path for each in entries] == ["/a", "/crash", "/slow", "/last"]
+        assert [entry.path for entry in entries] == ["/a", "/crash", "/slow", "/last"]
         assert (entries[1].status, entries[1].reason) == (502, "the task closed the connection without a response")
 
     run(test)
@@ -147,14 +147,14 @@ def test_the_log_has_the_requests_during_a_restart_of_the_daemon_and_can_be_turn
         await shop(node, {})
         await eventually(lambda: node.access_log.read(AccessQuery(tail=1)).entries[0].path == "/600")
         rest = node.access_log.read(AccessQuery())
-        numbers = sorted(int(each.path[1:]) for each in rest.entries)
+        numbers = sorted(int(entry.path[1:]) for entry in rest.entries)
         assert numbers == [*range(1, 101), *range(numbers[100], 601)]
         assert numbers[100] < 200, "HAProxy loses only the lines that it sends before it notices the closed connection"
         await shop(node, {}, access_log=False)
         assert await statuses(node, "/off") == {200}
         await shop(node, {})
         await node.curl(f"{URL}/on")
-        assert [each.path for each in await logged(node, 1, cursor=rest.cursor)] == ["/on"]
+        assert [entry.path for entry in await logged(node, 1, cursor=rest.cursor)] == ["/on"]
 
     run(test)
 
@@ -355,26 +355,26 @@ def test_forward_authentication(run: Run) -> None:
             assert not await node.apply(protected)
             assert await statuses(node, "/", *good) == {503}
             assert not await node.apply(protected, await labelled({"allow": "192.0.2.1"}, 5, name="auth"))
-            for each in REQUESTS:
-                refusal = await node.curl(f"{URL}/a%2Fb?c", "-i", "-HX-Forwarded-Uri: /public", *each)
+            for request in REQUESTS:
+                refusal = await node.curl(f"{URL}/a%2Fb?c", "-i", "-HX-Forwarded-Uri: /public", *request)
                 for part in ("location: https://auth.test/?rd=a%20b", "a=1", "b=2", "x-a: 1", "log in 302"):
                     assert part in refusal
                 names = ("Uri", "Host", "Proto", "For", "Method")
                 told = [value for name in names for value in asked[-1].headers.getall(f"X-Forwarded-{name}")]
-                assert told == ["/a%2Fb?c", "shop.test", "https", "127.0.0.1", "POST" if "-d" in each else "GET"]
+                assert told == ["/a%2Fb?c", "shop.test", "https", "127.0.0.1", "POST" if "-d" in request else "GET"]
                 assert (asked[-1].method, asked[-1].raw_path) == ("GET", "/verify?a=%20'b'")
             for session, status in (("crash", 503), ("fail", 503), ("large", 403)):
                 assert await statuses(node, "/", "-b", f"session={session}") == {status}
             assert node.received == []
-            for each in REQUESTS:
+            for request in REQUESTS:
                 for path, expected in (("/", [["remote-user", "ann"]]), ("/public", [])):
-                    headers = await received_headers(node, path, *good, *forged, *each)
+                    headers = await received_headers(node, path, *good, *forged, *request)
                     assert [pair for pair in headers if pair[0].startswith(("remote", "x-other"))] == expected
-            for each in REQUESTS:
-                refreshed = await node.curl(URL, "-i", "-b", "session=stale", *each)
+            for request in REQUESTS:
+                refreshed = await node.curl(URL, "-i", "-b", "session=stale", *request)
                 assert "set-cookie: session=good; Path=/" in refreshed
                 assert "set-cookie: part=a,%[src]" in refreshed
-                assert "set-cookie" not in await node.curl(URL, "-i", *good, *each)
+                assert "set-cookie" not in await node.curl(URL, "-i", *good, *request)
             (node.directory.parent / "upload").write_bytes(bytes(1_000_000))
             assert await node.curl(f"{URL}/size", *good, "-T", "upload") == "1000000 200"
             assert (await node.curl(f"{URL}/[1-200]", *good, "--parallel", "--no-progress-meter")).count(" 200") == 200
@@ -399,15 +399,15 @@ def test_headers_redirect_prefix_and_compression(run: Run) -> None:
             "route.api.compress": "false",
         }
         await shop(node, options)
-        for each in REQUESTS:
-            head = await node.curl(f"{URL}/text?size=500000", "-D-", "-o/dev/null", *each)
+        for request in REQUESTS:
+            head = await node.curl(f"{URL}/text?size=500000", "-D-", "-o/dev/null", *request)
             assert f"strict-transport-security: {hsts}\r\n" in head
             assert f"content-security-policy: {csp}\r\n" in head
             assert ("server:" in head, "content-encoding" in head, head[-3:]) == (False, False, "200")
-            assert f"location: {URL}/a?b\r\n" in (moved := await node.curl("https://www.shop.test/a?b", "-i", *each))
+            assert f"location: {URL}/a?b\r\n" in (moved := await node.curl("https://www.shop.test/a?b", "-i", *request))
             assert (hsts in moved, moved[-3:]) == (True, "308")
             for path, compressed in (("/text?", True), ("/text?type=text/event-stream&", False), ("/api/text?", False)):
-                output = await node.curl(f"{URL}{path}size=200000", "-i", "--compressed", *each)
+                output = await node.curl(f"{URL}{path}size=200000", "-i", "--compressed", *request)
                 assert ("content-encoding: gzip" in output, output.count("z" * 1000)) == (compressed, 200)
             for path, target, prefix in (
                 ("/api", "/", "/api"),
@@ -416,7 +416,7 @@ def test_headers_redirect_prefix_and_compression(run: Run) -> None:
                 ("/api/v1.0/a", "/a", "/api/v1.0"),
                 ("/api/v1x0/a", "/v1x0/a", "/api"),
             ):
-                assert ["x-forwarded-prefix", prefix] in await received_headers(node, path, *each)
+                assert ["x-forwarded-prefix", prefix] in await received_headers(node, path, *request)
                 assert node.received[-1].split()[1] == target
 
     run(test)
@@ -429,8 +429,8 @@ def test_maintenance_page(run: Run) -> None:
         assert (await statuses(node, "/"), node.received) == ({503}, [])
         for options, tasks in (({"maintenance": "true"}, (2,)), ({}, ())):
             await node.apply(await labelled({"maintenance-page": "config:page"} | options, *tasks))
-            for each in REQUESTS:
-                assert await node.curl(URL, *each) == "<p>back at 5, 100% %[src] 503"
+            for request in REQUESTS:
+                assert await node.curl(URL, *request) == "<p>back at 5, 100% %[src] 503"
         pid = node.pid
         await shop(node, {"maintenance-page": "config:page"})
         assert (await statuses(node, "/"), node.pid) == ({200}, pid)
@@ -465,13 +465,13 @@ def test_limits_for_the_rate_and_the_body(run: Run, tmp_path: Path) -> None:
         name = uuid.uuid4().hex
         if status := await node.status(url, "-T", "upload", "-A", name, *options):
             return status
-        await eventually(lambda: any(each.user_agent == name for each in node.access_log.read(AccessQuery()).entries))
-        return next(each.status for each in await logged(node, 1) if each.user_agent == name)
+        await eventually(lambda: any(entry.user_agent == name for entry in node.access_log.read(AccessQuery()).entries))
+        return next(entry.status for entry in await logged(node, 1) if entry.user_agent == name)
 
     async def test(node: Node) -> None:
         await shop(node, {"body-limit": "1k", "route.slow.path": "/slow", "route.slow.rate-limit": "6/h"})
         assert await statuses(node, "/slow") == {200}
-        assert [await node.status(f"{URL}/slow", *each) for each in REQUESTS] == [200, 200, 429, 429]
+        assert [await node.status(f"{URL}/slow", *request) for request in REQUESTS] == [200, 200, 429, 429]
         assert "retry-after: 3600" in await node.curl(f"{URL}/slow", "-i", "-HX-Real-IP: 192.0.2.1")
         assert await node.status(f"{URL}/slow", "--interface", "127.0.0.7") == await node.status(URL) == 200
         for size, status in ((0, 200), (1024, 200), (1025, 413), (5_000_000, 413)):
@@ -502,7 +502,7 @@ def test_a_policy_that_the_managers_would_refuse_serves_nothing(run: Run) -> Non
     )
 
     async def test(node: Node) -> None:
-        services = [service(f"s{n}", f"s{n}.test", 2, policy=each) for n, each in enumerate(invalid)]
+        services = [service(f"s{n}", f"s{n}.test", 2, policy=policy) for n, policy in enumerate(invalid)]
         assert not await node.apply(*services, service("valid", "valid.test", 3))
         assert {await node.task_of(f"http://s{n}.test/") for n in range(len(invalid))} == {503}
         assert await node.task_of("http://valid.test/") == 3
@@ -522,7 +522,7 @@ def test_chromium_logs_in_and_gets_a_compressed_page(run: Run, tmp_path: Path) -
         async with node.serving(5, authenticate):
             await node.apply(await labelled(options, 2), await labelled({}, 5, name="auth"))
             assert "z" * 5000 in await node.chromium("https://ann:secret@shop.test/text?size=5000")
-        entries = [each for each in await logged(node, 3) if each.path == "/text"]
-        assert [each.status for each in entries] == [401, 302, 200]
+        entries = [entry for entry in await logged(node, 3) if entry.path == "/text"]
+        assert [entry.status for entry in entries] == [401, 302, 200]
 
     run(test)

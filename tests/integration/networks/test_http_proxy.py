@@ -411,7 +411,7 @@ def test_a_sticky_session_covers_all_prefixes_of_its_service(run: Run) -> None:
             for name, path in (("app", "app"), ("rest", "x"), ("app", "socket.io/a")):
                 output = await node.curl(f"http://shop.test/{path}", "-b", "jar", "-c", "jar", *options)
                 tasks[name].add(json.loads(output.removesuffix("200"))["task"])
-        assert [len(each) for each in tasks.values()] == [1, 1]
+        assert [len(task) for task in tasks.values()] == [1, 1]
 
     run(test)
 
@@ -461,7 +461,7 @@ def test_the_requests_of_each_route_are_counted_by_what_becomes_of_them(run: Run
             return web.Response()
 
         def counts(field: str) -> dict[str, int]:
-            values = {each.service_id: getattr(each, field) for each in node.proxy.usage().routes}
+            values = {route.service_id: getattr(route, field) for route in node.proxy.usage().routes}
             return {
                 name: value if isinstance(value, int) else sum(value.values())
                 for name, value in values.items()
@@ -596,7 +596,7 @@ def test_a_list_of_open_requests_that_times_out_ends_no_request(run: Run, monkey
         pid = node.pid
         monkeypatch.setattr(runtimeapi.RuntimeApi, "streams", time_out)
         async with node.request("http://shop.test/stream"):
-            await eventually(lambda: [each.answered for each in node.proxy.usage().routes] == [1])
+            await eventually(lambda: [route.answered for route in node.proxy.usage().routes] == [1])
             await node.apply(service("shop", "shop.test", 3))
             assert node.pid == pid
             node.release.set()
@@ -729,7 +729,7 @@ def test_only_the_named_load_balancers_state_the_client_by_the_proxy_protocol(ru
             with contextlib.closing(await runtimeapi.RuntimeApi.connect(node.directory, node.pid)) as api:
                 streams, _ = await api.streams()
             node.release.set()
-        assert [each.client.partition(":")[0] for each in streams if each.backend == "b0"] == ["127.0.0.1"]
+        assert [stream.client.partition(":")[0] for stream in streams if stream.backend == "b0"] == ["127.0.0.1"]
 
     run(test)
 

@@ -78,7 +78,10 @@ def test_containers_reach_each_other_and_the_host_and_nothing_is_left(tmp_path: 
             shown = networks.inspect("six")
             assert shown.enable_ipv6
             assert [config.subnet for config in shown.ipam.config or ()] == ["172.18.0.0/16", "fd00:6::/64"]
-            assert {each.ipv6_address for each in shown.containers.values()} == {"fd00:6::2/64", "fd00:6::3/64"}
+            assert {container.ipv6_address for container in shown.containers.values()} == {
+                "fd00:6::2/64",
+                "fd00:6::3/64",
+            }
             with echo(two, 80, family=socket.AF_INET6):
                 assert await ask_from(one, address6(two), 80) == "fd00:6::2 hello"
                 assert await ask_here(address6(two), 80) == "fd00:6::1 hello"
@@ -181,7 +184,7 @@ def test_published_ports_answer_on_ipv4_and_ipv6(tmp_path: Path) -> None:
             assert web.ports["80/tcp"] == everywhere("8080")
             assert web.ports["81/tcp"] == [PortBinding(host_ip="fd00:6::1", host_port="8081")]
             udp = web.ports["53/udp"] or []
-            assert [each.host_ip for each in udp] == ["0.0.0.0", "::"]
+            assert [binding.host_ip for binding in udp] == ["0.0.0.0", "::"]
             assert udp[0].host_port == udp[1].host_port
             v6 = socket.AF_INET6
             with echo(web, 80, family=v6), echo(web, 81, family=v6), echo(web, 53, socket.SOCK_DGRAM, v6):
@@ -351,7 +354,7 @@ def test_where_ipv6_is_off_there_is_no_such_network(tmp_path: Path) -> None:
         async with controller(tmp_path) as networks:
             with pytest.raises(NotSupported, match="IPv6 is switched off on this host"):
                 await networks.create(six())
-            assert [each.name for each in networks.list({"type": ["custom"]})] == []
+            assert [network.name for network in networks.list({"type": ["custom"]})] == []
             await networks.create(NetworkCreate(name="four"))
 
     alone(body)

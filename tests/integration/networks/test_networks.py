@@ -417,8 +417,8 @@ def test_a_network_inherits_no_flow_of_one_that_had_its_subnet(tmp_path: Path) -
                 assert [sole_address(one), sole_address(two)] == ["172.30.7.2", "172.30.7.3"]
                 with echo(two, 53, socket.SOCK_DGRAM):
                     outcomes.append(await asyncio.to_thread(datagram, one, "172.30.7.3", 53))
-                for each in ("one", "two"):
-                    await networks.detach((f"{each}{name}" * 64)[:64])
+                for network_name in ("one", "two"):
+                    await networks.detach((f"{network_name}{name}" * 64)[:64])
                 await networks.remove(name)
             assert outcomes == [b"172.30.7.2 hello", b""]
 

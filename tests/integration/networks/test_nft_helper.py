@@ -23,5 +23,5 @@ def test_a_helper_that_hangs_is_replaced(monkeypatch):
     assert not context.connected
     again = nft.Context()
     assert "inet_service" in again.run("describe tcp dport")
-    for each in (context, impatient, again):
-        each.free()
+    for nft_context in (context, impatient, again):
+        nft_context.free()

@@ -165,8 +165,8 @@ def test_containers_of_two_hosts_reach_each_other_by_ipv6(two_hosts: tuple[list[
         sockets = [netns.call(path, lambda: socket.socket(socket.AF_INET6, socket.SOCK_DGRAM)) for path in containers]
         with sockets[0] as client, sockets[1] as server:
             server.bind((PLACES[1][1], 4000))
-            for each in sockets:
-                each.settimeout(0.1)
+            for sock in sockets:
+                sock.settimeout(0.1)
             for _ in range(30):  # a kernel under load takes a moment until it takes packets for a new address
                 client.sendto(b"ping", (PLACES[1][1], 4000))
                 with contextlib.suppress(TimeoutError):

@@ -133,7 +133,7 @@ async def test_bulk_transfers_continue_while_other_connections_stall(bench: Benc
         sender.start()
 
     found = await asyncio.gather(*(asyncio.to_thread(exactly, side, len(much)) for side in (client, taken)))
-    assert [each == much for each in found] == [True, True]
+    assert [response == much for response in found] == [True, True]
     for sender in senders:
         sender.join()
     idle = _processor_s(bench.pid)

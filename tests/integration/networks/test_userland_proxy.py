@@ -48,9 +48,9 @@ def test_a_published_port_answers_on_ipv6_addresses_of_the_host(tmp_path: Path) 
             await asyncio.to_thread(wire, tmp_path / "run/netns/outside")
             ports = {**PORTS, "53/udp": [PortBinding(host_port="5353")], "81/tcp": [PortBinding("::1", "8081")]}
             web = await networks.attach(request(tmp_path, "web", ports=ports))
-            assert [each.host_ip for each in web.ports["80/tcp"] or ()] == ["0.0.0.0", "::"]
-            assert [each.host_ip for each in web.ports["81/tcp"] or ()] == ["::1"]
-            assert [each.host_ip for each in web.ports["53/udp"] or ()] == ["0.0.0.0", "::"]
+            assert [binding.host_ip for binding in web.ports["80/tcp"] or ()] == ["0.0.0.0", "::"]
+            assert [binding.host_ip for binding in web.ports["81/tcp"] or ()] == ["::1"]
+            assert [binding.host_ip for binding in web.ports["53/udp"] or ()] == ["0.0.0.0", "::"]
             with echo(web, 80), echo(web, 81), echo(web, 53, socket.SOCK_DGRAM):
                 for address in ("127.0.0.1", "::1", "fd00:99::1"):
                     assert (await ask_here(address, 8080)).endswith("hello")

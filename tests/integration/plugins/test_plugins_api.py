@@ -97,7 +97,7 @@ def test_reported_fields_of_a_plugin(api: Api) -> None:
     said = config()
     assert description["Interface"] == interface
     assert description["Linux"]["Capabilities"] == said["Linux"]["Capabilities"]
-    assert [each["Value"] for each in description["Env"]] == ["", "1"]
+    assert [variable["Value"] for variable in description["Env"]] == ["", "1"]
     for key in ("Description", "Documentation", "Entrypoint", "WorkDir", "User", "Network", "PropagatedMount"):
         assert description[key] == said[key], key
     assert (description["IpcHost"], description["PidHost"], description["DockerVersion"]) == (True, False, "28.5.2")
@@ -161,7 +161,7 @@ def test_a_plugin_that_does_not_listen_in_time(api: Api) -> None:
 def test_granted_privileges_must_match_the_requested_ones_exactly(api: Api) -> None:
     publish(api, Network={"Type": "host"})
     asked = api.ok("GET", "/plugins/privileges", remote=NAME)
-    assert {each["Name"] for each in asked} == {"network", "mount", "device", "capabilities"}
+    assert {privilege["Name"] for privilege in asked} == {"network", "mount", "device", "capabilities"}
     assert api.ok("GET", "/plugins") == []
 
     def pull(granted: Any) -> Any:
@@ -178,7 +178,7 @@ def test_granted_privileges_must_match_the_requested_ones_exactly(api: Api) -> N
     done = pull(asked[::-1])
     said = [json.loads(line) for line in done.body.splitlines()]
     assert (done.status, said[0]["status"]) == (200, "Pulling from acme/vols")
-    assert not any("error" in each for each in said)
+    assert not any("error" in message for message in said)
     plugin = api.ok("GET", "/plugins/mine/json")
     assert (plugin["Name"], plugin["PluginReference"], plugin["Enabled"]) == ("mine:latest", FULL, False)
     assert pull(asked).status == 409

@@ -33,7 +33,7 @@ def test_the_daemon_restarts_after_containers_and_a_plugin_have_run(tmp_path: Pa
         api.ok("POST", "/plugins/acme/volumes/enable", timeout=30)
         run = api.path.parent / "run"
         for root in (run / "crun", run / "p/crun"):
-            assert {".cache", ".empty-directory"} & {each.name for each in root.iterdir()}
+            assert {".cache", ".empty-directory"} & {path.name for path in root.iterdir()}
         assert (run / "p/crun/.empty-directory").is_dir()
 
         stop = api.ok(

@@ -39,7 +39,7 @@ ip link set lo up; exec "$0" -m daemon.main "$@"
 def delegated() -> Iterator[None]:
     """A cgroup of the user's own, as systemd gives with `Delegate=`."""
     top = Path("/sys/fs/cgroup")
-    places = [top] if (top / "cgroup.controllers").exists() else [each for each in top.iterdir() if each.is_dir()]
+    places = [top] if (top / "cgroup.controllers").exists() else [path for path in top.iterdir() if path.is_dir()]
     made = [place / PARENT for place in places if place.name != "unified"]
     try:
         for group in made:

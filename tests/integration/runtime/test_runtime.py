@@ -285,7 +285,7 @@ async def test_health_checks_share_one_process(bench: Bench) -> None:
 
 
 def children(pid: int) -> list[int]:
-    return [int(each) for each in Path(f"/proc/{pid}/task/{pid}/children").read_text().split()]
+    return [int(child_pid) for child_pid in Path(f"/proc/{pid}/task/{pid}/children").read_text().split()]
 
 
 def cmdline(pid: int) -> bytes:
@@ -587,7 +587,7 @@ async def test_a_container_is_adopted_although_its_monitor_hangs(
         adopted = await bench.runtime.adopt(cid, ProcessIO(), bench.exit_file(cid))
         assert adopted is not None
         assert (adopted.pid, adopted.ended) == (before.pid, False)
-        assert any(f"the monitor of container {cid[:12]}" in each.message for each in taskhealth.problems())
+        assert any(f"the monitor of container {cid[:12]}" in problem.message for problem in taskhealth.problems())
         os.kill(monitor, signal.SIGCONT)
         await bench.runtime.kill(cid, signal.SIGKILL)
         assert (await adopted.wait()).code == 137

@@ -264,8 +264,8 @@ def capabilities(status: str, kind: str) -> int:
     return next(int(line.split()[1], 16) for line in status.splitlines() if line.startswith(kind))
 
 
-USED = sum(1 << each for each in USED_BY_DAEMON)
-WITHOUT_PRIVILEGED = sum(1 << each for each in Capability)
+USED = sum(1 << capability for capability in USED_BY_DAEMON)
+WITHOUT_PRIVILEGED = sum(1 << capability for capability in Capability)
 
 
 def test_the_engine_keeps_the_capabilities_that_it_uses_and_containers_can_have_all(api: Api) -> None:
@@ -278,7 +278,7 @@ def test_the_engine_keeps_the_capabilities_that_it_uses_and_containers_can_have_
 
 def test_an_engine_whose_service_has_no_other_capabilities() -> None:
     """As docs/SECURITY.md describes for hosts without privileged containers."""
-    names = ",".join(f"+{each.name.lower()}" for each in Capability)
+    names = ",".join(f"+{capability.name.lower()}" for capability in Capability)
     limit = f'ip link set lo up; exec setpriv --bounding-set=-all,{names} "$0" -m daemon.main "$@"; '
     with running(before=limit) as api:
         web = api.run("web", "httpd", "-f", "-h", "/etc", host={"Memory": 64 << 20, "Binds": ["data:/v"]})

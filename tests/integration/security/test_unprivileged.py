@@ -40,7 +40,7 @@ def api() -> Iterator[Api]:
 
 def descendants(pid: int) -> list[int]:
     try:
-        children = [int(each) for each in Path(f"/proc/{pid}/task/{pid}/children").read_text().split()]
+        children = [int(child_pid) for child_pid in Path(f"/proc/{pid}/task/{pid}/children").read_text().split()]
     except (FileNotFoundError, ProcessLookupError):
         return []  # has ended meanwhile
     return [*children, *(deeper for child in children for deeper in descendants(child))]
@@ -51,7 +51,7 @@ def holders(api: Api, socket: str) -> list[int]:
     found = []
     for pid in descendants(api.pid):
         with contextlib.suppress(FileNotFoundError):  # it changes meanwhile
-            links = [os.readlink(each) for each in Path(f"/proc/{pid}/fd").iterdir()]
+            links = [os.readlink(path) for path in Path(f"/proc/{pid}/fd").iterdir()]
             found += [pid] if f"socket:[{socket}]" in links else []
     return found
 

@@ -96,7 +96,7 @@ def project(api: Api, tmp_path: Path) -> Iterator[Project]:
 
 
 def names(api: Api, kind: str) -> list[str]:
-    return sorted(each["Spec"]["Name"] for each in api.ok("GET", f"/{kind}"))
+    return sorted(resource["Spec"]["Name"] for resource in api.ok("GET", f"/{kind}"))
 
 
 def test_an_app_is_built_deployed_and_updated(api: Api, project: Project) -> None:
@@ -114,7 +114,7 @@ def test_an_app_is_built_deployed_and_updated(api: Api, project: Project) -> Non
     assert "update service shop_web: its tasks will be replaced" in output
     assert "shop_migrate  1/1 completed (unchanged)" in output
     assert "second key" not in output
-    assert [each for each in project.docker("images", "--format={{.Repository}}").split() if "sho" in each] == [
+    assert [word for word in project.docker("images", "--format={{.Repository}}").split() if "sho" in word] == [
         "shop-web"
     ]
     assert project.run("shop_web", "--", "sh", "-c", "wget -qO- web; cat /run/secrets/key") == "two\nsecond key\n"
@@ -212,10 +212,12 @@ def test_a_build_gets_the_settings_of_all_files(project: Project) -> None:
 def test_an_unchanged_project_changes_nothing_and_old_secrets_are_removed(api: Api, project: Project) -> None:
     project.write(SHOP)
     project.deploy("same")
-    before = [(each["ID"], each["Spec"], each.get("JobStatus")) for each in api.ok("GET", "/services")]
+    before = [(service["ID"], service["Spec"], service.get("JobStatus")) for service in api.ok("GET", "/services")]
     assert "nothing would change" in project.deploy("--dry-run", "same")
     assert project.deploy("same").count("(unchanged)") == 3
-    assert [(each["ID"], each["Spec"], each.get("JobStatus")) for each in api.ok("GET", "/services")] == before
+    assert [
+        (service["ID"], service["Spec"], service.get("JobStatus")) for service in api.ok("GET", "/services")
+    ] == before
     project.docker("service", "scale", "-d", "same_web=2")
     for key in ("second", "third"):
         project.write({"key": key})

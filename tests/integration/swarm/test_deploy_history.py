@@ -58,7 +58,7 @@ def project(api: Api, tmp_path: Path) -> Iterator[Project]:
 
 def versions(api: Api) -> dict[str, str]:
     """Of the running tasks, by the short names of their services."""
-    names = {each["ID"]: each["Spec"]["Name"].partition("_")[2] for each in api.ok("GET", "/services")}
+    names = {service["ID"]: service["Spec"]["Name"].partition("_")[2] for service in api.ok("GET", "/services")}
     tasks = (task for task in api.ok("GET", "/tasks") if task["Status"]["State"] == task["DesiredState"] == "running")
     return {names[task["ServiceID"]]: task["Spec"]["ContainerSpec"]["Env"][0][-1] for task in tasks}
 
@@ -68,7 +68,7 @@ def migrations(project: Project, stack: str) -> list[str]:
 
 
 def results(project: Project, stack: str) -> list[str]:
-    return [each["Result"] for each in json.loads(project.shoald("history", "--json", stack).stdout)]
+    return [revision["Result"] for revision in json.loads(project.shoald("history", "--json", stack).stdout)]
 
 
 @contextlib.contextmanager
@@ -204,6 +204,6 @@ def test_a_cleared_history_keeps_no_leaked_secret(api: Api, project: Project) ->
     project.write({"key": "new"})
     project.deploy("leak")
     project.command("history", "--clear", "leak")
-    assert leaked["ID"] not in [each["ID"] for each in api.ok("GET", "/secrets")]
+    assert leaked["ID"] not in [secret["ID"] for secret in api.ok("GET", "/secrets")]
     assert "PreviousSpec" not in api.ok("GET", "/services/leak_app")
     assert project.run("leak_app", "--", "cat", "/run/secrets/key") == "new"

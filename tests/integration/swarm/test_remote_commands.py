@@ -91,7 +91,7 @@ def laptop(tmp_path_factory):
 
 def test_status_and_completion_know_the_stack(laptop):
     done = laptop.run("status", "shop", "--json")
-    assert ([each["Name"] for each in json.loads(done.stdout)], done.stderr) == (["shop_db", "shop_web"], b"")
+    assert ([report["Name"] for report in json.loads(done.stdout)], done.stderr) == (["shop_db", "shop_web"], b"")
     # Completion prints nothing if the daemon takes more than 3 s to answer.
     completed = until(lambda: laptop.text("__complete", "logs", "sh").split() or None)
     assert completed == ["shop", "shop_db", "shop_web"]
@@ -187,7 +187,7 @@ def test_a_canary_is_promoted(laptop):
 def test_ctrl_c_stops_a_one_off_command(laptop):
     with laptop.started("run", "shop_web", "--", "sh", "-c", "echo up; sleep 1d") as running:
         assert running.stdout.readline() == b"up\n"
-    assert [each for each in laptop.api.ok("GET", "/services") if "-run-" in each["Spec"]["Name"]] == []
+    assert [service for service in laptop.api.ok("GET", "/services") if "-run-" in service["Spec"]["Name"]] == []
 
 
 def test_a_volume_is_restored(laptop, tmp_path):

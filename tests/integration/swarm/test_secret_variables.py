@@ -150,7 +150,9 @@ def test_a_compose_file_is_deployed_changed_and_rolled_back(api: Api, tmp_path: 
     container_with(api, "site_db", "second")
     project.command("rollback", "site")
     container_with(api, "site_db", "first")
-    assert [each["Result"] for each in api.ok("GET", "/swarm/stacks/site/revisions")["Revisions"]] == ["succeeded"] * 3
+    assert [revision["Result"] for revision in api.ok("GET", "/swarm/stacks/site/revisions")["Revisions"]] == [
+        "succeeded"
+    ] * 3
 
 
 def test_a_node_whose_exec_root_is_on_a_disk_starts_no_such_task() -> None:

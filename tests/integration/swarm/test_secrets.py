@@ -39,12 +39,12 @@ def told(api: Api, since: float, **filters: list[str]) -> list[tuple[str, str, s
     lines = api("GET", "/events", since=f"{since:.9f}", until=f"{time.time():.9f}", filters=filters)
     found = [part for part in lines.body.decode().split("\n") if part.strip()]
     events = [json.loads(part) for part in found]
-    return [(each["Type"], each["Action"], each["Actor"]["Attributes"]["name"]) for each in events]
+    return [(event["Type"], event["Action"], event["Actor"]["Attributes"]["name"]) for event in events]
 
 
 @pytest.mark.promise(
-    *(f"1.25/secrets.{each}" for each in ("list.get", "create.post", "inspect.get", "remove.delete", "update.post")),
-    *(f"1.30/configs.{each}" for each in ("list.get", "create.post", "inspect.get", "remove.delete", "update.post")),
+    *(f"1.25/secrets.{key}" for key in ("list.get", "create.post", "inspect.get", "remove.delete", "update.post")),
+    *(f"1.30/configs.{key}" for key in ("list.get", "create.post", "inspect.get", "remove.delete", "update.post")),
     "1.31/secrets.remove.status.404", "1.31/secrets.create.status.409", "1.31/secrets.update.status.400",
     *(f"1.30/misc.events.response.events.secret.{action}" for action in ("create", "update", "remove")),
     *(f"1.31/misc.events.response.events.config.{action}" for action in ("create", "update", "remove")),
@@ -128,9 +128,9 @@ def test_secret_files_exist_only_in_their_service(swarm: Api) -> None:
         tasks = swarm.ok("GET", "/tasks", filters={"service": ["web"]})
         return next(
             (
-                each["Status"]["ContainerStatus"]["ContainerID"]
-                for each in tasks
-                if each["Status"]["State"] == "running"
+                task["Status"]["ContainerStatus"]["ContainerID"]
+                for task in tasks
+                if task["Status"]["State"] == "running"
             ),
             None,
         )

@@ -41,7 +41,7 @@ def check_round_trip(api, repository, credentials):
     with open(data(api, "again")) as file:
         assert file.read() == "content"
     assert "never overwritten" in volume(api, "restore", "shop", "--to", "data", *source).stderr
-    assert [each["Name"] for each in json.loads(volume(api, "ls", "--json").stdout)["Volumes"]] == ["again", "data"]
+    assert [row["Name"] for row in json.loads(volume(api, "ls", "--json").stdout)["Volumes"]] == ["again", "data"]
 
 
 def test_a_volume_of_a_stopped_container_is_replaced_and_stays_in_use(tmp_path):

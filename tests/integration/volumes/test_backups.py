@@ -94,7 +94,10 @@ async def test_a_backup_restores_the_volume_and_retention_spares_other_swarms(no
     first = await node.backups.run(order(location, owner="old"))
     (source / "acl").unlink()
     newest = [await node.backups.run(order(location, owner="new", keep={"last": 1})) for _ in range(2)][-1]
-    listed = {(each.id, each.owner, each.files, each.size >> 20) for each in await snapshots(node, location)}
+    listed = {
+        (snapshot.id, snapshot.owner, snapshot.files, snapshot.size >> 20)
+        for snapshot in await snapshots(node, location)
+    }
     assert listed == {(first.snapshot, "old", 6, 8), (newest.snapshot, "new", 5, 8)}
     (old,) = await restore(node, location, first.snapshot)
     assert described(source) == expected
@@ -118,8 +121,8 @@ async def test_retention_spares_the_snapshots_of_earlier_volumes_and_of_release_
     other.unlink()
     assert "no files" in (await node.backups.run(order(location, owner="manual", keep={"last": 1}))).notice
     found = await snapshots(node, location)
-    assert sorted(each.files for each in found) == [-1, 0, 1, 1]
-    await restore(node, location, next(each.id for each in found if each.files < 0))
+    assert sorted(snapshot.files for snapshot in found) == [-1, 0, 1, 1]
+    await restore(node, location, next(snapshot.id for snapshot in found if snapshot.files < 0))
     assert (node.local.store.data("data") / "file").read_text() == "of 0.2.0"
 
 
@@ -177,7 +180,7 @@ async def test_the_error_for_a_stored_location_shows_no_part_of_its_password(nod
 def lock(location, master, *, exclusive):
     """As a restic on another host leaves it when that host dies."""
     fields = {"time": datetime.now(UTC).isoformat(), "exclusive": exclusive, "hostname": "dead-host", "pid": 4711}
-    keys = [b64decode(each) for each in (master["mac"]["k"], master["mac"]["r"], master["encrypt"])]
+    keys = [b64decode(encoded) for encoded in (master["mac"]["k"], master["mac"]["r"], master["encrypt"])]
     store(location / "locks", encrypted(keys[0] + keys[1], keys[2], json.dumps(fields).encode()))
 
 
@@ -297,7 +300,7 @@ async def test_a_snapshot_that_differs_from_the_checked_copy_is_not_restored(nod
     made = await node.backups.run(order(location), Observer(await_turn=change_the_copy))
     with pytest.raises(Internal, match="differ from those that were backed up"):
         await restore(node, location, made.snapshot)
-    assert [each.name for each in node.local.store.all()] == ["data"]
+    assert [volume.name for volume in node.local.store.all()] == ["data"]
 
 
 async def test_a_bind_mount_is_backed_up_and_restored_into_a_volume(node, location, tmp_path):
@@ -309,7 +312,10 @@ async def test_a_bind_mount_is_backed_up_and_restored_into_a_volume(node, locati
     assert "is not UTF-8" in made.notice
     (uploads / "file").write_text("later")
     await restore(node, location, made.snapshot, **{name: "new"})
-    assert [(each / "file").read_text() for each in (node.local.store.data("new"), uploads)] == ["saved", "later"]
+    assert [(directory / "file").read_text() for directory in (node.local.store.data("new"), uploads)] == [
+        "saved",
+        "later",
+    ]
     with pytest.raises(InvalidArgument, match="contains Shoal's data root"):
         await node.backups.run(order(location, volumes=[], binds={name: str(tmp_path)}))
 
@@ -329,7 +335,7 @@ async def test_a_node_runs_two_backups_at_a_time_and_one_that_has_its_turn(node,
     async with asyncio.timeout(DEADLINE_S):
         assert (await node.backups.run(order(location, name="d"), Observer(turn=granted))).snapshot
     turn.set()
-    assert len({each.snapshot for each in await runs}) == 3
+    assert len({run.snapshot for run in await runs}) == 3
 
 
 async def test_cr_line_ends_are_no_part_of_the_password_and_repositories_of_0_2_0_still_open(node, location, tmp_path):

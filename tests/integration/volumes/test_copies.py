@@ -116,7 +116,7 @@ async def test_another_volume_with_the_name_is_not_overwritten_and_an_unwanted_s
         await node.copies.install("standby-x", complete, 5)
     await node.clean_up(in_swarm=False)
     store = node.local.store
-    assert {each.name: (store.data(each.name) / "file").read_text() for each in store.all()} == {
+    assert {volume.name: (store.data(volume.name) / "file").read_text() for volume in store.all()} == {
         "data": "current",
         "data.standby-19700102T000000Z": "copied",
     }

@@ -101,8 +101,8 @@ class Program:
         self.maps[-1][0] ^= 1
 
     def op_write_through_maps(self):
-        for each in self.maps:
-            each[0] = self.random.randrange(256)
+        for mapping in self.maps:
+            mapping[0] = self.random.randrange(256)
 
     def op_replace_directory(self):
         os.rename(path := self.random.choice(self.directories()), old := f"{path}.old")
@@ -118,7 +118,7 @@ class Program:
 
     def op_prepare_and_swap(self):
         """The twin of a directory takes its name, passes after both were written."""
-        old = self.random.choice([each for each in self.directories() if each.endswith(".old")])
+        old = self.random.choice([directory for directory in self.directories() if directory.endswith(".old")])
         self.remove(path := old.removesuffix(".old"))
         os.rename(old, path)
 

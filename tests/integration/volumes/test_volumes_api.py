@@ -43,7 +43,7 @@ def test_a_prune_keeps_named_volumes(api: Api) -> None:
     assert not place.exists()
     assert prune(api) == []
     assert prune(api, all=["true"]) == [named]
-    assert [each["Name"] for each in api.ok("GET", "/volumes")["Volumes"]] == sorted([used, "elsewhere"])
+    assert [volume["Name"] for volume in api.ok("GET", "/volumes")["Volumes"]] == sorted([used, "elsewhere"])
     events = api("GET", "/events", since="1", until=str(time.time()), filters={"event": ["prune"], "type": ["volume"]})
     assert [json.loads(line)["Actor"]["Attributes"] for line in events.body.splitlines()][-3:] == [
         {"reclaimed": "5000"},
@@ -84,7 +84,7 @@ def test_reported_fields_of_a_volume(api: Api) -> None:
     assert ram["CreatedAt"].startswith(time.strftime("%Y-%m-%dT", time.gmtime()))
     for wanted, names in (("tier", ["ram"]), ("tier=gold", ["ram"]), ("tier=x", []), (ANONYMOUS, [anonymous])):
         listed = api.ok("GET", "/volumes", filters={"label": [wanted]})["Volumes"]
-        assert [each["Name"] for each in listed] == names
+        assert [volume["Name"] for volume in listed] == names
     assert api("DELETE", "/volumes/nosuch").status == 404
     assert api("DELETE", "/volumes/nosuch", force=1).status == 204
 
@@ -96,7 +96,7 @@ def test_the_label_of_anonymous_volumes(api: Api) -> None:
     old = api.at("1.24")
     assert api.ok("GET", f"/volumes/{name}")["Labels"] == {ANONYMOUS: ""}
     assert old.ok("GET", f"/volumes/{name}")["Labels"] is None
-    assert [each["Labels"] for each in old.ok("GET", "/volumes")["Volumes"]] == [None]
+    assert [volume["Labels"] for volume in old.ok("GET", "/volumes")["Volumes"]] == [None]
     assert old.ok("POST", "/volumes/create", {})["Labels"] is None
 
 

@@ -178,7 +178,9 @@ class Oracle:
 
     def takes(self, spec: ServiceSpec, node: Node) -> bool:
         placement = spec.task_template.placement
-        wanted = [each.partition("==")[2] for each in (placement.constraints if placement is not None else ())]
+        wanted = [
+            constraint.partition("==")[2] for constraint in (placement.constraints if placement is not None else ())
+        ]
         up = node.status.state is NodeState.READY and node.spec.availability == "active"
         return up and all(node.spec.labels.get("pool") == pool for pool in wanted)
 
@@ -209,8 +211,8 @@ class Oracle:
             return
         assert image_of(task) == image(service.spec), "canary: a task has neither the current nor the promoted spec"
         if record.promoted is not None:
-            new = [each for each in tasks if lives(each) and each.id not in record.earlier]
-            slots = {key_of(each) for each in new if image_of(each) == image_of(task)}
+            new = [other_task for other_task in tasks if lives(other_task) and other_task.id not in record.earlier]
+            slots = {key_of(new_task) for new_task in new if image_of(new_task) == image_of(task)}
             assert len(slots) <= record.count, "canary: an unpromoted spec has too many tasks"
 
     def _note_home(self, record: Record, task: Task) -> None:
@@ -233,7 +235,11 @@ class Oracle:
         outdated = task.spec != spec.task_template or (record.promoted is not None and updating)
         if node is None or self.now - record.commanded_at < 1:
             return
-        others = [each for each in tasks if each.id != task.id and key_of(each) == key_of(task) and lives(each)]
+        others = [
+            other_task
+            for other_task in tasks
+            if other_task.id != task.id and key_of(other_task) == key_of(task) and lives(other_task)
+        ]
         if is_scheduled(spec):
             replaced = task.spec.force_update != spec.task_template.force_update and _replaces(spec)
             fit = self.takes(ServiceSpec(task_template=task.spec), node) or node.spec.availability == "pause"
@@ -242,13 +248,13 @@ class Oracle:
         elif not keeps_running(spec) or outdated or task.desired_state is S.REMOVE:
             return
         elif node.status.state is NodeState.DOWN:
-            succeeded = any(each.status.state >= S.ASSIGNED for each in others)
+            succeeded = any(other.status.state >= S.ASSIGNED for other in others)
             assert succeeded, "node loss: a task was given up although nothing replaces it"
         elif not any(map(serves, others)) and not self._has_drain_timed_out(node):
-            serving = {key_of(each) for each in self._reachable(tasks) if serves(each)}
+            serving = {key_of(task) for task in self._reachable(tasks) if serves(task)}
             assert len(serving) >= int(spec.labels.get("shoal.min-available", 0)), "drain: too few tasks serve"
             can_overlap = spec.labels.get("shoal.volumes") != "stay" and not _is_shared(task) and task.slot
-            if can_overlap and not any(each.moved_from for each in others):
+            if can_overlap and not any(other.moved_from for other in others):
                 assert not _starts_first(spec), "drain: the task stops before its replacement serves"
 
     def _has_drain_timed_out(self, node: Node) -> bool:

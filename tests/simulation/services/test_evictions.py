@@ -86,7 +86,7 @@ def test_a_blocked_drain_says_why_and_proceeds_at_its_deadline(swarm: Scenario, 
     assert "n1" in swarm.nodes()
     (task,) = swarm.run(swarm.control.list_tasks({"node": ["n1"]}))
     (report,) = swarm.run(swarm.control.service_reports("web"))
-    problems = {each.what: each.why for each in swarm.run(swarm.control.problems())}
+    problems = {problem.what: problem.why for problem in swarm.run(swarm.control.problems())}
     assert task.status.err.startswith(f"its node is drained, but {reason}")
     assert report.leaving[0].reason.startswith(reason)
     assert problems["The drain of host-n1 is waiting for web"].startswith(reason)

@@ -47,7 +47,7 @@ def locate(swarm, node, name="data", **more):
 
 
 def located(swarm):
-    return [each.node_id for each in swarm.store.view().all(DataLocation)]
+    return [location.node_id for location in swarm.store.view().all(DataLocation)]
 
 
 def reasons(swarm, name="web"):
@@ -68,7 +68,7 @@ def rename(swarm, labels, **more):
 @PINNED
 def test_a_renamed_service_keeps_its_node_and_its_set(swarm, labels):
     before = rename(swarm, labels)
-    assert (swarm.nodes(), [each.id for each in swarm.sets()], problems(swarm)) == (["n3"], [before.id], "")
+    assert (swarm.nodes(), [volume_set.id for volume_set in swarm.sets()], problems(swarm)) == (["n3"], [before.id], "")
 
 
 @PINNED
@@ -370,7 +370,9 @@ def test_locations_are_checked_and_expire(swarm):
     swarm.create(spec_of(STAY | AT_DATA, mount=LOCAL))
     view, now = swarm.store.view(), swarm.clock.now_ns()
     assert locationrecords.expired(view, now) == []
-    assert [each.name for each in locationrecords.expired(view, now + locationrecords.UNUSED_NS + NS)] == ["unused"]
+    assert [location.name for location in locationrecords.expired(view, now + locationrecords.UNUSED_NS + NS)] == [
+        "unused"
+    ]
 
 
 def test_the_list_shows_the_backup_of_the_replica_that_is_left(swarm):

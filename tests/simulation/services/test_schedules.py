@@ -127,5 +127,5 @@ def test_a_zone_that_the_leader_lacks_is_reported(swarm: Scenario, monkeypatch: 
 
     swarm.create(spec_of(MINUTELY | {"shoal.schedule.zone": "Asia/Kolkata"}, mode=JOB, sleep_s=1, restart="none"))
     monkeypatch.setattr(zoneinfo, "ZoneInfo", missing)
-    problems = {each.what: each.why for each in swarm.run(swarm.control.problems())}
+    problems = {problem.what: problem.why for problem in swarm.run(swarm.control.problems())}
     assert "'Asia/Kolkata' is not a time zone" in problems["web starts no scheduled runs"]

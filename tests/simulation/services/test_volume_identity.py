@@ -66,7 +66,7 @@ def test_prefer_falls_back_and_says_so(swarm):
     assert "the task uses it anyway" in problems(swarm)
     (home,) = swarm.nodes()
     swarm.drain(home)
-    assert [each.node_id for each in swarm.sets()] == swarm.nodes() != [home]
+    assert [volume_set.node_id for volume_set in swarm.sets()] == swarm.nodes() != [home]
     assert f"Node host-{home} has volume data with other data of web" in problems(swarm)
 
 
@@ -116,7 +116,7 @@ def test_managers_that_go_back_follow_the_newest_copy_and_keep_the_outdated_one(
     swarm.wait(15)
     swarm.update(with_replicas, 1)
     assert swarm.nodes() == [new]
-    assert [each.old_copy_of for each in swarm.disks[old].volumes.values()] == ["data"]
+    assert [volume.old_copy_of for volume in swarm.disks[old].volumes.values()] == ["data"]
 
 
 def test_a_node_that_never_had_the_data_cannot_claim_it(swarm):
@@ -229,7 +229,7 @@ def test_each_writable_mount_that_is_left_out_gets_a_warning(swarm):
     spec = spec_of(MOVE | BACKUP | {"shoal.backup.binds": "/included/"})
     container = replace(spec.task_template.container_spec, mounts=mounts)
     spec = replace(spec, task_template=replace(spec.task_template, container_spec=container))
-    assert [each.partition(":")[0] for each in swarm.control.warnings(spec)] == [
+    assert [warning.partition(":")[0] for warning in swarm.control.warnings(spec)] == [
         "moves and backups leave out the anonymous volume at /cache",
         "moves leave out the bind mount at /included",
         "moves and backups leave out the bind mount at /uploads",
@@ -251,7 +251,7 @@ def test_a_returning_node_does_not_undo_a_failover_after_the_clock_was_corrected
     swarm.return_node(old)
     swarm.wait(30)
     assert swarm.nodes() == [new]
-    assert [each.old_copy_of for each in swarm.disks[old].volumes.values()] == ["data"]
+    assert [volume.old_copy_of for volume in swarm.disks[old].volumes.values()] == ["data"]
 
 
 @pytest.mark.parametrize("ahead_s", [0, 1800])
@@ -264,4 +264,4 @@ def test_a_failed_move_is_not_repeated_at_once_after_the_clock_was_corrected(swa
     for disk in swarm.disks.values():
         disk.full = True
     swarm.drain(*swarm.nodes(), wait_s=15)
-    assert [each.error for each in swarm.sets()[0].outcomes] == ["", "the disk is full", "the disk is full"]
+    assert [outcome.error for outcome in swarm.sets()[0].outcomes] == ["", "the disk is full", "the disk is full"]

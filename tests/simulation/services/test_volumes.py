@@ -36,7 +36,7 @@ def swarm():
 
 def problems(swarm, name="web"):
     found = of_service(swarm.store.view(), swarm.service(name), swarm.clock.now_ns())
-    return " | ".join(f"{each.what}: {each.why}" for each in found)
+    return " | ".join(f"{problem.what}: {problem.why}" for problem in found)
 
 
 def serving(swarm, name="web"):
@@ -71,7 +71,7 @@ def test_a_failed_move_tries_another_node_and_then_waits_with_the_reasons(swarm)
         disk.full = True
     swarm.drain(task.node_id)
     swarm.wait(600)
-    assert [each.id for each in serving(swarm)] == [task.id]
+    assert [task.id for task in serving(swarm)] == [task.id]
     assert "the disk is full" in problems(swarm)
     swarm.disks[next(name for name in swarm.disks if name != task.node_id)].full = False
     swarm.wait(1000)
@@ -260,7 +260,11 @@ def test_random_operations_and_faults_lose_no_write(swarm, seed):
     swarm.update(lambda spec: with_label(with_replicas(with_constraint(spec, ""), 1), "shoal.canary", None), wait_s=330)
     for name in names:
         (task,) = serving(swarm, name)
-        (own,) = [each for each in swarm.sets() if any((m.service, m.slot) == (name, task.slot) for m in each.members)]
+        (own,) = [
+            stored_set
+            for stored_set in swarm.sets()
+            if any((m.service, m.slot) == (name, task.slot) for m in stored_set.members)
+        ]
         assert (own.node_id, own.transfer, own.blocked) == (task.node_id, None, "")
-    for each in swarm.sets():
-        assert all(old.set_aside for old in each.old_copies)
+    for stored_set in swarm.sets():
+        assert all(old.set_aside for old in stored_set.old_copies)

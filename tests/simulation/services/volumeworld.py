@@ -70,8 +70,8 @@ class Disk:
             for name in self.volumes.keys() & order.identities.keys():
                 self.volumes[name].claim = claim_for(self.volumes[name].record(name), order)
         volumes = {
-            name: KnownVolume(identity=each.record(name).identity, claim=each.claim, old_copy_of=each.old_copy_of)
-            for name, each in self.volumes.items()
+            name: KnownVolume(identity=volume.record(name).identity, claim=volume.claim, old_copy_of=volume.old_copy_of)
+            for name, volume in self.volumes.items()
         }
         seen = {order.claim.set_id: order.version for order in self.orders.claims}
         watched = {
@@ -92,7 +92,7 @@ class Disk:
 
 
 def volumes_of(task):
-    return [each.source.replace("{{.Task.Slot}}", str(task.slot)) for each in task.spec.container_spec.mounts]
+    return [mount.source.replace("{{.Task.Slot}}", str(task.slot)) for mount in task.spec.container_spec.mounts]
 
 
 class VolumeWorld(Scenario):
@@ -124,7 +124,9 @@ class VolumeWorld(Scenario):
             old, new = change.old, change.new
             if change.table == "volumesets" and old and new and old.transfer and old.node_id != new.node_id:
                 for name in old.volumes if old.transfer.kind is TransferKind.MOVE else ():
-                    source, target = (self.disks[each.node_id].volumes.get(name, Volume()) for each in (old, new))
+                    source, target = (
+                        self.disks[volume_set.node_id].volumes.get(name, Volume()) for volume_set in (old, new)
+                    )
                     assert source.writes == target.writes, f"the move of {name} lost writes"
 
     async def _tick(self) -> None:
@@ -154,9 +156,11 @@ class VolumeWorld(Scenario):
                 self._woken.set()
                 continue
             if task.id not in self._started and host.connected and task.labels.get("shoal.volumes") == "move":
-                for each in self.sets():
-                    if any((member.service, member.slot) == (task.service_name, task.slot) for member in each.members):
-                        assert each.node_id == name, f"{task.name} starts on {name}, without the current copy"
+                for volume_set in self.sets():
+                    if any(
+                        (member.service, member.slot) == (task.service_name, task.slot) for member in volume_set.members
+                    ):
+                        assert volume_set.node_id == name, f"{task.name} starts on {name}, without the current copy"
             self._started.add(task.id)
             for volume in volumes_of(task):
                 number = next(self._counter)
@@ -168,7 +172,7 @@ class VolumeWorld(Scenario):
 
     def _serves(self, source: str, order_id: str, peer: str):
         orders = self.disks[source].orders.serve if self.machines[source].connected else []
-        return next((each for each in orders if (each.id, each.peer) == (order_id, peer)), None)
+        return next((order for order in orders if (order.id, order.peer) == (order_id, peer)), None)
 
     def _work(self, name: str):
         disk = self.disks[name]
@@ -182,7 +186,7 @@ class VolumeWorld(Scenario):
                     yield VolumeReport(id=order.set_id, error="the disk is full")
                     continue
                 source = self.disks[order.source.node_id].volumes
-                copy = {each: source[each].copy(0) for each in serve.volumes if each in source}
+                copy = {volume: source[volume].copy(0) for volume in serve.volumes if volume in source}
                 disk.standbys[order.set_id] = self.loop.time(), copy
                 yield VolumeReport(id=order.set_id, done=True, taken_at=self.clock.now_ns(), checked=True)
         for order in disk.orders.set_aside:
@@ -200,7 +204,7 @@ class VolumeWorld(Scenario):
 
     def _transfer(self, name: str, order):
         disk, source = self.disks[name], order.source.node_id
-        present = [disk.volumes[each] for each in order.volumes if each in disk.volumes]
+        present = [disk.volumes[volume] for volume in order.volumes if volume in disk.volumes]
         if order.adopts or (present and present[0].generation == order.generation):
             # A tick after the installation: the report can be lost.
             yield VolumeReport(id=order.id, done=True, identities=disk.identities(order.volumes))
@@ -209,14 +213,14 @@ class VolumeWorld(Scenario):
         elif order.kind is TransferKind.FAILOVER:
             if order.phase is Phase.FINISHING:
                 copy = disk.standbys.pop(order.set_id)[1]
-                disk.volumes |= {each: found.copy(order.generation) for each, found in copy.items()}
+                disk.volumes |= {name: found.copy(order.generation) for name, found in copy.items()}
                 yield from [] if copy else [VolumeReport(id=order.id, done=True)]
         elif (serve := self._serves(source, order.id, name)) and order.phase is Phase.COPYING:
             yield VolumeReport(id=order.id, ready=True)
         elif serve and serve.final and order.phase is Phase.FINISHING:
             assert not self._in_use(source, order.volumes), "the final pass begins while a task runs"
-            theirs = {each: found for each in order.volumes if (found := self.disks[source].volumes.get(each))}
-            disk.volumes |= {each: found.copy(order.generation) for each, found in theirs.items()}
+            theirs = {volume: found for volume in order.volumes if (found := self.disks[source].volumes.get(volume))}
+            disk.volumes |= {name: found.copy(order.generation) for name, found in theirs.items()}
             yield from [] if theirs else [VolumeReport(id=order.id, done=True)]
 
     def _set_aside(self, name: str, order):
@@ -225,12 +229,12 @@ class VolumeWorld(Scenario):
             disk.standbys.pop(order.standby_of, None)
             yield VolumeReport(id=order.id, done=True)
         elif order.renamed or not self._in_use(name, order.volumes):
-            names = {each: old_copy_name(each, order.generation) for each in order.volumes}
-            for each, new in names.items():
-                found = disk.volumes.get(each)
-                if found and not order.renamed and is_old(found.record(each), order):
-                    disk.volumes[new] = disk.volumes.pop(each).copy(order.generation)
-                    disk.volumes[new].old_copy_of = each
+            names = {volume: old_copy_name(volume, order.generation) for volume in order.volumes}
+            for volume_name, new in names.items():
+                found = disk.volumes.get(volume_name)
+                if found and not order.renamed and is_old(found.record(volume_name), order):
+                    disk.volumes[new] = disk.volumes.pop(volume_name).copy(order.generation)
+                    disk.volumes[new].old_copy_of = volume_name
                 if order.remove:
                     disk.volumes.pop(new, None)
             left = set(names.values()) & disk.volumes.keys()

@@ -231,8 +231,8 @@ class World:
         self.volumes = VolumeController(store, lambda node_ids: None)
         self._handlers |= self.volumes.handlers()
         self._leader = [
-            self._spawn(each.run())
-            for each in (*loops, self.volumes, Scaler(store, self), Reaper(store), self._statuses)
+            self._spawn(loop.run())
+            for loop in (*loops, self.volumes, Scaler(store, self), Reaper(store), self._statuses)
         ]
         self._woken.set()
 
@@ -252,7 +252,7 @@ class World:
         self._measured = set(service_ids)
 
     def task_usage(self) -> dict[str, TaskUsage]:
-        tasks = (task for each in self._measured for task in self.store.view().tasks_of_service(each))
+        tasks = (task for service_id in self._measured for task in self.store.view().tasks_of_service(service_id))
         return {task.id: TaskUsage(nano_cpus=self.cpu_percent * NS // 100, memory_bytes=0) for task in tasks}
 
     def _apply(self, index: int, data: bytes) -> Any:

@@ -101,7 +101,9 @@ class Monitor:
     def _failing_services(self, in_force):
         """Those without a route: their replicas crash, or a database's host is off."""
         world, found = self._world, {}
-        self._database_hosts |= {each.service: each.host for each in world.containers() if each.role == "db"}
+        self._database_hosts |= {
+            container.service: container.host for container in world.containers() if container.role == "db"
+        }
         for service in () if self._user.scaled or self._user.drained else in_force:
             name = service.full_name
             crashing, host = world.crashing_slots.get(name, ()), self._database_hosts.get(name)

@@ -137,12 +137,12 @@ async def test_a_slow_node_applies_waiting_assignments_together(world: World, mo
     monkeypatch.setattr(world.engine, "apply_networks", slowly)
     async with world.up():
         await world.dispatcher.until(lambda: world.dispatcher.index in world.dispatcher.heartbeats)
-        for each in tasks:
-            world.dispatcher.assign(each)
+        for other_task in tasks:
+            world.dispatcher.assign(other_task)
         await world.dispatcher.until(lambda: world.dispatcher.index in world.dispatcher.heartbeats)
         assert len(world.engine.networks) < len(tasks) / 2
-        for each in tasks:
-            await world.dispatcher.task_is(each.id, S.RUNNING)
+        for other_task in tasks:
+            await world.dispatcher.task_is(other_task.id, S.RUNNING)
 
 
 async def test_a_restarted_agent_adopts_and_tells_what_happened_meanwhile(world: World) -> None:
@@ -247,8 +247,8 @@ async def test_when_the_manager_ends_the_session_another_begins(world: World) ->
 async def test_a_node_that_was_removed_stops_its_tasks(world: World) -> None:
     world.dispatcher.tasks = {"t1": task("t1"), "t2": task("t2")}
     async with world.up() as agent:
-        for each in ("t1", "t2"):
-            await world.dispatcher.task_is(each, S.RUNNING)
+        for task_id in ("t1", "t2"):
+            await world.dispatcher.task_is(task_id, S.RUNNING)
         world.dispatcher.refusal = errors.Forbidden("no certificate of this swarm")
         world.dispatcher.end_session(errors.Forbidden("not now"))
         await asyncio.sleep(0.1)

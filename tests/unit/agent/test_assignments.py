@@ -25,13 +25,16 @@ def messages(draw):
     def change(objects, key=lambda each: each.id):
         """As from a dispatcher: no object is both updated and removed."""
         chosen = draw(st.lists(st.tuples(objects, st.booleans()), unique_by=lambda pair: key(pair[0]), max_size=2))
-        return [each for each, stays in chosen if stays], [key(each) for each, stays in chosen if not stays]
+        return [resource for resource, stays in chosen if stays], [
+            key(resource) for resource, stays in chosen if not stays
+        ]
 
     tasks = change(st.builds(Task, id=IDS, slot=VERSIONS))
     services = change(SERVICES, lambda each: each.key)
     dependencies = change(st.builds(Dependency, id=IDS, meta=st.builds(Meta, version=VERSIONS)))
     networks = [
-        Overlay(id=each, name="", vni=draw(VERSIONS), pools=[], local="") for each in sorted(draw(st.sets(IDS)))
+        Overlay(id=object_id, name="", vni=draw(VERSIONS), pools=[], local="")
+        for object_id in sorted(draw(st.sets(IDS)))
     ]
     return AssignmentsMessage(
         complete=False,
@@ -53,8 +56,10 @@ def as_sent(drawn):
     """A dispatcher sends services only of networks that the node has."""
     known = set()
     for message in drawn:
-        known = (known - set(message.remove_networks)) | {each.id for each in message.update_networks}
-        yield replace(message, update_services=[each for each in message.update_services if each.network_id in known])
+        known = (known - set(message.remove_networks)) | {network.id for network in message.update_networks}
+        yield replace(
+            message, update_services=[service for service in message.update_services if service.network_id in known]
+        )
 
 
 def state_after(stream):
@@ -65,8 +70,8 @@ def state_after(stream):
             (tasks, message.update_tasks, message.remove_tasks),
             (dependencies, message.update_dependencies, message.remove_dependencies),
         ):
-            assert not {each.id for each in update} & set(remove)
-            known |= {each.id: each for each in update}
+            assert not {resource.id for resource in update} & set(remove)
+            known |= {resource.id: resource for resource in update}
             for key in remove:
                 known.pop(key, None)
         plan = message.wireguard or plan

@@ -269,8 +269,8 @@ async def hold_after_running_together(of_db, before, after):
     """Of a service whose mounts change from `before` to `after` while db stops."""
     barrier = StartBarrier(SystemClock())
     db, old, new = task("db", *of_db), task("old", *before, **RENAMED), task("new", *after, **RENAMED)
-    for each in (db, old, stopped(db)):
-        barrier.track(each, TaskStatus(state=S.RUNNING))
+    for tracked_task in (db, old, stopped(db)):
+        barrier.track(tracked_task, TaskStatus(state=S.RUNNING))
     barrier.release(old)
     barrier.track(new, new.status)
     await barrier.resolve_links(new)

@@ -42,17 +42,17 @@ async def test_every_route_is_in_exactly_one_table(tmp_path: Path) -> None:
     served = {f"{route.method} {route.path}" for route in Daemon(config, lambda: config).routes}
     listed = [*READERS, *ADMINS, *AUDITED]
     if missing := served - set(listed):
-        pytest.fail(ROUTES + "\n".join(f'  "{each}"' for each in sorted(missing)), pytrace=False)
+        pytest.fail(ROUTES + "\n".join(f'  "{name}"' for name in sorted(missing)), pytrace=False)
     assert set(listed) - served == set(), "remove these from api/server/access/routes.py: the daemon has no such route"
     assert len(listed) == len(set(listed)), "a route is in two tables of api/server/access/routes.py"
-    assert all(each.startswith("GET ") for each in READERS)
+    assert all(reader.startswith("GET ") for reader in READERS)
 
 
 def test_every_field_that_readers_can_request_is_classified() -> None:
     """The structs have the fields of all API versions."""
     kinds = [rule.kind for rule in READERS.values() if not isinstance(rule, Unfiltered)]
     if missing := {field for kind in kinds for field in unclassified(kind)}:
-        pytest.fail(FIELDS + "\n".join(f"  {each}" for each in sorted(missing)), pytrace=False)
+        pytest.fail(FIELDS + "\n".join(f"  {name}" for name in sorted(missing)), pytrace=False)
 
 
 class Unlisted(Api):

@@ -125,7 +125,7 @@ async def test_a_refusal_by_the_handler_is_a_failure_and_one_by_a_plugin_a_denia
     server.app.authz = server
     await server.client.delete("/networks/back")
     entries = [server.entries.get_nowait() for _ in range(server.entries.qsize())]
-    assert [(each.action, each.object, each.result) for each in entries] == [
+    assert [(entry.action, entry.object, entry.result) for entry in entries] == [
         ("network.remove", "back", "failed"),
         ("network.remove", "back", "denied"),
     ]

@@ -82,7 +82,7 @@ async def test_a_peer_that_was_away_is_called_on_a_new_stream() -> None:
 
 
 async def test_the_number_of_streams_per_caller_is_limited(monkeypatch: pytest.MonkeyPatch) -> None:
-    limited = [each for each in rpc.SERVER_OPTIONS if each[0] != "grpc.max_concurrent_streams"]
+    limited = [option for option in rpc.SERVER_OPTIONS if option[0] != "grpc.max_concurrent_streams"]
     assert len(limited) == len(rpc.SERVER_OPTIONS) - 1, "there is a limit"
     monkeypatch.setattr(rpc, "SERVER_OPTIONS", [*limited, ("grpc.max_concurrent_streams", 20)])
     gate = asyncio.Event()

@@ -54,7 +54,7 @@ def task(name: str, network: str, state: TaskState = TaskState.RUNNING) -> Task:
 )
 def test_members_of_a_network() -> None:
     on = members("net", [task("a", "net"), task("b", "other"), task("c", "net", TaskState.FAILED)])
-    assert [(each.id, address) for each, address in on] == [("a", "10.0.0.5")]
+    assert [(network.id, address) for network, address in on] == [("a", "10.0.0.5")]
     assert msgspec.to_builtins(peers("net", on, NODES)) == [{"Name": "host1-n1", "IP": "10.9.0.1"}]
     gate = msgspec.structs.replace(NODES[1], attachments=[NetworkAttachment(network_id="net")])
     assert [peer.name for peer in peers("net", [], [NODES[0], gate])] == ["host2-n2"]

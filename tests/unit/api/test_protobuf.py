@@ -106,17 +106,17 @@ def fill(target: Any, message: Message) -> None:
             field.SetInParent()
             fill(field, value)
         elif isinstance(value, dict):
-            for key, each in value.items():
-                if isinstance(each, Message):
-                    fill(field[key], each)
+            for key, item in value.items():
+                if isinstance(item, Message):
+                    fill(field[key], item)
                 else:
-                    field[key] = each
+                    field[key] = item
         elif isinstance(value, list):
-            for each in value:
-                if isinstance(each, Message):
-                    fill(field.add(), each)
+            for item in value:
+                if isinstance(item, Message):
+                    fill(field.add(), item)
                 else:
-                    field.append(each)
+                    field.append(item)
         else:
             setattr(target, name, value)
 

@@ -108,7 +108,7 @@ async def test_readers_get_a_share_of_the_loop(
 ) -> None:
     monkeypatch.setattr(limits, "BURST_S", 0.0)
     began = time.monotonic()
-    assert all(b" 200 " in each for each in await asyncio.gather(*map(server.get, paths)))
+    assert all(b" 200 " in response for response in await asyncio.gather(*map(server.get, paths)))
     assert time.monotonic() - began > 8 * 0.02 / limits.LOOP_SHARE
 
 
@@ -132,7 +132,7 @@ async def test_unread_responses_do_not_pile_up(server: Server, monkeypatch: pyte
         await client.readline()
     assert b" 200 " in await server.get("/swarm/logs")  # sent after all of them
     assert server.documents == limits.RESPONSES_EACH
-    assert all(len(each) > 2_000_000 for each in await asyncio.gather(*(client.read() for client in clients)))
+    assert all(len(response) > 2_000_000 for response in await asyncio.gather(*(client.read() for client in clients)))
 
 
 async def test_a_client_that_does_not_read_is_disconnected(server: Server, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -145,4 +145,4 @@ async def test_a_client_that_does_not_read_is_disconnected(server: Server, monke
 
 async def test_a_reader_has_one_search_at_a_time(server: Server) -> None:
     responses = await asyncio.gather(server.get("/swarm/logs/search"), server.get("/swarm/logs/search"))
-    assert ([each.count(b"line") for each in responses], server.streams_max) == ([10, 10], 1)
+    assert ([response.count(b"line") for response in responses], server.streams_max) == ([10, 10], 1)

@@ -70,8 +70,8 @@ class Reach:
         if isinstance(found, str):
             self.texts.add(found)
         elif isinstance(found, tuple | list | frozenset | set | dict):
-            for each in found:
-                self._follow(each)
+            for function in found:
+                self._follow(function)
         elif isinstance(found, type) and issubclass(found, msgspec.Struct):
             self.bodies.add(found)
         elif isinstance(found, FunctionType) and found.__module__.startswith("api.") and found not in self._seen:
@@ -96,7 +96,9 @@ def knows(kind: shapes.Type, path: list[str]) -> bool:
         case shapes.Metadata():
             return knows(kind.type, path)
         case shapes.UnionType():
-            return any(knows(each, path) for each in kind.types if not isinstance(each, shapes.NoneType))
+            return any(
+                knows(member_type, path) for member_type in kind.types if not isinstance(member_type, shapes.NoneType)
+            )
         case shapes.ListType() | shapes.VarTupleType():
             return knows(kind.item_type, path)
         case shapes.DictType():
@@ -104,7 +106,7 @@ def knows(kind: shapes.Type, path: list[str]) -> bool:
         case shapes.StructType():
             if path[0].lower() in (name.lower() for name in getattr(kind.cls, "unserved", {})):
                 return True
-            field = next((each for each in kind.fields if each.encode_name.lower() == path[0].lower()), None)
+            field = next((field for field in kind.fields if field.encode_name.lower() == path[0].lower()), None)
             return field is not None and (len(path) == 1 or knows(field.type, path[1:]))
     return isinstance(kind, shapes.AnyType)
 
@@ -144,7 +146,7 @@ def test_a_parameter_and_a_field_that_nobody_reads_are_found() -> None:
     route = served()["POST /containers/create"]
     reach = Reach(route.handler)
     assert ("name" in reach.texts, "nobody-reads-this" in reach.texts) == (True, False)
-    (body,) = (each for each in reach.bodies if each.__name__ == "CreateBody")
+    (body,) = (body for body in reach.bodies if body.__name__ == "CreateBody")
     kind = shapes.type_info(body)
     assert knows(kind, ["HostConfig", "Mounts", "BindOptions", "Propagation"])
     assert not knows(kind, ["HostConfig", "Mounts", "BindOptions", "Nobody"])

@@ -22,9 +22,9 @@ async def test_threads_come_with_the_work_and_never_more_than_allowed() -> None:
     pool, here = Pool("some", 3), threading.Barrier(3)
     assert len({await pool.run(threading.get_ident) for _ in range(10)}) == 1
     await asyncio.gather(*(pool.run(here.wait, 10) for _ in range(6)))  # ends only with three at a time
-    assert len([each for each in threading.enumerate() if each.name.startswith("some_")]) == 3
+    assert len([thread for thread in threading.enumerate() if thread.name.startswith("some_")]) == 3
     pool.close()
-    assert not [each for each in threading.enumerate() if each.name.startswith("some_")]
+    assert not [thread for thread in threading.enumerate() if thread.name.startswith("some_")]
 
 
 async def test_failures_reach_the_caller() -> None:

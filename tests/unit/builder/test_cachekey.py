@@ -94,7 +94,7 @@ def steps(
     mounts = parse_mounts(["type=cache,target=/c", "type=bind,source=dir,target=/d"], "/app", str)
     words = ["/bin/sh", "-c", "ls /d"]
     made = found["mounts"] = cachekey.run(made, words, env, config, platform, "", mounts, {"": sent(dir=["dir"])})
-    texts = {"*.txt": [each.name for each in context.glob("*.txt")], "dir/sub": ["dir/sub"]}
+    texts = {"*.txt": [path.name for path in context.glob("*.txt")], "dir/sub": ["dir/sub"]}
     made = found["patterns"] = cachekey.copy(made, [sent(**texts)], "/app/")
     made = found["chown"] = cachekey.copy(made, [sent(link=["link"])], "/y/.", chown="root:7", chmod=mode)
     made = found["link"] = cachekey.copy(made, [sent(dir=["dir"])], "/linked", linked=True)

@@ -14,7 +14,7 @@ from worker.engine.builder.dockerfile.stages import plan
 
 
 def read(text: str) -> list[tuple[str, tuple[str, ...]]]:
-    return [(each.name, each.args) for each in parse(text).instructions]
+    return [(instruction.name, instruction.args) for instruction in parse(text).instructions]
 
 
 def test_lines_are_parsed() -> None:
@@ -25,7 +25,7 @@ def test_lines_are_parsed() -> None:
         ("COPY", ("a b", "/c/")),
         ("CMD", ("echo",)),
     ]
-    assert [each.line for each in parse(text).instructions] == [3, 4, 8, 9]
+    assert [instruction.line for instruction in parse(text).instructions] == [3, 4, 8, 9]
 
 
 def test_directives_are_parsed() -> None:

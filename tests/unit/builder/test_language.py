@@ -35,7 +35,7 @@ def test_heredocs_are_parsed() -> None:
     "line", ["RUN cat <<<x", "CMD <<EOF", "RUN echo 1 <<", "RUN echo '<<EOF'", 'RUN ["cat", "<<E"]']
 )
 def test_text_that_is_not_a_heredoc(line: str) -> None:
-    assert [each.documents for each in parse(f"{line}\nUSER x").instructions] == [(), ()]
+    assert [instruction.documents for instruction in parse(f"{line}\nUSER x").instructions] == [(), ()]
 
 
 def test_triggers_keep_their_heredocs() -> None:
@@ -49,7 +49,10 @@ def test_the_line_to_blame_is_known() -> None:
     with pytest.raises(BadLine) as caught:
         parse("FROM a\n\nCOPY x")
     assert caught.value.line == 3
-    assert [(each.line, each.last) for each in parse("FROM a\nRUN a \\\n\n  b").instructions] == [(1, 1), (2, 4)]
+    assert [(instruction.line, instruction.last) for instruction in parse("FROM a\nRUN a \\\n\n  b").instructions] == [
+        (1, 1),
+        (2, 4),
+    ]
 
 
 @given(st.lists(st.text(alphabet="ab\t $'\"\\", max_size=6), max_size=6))
@@ -158,7 +161,7 @@ def test_dockerfile_warnings() -> None:
         "FROM d", 'SHELL ["/bin/bash"]', "CMD fine", "ENV KEYBOARD=us", "EXPOSE 80 8080:80", "EXPOSE 81/TCP",
         "RUN a \\", "  # why", "", "  b",
     )  # fmt: skip
-    found = [(each.rule, each.line) for each in linted("\n".join(lines))]
+    found = [(warning.rule, warning.line) for warning in linted("\n".join(lines))]
     assert found == [
         ("StageNameCasing", 2), ("ConsistentInstructionCasing", 3),
         ("DuplicateStageName", 4), ("MaintainerDeprecated", 5), ("LegacyKeyValueFormat", 6),
@@ -183,7 +186,7 @@ def test_dockerfile_warnings() -> None:
     ],
 )
 def test_a_fixed_platform_is_warned_of(line: str, rule: str) -> None:
-    assert [each.short.partition(":")[0] for each in linted(f"FROM {line}")] == [rule] * bool(rule)
+    assert [warning.short.partition(":")[0] for warning in linted(f"FROM {line}")] == [rule] * bool(rule)
 
 
 def test_checks_can_be_chosen() -> None:

@@ -35,7 +35,7 @@ def test_carriage_return_line_endings() -> None:
 
 def test_a_legacy_encoding_is_ignored_in_comments_and_otherwise_reported_with_its_line(tmp_path: Path) -> None:
     _, text = read_dockerfile(saved(tmp_path, "FROM busybox\n  # créé ici\nCMD ls\n".encode("latin-1")), "")
-    assert [each.name for each in parse(text).instructions] == ["FROM", "CMD"]
+    assert [instruction.name for instruction in parse(text).instructions] == ["FROM", "CMD"]
     saved(tmp_path, "# Zoë\nFROM busybox\nLABEL by=Zoë\n".encode("latin-1"))
     with pytest.raises(
         InvalidArgument, match=r"^Dockerfile: line 3: byte 0xeb is not valid UTF-8: save the file as UTF-8$"

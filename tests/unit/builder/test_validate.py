@@ -17,7 +17,7 @@ def told(*lines: str, stage: int = 0, named: str = "") -> list[str]:
     state = State({"Env": ["PATH=/bin"]}, BuildArguments({}), last_wins=True)
     state.stand_on(state.config)
     found = validate_stage(todo.stages[stage].steps, state, todo, stage, lambda name: name == named)
-    return [each.short for each in found]
+    return [warning.short for warning in found]
 
 
 def test_variables_without_a_value() -> None:

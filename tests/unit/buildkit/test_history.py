@@ -24,8 +24,8 @@ from worker.engine.buildkit.messages import (
 
 def built(kept: History, ref: str, *news: StatusResponse) -> None:
     with kept.recorded(ref, []):
-        for each in news:
-            kept.record_progress(ref, each)
+        for message in news:
+            kept.record_progress(ref, message)
 
 
 async def records(kept: History, ref: str = "", limit: int = 0) -> list[HistoryRecord]:

@@ -37,8 +37,8 @@ def said(result: dict[str, bytes]) -> dict[str, Any]:
 
 def lines(entries: list[dict[str, Any]]) -> list[tuple[Any, ...]]:
     return [
-        (each["location"]["ranges"][0]["start"]["line"], *(value for key, value in each.items() if key != "location"))
-        for each in entries
+        (entry["location"]["ranges"][0]["start"]["line"], *(value for key, value in entry.items() if key != "location"))
+        for entry in entries
     ]
 
 

@@ -36,11 +36,11 @@ async def test_progress_of_a_step_from_start_to_end() -> None:
     first.failed("too late")
     second.failed("why")
     (news,) = await told(progress)
-    assert [(each.name, each.cached, each.error) for each in news.vertexes] == [
+    assert [(vertex.name, vertex.cached, vertex.error) for vertex in news.vertexes] == [
         ("two", False, ""), ("one", True, ""), ("two", False, "why")
     ]  # fmt: skip
     assert news.vertexes[0].inputs == [first.digest]
-    assert [each.current for each in news.statuses] == [4]
+    assert [status.current for status in news.statuses] == [4]
 
 
 async def test_progress_with_large_output() -> None:

@@ -66,7 +66,7 @@ def test_provenance_requests(options: dict[str, str], found: ProvenanceOptions) 
 
 def test_minimal_provenance_omits_arguments_and_secrets() -> None:
     short, whole = (
-        told(ProvenanceOptions(provenance=True, whole=each))["invocation"]["parameters"] for each in (False, True)
+        told(ProvenanceOptions(provenance=True, whole=is_full))["invocation"]["parameters"] for is_full in (False, True)
     )
     assert short["args"] == {"target": "t"}
     assert "secrets" not in short
@@ -75,7 +75,7 @@ def test_minimal_provenance_omits_arguments_and_secrets() -> None:
 
 
 def test_both_provenance_versions_have_the_same_facts() -> None:
-    old, new = (told(ProvenanceOptions(provenance=True, version=each)) for each in ("v0.2", "v1"))
+    old, new = (told(ProvenanceOptions(provenance=True, version=version)) for version in ("v0.2", "v1"))
     assert old["materials"] == new["buildDefinition"]["resolvedDependencies"] == [BASE.as_json()]
     assert old["metadata"]["buildStartedOn"] == new["runDetails"]["metadata"]["startedOn"] == "1970-01-01T00:00:01Z"
     assert old["metadata"]["https://mobyproject.org/buildkit@v1#metadata"]["vcs"] == {"revision": "r"}

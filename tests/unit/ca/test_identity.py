@@ -106,7 +106,7 @@ def test_a_lost_file_is_back_from_its_other_copy(tmp_path: Path, name: str, how:
     assert store.load() == NEW
     assert path.read_bytes() == whole
     assert path.stat().st_mode & 0o777 == 0o600
-    kept = [each.name for each in path.parent.iterdir() if ".damaged-" in each.name]
+    kept = [sibling.name for sibling in path.parent.iterdir() if ".damaged-" in sibling.name]
     assert bool(kept) == (name != KEY and not second and how not in ("removed", "emptied")), "a key must not lie about"
 
 

@@ -38,7 +38,7 @@ def test_rotation_ends_with_new_tokens_and_no_old_root_once_all_nodes_have_renew
     assert cluster.root_rotation is not None
     old, new = cluster.root_ca.certificate_pem, cluster.root_rotation.root_ca.certificate_pem
     nodes = [node("followed", new), node("behind", old), node("silent"), Node(id="unheard")]
-    assert [each.id for each in rotation.waiting_for(cluster, nodes)] == ["behind", "silent", "unheard"]
+    assert [node.id for node in rotation.waiting_for(cluster, nodes)] == ["behind", "silent", "unheard"]
     for left in range(len(nodes), 1, -1):
         assert rotation.finished(cluster, nodes[:left]) is None
     done = rotation.finished(cluster, nodes[:1])
@@ -102,7 +102,9 @@ async def test_at_every_step_old_and_new_nodes_and_joiners_are_let_in() -> None:
         assert (fresh.node_id, fresh.root_digest) == (old.node_id, between.root_digest)
         assert (await join(addr, manager.cluster().join_tokens.manager, CLOCK)).role == "manager"
         # Step 3: the old root is gone; nodes that have not heard of that yet are as good as the others.
-        nodes = [node(each.node_id, rotation.signer(manager.cluster()).certificate_pem) for each in (fresh, between)]
+        nodes = [
+            node(identity.node_id, rotation.signer(manager.cluster()).certificate_pem) for identity in (fresh, between)
+        ]
         done = rotation.finished(manager.cluster(), nodes)
         assert done is not None
         manager.change(root_ca=done.root_ca, join_tokens=done.join_tokens, root_rotation=None)

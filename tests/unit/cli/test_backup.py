@@ -51,8 +51,8 @@ async def test_a_live_manager_is_backed_up_and_restored_elsewhere(
         assert target.stat().st_mode & 0o777 == 0o600
         assert cluster.join_tokens.worker.encode() not in target.read_bytes()
         await host.control().create_service(service_spec("later"))
-        for each in (second, host):
-            await each.kill()
+        for member in (second, host):
+            await member.kill()
         new = tmp_path / "new"
         assert restore(new, target, SECRET) == made
         state = read_state(new / "swarm")

@@ -47,7 +47,7 @@ def install(tmp_path, monkeypatch):
             member.size = len(code)
             tar.addfile(member, io.BytesIO(code))
         monkeypatch.setattr(source, "archive", packed.getvalue)
-        known = {each: buildcache.Manager(f"{swarm}-{each}", each) for each in managers}
+        known = {manager: buildcache.Manager(f"{swarm}-{manager}", manager) for manager in managers}
         packages.Offer(host := FakeHost(name), None).install(list(known.values()), builder=known.get(builder))
         return host.file.decode()
 

@@ -40,7 +40,9 @@ def swarm(*nodes, **services):
     """A service is (the nodes of its tasks, its value of shoal.volumes or "unlabeled" or None)."""
     reports, tasks = [], []
     for name, (places, policy) in services.items():
-        homes = [HomeReport(slot=1, node_id=each, node=each, node_state="ready", scaled_away=False) for each in places]
+        homes = [
+            HomeReport(slot=1, node_id=place, node=place, node_state="ready", scaled_away=False) for place in places
+        ]
         volumes = VolumesReport(policy=policy, homes=homes) if policy not in (None, "unlabeled") else None
         absent = dict.fromkeys(("rollout", "canary", "schedule", "scaling"))
         counts = {"running_tasks": len(places), "desired_tasks": 2}
@@ -58,7 +60,7 @@ def swarm(*nodes, **services):
             "Status": {"State": "running", "Timestamp": ""},
             "DesiredState": "running",
         }
-        tasks += [msgspec.convert(OBJECT | task | {"NodeID": each}, TaskView) for each in places]
+        tasks += [msgspec.convert(OBJECT | task | {"NodeID": place}, TaskView) for place in places]
     return State(nodes=list(nodes), services=reports, tasks=tasks)
 
 
@@ -81,7 +83,7 @@ def test_a_node_is_needed_while_the_majority_needs_its_member(serving, is_needed
 
 def test_the_leader_is_last():
     state = swarm(node("m1", leader=True), node("m2"), node("w1"))
-    assert [name_of(each) for each in state.in_order([])] == ["w1", "m2", "m1"]
+    assert [name_of(member) for member in state.in_order([])] == ["w1", "m2", "m1"]
 
 
 def test_a_manager_stays_while_the_quorum_needs_it():
@@ -111,7 +113,7 @@ def test_a_reboot_drains_only_if_that_helps_and_leaves_volumes_in_use(services, 
 def test_a_drain_names_the_services_that_it_interrupts():
     state = swarm(node("m1"), node("w1"), web=(["w1"], None), api=(["w1"], None), both=(["m1", "w1"], None))
     state = msgspec.structs.replace(state, start_first=frozenset({"api"}))
-    assert [each.split()[0] for each in state.drain_warnings(state.node("w1"))] == ["web"]
+    assert [warning.split()[0] for warning in state.drain_warnings(state.node("w1"))] == ["web"]
 
 
 def test_only_what_has_become_worse_stops_the_command():
@@ -146,9 +148,9 @@ def test_an_address_cannot_hold_options_or_commands(text):
 def test_vxlan_opens_only_for_nodes(kind):
     script = firewall.script(kind, ["10.0.0.2"], 4789, wireguard_port=51820)
     subprocess.run(["sh", "-n"], input=script.encode(), check=True)
-    rules = [each for line in script.splitlines() for each in line.split("--add") if "4789" in each]
+    rules = [word for line in script.splitlines() for word in line.split("--add") if "4789" in word]
     assert rules
-    assert all("10.0.0.2" in each for each in rules)
+    assert all("10.0.0.2" in rule for rule in rules)
     with pytest.raises(ValueError, match="address"):
         firewall.script(kind, ["any"], 4789)
 

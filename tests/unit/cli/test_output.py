@@ -85,7 +85,7 @@ def test_parts_of_a_log_line_are_joined_by_task_and_stream():
 
     def lines(task, data, stderr=False):
         batch = LogBatchView(service_id="s", task_id=task, lines=[LogLineView(time=1, data=data, stderr=stderr)])
-        return [each.data for each in joiner.lines(batch, task)]
+        return [line.data for line in joiner.lines(batch, task)]
 
     assert [lines("a", b"lo"), lines("b", b"x\n"), lines("a", b"e", True), lines("a", b"ng\r\n")] == [
         [],
@@ -93,7 +93,7 @@ def test_parts_of_a_log_line_are_joined_by_task_and_stream():
         [],
         [b"long"],
     ]
-    assert [each.data for each in joiner.rest()] == [b"e"]
+    assert [line.data for line in joiner.rest()] == [b"e"]
 
 
 def test_since_takes_durations_and_times():

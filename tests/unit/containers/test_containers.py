@@ -398,7 +398,7 @@ async def test_joining_a_container_that_does_not_run(bench: Bench) -> None:
     await bench.containers.start("other")
     await bench.containers.start(joined)
     assert str(bench.networks.attached[joined].join) == "/proc/1001/ns/net"
-    seen = [(await bench.containers.inspect(each)).network_settings.sandbox_id for each in ("other", "joined")]
+    seen = [(await bench.containers.inspect(name)).network_settings.sandbox_id for name in ("other", "joined")]
     assert seen == ["5" * 64, ""], "a place in the network is told once"
 
 
@@ -459,7 +459,7 @@ async def test_a_command_has_the_variables_of_links_that_lead_somewhere(bench: B
 
     assert {"MYSQL_NAME=/app/mysql", "MYSQL_ENV_A=1"} <= await environment()
     await bench.containers.stop("db", 1)
-    assert not any(each.startswith("MYSQL") for each in await environment())
+    assert not any(text.startswith("MYSQL") for text in await environment())
 
 
 async def test_connecting_a_stopped_container_twice_changes_nothing(bench: Bench) -> None:

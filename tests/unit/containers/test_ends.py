@@ -110,11 +110,15 @@ async def test_host_shutdown_stops_all_containers_and_boot_restarts_those_not_st
     assert await finish(bench.containers.end_all(15)) == [None]
     assert sorted(bench.runtime.signals) == [9, 10, 15, 15]
     assert not bench.runtime.paused
-    containers = [bench.containers.get(each) for each in (back, deaf, paused)]
-    assert [each.record.status for each in containers] == [Status.RESTARTING, Status.EXITED, Status.RESTARTING]
-    assert not any(each.record.manually_stopped or each.restart_task for each in containers)
+    containers = [bench.containers.get(container_id) for container_id in (back, deaf, paused)]
+    assert [container.record.status for container in containers] == [
+        Status.RESTARTING,
+        Status.EXITED,
+        Status.RESTARTING,
+    ]
+    assert not any(container.record.manually_stopped or container.restart_task for container in containers)
 
     again = await bench.again()
     await again.returned()
-    assert [again.get(each).record.status for each in (back, paused)] == [Status.RUNNING] * 2
+    assert [again.get(container_id).record.status for container_id in (back, paused)] == [Status.RUNNING] * 2
     assert again.get(deaf).record.status is Status.EXITED

@@ -37,4 +37,4 @@ def archive(name: str, data: bytes = b"", link: str = "") -> bytes:
 def test_bad_archives_are_refused(tmp_path: Path, data: bytes, reason: str) -> None:
     with pytest.raises(InvalidArgument, match=reason):
         unpack(data, tmp_path / "0", SAME)
-    assert {each.name for each in tmp_path.iterdir()} <= {"0"}
+    assert {path.name for path in tmp_path.iterdir()} <= {"0"}

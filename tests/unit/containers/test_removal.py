@@ -37,7 +37,7 @@ async def test_a_second_removal_while_the_first_is_under_way(bench: Bench, monke
             await bench.containers.remove("web")
         assert (await bench.containers.inspect("web")).state.status == "removing"
         shown = await bench.containers.list(filters={"status": ["removing"]})
-        assert [(each.id, each.state) for each in shown] == [(container, "removing")]
+        assert [(container.id, container.state) for container in shown] == [(container, "removing")]
         assert not await bench.containers.list(filters={"status": ["exited"]})
         go_on.set()
     assert not await bench.containers.list(all=True)

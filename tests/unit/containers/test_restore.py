@@ -61,7 +61,7 @@ async def test_the_api_waits_for_containers_that_their_policies_bring_back(bench
 
     after = bench.containers = await bench.make()
     await after.returned()
-    assert [after.get(each).record.status for each in (ended, gone, stopped, stays)] == ["running"] * 4
+    assert [after.get(container_id).record.status for container_id in (ended, gone, stopped, stays)] == ["running"] * 4
     assert len(bench.runtime.started) == 4 + 3
 
 
@@ -128,9 +128,9 @@ async def test_what_no_record_names_is_left_alone(bench: Bench) -> None:
     """Its record may be lost. Only the mark of an abandoned directory proves that nobody counts on it."""
     runs, stopped = await bench.run("runs"), await bench.create("stopped")
     await bench.containers.close()
-    for each in (runs, stopped):
-        await lose_record(bench, each)
-        (bench.directory / "data/containers" / each / ABOUT).unlink()
+    for container_id in (runs, stopped):
+        await lose_record(bench, container_id)
+        (bench.directory / "data/containers" / container_id / ABOUT).unlink()
     after = bench.containers = await bench.make()
     assert await after.list(all=True) == []
     assert after.unknown.ids == {runs, stopped}
@@ -139,7 +139,7 @@ async def test_what_no_record_names_is_left_alone(bench: Bench) -> None:
     assert (bench.directory / "data/containers" / stopped / "upper").is_dir()
     assert {holder for _, holder in bench.images.holds} == {runs, stopped}
 
-    found = {each.id: each.running for each in await after.unknown.list()}
+    found = {container.id: container.running for container in await after.unknown.list()}
     assert found == {runs: True, stopped: False}
     await after.unknown.remove(*after.unknown.select([runs[:12]]))
     assert runs not in bench.runtime.processes

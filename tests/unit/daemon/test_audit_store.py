@@ -27,7 +27,7 @@ def opened(directory: Path) -> AuditStore:
 
 
 async def ids(log: AuditStore, tail: int = 1000) -> list[int]:
-    return [int(each.id) for each in await log.read(AuditQuery(tail=tail))]
+    return [int(entry.id) for entry in await log.read(AuditQuery(tail=tail))]
 
 
 async def test_denials_are_rotated_and_push_out_no_change(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -65,11 +65,11 @@ async def test_entries_wait_for_the_disk_and_dropped_ones_are_counted(
     (tmp_path / "missing").mkdir()
     await log.flush()
     written = await opened(tmp_path / "missing/audit").read(AuditQuery())
-    assert ([each.object for each in written], log.problems()) == (["shop_web"] * 3 + ["2"], [])
+    assert ([entry.object for entry in written], log.problems()) == (["shop_web"] * 3 + ["2"], [])
 
 
 def test_a_query_returns_the_newest_of_many_entries() -> None:
-    assert [each.id for each in store.newest(map(entry, reversed(range(3000))), 2)] == ["2998", "2999"]
+    assert [record.id for record in store.newest(map(entry, reversed(range(3000))), 2)] == ["2998", "2999"]
 
 
 @pytest.mark.parametrize(

@@ -20,7 +20,7 @@ pytestmark = pytest.mark.virtual_time
 
 def problems(swarm: Swarm) -> str:
     assert swarm.first.manager is not None
-    return "\n".join(each.what for each in swarm.first.manager.problems())
+    return "\n".join(problem.what for problem in swarm.first.manager.problems())
 
 
 async def test_a_manager_whose_disk_was_rolled_back_joins_again_under_a_new_id(tmp_path: Path) -> None:

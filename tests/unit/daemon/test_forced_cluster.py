@@ -64,7 +64,7 @@ async def test_a_new_cluster_is_refused_beside_a_leader_and_harmless_when_overri
         await eventually(lambda: bool(membership.manager().rival_addr()))
         assert "old swarm was still running" in membership.manager().problems()[0].what
         await second.control().create_service(service_spec("after"))
-        assert [each.spec.name for each in await swarm.first.control().list_services({})] == ["after"]
+        assert [service.spec.name for service in await swarm.first.control().list_services({})] == ["after"]
         assert await membership.manager().control.list_services({}) == []
 
 

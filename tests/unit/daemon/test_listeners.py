@@ -37,7 +37,7 @@ async def test_a_tcp_listener_without_tls_warns_before_it_opens(
     opened = []
 
     async def listen_on(_app: object, _factory: object, address: str, _port: int) -> None:
-        opened.append((address, len([each for each in caplog.records if each.levelname == "WARNING"])))
+        opened.append((address, len([record for record in caplog.records if record.levelname == "WARNING"])))
 
     monkeypatch.setattr(listeners, "listen_on", listen_on)  # nothing is opened by a test
     monkeypatch.setattr(listeners, "SECOND_THOUGHTS_S", 0.01)

@@ -301,8 +301,8 @@ async def test_the_feed_joins_overview_and_events(world: World) -> None:
     await world.enter()
     world.daemon.overview = [b'{"Begins":true}\n{"Wh', b'ole":tr', b"ue}\n"]
     told = await _lines(world, 4)
-    assert [each for each in told if "Event" not in each] == [{"Begins": True}, {"Whole": True}]
-    assert [each["Event"]["Type"] for each in told if "Event" in each] == ["x", "y"]
+    assert [event for event in told if "Event" not in event] == [{"Begins": True}, {"Whole": True}]
+    assert [event["Event"]["Type"] for event in told if "Event" in event] == ["x", "y"]
 
 
 async def test_the_feed_says_why_there_is_no_overview(world: World) -> None:

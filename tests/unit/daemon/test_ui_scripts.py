@@ -124,7 +124,7 @@ def test_an_update_reports_its_progress(state: str, told: list[str]) -> None:
 )
 def test_finished_tasks_are_not_missing(service: dict[str, Any], states: str, words: str) -> None:
     names = {"c": "complete", "r": "running"}
-    tasks = [[f"t{at}", "s", "n1", at, names[each], "running", 1, ""] for at, each in enumerate(states)]
+    tasks = [[f"t{at}", "s", "n1", at, names[state], "running", 1, ""] for at, state in enumerate(states)]
     begin = BEGIN | {"Services": [{"ID": "s", "Name": "job", "Replicas": 2} | service], "Tasks": tasks}
     script = f"""const model = new it.Model();
         model.take({json.dumps(begin)});
@@ -226,11 +226,11 @@ def test_a_form_becomes_a_service_and_a_container() -> None:
     spec = service["TaskTemplate"]["ContainerSpec"]
     assert spec["Args"] == container["Cmd"] == ["sh", "-c", "echo 'a b'", "c d", 'e "f"']
     assert spec["Env"] == container["Env"] == ["A=1", "B=x y"]
-    assert [tuple(each.values()) for each in spec["Mounts"]] == [
+    assert [tuple(mount.values()) for mount in spec["Mounts"]] == [
         ("volume", "data", "/data", False),
         ("bind", "/srv", "/srv", True),
     ]
-    assert [tuple(each.values())[:3] for each in service["EndpointSpec"]["Ports"]] == [
+    assert [tuple(port.values())[:3] for port in service["EndpointSpec"]["Ports"]] == [
         (8080, 80, "tcp"),
         (0, 53, "udp"),
     ]

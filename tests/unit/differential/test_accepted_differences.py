@@ -35,10 +35,10 @@ def outcome(value):
 def reported(ours, theirs, step="end", after=()):
     """What differs at the end, or in the output of the command `step`, after commands with the same outcomes."""
     sequence = tuple(command for command, _ in after)
-    before = [each for _, said in after for each in (said, OK)]
+    before = [outcome for _, said in after for outcome in (said, OK)]
     if step == "end":
-        return runner.compared(sequence, *([*before, outcome(each), OK] for each in (ours, theirs)))
-    played = ([*before, outcome(each), OK, OK, OK] for each in (ours, theirs))
+        return runner.compared(sequence, *([*before, outcome(side), OK] for side in (ours, theirs)))
+    played = ([*before, outcome(side), OK, OK, OK] for side in (ours, theirs))
     return runner.compared((*sequence, Command((step,))), *played)
 
 
@@ -194,7 +194,7 @@ def test_an_entry_that_checks_too_little_cannot_be_made(arguments):
 )
 def test_no_accepted_difference_hides_a_refusal_of_valid_input(error, invalid, valid):
     def differences(commands):
-        sequence = tuple(Command(tuple(each.split())) for each in commands.split(" ; "))
+        sequence = tuple(Command(tuple(text.split())) for text in commands.split(" ; "))
         refusal = Outcome(1, "", f"Error response from daemon: {error}\n")
         accepted = [OK] * (2 * len(sequence) + 2)
         return runner.compared(sequence, [*accepted[:-4], refusal, OK, OK, OK], accepted)
@@ -223,7 +223,9 @@ def test_no_accepted_difference_hides_a_mac_address_that_is_missing_or_not_the_r
 
 def test_no_accepted_difference_hides_a_list_that_disagrees_with_the_inspection():
     def shape(aliases):
-        listed, inspected = ({"NetworkSettings": {"Networks": {"n": {"Aliases": each}}}} for each in (aliases, ["x"]))
+        listed, inspected = (
+            {"NetworkSettings": {"Networks": {"n": {"Aliases": alias_list}}}} for alias_list in (aliases, ["x"])
+        )
         return container("running", **inspected) | {"rows": {"/c": listed}}
 
     check(shape, None, ["x"], [["x", "y"]])
@@ -248,7 +250,9 @@ def test_a_divergence_excuses_no_wrong_container_of_the_same_template():
 def reported_in_swarm(ours, theirs):
     found = swarm_duel._between("end", outcome(ours), outcome(theirs))
     assert found
-    return [each for each in found if not swarm_meant(each, "docker service update --network-add n $N-w0")]
+    return [
+        difference for difference in found if not swarm_meant(difference, "docker service update --network-add n $N-w0")
+    ]
 
 
 def test_no_accepted_difference_hides_a_service_name_that_does_not_resolve():
@@ -271,7 +275,9 @@ def test_no_accepted_difference_hides_a_missing_route():
     def shape(wide, narrow):
         routes = {"subnet/16": ["dev link scope link"] * wide, "subnet/24": ["dev link scope link"] * narrow}
         return {
-            "sees": {"/c": {"routes": {key: each if each[1:] else each[0] for key, each in routes.items() if each}}}
+            "sees": {
+                "/c": {"routes": {key: values if values[1:] else values[0] for key, values in routes.items() if values}}
+            }
         }
 
     assert not reported_in_swarm(shape(2, 1), shape(1, 2))

@@ -64,7 +64,7 @@ def test_what_a_user_could_tell_is_a_difference(left: str, right: str, place: st
 
 def test_status_and_both_streams_are_compared() -> None:
     found = compare.differences(3, outcome("a", "b", 1), outcome("c", "d", 2))
-    assert [each.place for each in found] == ["3.code", "3.out", "3.err"]
+    assert [difference.place for difference in found] == ["3.code", "3.out", "3.err"]
 
 
 def test_known_differences_are_distinguished_from_bugs() -> None:
@@ -78,9 +78,9 @@ def test_known_differences_are_distinguished_from_bugs() -> None:
         Known("9.err", "now and then", Kind.CHANCE),
     ]
     verdict = compare.judge(steps, ours, theirs, known, changed=())
-    assert [each.place for each in verdict.bugs] == ["1.json/b/c"]
-    assert [each.reason for each in verdict.open] == ["open"]
-    assert [each.reason for each in verdict.stale] == ["gone"]
+    assert [bug.place for bug in verdict.bugs] == ["1.json/b/c"]
+    assert [difference.reason for difference in verdict.open] == ["open"]
+    assert [known_difference.reason for known_difference in verdict.stale] == ["gone"]
     assert compare.judge(steps, ours, theirs, known, [Known("**/b/*", "everywhere", shoald="1")], changed=()).bugs == ()
 
 
@@ -91,7 +91,7 @@ def test_an_accepted_difference_holds_only_for_its_value(tmp_path: Path) -> None
     def bugs(text: str) -> list[str]:
         ours, theirs = [outcome(text)], [outcome('{"a": [], "b": 0}')]
         changed = accepted.changed(one, ours, tmp_path)
-        return [each.place for each in compare.judge(one.steps, ours, theirs, one.known, changed=changed).bugs]
+        return [bug.place for bug in compare.judge(one.steps, ours, theirs, one.known, changed=changed).bugs]
 
     assert bugs('{"a": ["x"], "b": 1}') == ["1.json/a"]
     accepted.record(one, [outcome('{"a": ["x"], "b": 1}')], tmp_path)
@@ -122,7 +122,10 @@ def test_a_scenario_file_is_parsed(tmp_path: Path) -> None:
     one, two = scenario.load(tmp_path)
     assert (one.id, one.alone, two.alone) == ("noun: one", True, False)
     assert one.steps == (Step("set up", compared=False), Step("docker ps   -a"))
-    assert [(each.place, each.kind) for each in one.known] == [("1.out", Kind.KNOWN_DIFFERENCES), ("2.err", Kind.OPEN)]
+    assert [(known_difference.place, known_difference.kind) for known_difference in one.known] == [
+        ("1.out", Kind.KNOWN_DIFFERENCES),
+        ("2.err", Kind.OPEN),
+    ]
     assert one.tag != two.tag
 
 

@@ -59,16 +59,18 @@ def test_the_flags_of_a_command_are_read_from_its_help() -> None:
 def test_a_seed_has_one_sequence_of_three_to_twelve_commands() -> None:
     drawn = [generate(seed, KNOWN) for seed in range(300)]
     assert drawn == [generate(seed, KNOWN) for seed in range(300)]
-    assert {len(each) for each in drawn} == set(range(3, 13))
+    assert {len(sequence) for sequence in drawn} == set(range(3, 13))
     assert len(set(drawn)) == 300
 
 
 def test_every_kind_of_object_is_there_and_containers_that_stay_run_in_the_background() -> None:
     commands = [command for seed in range(300) for command in generate(seed, KNOWN)]
     assert {"run", "create", "exec", "network", "volume", "commit", "tag", "images", "events", "inspect"} <= {
-        each.verb[0] for each in commands
+        command.verb[0] for command in commands
     }
-    assert not [each for each in commands if "{c}" in str(each) or "{s}" in str(each)], "names are filled in"
+    assert not [command for command in commands if "{c}" in str(command) or "{s}" in str(command)], (
+        "names are filled in"
+    )
     for command in commands:
         if command.verb[0] == "run":
             assert ("-d" in command.verb) == (command.rest[-2:] == ("sleep", "1000"))
@@ -77,11 +79,11 @@ def test_every_kind_of_object_is_there_and_containers_that_stay_run_in_the_backg
 def test_requests_have_bodies_of_json_also_with_the_text_of_a_script() -> None:
     made = [generate(seed, KNOWN, ("request", "ask")) for seed in range(100)]
     assert made == [generate(seed, KNOWN, ("request", "ask")) for seed in range(100)]
-    requests = [each for sequence in made for each in sequence if isinstance(each, Request)]
-    bodies = [each.filled({"N": "gen", "LOOK": 'echo "a\tb"\n'})[2] for each in requests if each.flags]
+    requests = [step for sequence in made for step in sequence if isinstance(step, Request)]
+    bodies = [request.filled({"N": "gen", "LOOK": 'echo "a\tb"\n'})[2] for request in requests if request.flags]
     assert len({json.loads(body).get("Name", "") for body in bodies}) > 5
     assert any('echo \\"a' in body for body in bodies)
-    assert {each.verb[0] for each in requests} == {"GET", "HEAD", "POST", "PUT", "DELETE", "PATCH", "OPTIONS"}
+    assert {request.verb[0] for request in requests} == {"GET", "HEAD", "POST", "PUT", "DELETE", "PATCH", "OPTIONS"}
 
 
 def test_values_are_words_of_a_shell_and_some_flags_are_never_drawn() -> None:
@@ -132,16 +134,16 @@ def test_a_hardware_address_is_compared_where_it_was_asked_for() -> None:
 
 def test_events_are_reported_by_object_without_their_times() -> None:
     actor = {"ID": "1", "Attributes": {"name": "c", "image": "i", "execDuration": "3"}}
-    told = [{"Type": "container", "Action": "die", "Actor": actor, "time": each} for each in (1, 2)]
+    told = [{"Type": "container", "Action": "die", "Actor": actor, "time": number} for number in (1, 2)]
     assert events(told) == {"container c die": ["image=i", "image=i"]}
 
 
 def test_unnamed_volumes_are_reported_by_how_they_are_mounted() -> None:
     """Not by the identities of their containers."""
     mounts = [{"container": "b" * 64, "rw": "false"}, {"container": "a" * 64, "rw": "true"}]
-    told = [{"Type": "volume", "Action": "mount", "Actor": {"ID": "c" * 64, "Attributes": each}} for each in mounts]
+    told = [{"Type": "volume", "Action": "mount", "Actor": {"ID": "c" * 64, "Attributes": mount}} for mount in mounts]
     (found,) = events(told).values()
-    assert [each[-5:] for each in found] == ["false", "=true"]
+    assert [text[-5:] for text in found] == ["false", "=true"]
 
 
 def test_a_container_that_could_not_be_made_has_no_end() -> None:

@@ -14,12 +14,12 @@ WHOLE = tuple(command(name, "--x", "--y", "--z") for name in "abcdefgh")
 
 
 def test_shrinking_leaves_one_command_without_flags() -> None:
-    assert cut(WHOLE, lambda part: any(each.verb == ("f",) for each in part)) == (command("f"),)
+    assert cut(WHOLE, lambda part: any(step.verb == ("f",) for step in part)) == (command("f"),)
 
 
 def test_commands_far_apart_stay_in_their_order_with_the_flags_that_count() -> None:
     def shows(part: Sequence) -> bool:
-        flags = {each.verb[0]: {flag[0] for flag in each.flags} for each in part}
+        flags = {step.verb[0]: {flag[0] for flag in step.flags} for step in part}
         return "a" in flags and {"--x", "--z"} <= flags.get("h", set())
 
     assert cut(WHOLE, shows) == (command("a"), command("h", "--x", "--z"))
@@ -35,7 +35,7 @@ def test_shrinking_needs_few_attempts() -> None:
     def shows(part: Sequence) -> bool:
         nonlocal tries
         tries += 1
-        return any(each.verb == ("b",) for each in part)
+        return any(step.verb == ("b",) for step in part)
 
     cut(tuple(command(name) for name in "abcdefghijkl"), shows)
     assert tries <= 16

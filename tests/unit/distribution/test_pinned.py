@@ -67,7 +67,7 @@ async def test_only_missing_layers_travel_and_a_rollback_gets_the_old_build(
     assert await w1.source.pinned("app", second) == V2.id
     assert sorted(blob for _, blob in sent) == sorted(map(digest_of, {*V1.layers, *V2.layers}))
     assert ((await w1.store.resolve("app")).layers[1] / "version").read_bytes() == b"2"
-    assert [await each.source.pinned("app", first) for each in (m1, w1)] == [V1.id, V1.id]
+    assert [await node.source.pinned("app", first) for node in (m1, w1)] == [V1.id, V1.id]
     assert (await m1.store.resolve("app")).id == V2.id, "the user's name stays"
     assert local_build(w1.store.index, "app", "w1") is None, "a fetched image is not the node's own build"
 
@@ -81,7 +81,7 @@ async def test_many_nodes_fetch_from_each_other(
     m1, *workers = await cluster.add("m1", *(f"w{number}" for number in range(7)))
     pin = await m1.build("app", V1)
     cluster.deploy("app", pin, *workers)
-    assert set(await asyncio.gather(*(each.source.pinned("app", pin) for each in workers))) == {V1.id}
+    assert set(await asyncio.gather(*(worker.source.pinned("app", pin) for worker in workers))) == {V1.id}
     assert len(set(sent)) == len(sent) == len(workers) * len(V1.layers), "each node sends a layer only once"
 
 

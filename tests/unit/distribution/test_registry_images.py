@@ -44,8 +44,8 @@ async def test_ten_nodes_download_each_layer_from_the_registry_once(cluster: Clu
     members = await cluster.add("m1", *(f"w{number}" for number in range(9)))
     name = publish(registry, "manifest")
     cluster.deploy(name, None, *members)
-    await asyncio.gather(*(each.source.pull_missing(name, None) for each in members))
-    assert {(await each.store.resolve(name)).id for each in members} == {IMAGE.id}
+    await asyncio.gather(*(member.source.pull_missing(name, None) for member in members))
+    assert {(await member.store.resolve(name)).id for member in members} == {IMAGE.id}
     assert downloads(registry) == [1, 1]
 
 
@@ -57,7 +57,7 @@ async def test_the_node_that_pushed_an_image_causes_no_failed_transfer(
     await m1.build(name, IMAGE)
     await m1.registries.pull(name)  # as after a push, it has the digest and keeps its uncompressed layers
     cluster.deploy(name, None, *workers)
-    await asyncio.gather(*(each.source.pull_missing(name, None) for each in workers))
+    await asyncio.gather(*(worker.source.pull_missing(name, None) for worker in workers))
     assert downloads(registry) == [1, 1]
     assert "failed to fetch" not in caplog.text
 

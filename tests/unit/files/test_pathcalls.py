@@ -26,8 +26,8 @@ def server(monkeypatch):
 
 async def test_blocked_calls_fail_at_the_deadline_and_name_their_path(server):
     errors = await asyncio.gather(*(pathcalls.run("/nas", server.wait) for _ in range(50)), return_exceptions=True)
-    assert all(isinstance(each, Unavailable) and "/nas has not responded" in each.message for each in errors)
-    assert [each.path for each in pathcalls.stalled()] == ["/nas"]
+    assert all(isinstance(error, Unavailable) and "/nas has not responded" in error.message for error in errors)
+    assert [path.path for path in pathcalls.stalled()] == ["/nas"]
     server.set()
     await eventually(lambda: not pathcalls.in_progress("/nas"))
     assert pathcalls.stalled() == []

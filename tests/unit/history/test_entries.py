@@ -38,7 +38,7 @@ def entries(table, old, new, now=7):
 
 
 def texts(table, old, new):
-    return [(each.text, each.reason, each.severity) for each in entries(table, old, new)]
+    return [(entry.text, entry.reason, entry.severity) for entry in entries(table, old, new)]
 
 
 def test_an_update_names_what_it_changed_but_no_value():
@@ -74,7 +74,7 @@ def test_a_node_joins_goes_down_and_returns():
     up, down = make.node("n1"), make.node("n1", state=NodeState.DOWN)
     nameless = replace(up, description=None)
     steps = [(None, nameless), (nameless, up), (up, down), (down, up), (up, None)]
-    found = [(each.name, each.text) for old, new in steps for each in entries("nodes", old, new)]
+    found = [(entry.name, entry.text) for old, new in steps for entry in entries("nodes", old, new)]
     assert found == [("host-n1", text) for text in ("joined", "is down", "is ready", "removed")]
 
 
@@ -96,18 +96,18 @@ def problem(severity, since_s=100, **more):
 def test_a_problem_is_written_when_it_starts_worsens_and_ends():
     tracker = ProblemTracker()
     steps = [(101, WARNING), (120, WARNING), (125, WARNING), (130, FAULT), (135, WARNING), (140, ""), (145, "")]
-    written = [each for at, level in steps for each in tracker.observe([problem(level)] * bool(level), at * NS)]
-    assert [(each.last_seen_ns // NS, each.severity, each.ongoing) for each in written] == [
+    written = [entry for at, level in steps for entry in tracker.observe([problem(level)] * bool(level), at * NS)]
+    assert [(entry.last_seen_ns // NS, entry.severity, entry.ongoing) for entry in written] == [
         (120, WARNING, True),
         (130, FAULT, True),
         (140, FAULT, False),
     ]
-    assert len({(each.key, each.time_ns) for each in written}) == 1
+    assert len({(entry.key, entry.time_ns) for entry in written}) == 1
 
 
 def test_consequences_are_in_the_timelines_of_their_services():
     effect = ProblemEntry(about="tasks", id="svc", what="", key="e", severity=FAULT, since=rfc3339nano(NS))
-    assert [each.id for each in ProblemTracker().observe([problem(FAULT, consequences=[effect])], 200 * NS)] == [
+    assert [entry.id for entry in ProblemTracker().observe([problem(FAULT, consequences=[effect])], 200 * NS)] == [
         "",
         "svc",
     ]
@@ -118,9 +118,9 @@ def test_managers_agree_on_one_entry():
         return replace(ProblemTracker().observe([problem(FAULT, since_s)], until_s * NS)[0], ongoing=False)
 
     found = merged([seen(100, 200), seen(103, 260), seen(900, 950)])
-    assert [(each.time_ns // NS, each.last_seen_ns // NS) for each in found] == [(900, 950), (100, 260)]
+    assert [(entry.time_ns // NS, entry.last_seen_ns // NS) for entry in found] == [(900, 950), (100, 260)]
     removals = [*entries("services", WEB, None, now=500), *entries("services", WEB, None, now=20)]
-    assert [each.time_ns for each in merged(removals)] == [20]
+    assert [entry.time_ns for entry in merged(removals)] == [20]
 
 
 def test_a_planned_reboot_is_no_failure():

@@ -36,7 +36,7 @@ async def store(tmp_path):
 
 
 def keys(db, **query):
-    return [each.key for each in db.entries(TimelineQuery(**query))]
+    return [entry.key for entry in db.entries(TimelineQuery(**query))]
 
 
 def test_a_crash_loop_keeps_its_count_and_first_failure_and_displaces_nothing(db):
@@ -74,7 +74,7 @@ def test_rates_fall_in_resolution_and_end_after_a_week(db):
     for age, step, measured in ((HOUR, 15, 240), (DAY, 300, 288), (30 * DAY, 1800, 96)):
         query = query_of("svc", NOW - age, NOW)
         rates = merge.rates([db.usages(query)], query, NOW, [])
-        assert (rates.step_seconds, [each for each in rates.cpus if each is not None]) == (step, [0.5] * measured)
+        assert (rates.step_seconds, [cpu for cpu in rates.cpus if cpu is not None]) == (step, [0.5] * measured)
         assert (rates.memory_bytes[-1], rates.requests_per_second[-1], rates.errors_per_second[-1]) == (1000, 2, 1)
     assert min(db.usages(query_of("svc", NOW - 8 * DAY - HOUR, NOW - 8 * DAY)), default=0) >= NOW - HOUR - 30
     idle = query_of("elsewhere", NOW - 15, NOW)
@@ -98,7 +98,7 @@ def test_usage_survives_counters_that_start_again():
 
 
 async def read(store):
-    return [each.key for each in (await store.read(HistoryQuery(timeline=TimelineQuery()))).entries]
+    return [entry.key for entry in (await store.read(HistoryQuery(timeline=TimelineQuery()))).entries]
 
 
 async def test_what_the_disk_refuses_is_written_later(store, tmp_path, caplog):

@@ -40,7 +40,7 @@ async def app(store: ImageStore) -> ImageService:
 
 
 def listed(images: ImageService, **filters: list[str]) -> dict[str, list[str] | None]:
-    return {each.id: each.repo_tags for each in images.list(filters)}
+    return {expression.id: expression.repo_tags for expression in images.list(filters)}
 
 
 async def test_a_multi_platform_name_is_listed_once(app: ImageService) -> None:
@@ -94,13 +94,13 @@ async def test_one_platform_is_chosen(app: ImageService) -> None:
 async def test_the_manifests_of_a_name(app: ImageService) -> None:
     (image,) = app.list({}, manifests=True)
     assert isinstance(image.manifests, list)
-    platforms = [each["ImageData"]["Platform"] for each in image.manifests]
-    assert platforms == [{"os": "linux", "architecture": each} for each in ("s390x", HOST.architecture)]
+    platforms = [summary["ImageData"]["Platform"] for summary in image.manifests]
+    assert platforms == [{"os": "linux", "architecture": architecture} for architecture in ("s390x", HOST.architecture)]
     with tarfile.open(fileobj=io.BytesIO(await archive_of(app, "app"))) as archive:
-        for each in image.manifests:
-            described = each["Descriptor"]
+        for summary in image.manifests:
+            described = summary["Descriptor"]
             assert archive.getmember(f"blobs/sha256/{described['digest'][7:]}").size == described["size"]
-            assert each["Size"]["Total"] == each["Size"]["Content"] + each["ImageData"]["Size"]["Unpacked"]
+            assert summary["Size"]["Total"] == summary["Size"]["Content"] + summary["ImageData"]["Size"]["Unpacked"]
     await app.store.tag(OTHER.id, "other", "")
     assert app.inspect("other", manifests=True).manifests == image.manifests[:1]
     assert app.inspect("app").manifests is msgspec.UNSET

@@ -37,4 +37,4 @@ def test_help_needs_no_setup_and_lists_all_commands(
     parser = subprocess.run([sys.executable, *module, "--help"], cwd=ROOT, capture_output=True, text=True, check=True)
     known = {"".join(found) for found in re.findall(words, parser.stdout, re.MULTILINE)} - {"--help"}
     assert known
-    assert {each for each in known if not re.search(rf"(?<![\w-]){each}\b", told[0])} == set()
+    assert {name for name in known if not re.search(rf"(?<![\w-]){name}\b", told[0])} == set()

@@ -428,7 +428,7 @@ async def test_delivery_to_splunk(config: dict[str, str], event: Any) -> None:
     stamp = f"{AT_NS / 1e9:.6f}"
     message = msgspec.json.encode({"event": event, "time": stamp, "host": "m1", "index": "ix"})
     assert heard[1][0] == "Splunk secret"
-    assert [json.loads(each) for each in heard[1][1].replace(b"}{", b"}\n{").splitlines()] == [json.loads(message)] * 2
+    assert [json.loads(line) for line in heard[1][1].replace(b"}{", b"}\n{").splitlines()] == [json.loads(message)] * 2
     with pytest.raises(OSError, match="splunk: failed to send event - 400 Bad Request - no good"):
         await link.send(*driver.encode([entry("bad\n")]))
     await runner.cleanup()

@@ -124,8 +124,8 @@ def test_parts_of_a_line_are_numbered() -> None:
     first, second, other, last = (
         fields(entries.message(line)[4:]) for line in (entry(PART), entry(PART), entry("x\n", "stderr"), entry("c\n"))
     )
-    about = [fields(each[5]) for each in (first, second, last)]
-    assert [each[3] for each in about] == [1, 2, 3]
-    assert [1 in each for each in about] == [False, False, True]
-    assert len({each[2] for each in about}) == 1
+    about = [fields(message[5]) for message in (first, second, last)]
+    assert [message[3] for message in about] == [1, 2, 3]
+    assert [1 in message for message in about] == [False, False, True]
+    assert len({message[2] for message in about}) == 1
     assert other.keys() == {1, 2, 3}

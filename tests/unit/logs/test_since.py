@@ -36,11 +36,11 @@ def read_from(path, second, end=None):
 @pytest.mark.parametrize("second", [-5, 0, 1, 249, 250, 251, 499, 500, 501, 1000, 1300, 1499, 2000])
 def test_no_line_from_that_time_on_is_skipped(log, second):
     wanted = [n // 2 for n in range(3 * PER_FILE) if n // 2 >= second]
-    assert [each for each in read_from(log, second) if each >= second] == wanted
+    assert [line_time for line_time in read_from(log, second) if line_time >= second] == wanted
 
 
 def test_little_is_read_before_that_time(log):
-    assert sum(each < 1100 for each in read_from(log, 1100)) < 20
+    assert sum(line_time < 1100 for line_time in read_from(log, 1100)) < 20
 
 
 def test_a_reader_with_an_end_stays_in_its_last_file(log):

@@ -68,7 +68,9 @@ def _cases(info: inspect.Type, path: Path) -> Iterator[Case]:
         case inspect.Metadata():
             yield from _cases(info.type, path)
         case inspect.UnionType():
-            yield from _cases(next(each for each in info.types if not isinstance(each, inspect.NoneType)), path)
+            yield from _cases(
+                next(member_type for member_type in info.types if not isinstance(member_type, inspect.NoneType)), path
+            )
         case inspect.StructType():
             for field in info.fields:
                 yield from _cases(field.type, (*path, field.encode_name))

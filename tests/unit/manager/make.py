@@ -145,4 +145,4 @@ def task(
 
 def context(of: Service, *nodes: Node, now: float = 10_000) -> Context:
     ids = itertools.count(1)
-    return Context(of, {each.id: each for each in nodes}, int(now * NS), lambda: f"new{next(ids)}")
+    return Context(of, {node.id: node for node in nodes}, int(now * NS), lambda: f"new{next(ids)}")

@@ -125,9 +125,9 @@ class Model:
         rounds = [self._orchestrate, self.allocator.allocate, self.scheduler.schedule, self._reap,
                   self.rebalancer.step]  # fmt: skip
         self.rng.shuffle(rounds)
-        for each in rounds:
+        for run_round in rounds:
             try:
-                await each()
+                await run_round()
             except Interrupted:
                 self.new_leader()
                 return

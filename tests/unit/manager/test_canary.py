@@ -49,7 +49,9 @@ def test_an_update_stops_after_the_canary_until_it_is_promoted() -> None:
 def test_an_update_of_no_more_tasks_than_the_canary_completes() -> None:
     service, _ = updated()
     assert service.previous_spec is not None
-    spec, previous = (replace(each, mode=make.service(1).spec.mode) for each in (service.spec, service.previous_spec))
+    spec, previous = (
+        replace(service_spec, mode=make.service(1).spec.mode) for service_spec in (service.spec, service.previous_spec)
+    )
     tasks = [on_trial(service)]
     found = plan(migrated(replace(service, spec=spec, previous_spec=previous, canary=None), tasks), tasks)
     assert found.service is not None

@@ -20,7 +20,8 @@ from tests.support.manager_store import new_store
 
 def a_service(name: str, *configs: str) -> Service:
     references = [
-        ConfigReference(config_id=each, config_name=each, file=FileTarget(name=f"/etc/{each}")) for each in configs
+        ConfigReference(config_id=config, config_name=config, file=FileTarget(name=f"/etc/{config}"))
+        for config in configs
     ]
     template = TaskSpec(container_spec=ContainerSpec(image="busybox", configs=references))
     return Service(id=name, spec=ServiceSpec(name=name, task_template=template))
@@ -45,7 +46,9 @@ async def settle(store: Store, but: str = "") -> None:
     owner.spawn(ConfigRollout(store).run(), name="run")
     async with store.watch(("configs",)) as watch:
         while any(
-            FOLLOW in each.spec.labels and not each.followed for each in store.view().all(Config) if each.id != but
+            FOLLOW in config.spec.labels and not config.followed
+            for config in store.view().all(Config)
+            if config.id != but
         ):
             await watch.next()
     await owner.close()
@@ -55,7 +58,7 @@ def used(store: Store, name: str) -> list[tuple[str, str]]:
     service = store.view().get(Service, name)
     assert service is not None
     configs = service.spec.task_template.container_spec.configs
-    return [(each.config_name, each.file.name if each.file else "") for each in configs]
+    return [(config.config_name, config.file.name if config.file else "") for config in configs]
 
 
 async def test_services_go_over_to_a_new_version_once() -> None:

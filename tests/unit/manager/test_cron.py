@@ -136,7 +136,7 @@ async def test_each_time_begins_one_run_of_a_job(tmp_path: Path) -> None:
         await control.create_service(spec)
 
         def service(store: Store) -> Service:
-            return next(each for each in store.view().all(Service) if each.spec.name == "nightly")
+            return next(service for service in store.view().all(Service) if service.spec.name == "nightly")
 
         assert service(swarm.control_store()).job is not None
         await swarm.until(lambda: service(swarm.control_store()).spec.task_template.force_update >= 2)

@@ -40,7 +40,7 @@ def _short_times(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def concerns(value: Any, name: str) -> bool:
     if isinstance(value, list | tuple):
-        return any(concerns(each, name) for each in value)
+        return any(concerns(item, name) for item in value)
     if isinstance(value, Task):
         return value.service_name == name
     service = getattr(value, "service", value)
@@ -57,7 +57,7 @@ def failing_for(name: str, function: Callable[..., Any]) -> Callable[..., Any]:
 
 
 async def reported(host: Host) -> list[str]:
-    return [f"{each.what}: {each.why}" for each in await host.control().problems()]
+    return [f"{problem.what}: {problem.why}" for problem in await host.control().problems()]
 
 
 @pytest.mark.parametrize(
@@ -93,7 +93,10 @@ async def test_an_error_about_one_service_is_its_problem_alone(
             await swarm.until_running("good", 1)
 
             async def is_reported() -> bool:
-                return any("cannot process bad" in each and "too large" in each for each in await reported(swarm.first))
+                return any(
+                    "cannot process bad" in problem and "too large" in problem
+                    for problem in await reported(swarm.first)
+                )
 
             await swarm.until(is_reported)
             assert all(health.starts == 1 for health in taskhealth.supervised if health.name.startswith("leader/"))
@@ -129,7 +132,7 @@ async def test_a_follower_reports_a_failing_dispatcher(tmp_path: Path, monkeypat
         taskhealth.interrupt("leader/dispatcher", OverflowError("too large"))
 
         async def is_reported() -> bool:
-            return any("leader/dispatcher has failed" in each for each in await reported(follower))
+            return any("leader/dispatcher has failed" in problem for problem in await reported(follower))
 
         await swarm.until(is_reported)
 

@@ -65,15 +65,15 @@ class Reader:
         self.usages |= {mark.node_id: mark for mark in message.usages}
         for item in (*message.nodes, *message.services, *message.tasks):
             self.known[item.id] = item
-        for item_id in (*message.gone, *(each.id for each in message.ended)):
+        for item_id in (*message.gone, *(entry.id for entry in message.ended)):
             self.known.pop(item_id, None)
         self.ended += message.ended
         self.whole = self.whole or message.whole
 
     def running(self) -> dict[str, str]:
         """Node by task."""
-        tasks = [each for each in self.known.values() if isinstance(each, TaskSummary)]
-        return {each.id: each.node_id for each in tasks if each.state == "running" and each.desired == "running"}
+        tasks = [task for task in self.known.values() if isinstance(task, TaskSummary)]
+        return {task.id: task.node_id for task in tasks if task.state == "running" and task.desired == "running"}
 
 
 async def test_readers_follow_the_swarm(tmp_path: Path) -> None:
@@ -81,7 +81,7 @@ async def test_readers_follow_the_swarm(tmp_path: Path) -> None:
         first, second = await swarm.add_worker("w1"), await swarm.add_worker("w2")
         control = swarm.first.control()
         await control.create_service(service_spec(replicas=6))
-        tasks = {each.id: each.node_id for each in await swarm.until_running("web", 6)}
+        tasks = {task.id: task.node_id for task in await swarm.until_running("web", 6)}
         readers = [Reader(swarm.first), Reader(swarm.first)]
         reading = [group.create_task(reader.run()) for reader in readers]
         await swarm.until(lambda: all(reader.whole and reader.running() == tasks for reader in readers))
@@ -96,11 +96,11 @@ async def test_readers_follow_the_swarm(tmp_path: Path) -> None:
 
         await control.remove_service("web")
         await swarm.until(lambda: not any(reader.running() for reader in readers))
-        here = {each for each, place in tasks.items() if place == second.identity.node_id}
-        await swarm.until(lambda: here <= {each.id for each in readers[0].ended})
+        here = {task_id for task_id, place in tasks.items() if place == second.identity.node_id}
+        await swarm.until(lambda: here <= {task.id for task in readers[0].ended})
         assert [reader.begun for reader in readers] == [1, 1]
-        for each in reading:
-            each.cancel()
+        for read_task in reading:
+            read_task.cancel()
 
 
 async def test_each_manager_shows_what_the_leader_sees(tmp_path: Path) -> None:
@@ -143,9 +143,9 @@ async def test_a_waiting_task_shows_its_reason(tmp_path: Path) -> None:
         reading = group.create_task(reader.run())
 
         def reasons() -> list[str]:
-            return [each.reason for each in reader.known.values() if isinstance(each, TaskSummary)]
+            return [task.reason for task in reader.known.values() if isinstance(task, TaskSummary)]
 
-        await swarm.until(lambda: any("no suitable node" in each for each in reasons()))
+        await swarm.until(lambda: any("no suitable node" in reason for reason in reasons()))
         reading.cancel()
 
 
@@ -168,7 +168,9 @@ async def test_web_ui_doctor_and_metrics_agree_about_a_certificate(tmp_path: Pat
         await manager.store.update(Component.MANAGER, grow_old)
         await swarm.until(lambda: reader.problems)
         assert reader.problems == manager.problems() == await swarm.first.control().problems()
-        assert [each.what for each in reader.problems] == ["The certificate of w1 has expired, and was not renewed"]
+        assert [problem.what for problem in reader.problems] == [
+            "The certificate of w1 has expired, and was not renewed"
+        ]
         reading.cancel()
 
 
@@ -182,7 +184,7 @@ async def test_a_stream_ends_with_its_manager(tmp_path: Path) -> None:
         async with aclosing(overview_watch.read()) as messages:
             assert MESSAGE.decode(await anext(messages)).begins
             await cancel_and_wait(running)
-            assert [MESSAGE.decode(each).begins for each in [line async for line in messages]] in ([], [False])
+            assert [MESSAGE.decode(raw_line).begins for raw_line in [line async for line in messages]] in ([], [False])
         with pytest.raises(Unavailable):
             await anext(overview_watch.read())
 
@@ -213,10 +215,10 @@ def test_the_end_of_a_task_is_reported_once() -> None:
         status=msgspec.structs.replace(runs.status, state=TaskState.FAILED, err="exit 1"),
     )
     told = changed(view, [_change(None, runs), _change(runs, ended)])
-    assert [(each.state, each.reason) for each in told.ended] == [("failed", "exit 1")]
+    assert [(task.state, task.reason) for task in told.ended] == [("failed", "exit 1")]
     assert not told.tasks
     assert not changed(view, [_change(ended, None)]).ended
-    assert [each.id for each in changed(view, [_change(runs, None)]).ended] == [runs.id]
+    assert [task.id for task in changed(view, [_change(runs, None)]).ended] == [runs.id]
 
 
 def test_an_update_reports_its_progress() -> None:
@@ -228,7 +230,7 @@ def test_an_update_reports_its_progress() -> None:
     assert updating(store.view(), ["gone"]) == OverviewMessage()
     assert progress(service(2), tasks(1, 2)) is None
     other = service(2, task=template("busybox:2"), version=2, update_status=web.update_status)
-    old = [msgspec.structs.replace(each, spec=template("busybox:1")) for each in tasks(1, 1)]
+    old = [msgspec.structs.replace(task, spec=template("busybox:1")) for task in tasks(1, 1)]
     assert progress(other, old) == Progress(0, 2)
     begun = task(other, 2, state=TaskState.STARTING)
     assert progress(other, [*old, begun]) == Progress(0, 2)

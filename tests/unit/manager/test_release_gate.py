@@ -70,7 +70,7 @@ async def test_after_a_skip_nothing_changes_until_the_node_is_upgraded(tmp_path)
         await asyncio.sleep(120)
         assert node_of(swarm, worker).status.state is NodeState.READY
         assert {task.id for task in store.view().all(Task)} == {task.id for task in tasks}
-        assert f"old-release/{worker.identity.node_id}" in [each.key for each in swarm.first.manager.problems()]
+        assert f"old-release/{worker.identity.node_id}" in [problem.key for problem in swarm.first.manager.problems()]
         await restart(worker, OLDEST_LEVEL)
         assert {task.id for task in await swarm.until_running("web", 4)} > {task.id for task in tasks}
 
@@ -156,7 +156,9 @@ async def test_the_problems_of_an_outdated_node_name_the_remedy(tmp_path):
 
         def problem(check: str) -> str:
             return str(
-                {each.key: each for each in swarm.first.manager.problems()}[f"{check}/{worker.identity.node_id}"]
+                {problem.key: problem for problem in swarm.first.manager.problems()}[
+                    f"{check}/{worker.identity.node_id}"
+                ]
             )
 
         await asyncio.sleep(120)

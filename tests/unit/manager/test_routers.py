@@ -42,7 +42,11 @@ LATER = ("NetworksAttachments", "VirtualIPs")
 def fields(entry: str) -> list[str]:
     """The response promises of an entry that this build answers."""
     prefix = f"{entry}.response."
-    return [each for each in all_promises() if each.startswith(prefix) and not any(part in each for part in LATER)]
+    return [
+        promise
+        for promise in all_promises()
+        if promise.startswith(prefix) and not any(part in promise for part in LATER)
+    ]
 
 
 def holds(value: Any, path: str) -> bool:
@@ -62,7 +66,7 @@ def holds(value: Any, path: str) -> bool:
 
 
 def assert_fields(entry: str, value: Any) -> None:
-    missing = [each for each in fields(entry) if not holds(value, each.removeprefix(f"{entry}.response."))]
+    missing = [field for field in fields(entry) if not holds(value, field.removeprefix(f"{entry}.response."))]
     assert not missing
 
 
@@ -105,7 +109,7 @@ async def world(tmp_path: Path) -> AsyncIterator[World]:
                      "nodes.update.b8", "nodes.update.status.200", "nodes.update.query.version")  # fmt: skip
 async def test_node_endpoints(world: World) -> None:
     _, _, nodes = await world.manager("GET", "/nodes")
-    worker = next(each for each in nodes if each["Description"]["Hostname"] == "w1")
+    worker = next(node for node in nodes if node["Description"]["Hostname"] == "w1")
     new = {"Role": "worker", "Availability": "active", "Name": "hand", "Labels": {"zone": "a"}}
     status, headers, body = await world.manager(
         "POST", f"/nodes/{worker['ID']}/update?version={worker['Version']['Index']}", new
@@ -113,7 +117,7 @@ async def test_node_endpoints(world: World) -> None:
     assert (status, headers["Content-Length"], body) == (200, "0", None)
     status, _, nodes = await world.manager("GET", "/nodes")
     assert status == 200
-    manager = next(each for each in nodes if "ManagerStatus" in each)
+    manager = next(node for node in nodes if "ManagerStatus" in node)
     assert manager["ManagerStatus"] == {"Leader": True, "Reachability": "reachable", "Addr": world.swarm.first.addr}
     assert_fields("nodes.list", nodes)
     status, _, one = await world.manager("GET", "/nodes/w1")
@@ -234,7 +238,7 @@ async def test_refused_services(world: World) -> None:
         assert (found, words in body["message"]) == (status, True), body
     for raw in (b"{", b"", b"[]"):
         assert (await world.manager("POST", "/services/create", raw))[0] == 400
-    assert [each["Spec"]["Name"] for each in (await world.manager("GET", "/services"))[2]] == ["web"]
+    assert [service["Spec"]["Name"] for service in (await world.manager("GET", "/services"))[2]] == ["web"]
 
 
 async def test_a_malformed_login_does_not_prevent_a_service(world: World) -> None:
@@ -261,12 +265,12 @@ async def test_tasks_and_their_fields(world: World) -> None:
 
     async def ended() -> bool:
         _, _, tasks = await world.manager("GET", "/tasks")
-        return any(each["Status"]["State"] == "failed" and each["DesiredState"] == "shutdown" for each in tasks)
+        return any(task["Status"]["State"] == "failed" and task["DesiredState"] == "shutdown" for task in tasks)
 
     await world.swarm.until(ended)
     filtered = '/tasks?filters={"desired-state":{"shutdown":true},"service":["web"]}'
     _, _, tasks = await world.manager("GET", filtered.replace('"', "%22").replace("{", "%7B").replace("}", "%7D"))
-    assert [each["ID"] for each in tasks] == [running.id]
+    assert [task["ID"] for task in tasks] == [running.id]
     assert tasks[0]["Status"]["ContainerStatus"]["ExitCode"] == 1
     assert (await world.manager("GET", "/tasks?filters=%7B%22wonder%22%3A%5B%22x%22%5D%7D"))[0] == 400
 

@@ -94,7 +94,7 @@ def test_progress_of_a_task_does_not_change_the_plan(before: TaskState, after: T
     assert task_matters(moved(old, new)) is matters
     if not matters:
         other = make.task(service, 2)
-        plans = [plan_service(make.context(service, make.node("n1")), [each, other]) for each in (old, new)]
+        plans = [plan_service(make.context(service, make.node("n1")), [task, other]) for task in (old, new)]
         assert plans[0].groups == plans[1].groups == []
     assert task_matters(moved(None, old))
     assert task_matters(moved(old, None))

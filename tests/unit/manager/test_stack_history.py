@@ -75,7 +75,10 @@ async def deploy(swarm: Swarm, version: int, result: str = "succeeded") -> int:
 
 
 async def results(swarm: Swarm) -> dict[int, str]:
-    return {each.number: each.result for each in (await stacks(swarm.first).history("shop", specs=False)).revisions}
+    return {
+        revision.number: revision.result
+        for revision in (await stacks(swarm.first).history("shop", specs=False)).revisions
+    }
 
 
 async def expire(swarm: Swarm) -> None:
@@ -134,8 +137,8 @@ async def test_revisions_record_results_and_changes_by_other_commands(swarm: Swa
     await deploy(swarm, 7)
     revisions = (await stacks(swarm.first).history("shop", specs=True)).revisions
     expected = ["found", "succeeded", "failed", "interrupted", "succeeded", "found", "succeeded"]
-    assert [each.result for each in revisions] == expected
-    assert [each.services[0].task_template.pinned_image.id for each in revisions] == [
+    assert [revision.result for revision in revisions] == expected
+    assert [revision.services[0].task_template.pinned_image.id for revision in revisions] == [
         f"sha256:{n}" for n in range(1, 8)
     ]
     assert (revisions[1].user, revisions[1].commit, revisions[1].changed) == ("ann", "abc", ["shop_web"])
@@ -145,7 +148,7 @@ async def test_ten_revisions_and_their_images_are_kept_with_the_last_good_one(sw
     def needed() -> list[int]:
         request = NeededImagesRequest(ids=[f"sha256:{n}" for n in range(30)])
         found = placement.needed(swarm.control_store().view(), swarm.first.identity.node_id, request)
-        return sorted(int(each.partition(":")[2]) for each in found.ids)
+        return sorted(int(image_id.partition(":")[2]) for image_id in found.ids)
 
     for version in range(1, 13):
         await deploy(swarm, version)
@@ -166,11 +169,11 @@ def test_the_size_of_all_histories_is_bounded() -> None:
 
     now, existing = history.REMOVED_STACK_NS + 100, {f"s{n}" for n in range(5)}
     assert len(history.expired(revisions("old", 0) + revisions("recent", now), set(), now)) == 10
-    stored = [each for stack in (*existing, "removed") for each in revisions(stack, now)]
+    stored = [revision for stack in (*existing, "removed") for revision in revisions(stack, now)]
     removed = history.expired(stored, existing, now)
-    kept = [each for each in stored if each not in removed]
-    assert sum(each.size for each in kept) == history.TOTAL_BYTES_MAX
-    assert {each.stack for each in kept if each.number == 10} == existing
+    kept = [item for item in stored if item not in removed]
+    assert sum(revision.size for revision in kept) == history.TOTAL_BYTES_MAX
+    assert {revision.stack for revision in kept if revision.number == 10} == existing
 
 
 async def test_bad_requests_and_old_managers_are_refused(swarm: Swarm) -> None:

@@ -101,7 +101,7 @@ async def world(tmp_path: Path, request: pytest.FixtureRequest) -> AsyncIterator
         spec = service_spec(replicas=2)
         await swarm.first.control().create_service(spec)
         tasks = await swarm.until_running("web", 2)
-        task = next(each for each in tasks if each.node_id == worker.identity.node_id)
+        task = next(task for task in tasks if task.node_id == worker.identity.node_id)
         app = App(task_container.routes(asked), server_name="test")
         path = tmp_path / "api.sock"
         app.add_listener(await asyncio.get_running_loop().create_unix_server(app.protocol_factory(), str(path)))

@@ -83,8 +83,10 @@ class Swarm:
 
     def routes(self, name):
         """By other node: the peer that gets its packets."""
-        names = {each.wireguard.address: each.id for each in self.store.view().all(Node)}
-        return {names[each]: names[peer.addresses[0]] for peer in self.plan(name).peers for each in peer.addresses}
+        names = {node.wireguard.address: node.id for node in self.store.view().all(Node)}
+        return {
+            names[address]: names[peer.addresses[0]] for peer in self.plan(name).peers for address in peer.addresses
+        }
 
 
 async def test_each_phase_waits_for_all_nodes_that_are_up():
@@ -169,7 +171,7 @@ async def test_a_manager_that_is_up_relays_for_nodes_behind_nat():
         "n1": "5.5.5.5",
         "n2": "5.5.5.5",
     }
-    await swarm.switch(ON, *(host(*each) for each in addresses.items()))
+    await swarm.switch(ON, *(host(*node_addresses) for node_addresses in addresses.items()))
     await swarm.report(*addresses)
     assert swarm.routes("n1") == {"m1": "m1", "m2": "m2", "w1": "m1", "w2": "w2", "n2": "m1"}
     assert swarm.routes("w1") == {"m1": "m1", "m2": "m2", "w2": "w2", "n1": "m1", "n2": "m1"}
@@ -207,7 +209,7 @@ def test_a_node_cannot_write_into_the_configuration_of_another():
 async def test_a_relay_hands_over_before_its_reboot():
     swarm = Swarm()
     addresses = {"m1": "10.0.0.1", "m2": "10.0.0.2", "n1": "5.5.5.5", "n2": "5.5.5.5"}
-    await swarm.switch(ON, *(host(*each) for each in addresses.items()))
+    await swarm.switch(ON, *(host(*node_addresses) for node_addresses in addresses.items()))
     await swarm.report(*addresses)
     before = swarm.node("m1")
     await fill(swarm.store, leaving := absences.announced(before, 300, 10**18))
@@ -219,7 +221,7 @@ async def test_a_relay_hands_over_before_its_reboot():
 
 async def turned_on(addresses):
     swarm = Swarm()
-    await swarm.switch(ON, *(host(*each) for each in addresses.items()))
+    await swarm.switch(ON, *(host(*node_addresses) for node_addresses in addresses.items()))
     for _ in range(5):
         await swarm.report(*addresses)
     return swarm

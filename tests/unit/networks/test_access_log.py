@@ -36,7 +36,7 @@ def read(files: LogFiles, **query: object) -> list[int]:
     page, found = AccessPage(entries=[], cursor=query.pop("cursor", None), more=True), []
     while page.more:
         page = files.read(AccessQuery(service_ids=["web"], cursor=page.cursor, **query))
-        found += (int(each.path[1:]) for each in page.entries)
+        found += (int(entry.path[1:]) for entry in page.entries)
     return found
 
 
@@ -82,13 +82,16 @@ async def test_nodes_are_merged_by_time_and_a_failed_one_is_named_once(
         return Source(name, ask, AccessQuery(service_ids=["web"], tail=tail))
 
     async def shown(sources: list[Source], tail: int | None) -> list[str]:
-        messages = [each async for batch in merged(sources, {"web": "shop"}, tail) for each in batch]
-        return [f"{each.node} {each.missing or each.request.service + each.request.path}" for each in messages]
+        messages = [entry async for batch in merged(sources, {"web": "shop"}, tail) for entry in batch]
+        return [
+            f"{message.node} {message.missing or message.request.service + message.request.path}"
+            for message in messages
+        ]
 
     seconds = {"a": range(1, 60, 2), "b": range(2, 30, 2), "down": range(0), "hung": range(0)}
     expected = [f"{name} shop/{n}" for n in range(60) for name in "ab" if n in seconds[name]]
     for tail in (None, 20, 0):
-        sources = [source(name, each, tail) for name, each in seconds.items()]
+        sources = [source(name, times, tail) for name, times in seconds.items()]
         last = expected[len(expected) - tail :] if tail is not None else expected
         assert await shown(sources, tail) == ["down it is down", "hung it did not respond within 0.01 s", *last]
         written(tmp_path / f"b-{tail}", range(70, 71))

@@ -51,8 +51,8 @@ def container(name: str, network: str, **more: bool) -> SetContainer:
 def test_a_container_sees_the_names_of_its_own_networks_only() -> None:
     index, web = NameIndex(), service(task(3))
     index.set_service(SetService(web.key, web))
-    for each in (container("in", "net"), container("out", "other"), container("mesh", "net", ingress=True)):
-        index.set_container(each)
+    for entry in (container("in", "net"), container("out", "other"), container("mesh", "net", ingress=True)):
+        index.set_container(entry)
     assert index.find("in", "WEB.net.", "").addresses == ["10.1.0.2"]
     assert index.find("in", "", "10.1.0.3").name == "web.3.t3.net"
     assert [index.find(name, "web", "").addresses for name in ("out", "mesh", "unknown")] == [None] * 3

@@ -139,7 +139,7 @@ class Host:
         self.keys = found.keys
         self.given += [state.key for state in found.add if state.sender == ANY]
         dropped = {(policy.inward, policy.receiver) for policy in (*found.put, *found.drop_policies)}
-        self.policies = {each for each in self.policies if (each.inward, each.receiver) not in dropped}
+        self.policies = {policy for policy in self.policies if (policy.inward, policy.receiver) not in dropped}
         self.policies |= set(found.put)
         assert not self.states & set(found.add), "the kernel refuses what it has"
         self.states = (self.states | set(found.add)) - set(found.drop_states)

@@ -126,9 +126,9 @@ def test_udp_flows_to_a_backend_that_left_are_forgotten_and_no_others() -> None:
                 route.add_address(1, f"10.5.0.{last}", 32)
         old, new, client = (socket.socket(socket.AF_INET, socket.SOCK_DGRAM) for _ in range(3))
         with old, new, client:
-            for each, address in ((old, "10.5.0.3"), (new, "10.5.0.4")):
-                each.bind((address, 99))
-                each.settimeout(2)
+            for sock, address in ((old, "10.5.0.3"), (new, "10.5.0.4")):
+                sock.bind((address, 99))
+                sock.settimeout(2)
             before, after = {"10.5.0.2": ("10.5.0.3",)}, {"10.5.0.2": ("10.5.0.4",)}
             apply_here(loadbalancer.whole_client(before))
             client.connect(("10.5.0.2", 99))
@@ -165,9 +165,9 @@ def test_a_virtual_ipv6_address_reaches_current_backends_and_refuses_without_any
         until(lambda: all(map(usable, places)), what="the kernel to take packets for the addresses")
         old, new, client = (socket.socket(socket.AF_INET6, socket.SOCK_DGRAM) for _ in range(3))
         with old, new, client:
-            for each, address in ((old, first), (new, second)):
-                each.bind((address, 99))
-                each.settimeout(2)
+            for sock, address in ((old, first), (new, second)):
+                sock.bind((address, 99))
+                sock.settimeout(2)
             apply_here(loadbalancer.whole_client({vip: (first,)}, ipv6=True))
             client.connect((vip, 99))
             client.send(b"one")
@@ -236,7 +236,7 @@ def test_backends_get_equal_shares(count: int, by_port: bool) -> None:
             route.up(1)
         if by_port:
             apply_here(loadbalancer.whole_mesh("mesh", {}, 16))
-            change("mesh", {}, {("udp", 53): [(each, 99) for each in backends]})
+            change("mesh", {}, {("udp", 53): [(backend, 99) for backend in backends]})
         else:
             apply_here(loadbalancer.whole_client({}, 16))
             change(loadbalancer.TABLE, {}, {"127.0.0.2": backends})
@@ -270,7 +270,7 @@ def test_one_more_backend_among_many_is_one_element() -> None:
     many = [f"10.1.{number // 200}.{number % 200 + 2}" for number in range(900)]
     more = loadbalancer.in_slots(many, sorted([*many, "10.1.0.1"]))
     deleted, added = loadbalancer.difference({"10.1.9.9": many}, {"10.1.9.9": more})
-    assert (deleted, [each.text for each in added]) == (set(), ["10.1.9.9 . 900 : 10.1.0.1"])
+    assert (deleted, [rule.text for rule in added]) == (set(), ["10.1.9.9 . 900 : 10.1.0.1"])
 
 
 @pytest.mark.root

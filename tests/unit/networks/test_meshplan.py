@@ -28,8 +28,8 @@ def test_the_mesh_plan_stays_correct_under_random_changes() -> None:
         number, what = rng.randrange(1, 5), rng.randrange(10)
         mine = range(10 * number, 10 * number + 3)
         if what < 4:
-            tasks = [task(each, rng.choice((HERE, THERE)), serving=rng.random() < 0.7) for each in mine]
-            ports = [OverlayPort(protocol="tcp", published=each, target=80) for each in rng.sample(mine, 2)]
+            tasks = [task(number, rng.choice((HERE, THERE)), serving=rng.random() < 0.7) for number in mine]
+            ports = [OverlayPort(protocol="tcp", published=port, target=80) for port in rng.sample(mine, 2)]
             services[str(number)] = replace(
                 service(*rng.sample(tasks, rng.randrange(4)), name=str(number)),
                 ports=ports[: rng.randrange(2)],
@@ -49,15 +49,15 @@ def test_the_mesh_plan_stays_correct_under_random_changes() -> None:
             continue  # the write was interrupted
         plan.update_host(ingress, host, sandboxes, gateway)
 
-        published = [each for each in services.values() if each.entrances]
-        local = {each.container_name: each.endpoints[0].address for each in sandboxes.values()}
+        published = [service for service in services.values() if service.entrances]
+        local = {sandbox.container_name: sandbox.endpoints[0].address for sandbox in sandboxes.values()}
         listen = partial(addresses, ingress=ingress, host=host)
         assert plan.sandbox.values == ingress_targets(published)
         assert plan.host.values == host_targets(published, local, gateway, listen)
         assert plan.proxied.values == proxy_entries(published, HERE, listen)
-        assert plan.tasks.values.keys() == {one.address for each in published for one in each.tasks}
+        assert plan.tasks.values.keys() == {one.address for service in published for one in service.tasks}
         assert {port for _, _, port in plan.reserved.values} == {
-            port.published for each in published for port in each.entrances
+            port.published for service in published for port in service.entrances
         }
 
 

@@ -47,8 +47,8 @@ def state(*services: OverlayService, networks: tuple[Overlay, ...] = ()) -> Over
 
 def names_of(held: OverlayState) -> OverlayNames:
     names = OverlayNames()
-    for each in held.services.values():
-        names.add(each)
+    for current_service in held.services.values():
+        names.add(current_service)
     return names
 
 
@@ -243,7 +243,9 @@ def test_a_port_on_chosen_addresses_answers_there_alone() -> None:
     assert places(place) == ("192.0.2.1", "2001:db8::1", "198.51.100.7", "10.9.9.9")
     local = {"web.3.t3": "172.18.0.5"}
     found = host_targets([one], local, "172.18.0.2", places)
-    assert found == {("tcp", 8080, each): [("172.18.0.5", 80)] for each in ("192.0.2.1", "198.51.100.7", "10.9.9.9")}
+    assert found == {
+        ("tcp", 8080, address): [("172.18.0.5", 80)] for address in ("192.0.2.1", "198.51.100.7", "10.9.9.9")
+    }
     six = number(("2001:db8::1", 8080))
     assert proxy_entries([one], HERE, places) == {six: Entry(80, ("10.1.0.3",), ("10.1.0.4",), plain=True)}
     assert ingress_targets([one]) == {("tcp", 8080): [("10.1.0.3", 80), ("10.1.0.4", 80)]}

@@ -172,10 +172,10 @@ def test_a_container_whose_sysctls_switch_ipv6_off_gets_no_such_address() -> Non
     made.add(both)
     request = NetworkRequest("c" * 64, "web", "web", mode="n")
     found = [
-        sandbox_plan.sandbox(each, [both], made, Path("/n"), "").endpoints[0]
-        for each in (request, msgspec.structs.replace(request, without_ipv6=True))
+        sandbox_plan.sandbox(variant, [both], made, Path("/n"), "").endpoints[0]
+        for variant in (request, msgspec.structs.replace(request, without_ipv6=True))
     ]
-    assert [(each.address6, each.gateway6) for each in found] == [("2001:db8::2", "2001:db8::1"), ("", "")]
+    assert [(endpoint.address6, endpoint.gateway6) for endpoint in found] == [("2001:db8::2", "2001:db8::1"), ("", "")]
 
 
 @pytest.mark.parametrize(

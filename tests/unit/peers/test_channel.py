@@ -61,7 +61,8 @@ async def echoed(stream, data):
 async def pair(server_identity, client_identity):
     port = int(free_addr().rpartition(":")[2])
     server, client = (
-        PeerChannel(lambda each=each: each, list, None, CLOCK, port) for each in (server_identity, client_identity)
+        PeerChannel(lambda identity=identity: identity, list, None, CLOCK, port)
+        for identity in (server_identity, client_identity)
     )
     server.serve("echo", echo)
     server.serve("refuse", refuse)
@@ -100,8 +101,8 @@ STRANGERS = {
 @pytest.mark.parametrize("stranger", STRANGERS)
 async def test_both_sides_refuse_an_invalid_certificate(side, stranger):
     server, client = (
-        identity(name, **STRANGERS[stranger] if each == side else {})
-        for name, each in (("b", "server"), ("a", "client"))
+        identity(name, **STRANGERS[stranger] if role == side else {})
+        for name, role in (("b", "server"), ("a", "client"))
     )
     async with pair(server, client) as (channel, _):
         with pytest.raises(Unavailable, match="failed to connect to node b"):
@@ -125,7 +126,9 @@ async def test_cancellation_at_any_point_of_the_handshake_leaves_no_transport():
 
     def transports():
         kind = asyncio.selector_events._SelectorTransport
-        return {each for each in gc.get_objects() if type(each).__base__ is kind and each._sock is not None}
+        return {
+            instance for instance in gc.get_objects() if type(instance).__base__ is kind and instance._sock is not None
+        }
 
     before = transports()
     gc.disable()  # a leaked transport must still be there to be found
@@ -147,8 +150,8 @@ async def test_idle_connections_do_not_lock_nodes_out(monkeypatch):
         idle = [socket.create_connection(("127.0.0.1", port)) for _ in range(8)]
         async with client.connect(B, "echo") as stream:
             assert (await stream.receive(PeerHello)).service == "a"
-        for each in idle:
-            each.close()
+        for connection in idle:
+            connection.close()
 
 
 async def test_a_manager_relays_between_nodes_that_do_not_reach_each_other(tmp_path):

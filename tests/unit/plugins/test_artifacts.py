@@ -122,7 +122,7 @@ async def test_a_tag_moves_to_a_plugin_that_needs_more_privileges(host: Host) ->
 async def test_dockerds_diff_ids_are_those_of_compressed_layers(host: Host) -> None:
     packed = [gzip.compress(files({"a": b"1", "b": b"1"})), gzip.compress(files({"b": b"2", ".wh.a": b""}))]
     config = json.dumps(LEAST | {"rootfs": {"type": "layers", "diff_ids": [digest_of(packed[0])]}}).encode()
-    layers = [{"mediaType": DOCKER_LAYER, "size": len(each), "digest": digest_of(each)} for each in packed]
+    layers = [{"mediaType": DOCKER_LAYER, "size": len(blob), "digest": digest_of(blob)} for blob in packed]
     manifest = {
         "schemaVersion": 2,
         "mediaType": DOCKER_MANIFEST,

@@ -83,14 +83,14 @@ def test_unsupported_plugins() -> None:
 def test_the_privileges_that_a_plugin_requests() -> None:
     assert privileges(read(LEAST)) == []
     asked = privileges(read(IN_THE_WILD, ipchost=True, pidhost=True, linux={"allowalldevices": True}))
-    assert [(each.name, each.value) for each in asked] == [
+    assert [(privilege.name, privilege.value) for privilege in asked] == [
         ("network", ["host"]),
         ("host ipc namespace", ["true"]),
         ("host pid namespace", ["true"]),
         ("mount", ["/var/lib/docker/plugins/"]),
         ("allow-all-devices", ["true"]),
     ]
-    assert [(each.name, each.value) for each in privileges(read(FIRST_FORMAT))] == [
+    assert [(privilege.name, privilege.value) for privilege in privileges(read(FIRST_FORMAT))] == [
         ("device", ["/dev/cpu_dma_latency"]),
         ("capabilities", ["CAP_NET_ADMIN"]),
     ]
@@ -136,8 +136,8 @@ def test_granted_privileges_must_equal_the_requested_ones() -> None:
     asked = privileges(config)
     assert len(asked) > 2
     check_granted("p", config, asked[::-1])
-    for at, each in enumerate(asked):
-        less, changed = [*asked[:at], *asked[at + 1 :]], replace(each, value=["other"])
-        for granted in (less, [*asked, each], [*less, changed], [changed, *less]):
+    for at, privilege in enumerate(asked):
+        less, changed = [*asked[:at], *asked[at + 1 :]], replace(privilege, value=["other"])
+        for granted in (less, [*asked, privilege], [*less, changed], [changed, *less]):
             with pytest.raises(InvalidArgument, match="incorrect privileges"):
                 check_granted("p", config, granted)

@@ -28,7 +28,7 @@ def written(path: Path, ring: KeyRing) -> SqliteStorage:
 
 
 def files(path: Path) -> bytes:
-    return b"".join(each.read_bytes() for each in path.parent.glob(f"{path.name}*"))
+    return b"".join(sibling.read_bytes() for sibling in path.parent.glob(f"{path.name}*"))
 
 
 def test_entries_and_snapshots_are_unreadable_on_disk_and_whole_when_loaded(tmp_path: Path) -> None:

@@ -52,7 +52,7 @@ def run_beside_unchecked_member(net: Net, ticks: int) -> None:
         for raft_id in (1, 2):
             if net.cores[raft_id].up:
                 net.tick(raft_id)
-        for message in [each for each in net.pending if each.to == 3]:
+        for message in [message for message in net.pending if message.to == 3]:
             if isinstance(message, PreVote):
                 net.pending.append(Removed(to=message.sender, sender=3, term=9))
             elif isinstance(message, Heartbeat):

@@ -177,7 +177,7 @@ class RegistryServer:
             realm = f'Bearer realm="{scheme}://{self.host}/token",service="test"'
             if self.scoped:  # some name a repository at /v2/ that is none
                 needed = self._needed(request) or {"user/image:pull"}
-                realm += f',scope="{" ".join(f"repository:{each}" for each in sorted(needed))}"'
+                realm += f',scope="{" ".join(f"repository:{scope}" for scope in sorted(needed))}"'
             return web.json_response(
                 {"errors": [{"code": "UNAUTHORIZED", "message": "log in"}]},
                 status=401,

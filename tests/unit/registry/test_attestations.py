@@ -102,7 +102,7 @@ async def test_the_same_index_from_an_archive(
     with tarfile.open(fileobj=io.BytesIO(archive)) as members:
         file = members.extractfile("index.json")
         assert file is not None
-        assert [each["digest"] for each in json.load(file)["manifests"]] == [digest_of(index)]
+        assert [manifest["digest"] for manifest in json.load(file)["manifests"]] == [digest_of(index)]
     await images.load(stream(archive), silent)
     assert await copied(registries, images, registry) == index
 
@@ -179,8 +179,8 @@ async def test_statements_of_a_build_in_an_archive(
     await images.load(stream(docker_archive(OWN, "old:1")), silent)
     await host.store.name(references.parse(name), OWN.id, {}, {OWN.id: [TOLD]})
     archive = b"".join([piece async for piece in images.save([name], layout=True)])
-    for each in (name, "old:1"):
-        await images.remove(each, force=False, prune=True)
+    for reference in (name, "old:1"):
+        await images.remove(reference, force=False, prune=True)
     await images.load(stream(archive), silent)
     written = await copied(registries, images, registry)
     (entry, _) = json.loads(written)["manifests"]

@@ -166,12 +166,12 @@ async def test_a_name_is_as_insecure_as_its_addresses(
 
     def resolve(host: str, *_args: object, **_more: object) -> list[tuple[object, ...]]:
         asked.append(host)
-        return [(socket.AF_INET, socket.SOCK_STREAM, 6, "", (each, 0)) for each in ("192.0.2.1", address)]
+        return [(socket.AF_INET, socket.SOCK_STREAM, 6, "", (resolved, 0)) for resolved in ("192.0.2.1", address)]
 
     monkeypatch.setattr(socket, "getaddrinfo", resolve)
     found = await endpoints(parse("registry.test:5000/app"), RegistryConfig(insecure=configured))
-    assert [each.base.scheme for each in found] == (["https", "http"] if insecure else ["https"])
-    assert [each.verify for each in found] == ([False, False] if insecure else [True])
+    assert [endpoint.base.scheme for endpoint in found] == (["https", "http"] if insecure else ["https"])
+    assert [endpoint.verify for endpoint in found] == ([False, False] if insecure else [True])
     assert asked == ["registry.test"]
 
 

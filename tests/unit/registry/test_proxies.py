@@ -89,8 +89,8 @@ async def test_addresses_are_sent_as_they_are_written(server: Server) -> None:
     ],
 )
 def test_hosts_without_a_proxy(no_proxy: str, straight: str, by_proxy: str) -> None:
-    assert [each for each in straight.split() if not excepted(URL(each), no_proxy)] == []
-    assert [each for each in by_proxy.split() if excepted(URL(each), no_proxy)] == []
+    assert [host for host in straight.split() if not excepted(URL(host), no_proxy)] == []
+    assert [host for host in by_proxy.split() if excepted(URL(host), no_proxy)] == []
 
 
 async def test_mirrors_are_reached_through_the_proxy(server: Server, monkeypatch: pytest.MonkeyPatch) -> None:

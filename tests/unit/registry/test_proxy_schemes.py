@@ -157,7 +157,7 @@ async def test_insecure_registries_count_for_mirrors(monkeypatch: pytest.MonkeyP
     monkeypatch.setattr(endpoints_module, "addresses_of", unknown)
     mirrors = ["https://own.invalid:5000", "https://other.invalid"]
     found = await endpoints(parse("app"), RegistryConfig(mirrors=mirrors, insecure=["own.invalid:5000"]))
-    assert [(each.base.host, each.verify) for each in found] == [
+    assert [(endpoint.base.host, endpoint.verify) for endpoint in found] == [
         ("own.invalid", False),
         ("other.invalid", True),
         ("registry-1.docker.io", True),

@@ -169,7 +169,7 @@ async def test_pull_of_all_tags(host: Host, registries: Registries, registry: Re
     registry.add("app", "2", TestImage([files({"c": b"3"})]))
     await registries.pull_tags(f"{registry.host}/app", "", None, lambda _message: None)
     tags = host.store.index.tags_of(parse(f"{registry.host}/app"))
-    assert [each.tag for each in tags] == ["1", "2"]
+    assert [tag.tag for tag in tags] == ["1", "2"]
 
 
 async def test_a_list_of_tags_must_end(

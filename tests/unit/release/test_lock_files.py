@@ -12,7 +12,7 @@ from packaging.utils import canonicalize_name
 from lab.paths import ROOT
 
 PYPROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())
-RUN = [each for each in PYPROJECT["project"]["dependencies"] if "darwin" not in each]
+RUN = [dependency for dependency in PYPROJECT["project"]["dependencies"] if "darwin" not in dependency]
 DECLARED = {
     "build": PYPROJECT["build-system"]["requires"],
     "run": RUN,
@@ -41,18 +41,20 @@ def test_every_entry_is_an_exact_version_with_hashes_and_no_url(name):
 def test_locked_versions_are_in_the_declared_ranges(name):
     assert DECLARED[name]
     for declared in map(Requirement, DECLARED[name]):
-        pins = [each for each in locked(name) if each.name == canonicalize_name(declared.name)]
+        pins = [requirement for requirement in locked(name) if requirement.name == canonicalize_name(declared.name)]
         assert pins, f"{declared} is not locked: run script/lock"
         for pin in pins:
             assert str(pin.specifier).removeprefix("==") in declared.specifier, f"{declared}: run script/lock"
 
 
 def test_tests_run_with_the_versions_that_users_get():
-    assert {(each.name, each.specifier) for each in locked("run")} <= {
-        (each.name, each.specifier) for each in locked("test")
+    assert {(requirement.name, requirement.specifier) for requirement in locked("run")} <= {
+        (requirement.name, requirement.specifier) for requirement in locked("test")
     }
 
 
 def test_bundled_libraries_do_not_depend_on_the_python_version():
     """`script/package --python` builds for another Python, but pip evaluates markers for the one that runs it."""
-    assert not [each for each in locked("run") if re.search(r"python_(full_)?version", str(each.marker))]
+    assert not [
+        requirement for requirement in locked("run") if re.search(r"python_(full_)?version", str(requirement.marker))
+    ]

@@ -40,13 +40,15 @@ def test_new_names_are_recorded(difference):
 
 
 def test_every_record_belongs_to_a_listed_format(difference):
-    records = {each for each in pins.structs() if issubclass(each, Record)}
+    records = {struct for struct in pins.structs() if issubclass(struct, Record)}
     assert records - difference.classes == NOT_ENCODED, "list the format in tests/wirenames/formats.py"
 
 
 def test_no_tag_is_derived_from_a_class_name():
     keywords = (node for module in source.trees() for node in source.nodes(module) if isinstance(node, ast.keyword))
-    assert not [each for each in keywords if each.arg == "tag" and getattr(each.value, "value", None) is True]
+    assert not [
+        keyword for keyword in keywords if keyword.arg == "tag" and getattr(keyword.value, "value", None) is True
+    ]
 
 
 def test_wire_names_do_not_follow_class_names():
@@ -63,9 +65,9 @@ def test_wire_names_do_not_follow_class_names():
 
 def test_modules_named_in_strings_exist():
     pattern = re.compile(rf"({'|'.join(source.PACKAGES)})(\.[a-z_]+)+")
-    named = {each for each in source.literals() if pattern.fullmatch(each)} - set(source.file_names(()))
+    named = {literal for literal in source.literals() if pattern.fullmatch(literal)} - set(source.file_names(()))
     assert len(named) >= 5
-    assert not {each for each in named if not each.endswith((".json", ".log"))} - set(source.trees())
+    assert not {name for name in named if not name.endswith((".json", ".log"))} - set(source.trees())
 
 
 def test_commands_and_the_entry_point_exist():

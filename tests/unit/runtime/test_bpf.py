@@ -77,8 +77,8 @@ def compiled(caps: tuple[str, ...]) -> bytes:
     assert library.seccomp_arch_add(context, ctypes.c_uint32(COMPAT)) == 0
     for rule in profile["syscalls"]:
         comparisons = [
-            Comparison(each["index"], OPERATORS[each["op"]], each["value"], each.get("valueTwo", 0))
-            for each in rule.get("args", [])
+            Comparison(argument["index"], OPERATORS[argument["op"]], argument["value"], argument.get("valueTwo", 0))
+            for argument in rule.get("args", [])
         ]
         for name in rule["names"]:
             number = library.seccomp_syscall_resolve_name(name.encode())

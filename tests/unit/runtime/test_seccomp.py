@@ -161,7 +161,7 @@ def test_several_containers_bring_the_same_program_at_once(tmp_path: Path) -> No
     key = cache.apply(spec_with(seccomp.profile(())))
     with ThreadPoolExecutor(8) as pool:
         list(pool.map(lambda _: cache.keep(key, compiled), range(200)))
-    assert [each.name for each in (tmp_path / "cache").iterdir()] == [key]
+    assert [path.name for path in (tmp_path / "cache").iterdir()] == [key]
 
 
 def test_other_runtimes_and_damaged_programs_use_no_cache(tmp_path: Path) -> None:

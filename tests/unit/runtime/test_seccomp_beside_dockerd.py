@@ -61,7 +61,7 @@ def test_unlisted_calls_are_denied_with_every_capability() -> None:
 def test_the_same_arguments_are_allowed() -> None:
     assert {family for family in range(100) if answer("socket", family) == "allow"} == FAMILIES
     assert {answer("socket", family) for family in range(100) if family not in FAMILIES} == {errno.EPERM}
-    assert {answer("personality", each) for each in PERSONALITIES} == {"allow"}
+    assert {answer("personality", personality) for personality in PERSONALITIES} == {"allow"}
     flags = [1 << bit for bit in range(32)]
     assert {flag for flag in flags if answer("clone", flag) != "allow"} == {flag for flag in flags if flag & NAMESPACES}
 

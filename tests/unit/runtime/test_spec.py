@@ -210,7 +210,9 @@ def test_what_only_cgroups_of_version_1_have_is_left_out_of_version_2_with_a_war
 def test_with_version_2_every_container_has_a_cgroup_namespace(privileged: bool) -> None:
     settings = replace(SETTINGS, privileged=privileged)
     for version in (1, 2):
-        kinds = [each["type"] for each in spec.build(settings, Host(cgroup_version=version))["linux"]["namespaces"]]
+        kinds = [
+            namespace["type"] for namespace in spec.build(settings, Host(cgroup_version=version))["linux"]["namespaces"]
+        ]
         assert ("cgroup" in kinds) is (version == 2)
 
 

@@ -53,10 +53,10 @@ class Node:
         shutil.rmtree(path.parent)
 
     async def matches(self, **options):
-        return [each async for each in self.searcher.search(LogSearch(**{"services": ["web"], **options}))]
+        return [batch async for batch in self.searcher.search(LogSearch(**{"services": ["web"], **options}))]
 
     async def lines(self, **options):
-        return [line.text for each in await self.matches(**options) for line in each.lines]
+        return [line.text for match in await self.matches(**options) for line in match.lines]
 
 
 @pytest.fixture
@@ -137,7 +137,7 @@ async def test_a_damaged_log_is_reported_and_the_others_are_read(node):
         await node.remove(task_id)
     await node.archive.collect()
     os.truncate(node.archive.root / "ca" / files.COMPRESSED, 20)
-    found = {each.task.task_id: each for each in await node.matches() if each.task}
+    found = {match.task.task_id: match for match in await node.matches() if match.task}
     assert found["a"].error.startswith("cannot read the log of web.1")
     assert [line.text for line in found["b"].lines] == ["b"]
 

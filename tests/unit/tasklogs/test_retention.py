@@ -13,7 +13,7 @@ def kept(service, time, size=10, failed=False):
 
 
 def deleted(logs, max_bytes=GIB, lacking=0, age=10**6, now=100):
-    return [each.task.name for each in surplus(logs, Limits(age, max_bytes), now, lacking)]
+    return [log.task.name for log in surplus(logs, Limits(age, max_bytes), now, lacking)]
 
 
 def test_old_logs_are_deleted():

@@ -136,8 +136,8 @@ async def test_a_volume_only_the_plugin_knows(bench: Bench) -> None:
         (root / "volumes/old/options").write_text("{}")
         await bench.store.create(VolumeCreate(name="mine"))
         listed = await bench.store.list({})
-        assert [(each.name, each.driver) for each in listed.volumes] == [("mine", "local"), ("old", "little")]
-        assert [each.name for each in (await bench.store.list({"driver": ["little"]})).volumes] == ["old"]
+        assert [(volume.name, volume.driver) for volume in listed.volumes] == [("mine", "local"), ("old", "little")]
+        assert [volume.name for volume in (await bench.store.list({"driver": ["little"]})).volumes] == ["old"]
         assert (await bench.store.inspect("old")).mountpoint == str(root / "volumes/old/data")
         assert (await bench.store.ensure("old", "little", {}, {})).created is False
         assert "VolumeDriver.Create" not in (root / "calls.log").read_text()
@@ -287,7 +287,7 @@ async def test_a_plugin_may_answer_null_where_it_has_nothing_to_say(bench: Bench
         assert (made.scope, made.mountpoint) == ("local", "")
         assert await store.mount("far", "c1") == bench.root
         await store.unmount("far", "c1")
-        assert [each.name for each in (await store.list({})).volumes] == ["far"]
+        assert [volume.name for volume in (await store.list({})).volumes] == ["far"]
         answers["VolumeDriver.Get"] = None
         assert (await store.inspect("far")).name == "far"
         await store.remove("far")

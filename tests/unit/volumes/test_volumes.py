@@ -251,7 +251,7 @@ async def test_reconcile_lets_go_of_what_a_crash_left_held(store: VolumeStore) -
         await store.hold(name, holder)
     await store.reconcile({"there"}, ())
     # The third had no holder: somebody kept it on purpose.
-    assert {each.name for each in (await store.list({})).volumes} == {"data", *anonymous[1:]}
+    assert {volume.name for volume in (await store.list({})).volumes} == {"data", *anonymous[1:]}
     await store.release("data", "there")
     await store.remove("data")
 
@@ -291,7 +291,7 @@ async def test_sizes_and_users(store: VolumeStore, tmp_path: Path) -> None:
     (tmp_path / "volumes/full/_data/file").write_bytes(b"x" * 300)
     await store.hold("full", "c1")
     await store.hold("full", "c2")
-    told = [(each.name, each.usage_data) for each in await store.with_usage()]
+    told = [(volume.name, volume.usage_data) for volume in await store.with_usage()]
     assert told == [("bare", VolumeUsage(ref_count=0, size=0)), ("full", VolumeUsage(ref_count=2, size=300))]
 
 

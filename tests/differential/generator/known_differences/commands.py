@@ -428,7 +428,7 @@ def meant(found: Difference, more: tuple[KnownDifference, ...] = ()) -> KnownDif
     this sequence alone."""
     plain = _without_warnings(found)
     return max(
-        (each for each in KNOWN_DIFFERENCES + more if each.covers(plain)), key=lambda each: each.ends, default=None
+        (entry for entry in KNOWN_DIFFERENCES + more if entry.covers(plain)), key=lambda each: each.ends, default=None
     )
 
 

@@ -63,9 +63,11 @@ def names_missing_object(found: Difference) -> bool:
         return False
     name = re.escape((named[1] or named[2]).replace("gen", "$N", 1))
     creates = rf'^network create .*{name}$|--name {name} |^rename \S+ {name}$|name={name} |"Name": "{name}"'
-    asks = [(at, each) for at, each in enumerate(found.commands[:-1]) if re.search(creates, each)]
-    made = [at for at, each in asks if not each.endswith((REFUSED, NOT_SENT))]
-    return not made or any(re.search(r"\b(rm|prune|rename|DELETE)\b", each) for each in found.commands[made[-1] :])
+    asks = [(at, command) for at, command in enumerate(found.commands[:-1]) if re.search(creates, command)]
+    made = [at for at, request_text in asks if not request_text.endswith((REFUSED, NOT_SENT))]
+    return not made or any(
+        re.search(r"\b(rm|prune|rename|DELETE)\b", command) for command in found.commands[made[-1] :]
+    )
 
 
 _CAUSES = re.compile(
@@ -106,11 +108,11 @@ def _containers(found: Difference) -> list[dict[str, Any]]:
     if len(found.path) < 3 or found.path[1][0] not in ("containers", "rows", "sees"):
         return [{}, {}]
     (_, *documents), _, (name, *_) = found.path[:3]
-    return [each.get("containers", {}).get(name, {}) for each in documents]
+    return [document.get("containers", {}).get(name, {}) for document in documents]
 
 
 def _states(found: Difference) -> list[dict[str, Any]]:
-    return [each.get("State", {}) for each in _containers(found)]
+    return [container.get("State", {}) for container in _containers(found)]
 
 
 def container(path: str, pattern: str) -> Condition:
@@ -119,8 +121,8 @@ def container(path: str, pattern: str) -> Condition:
     def check(found: Difference) -> bool:
         fields: list[Any] = _containers(found)
         for key in path.split("."):
-            fields = [(each or {}).get(key) for each in fields]
-        return all(re.fullmatch(pattern, str(each)) for each in fields)
+            fields = [(field or {}).get(key) for field in fields]
+        return all(re.fullmatch(pattern, str(field)) for field in fields)
 
     return Condition(check)
 
@@ -149,7 +151,7 @@ def only_adds(*items: str) -> Condition:
 @on_values
 def mount_as_strict(found: Difference) -> bool:
     """The topmost mount at a path of /proc, /sys or /dev protects as much as dockerd's, and takes no access away."""
-    ours, theirs = (each[-1] if isinstance(each, list) else each for each in values(found))
+    ours, theirs = (value[-1] if isinstance(value, list) else value for value in values(found))
     if ours is None:
         return False
     path = found.place.partition("/mounts/")[2]
@@ -182,7 +184,7 @@ def counts_differ_by_at_most(count: int) -> Condition:
 
     def check(found: Difference) -> bool:
         lists = values(found)
-        if not all(each is None or isinstance(each, list) for each in lists):
+        if not all(items is None or isinstance(items, list) for items in lists):
             return False
         ours, theirs = map(Counter, lists)
         return (ours - theirs).total() + (theirs - ours).total() <= count
@@ -235,7 +237,7 @@ def reordered(name: str) -> Condition:
 def one_route_is_wider(found: Difference) -> bool:
     """The routes are equal, except that one subnet is a /16 with shoald and a /24 with dockerd."""
     ours, theirs = (
-        Counter((key, each) for key, value in (routes or {}).items() for each in _listed(value))
+        Counter((key, item) for key, value in (routes or {}).items() for item in _listed(value))
         for routes in enclosing(found, "routes")
     )
     only_ours, only_theirs = list((ours - theirs).elements()), list((theirs - ours).elements())
@@ -294,7 +296,7 @@ def only_adds_own_link(found: Difference) -> bool:
 @Condition
 def has_own_image(found: Difference) -> bool:
     """The container's image was made in the sequence."""
-    names = [str(each.get("Config", {}).get("Image")) for each in _containers(found)]
+    names = [str(container.get("Config", {}).get("Image")) for container in _containers(found)]
     return all(name.startswith("gen") for name in names) and earlier(r"commit|import|fromSrc").holds(found)
 
 
@@ -314,5 +316,5 @@ def same_field(found: Difference) -> bool:
 @on_values
 def same_paths(found: Difference) -> bool:
     """`Config.Volumes` are equal but for slashes at the ends of paths."""
-    ours, theirs = ({path.rstrip("/") for path in each or ()} for each in enclosing(found, "Volumes"))
+    ours, theirs = ({path.rstrip("/") for path in items or ()} for items in enclosing(found, "Volumes"))
     return ours == theirs

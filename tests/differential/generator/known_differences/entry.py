@@ -49,7 +49,7 @@ class KnownDifference:
         for pattern in (self.shoald, self.dockerd):
             if self.when is EXACT and (self.ends or re.search(r"(?<!\\)\.[*+]|\[\^|\\S", pattern)):
                 raise ValueError(f"{self.reason}: EXACT allows neither a wildcard nor `ends`")
-            if not self.when.checks_values and all(re.fullmatch(pattern, each, re.DOTALL) for each in _ARBITRARY):
+            if not self.when.checks_values and all(re.fullmatch(pattern, sample, re.DOTALL) for sample in _ARBITRARY):
                 raise ValueError(f"{self.reason}: accepts any value; give a pattern, or a condition on the values")
 
     def covers(self, found: Difference) -> bool:

@@ -24,7 +24,7 @@ def _command(text: str) -> Command:
         method, path, *body = text.split(" ", 2)
         fields = json.loads(body[0]) if body else {}
         return Request((method, path), tuple((name, json.dumps(value)) for name, value in fields.items()))
-    words = [word for each in shlex.split(text) for word in _SHORT.get(each, [each])]
+    words = [word for argument in shlex.split(text) for word in _SHORT.get(argument, [argument])]
     if words[0] in ("run", "create"):
         words.insert(1, "--pull=never")
     length = 2 if words[0] in ("network", "volume") else 1

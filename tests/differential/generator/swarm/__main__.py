@@ -55,17 +55,17 @@ class Search:
                 self.play(both, seed)
 
         with ThreadPoolExecutor(width) as pool:
-            for each in [pool.submit(work) for _ in range(width)]:
-                each.result()
+            for future in [pool.submit(work) for _ in range(width)]:
+                future.result()
 
     def play(self, both: Runner, seed: int) -> None:
         """One sequence; prints what no other has shown."""
         sequence, tag = generate(seed), _tag(seed)
         try:
-            found = {kind(each): each for each in both.play(sequence, tag)}
+            found = {kind(difference): difference for difference in both.play(sequence, tag)}
             with self._lock:
                 self.played[seed] = not found
-                new = {name: each for name, each in found.items() if name not in self.seen}
+                new = {name: item for name, item in found.items() if name not in self.seen}
                 self.seen.update(found.keys())
             if new:
                 self._tell(both, seed, sequence, new)
@@ -74,7 +74,7 @@ class Search:
 
     def _tell(self, both: Runner, seed: int, sequence: Sequence, new: dict[str, Difference]) -> None:
         def shows(part: Sequence) -> bool:
-            return any(kind(each) in new for each in both.once(part, _tag(seed)))
+            return any(kind(difference) in new for difference in both.once(part, _tag(seed)))
 
         if self._chosen.cut:
             sequence = cut(sequence, shows)

@@ -29,8 +29,8 @@ class Poller:
                 self._began = time.monotonic()
                 self._services, self._tasks = self._get("/services"), self._get("/tasks")
             services, tasks = self._services, self._tasks
-        own = [each for each in services if each["Spec"]["Name"].startswith(prefix)]
-        known = {each["ID"] for each in own}
+        own = [service for service in services if service["Spec"]["Name"].startswith(prefix)]
+        known = {task["ID"] for task in own}
         return own, [task for task in tasks if task.get("ServiceID") in known]
 
 

@@ -133,17 +133,21 @@ def _differences(names: list[str], ours: list[Played], theirs: list[Played], tol
     for count, (name, left, right) in enumerate(zip(names, ours, theirs, strict=True), 1):
         sequence, now = "\n".join(told[:count]), (left.around[1], right.around[1])
         found = _between(name, left.outcome, right.outcome)
-        found = [each for each in found if not any(divergences.follows(each, *parting, *now) for parting in parted)]
+        found = [
+            difference
+            for difference in found
+            if not any(divergences.follows(difference, *parting, *now) for parting in parted)
+        ]
         if found and _shows_what_is_meant(name, *now, sequence):
             continue
         parted += divergences.parted(left.around, right.around)
         parted += _going_on(left, right, sequence)
-        entries = {each: meant(each, sequence) for each in found}
-        if any(each is not None and each.ends for each in entries.values()):
+        entries = {difference: meant(difference, sequence) for difference in found}
+        if any(entry is not None and entry.ends for entry in entries.values()):
             return
-        new = [each for each, entry in entries.items() if entry is None]
+        new = [difference for difference, entry in entries.items() if entry is None]
         yield from new
-        if any(".json" not in each.place for each in new):
+        if any(".json" not in difference.place for difference in new):
             return
 
 
@@ -156,7 +160,9 @@ def _going_on(ours: Played, theirs: Played, sequence: str) -> Iterator[tuple[str
 
 
 def _between(name: str, ours: Outcome, theirs: Outcome) -> list[Difference]:
-    return [replace(each, place=name + each.place[1:]) for each in compare.differences(0, ours, theirs)]
+    return [
+        replace(difference, place=name + difference.place[1:]) for difference in compare.differences(0, ours, theirs)
+    ]
 
 
 def _shows_what_is_meant(command: str, ours: Snapshot, theirs: Snapshot, sequence: str) -> bool:
@@ -164,8 +170,12 @@ def _shows_what_is_meant(command: str, ours: Snapshot, theirs: Snapshot, sequenc
     shown = next((place for commands, place in _SHOWN if re.fullmatch(commands, command)), None)
     if shown is None:
         return False
-    found = [each for each in _between("end", progress(*ours), progress(*theirs)) if re.fullmatch(shown, each.place)]
-    return bool(found) and all(meant(each, sequence) for each in found)
+    found = [
+        difference
+        for difference in _between("end", progress(*ours), progress(*theirs))
+        if re.fullmatch(shown, difference.place)
+    ]
+    return bool(found) and all(meant(difference, sequence) for difference in found)
 
 
 def _settle(board: Poller, tag: str) -> None:
@@ -198,9 +208,7 @@ def _leave(surveyor: Surveyor, stack: str) -> None:
     deployment takes them for its own."""
     end = time.monotonic() + STUCK_S
     while time.monotonic() < end:
-        if not any(
-            each["Name"].startswith(stack) for each in surveyor.rows("networks", lambda each: str(each["Name"]))
-        ):
+        if not any(row["Name"].startswith(stack) for row in surveyor.rows("networks", lambda row: str(row["Name"]))):
             return
         pause(LOOK_S)
 

@@ -13,31 +13,31 @@ Rows = list[dict[str, Any]]
 
 def restless(services: Rows, tasks: Rows) -> bool:
     """Whether something is still to come: an update goes on, or a task is on its way to its state."""
-    if any((each.get("UpdateStatus") or {}).get("State") in BUSY for each in services):
+    if any((service.get("UpdateStatus") or {}).get("State") in BUSY for service in services):
         return True
     return any(map(_moves, tasks))
 
 
 def complete(services: Rows, tasks: Rows) -> bool:
     """Whether nothing more can come: each service has as many running tasks as it wants, all of its present version."""
-    return all(_whole(each, [task for task in tasks if task["ServiceID"] == each["ID"]]) for each in services)
+    return all(_whole(service, [task for task in tasks if task["ServiceID"] == service["ID"]]) for service in services)
 
 
 def state(services: Rows, tasks: Rows) -> str:
     """Two answers with the same state show a swarm in which nothing has happened."""
-    updates = [(each["ID"], each["Version"], each.get("UpdateStatus")) for each in services]
-    return json.dumps([updates, sorted((each["ID"], each["Version"]["Index"]) for each in tasks)])
+    updates = [(service["ID"], service["Version"], service.get("UpdateStatus")) for service in services]
+    return json.dumps([updates, sorted((task["ID"], task["Version"]["Index"]) for task in tasks)])
 
 
 def lingering(services: Rows, tasks: Rows, containers: Rows) -> bool:
     """Whether a container still runs although its task is not wanted, or is still there although its task is gone."""
-    names = {each["ID"] for each in services}
+    names = {service["ID"] for service in services}
     known = {task["ID"] for task in tasks if task["ServiceID"] in names}
     wanted = known & {task["ID"] for task in tasks if task["DesiredState"] in ("running", "complete")}
     return any(
-        each["Labels"]["com.docker.swarm.task.id"] not in (wanted if each["State"] == "running" else known)
-        for each in containers
-        if "com.docker.swarm.task.id" in each["Labels"]
+        container["Labels"]["com.docker.swarm.task.id"] not in (wanted if container["State"] == "running" else known)
+        for container in containers
+        if "com.docker.swarm.task.id" in container["Labels"]
     )
 
 

@@ -60,7 +60,7 @@ class Surveyor:
         # Networks of a swarm are found by dockerd 28 under their whole name alone.
         chosen = "" if kind == "networks" else f"?filters={quote(json.dumps({'name': [self._tag]}))}"
         found = self.get(f"/{kind}{chosen}")
-        return sorted((each for each in found if name(each).startswith(self._tag)), key=name)
+        return sorted((resource for resource in found if name(resource).startswith(self._tag)), key=name)
 
     def services(self) -> list[dict[str, Any]]:
         return self.rows("services", lambda each: str(each["Spec"]["Name"]))
@@ -69,7 +69,7 @@ class Surveyor:
         """Tasks of these services, the oldest first."""
         if not services:
             return []
-        chosen = quote(json.dumps({"service": [each["ID"] for each in services]}))
+        chosen = quote(json.dumps({"service": [service["ID"] for service in services]}))
         found = self.get(f"/tasks?filters={chosen}")
         if not isinstance(found, list):  # one of the services has just gone
             return []
@@ -78,43 +78,43 @@ class Surveyor:
     def containers(self) -> list[dict[str, Any]]:
         """Containers of tasks, stopped ones too."""
         rows = self.get(f"/containers/json?all=1&filters={quote(json.dumps({'name': [self._tag]}))}")
-        return [each for each in rows if each["Names"][0].startswith(f"/{self._tag}")]
+        return [row for row in rows if row["Names"][0].startswith(f"/{self._tag}")]
 
     def survey(self, run: Callable[[str], Outcome]) -> Outcome:
         """Everything; `run` is a shell command with the docker CLI."""
         services = self.services()
         tasks = self.tasks(services)
-        names = {each["ID"]: str(each["Spec"]["Name"]) for each in services}
+        names = {service["ID"]: str(service["Spec"]["Name"]) for service in services}
         running = [
-            each
-            for each in self.containers()
-            if each["State"] == "running" and each["Labels"].get("com.docker.swarm.service.id") in names
+            container
+            for container in self.containers()
+            if container["State"] == "running" and container["Labels"].get("com.docker.swarm.service.id") in names
         ]
         spots = places(tasks, names)
         inspected = {
-            spots.get(each["Labels"]["com.docker.swarm.task.id"], "(no task)"): _steady(
-                self.get(f"/containers/{each['Id']}/json")
+            spots.get(container["Labels"]["com.docker.swarm.task.id"], "(no task)"): _steady(
+                self.get(f"/containers/{container['Id']}/json")
             )
-            for each in running
+            for container in running
         }
         script = f"NAMES='{' '.join(sorted(_dns_names(services, inspected.values())))}'" + _LOOK
         sees = {
-            name: seen(run(f"docker exec {each['Id']} sh -c {_shell(script)}").out)
-            for name, each in inspected.items()
+            name: seen(run(f"docker exec {container['Id']} sh -c {_shell(script)}").out)
+            for name, container in inspected.items()
             if name.endswith((".1", ".global"))
         }
         found = {
-            "services": {names[each["ID"]]: _service(each) for each in services},
+            "services": {names[service["ID"]]: _service(service) for service in services},
             "tasks": _by_place(tasks, spots),
             "containers": inspected,
             "sees": sees,
-            "networks": {
-                each["Name"]: _network(each) for each in self.rows("networks", lambda each: str(each["Name"]))
-            },
-            "secrets": [each["Spec"] for each in self.rows("secrets", lambda each: str(each["Spec"]["Name"]))],
-            "configs": [each["Spec"] for each in self.rows("configs", lambda each: str(each["Spec"]["Name"]))],
+            "networks": {row["Name"]: _network(row) for row in self.rows("networks", lambda row: str(row["Name"]))},
+            "secrets": [row["Spec"] for row in self.rows("secrets", lambda row: str(row["Spec"]["Name"]))],
+            "configs": [row["Spec"] for row in self.rows("configs", lambda row: str(row["Spec"]["Name"]))],
         }
-        known = _words(services, tasks, spots, {each["Id"]: str(each["Name"]) for each in self.get("/networks")})
+        known = _words(
+            services, tasks, spots, {network["Id"]: str(network["Name"]) for network in self.get("/networks")}
+        )
         text = named(json.dumps(found), known)
         for task in tasks:
             slot = f"{names[task['ServiceID']]}.{task.get('Slot')}"
@@ -124,8 +124,8 @@ class Surveyor:
     def clear(self) -> None:
         """Begin to remove everything of the sequence; what is in use must be asked for again."""
         for kind, name in (("services", "Spec"), ("secrets", "Spec"), ("configs", "Spec"), ("networks", "")):
-            for each in self.rows(kind, lambda each, name=name: str((each[name] if name else each)["Name"])):  # type: ignore[misc]
-                self._ask("DELETE", f"/{kind}/{each.get('ID') or each['Id']}")
+            for row in self.rows(kind, lambda row, name=name: str((row[name] if name else row)["Name"])):  # type: ignore[misc]
+                self._ask("DELETE", f"/{kind}/{row.get('ID') or row['Id']}")
         for volume in self.get(f"/volumes?filters={quote(json.dumps({'name': [self._tag]}))}")["Volumes"] or []:
             self._ask("DELETE", f"/volumes/{volume['Name']}?force=1")
 
@@ -141,8 +141,8 @@ class Surveyor:
 def progress(services: list[dict[str, Any]], tasks: list[dict[str, Any]]) -> Outcome:
     """The parts of a survey that say how far updates and tasks have come."""
     tasks = sorted(tasks, key=lambda each: (each["CreatedAt"], each["ID"]))
-    names = {each["ID"]: str(each["Spec"]["Name"]) for each in services}
-    updates = {names[each["ID"]]: {"update": _service(each)["update"]} for each in services}
+    names = {service["ID"]: str(service["Spec"]["Name"]) for service in services}
+    updates = {names[service["ID"]]: {"update": _service(service)["update"]} for service in services}
     by_place = _by_place(tasks, places(tasks, names))
     return Outcome(0, json.dumps({"services": updates, "tasks": by_place, "waited": sum(map(unlisted, tasks))}), "")
 
@@ -151,7 +151,7 @@ def named(text: str, known: dict[str, str]) -> str:
     """The text with what each address belongs to. Of several in a row, each engine may have given the lower ones to
     others: they are sorted again."""
     return _ADDRESSES.sub(
-        lambda match: " ".join(sorted(known.get(each, "<overlay>") for each in match[0].split())), text
+        lambda match: " ".join(sorted(known.get(address, "<overlay>") for address in match[0].split())), text
     )
 
 
@@ -159,8 +159,8 @@ def _steady(container: dict[str, Any]) -> dict[str, Any]:
     """Without the traces of health checks, which grow while the container runs."""
     container.pop("ExecIDs", None)
     health = container.get("State", {}).get("Health") or {}
-    for each in ("FailingStreak", "Log"):
-        health.pop(each, None)
+    for field in ("FailingStreak", "Log"):
+        health.pop(field, None)
     return container
 
 
@@ -176,11 +176,11 @@ def places(tasks: Iterable[dict[str, Any]], names: dict[str, str]) -> dict[str, 
     for task in tasks:
         slots.setdefault(task["ServiceID"], {}).setdefault(task.get("Slot", 0), []).append(task)
     found = {}
-    for service, each in slots.items():
-        numbers = iter(range(1, len(each) + 1))
-        for slot in sorted(each, key=lambda slot, each=each: (_standing(each[slot][-1]), slot)):  # type: ignore[misc]
+    for service, by_slot in slots.items():
+        numbers = iter(range(1, len(by_slot) + 1))
+        for slot in sorted(by_slot, key=lambda slot, by_slot=by_slot: (_standing(by_slot[slot][-1]), slot)):  # type: ignore[misc]
             place = f"{names[service]}.{next(numbers) if slot else 'global'}"
-            found.update({task["ID"]: place for task in each[slot]})
+            found.update({task["ID"]: place for task in by_slot[slot]})
     return found
 
 
@@ -205,7 +205,9 @@ def _by_place(tasks: Iterable[dict[str, Any]], spots: dict[str, str]) -> dict[st
         shown = {key: status.get(key) for key in ("State", "Message", "Err")}
         shown |= {"code": (status.get("ContainerStatus") or {}).get("ExitCode"), "ports": status.get("PortStatus")}
         shown |= {"wanted": task["DesiredState"], "image": task["Spec"].get("ContainerSpec", {}).get("Image")}
-        shown |= {"networks": [each["Network"]["Spec"]["Name"] for each in task.get("NetworksAttachments") or []]}
+        shown |= {
+            "networks": [attachment["Network"]["Spec"]["Name"] for attachment in task.get("NetworksAttachments") or []]
+        }
         shown |= {key: task.get(key) for key in ("GenericResources", "Volumes", "JobIteration")}
         found.setdefault(spots[task["ID"]], []).append(shown)
     return found
@@ -218,12 +220,12 @@ def _network(network: dict[str, Any]) -> dict[str, Any]:
 
 
 def _dns_names(services: list[dict[str, Any]], containers: Iterable[dict[str, Any]]) -> set[str]:
-    networks = [network for each in services for network in each["Spec"]["TaskTemplate"].get("Networks") or []]
-    names = {str(each["Spec"]["Name"]) for each in services}
-    names |= {alias for each in networks for alias in each.get("Aliases") or []}
-    names |= {f"tasks.{each}" for each in names}
-    names |= {each["Config"]["Hostname"] for each in containers}
-    return {each for each in names if re.fullmatch(r"[\w.-]+", each) and not re.fullmatch("[0-9a-f]{12}", each)}
+    networks = [network for service in services for network in service["Spec"]["TaskTemplate"].get("Networks") or []]
+    names = {str(service["Spec"]["Name"]) for service in services}
+    names |= {alias for network in networks for alias in network.get("Aliases") or []}
+    names |= {f"tasks.{name}" for name in names}
+    names |= {container["Config"]["Hostname"] for container in containers}
+    return {name for name in names if re.fullmatch(r"[\w.-]+", name) and not re.fullmatch("[0-9a-f]{12}", name)}
 
 
 def _words(
@@ -232,15 +234,15 @@ def _words(
     """What each address of the swarm's networks belongs to."""
     found: dict[str, str] = {}
     for task in tasks:
-        for each in task.get("NetworksAttachments") or []:
-            for address in each.get("Addresses") or []:
-                where = each["Network"]["Spec"]["Name"]
+        for attachment in task.get("NetworksAttachments") or []:
+            for address in attachment.get("Addresses") or []:
+                where = attachment["Network"]["Spec"]["Name"]
                 found[address.partition("/")[0]] = f"<{spots[task['ID']]} on {where}>"
     for service in services:
         name = service["Spec"]["Name"]
-        for each in (service.get("Endpoint") or {}).get("VirtualIPs") or []:
-            if "Addr" in each:
-                found[each["Addr"].partition("/")[0]] = f"<{name} on {networks.get(each['NetworkID'])}>"
+        for virtual_ip in (service.get("Endpoint") or {}).get("VirtualIPs") or []:
+            if "Addr" in virtual_ip:
+                found[virtual_ip["Addr"].partition("/")[0]] = f"<{name} on {networks.get(virtual_ip['NetworkID'])}>"
     return found
 
 

@@ -130,4 +130,4 @@ def document(settings: tuple[tuple[str, ...], ...]) -> dict[str, Any]:
         "configs": {"text": {"file": "/etc/hostname"}} if '"text"' in used else {},
         "secrets": {"word": {"file": "/etc/hostname"}} if '"word"' in used else {},
     }
-    return {"version": "3.8", "services": services, **{name: each for name, each in more.items() if each}}
+    return {"version": "3.8", "services": services, **{name: item for name, item in more.items() if item}}

@@ -32,7 +32,12 @@ def test_a_login_goes_only_to_its_registry(config: Path) -> None:
     helper.chmod(0o755)
     images = ("me/app:1", "r.test:5000/app", "other.test/app", "gone.test/app")
     logins = [decode_auth(auth_header(image).get("X-Registry-Auth", "")) for image in images]
-    assert [each and (each.username, each.password) for each in logins] == [("hub", "a:b"), ("helper", "c"), None, None]
+    assert [login and (login.username, login.password) for login in logins] == [
+        ("hub", "a:b"),
+        ("helper", "c"),
+        None,
+        None,
+    ]
 
 
 def test_no_request_reaches_a_one_off_task() -> None:

@@ -34,11 +34,11 @@ def spec(name: str, image: str = "old", task: Any = None, mounts: Any = (), **ke
 
 
 def revert(earlier: list[ServiceSpec], now: list[ServiceSpec], **facts: Any) -> Revert:
-    return Revert("s", earlier, Present(specs={each.name: each for each in now}, **facts))
+    return Revert("s", earlier, Present(specs={service_spec.name: service_spec for service_spec in now}, **facts))
 
 
 def deployed(found: Revert) -> list[str]:
-    return [each.spec.name for each in found.stack.services]
+    return [service.spec.name for service in found.stack.services]
 
 
 @pytest.mark.parametrize(
@@ -60,7 +60,7 @@ def test_the_default_is_the_good_revision_before_the_present_one(history: str, e
             rollback_to=int(target or 0),
             services=[spec("web", f"release-{target or number}")],
         )
-        for number, (result, _, target) in enumerate((each.partition(":") for each in history.split()), 1)
+        for number, (result, _, target) in enumerate((word.partition(":") for word in history.split()), 1)
     ]
     assert target_of("s", revisions, None).number == expected
     with pytest.raises(NotFound, match="no revision 9"):
@@ -101,7 +101,10 @@ def test_the_order_holds_across_a_job_that_does_not_run() -> None:
     job = spec("migrate", Labels={"shoal.after": "db"}, **JOB)
     earlier = [spec("web", Labels={"shoal.after": "migrate:completed"}), job, spec("db")]
     found = revert(earlier, [spec("web", "new"), job, spec("db", "new")])
-    assert [(each.spec.name, each.after) for each in found.stack.services] == [("s_db", []), ("s_web", ["s_db"])]
+    assert [(service.spec.name, service.after) for service in found.stack.services] == [
+        ("s_db", []),
+        ("s_web", ["s_db"]),
+    ]
 
 
 def test_no_migration_runs_again_and_nothing_waits_for_a_failed_one() -> None:
@@ -110,7 +113,9 @@ def test_no_migration_runs_again_and_nothing_waits_for_a_failed_one() -> None:
     now = [spec("migrate", "new", **JOB), spec("seed", "new", once), spec("server", "new", once), web]
     found = revert(earlier, now, running={"s_server"}, completed={"s_migrate"})
     assert (deployed(found), len(found.notes)) == (["s_server"], 3)
-    assert [(each.spec.name, each.spec.labels) for each in revert(earlier, now).stack.services] == [("s_web", {})]
+    assert [(service.spec.name, service.spec.labels) for service in revert(earlier, now).stack.services] == [
+        ("s_web", {})
+    ]
 
 
 def test_a_service_keeps_its_node_and_its_volumes() -> None:

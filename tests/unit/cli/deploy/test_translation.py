@@ -34,8 +34,8 @@ def stack_of(
     )
     services = {name: {"image": "app", **keys} for name, keys in services.items()}
     stack, findings = translate("s", {"services": services, **top}, workstation)
-    for each in stack.services:
-        service_spec(each.spec)  # a manager accepts it
+    for service in stack.services:
+        service_spec(service.spec)  # a manager accepts it
     return stack, findings
 
 
@@ -54,7 +54,7 @@ def test_dependencies_give_the_order_the_label_and_jobs() -> None:
             "db": {},
         }
     )
-    db, init, web = (each.spec for each in stack.services)
+    db, init, web = (service.spec for service in stack.services)
     assert (db.name, init.name, web.labels["shoal.after"]) == ("s_db", "s_db-init", "db,db-init:completed")
     assert (init.mode.name, init.task_template.restart_policy.condition) == ("replicated-job", "none")  # type: ignore[union-attr]
     with pytest.raises(InvalidArgument, match="cycle"):
@@ -98,7 +98,10 @@ def test_options_of_docker_run() -> None:
     assert container.privileges is not None
     assert container.privileges.no_new_privileges
     assert container.hosts == ["1.2.3.4 one", "::1 six"]
-    assert [(each.name, each.soft, each.hard) for each in container.ulimits] == [("nofile", 1, 2), ("nproc", 5, 5)]
+    assert [(ulimit.name, ulimit.soft, ulimit.hard) for ulimit in container.ulimits] == [
+        ("nofile", 1, 2),
+        ("nproc", 5, 5),
+    ]
     tmpfs = container.mounts[0].tmpfs_options
     assert tmpfs is not None
     assert (tmpfs.size_bytes, tmpfs.mode, tmpfs.options) == (1 << 20, 0o700, [["exec"]])
@@ -176,7 +179,7 @@ def test_no_key_is_dropped_silently() -> None:
     _, findings = stack_of(
         {"a": keys}, networks={"n": {"name": "s_n", "driver": "bridge", "future": 1}}, models={"m": {}}
     )
-    assert sorted(each.partition(":")[0] for each in findings.unsupported) == [
+    assert sorted(finding.partition(":")[0] for finding in findings.unsupported) == [
         "models",
         "networks.n.future",
         "services.a.future",
@@ -185,7 +188,7 @@ def test_no_key_is_dropped_silently() -> None:
         "services.a.networks.n.priority",
         "services.a.volumes_from",
     ]
-    assert [each.partition(":")[0] for each in findings.notes] == ["services.a.develop"]
+    assert [note.partition(":")[0] for note in findings.notes] == ["services.a.develop"]
 
 
 def test_other_names_of_a_service_become_aliases() -> None:
@@ -232,8 +235,8 @@ def test_a_health_check_by_name_reaches_its_own_task(url: str, label: str | None
 
 def test_a_possible_one_shot_service_is_marked() -> None:
     keys = {"a": {}, "b": {"restart": "no"}, "c": {"ports": [{"target": 80}]}}
-    stack, _ = stack_of({name: {"command": ["seed"], **each} for name, each in keys.items()})
-    assert [each.may_be_one_shot for each in stack.services] == [True, False, False]
+    stack, _ = stack_of({name: {"command": ["seed"], **settings} for name, settings in keys.items()})
+    assert [service.may_be_one_shot for service in stack.services] == [True, False, False]
 
 
 def test_selected_services_come_with_their_dependencies_and_files() -> None:
@@ -247,7 +250,7 @@ def test_selected_services_come_with_their_dependencies_and_files() -> None:
     )
     assert with_dependencies(stack, ["s_web"]) == {"s_web", "s_db", "s_disk"}
     part = only(stack, ["s_web"])
-    assert [(each.after, each.restarts_with) for each in part.services] == [([], ["s_db"])]
+    assert [(service.after, service.restarts_with) for service in part.services] == [([], ["s_db"])]
     assert [file.spec.data for file in part.files] == [b"a"]
 
 

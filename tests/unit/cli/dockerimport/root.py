@@ -37,7 +37,7 @@ def large_bolt(bucket: bytes, pairs: Mapping[bytes, bytes]) -> bytes:
     branch = struct.pack("<QHHI", 3, 1, 2, 0) + struct.pack("<IIQ", 32, 0, 4) + struct.pack("<IIQ", 16, 0, 5)
     leaves = [leaf(4, dict(items[:half])), leaf(5, dict(items[half:]))]
     assert len(leaves[0]) <= PAGE
-    return meta(0, 1, 1) + meta(1, 2, 2) + b"".join(each.ljust(PAGE, b"\0") for each in (top, branch, *leaves))
+    return meta(0, 1, 1) + meta(1, 2, 2) + b"".join(page.ljust(PAGE, b"\0") for page in (top, branch, *leaves))
 
 
 def meta(number: int, transaction: int, root: int) -> bytes:

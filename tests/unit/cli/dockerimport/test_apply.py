@@ -41,12 +41,12 @@ class Engine:
     def get(self, path: str, **query: Any) -> Any:
         lists = {
             "/info": {"DockerRootDir": str(self.home)},
-            "/images/json": [{"Id": each["Id"]} for each in self.images.values()],
+            "/images/json": [{"Id": image["Id"]} for image in self.images.values()],
             "/volumes": {"Volumes": list(self.volumes.values())},
             "/networks": list(self.networks.values()),
             "/containers/json": [
-                {"Id": identity, "Names": [f"/{each['name']}"]}
-                for identity, each in self.containers.items()
+                {"Id": identity, "Names": [f"/{container['name']}"]}
+                for identity, container in self.containers.items()
                 if "volume" not in query.get("filters", {})
             ],
         }
@@ -126,7 +126,7 @@ def test_each_object_is_imported_once(engine: Engine, source: DataRoot) -> None:
     )
     assert (engine.home / "volumes/db/rows").read_text() == "many"
     assert (engine.home / "id0/upper/written").read_text() == "here"
-    assert [each["name"] for each in engine.containers.values()] == ["web"]
+    assert [container["name"] for container in engine.containers.values()] == ["web"]
     assert "was imported as stopped" in out.getvalue()
     again = carried(engine, source)
     assert (again.done, again.failed) == ([], [])
@@ -140,7 +140,7 @@ def test_an_incomplete_object_is_imported_again(engine: Engine, source: DataRoot
     assert len(carried(engine, source).done) == 4
     assert os.listdir(engine.home / "volumes") == ["db"]
     assert os.listdir(engine.home / "volumes/db") == ["rows"]
-    assert [each["name"] for each in engine.containers.values()] == ["web"]
+    assert [container["name"] for container in engine.containers.values()] == ["web"]
 
 
 @pytest.mark.parametrize("error", [Conflict("in use"), KeyboardInterrupt()])
@@ -159,7 +159,7 @@ def test_a_failure_does_not_end_the_rest(engine: Engine, source: DataRoot, tmp_p
     for file in tmp_path.glob("overlay2/*/diff/big"):
         file.unlink()
     carrier = carried(engine, source)
-    assert [each.name for each in carrier.failed] == ["app:1", "web"], "the container lacks its image"
+    assert [failure.name for failure in carrier.failed] == ["app:1", "web"], "the container lacks its image"
     assert [name for _, name in carrier.done] == ["db", "shop_default"]
 
 
@@ -174,7 +174,7 @@ def test_no_container_begins_again_in_a_volume_whose_data_is_missing(
 
     with monkeypatch.context() as patch:
         patch.setattr(apply, "copy_tree", full)
-        assert [each.name for each in carried(engine, source).failed] == ["db", "web", "store"]
+        assert [failure.name for failure in carried(engine, source).failed] == ["db", "web", "store"]
     assert (engine.volumes, engine.containers) == ({}, {})
     assert [name for _, name in carried(engine, source).done] == ["db", "web", "store"]
 
@@ -185,7 +185,7 @@ def test_a_subnet_that_dockerd_still_has_is_not_taken(engine: Engine, tmp_path: 
     config = json.dumps([{"PreferredPool": "10.1.0.0/24"}])
     docker.networks(tmp_path, docker.network("free"), docker.network("fixed", ipamV4Config=config))
     source = DataRoot(tmp_path)
-    bridges = {each.name: each.bridge for each in source.read().networks}
+    bridges = {network.name: network.bridge for network in source.read().networks}
     carrier = carried(engine, source, interfaces=bridges.values())
     assert engine.networks["free"]["IPAM"]["Config"] == []
     (left,) = carrier.failed

@@ -24,12 +24,14 @@ def test_all_kinds_are_read(tmp_path: Path) -> None:
     place = {"Type": "volume", "Name": "db", "Destination": "/data", "RW": True, "Source": "/somewhere"}
     upper = docker.container(tmp_path, "shop-db-1", image, MountPoints={"/data": place}, State={"Running": True})
     found = DataRoot(tmp_path).read()
-    assert [(each.id, each.tags) for each in found.images] == [(image, ["app:1", "registry.example:5000/team/app:2"])]
-    assert {each.name: (each.labels, each.options, each.data) for each in found.volumes} == {
+    assert [(image.id, image.tags) for image in found.images] == [
+        (image, ["app:1", "registry.example:5000/team/app:2"])
+    ]
+    assert {volume.name: (volume.labels, volume.options, volume.data) for volume in found.volumes} == {
         "db": ({"a": "b"}, {}, tmp_path / "volumes/db/_data"),
         "far": ({}, {"type": "nfs", "device": ":/x", "o": "addr=h"}, None),
     }
-    assert [each.name for each in found.networks] == ["shop_default"]
+    assert [network.name for network in found.networks] == ["shop_default"]
     (container,) = found.containers
     assert (container.name, container.running, container.upper) == ("shop-db-1", True, upper)
     assert container.mounts == [MountPoint("volume", "/data", "db", writable=True)]
@@ -55,7 +57,7 @@ def test_each_skipped_object_has_a_reason(tmp_path: Path) -> None:
     labels = {"Labels": {"com.docker.swarm.task.id": "x"}}
     docker.container(tmp_path, "web.1", image, "d" * 64, Config=labels)
     left = DataRoot(tmp_path).read().left
-    assert {each.name: each.why for each in left} == {
+    assert {skipped.name: skipped.why for skipped in left} == {
         "plugged": "it belongs to a volume plugin: rclone",
         "/odd/name": "it belongs to a volume plugin: nfs",
         "web": "it belongs to a swarm",
@@ -63,7 +65,7 @@ def test_each_skipped_object_has_a_reason(tmp_path: Path) -> None:
         "passing": "it is removed when it stops (--rm)",
         "web.1": "it is a swarm task",
     }
-    assert not any(each.damaged for each in left)
+    assert not any(skipped.damaged for skipped in left)
 
 
 def test_damaged_records_and_odd_names_are_reported_and_the_rest_is_read(tmp_path: Path) -> None:
@@ -80,12 +82,12 @@ def test_damaged_records_and_odd_names_are_reported_and_the_rest_is_read(tmp_pat
     docker.write(tmp_path / "volumes/metadata.db", b"no such file")
     docker.networks(tmp_path, docker.network("good"), bytes(8) + b"[]")
     found = DataRoot(tmp_path).read()
-    assert [each.name for each in found.containers] == ["whole"]
-    assert [each.name for each in found.images] == ["app:1"]
-    assert [each.name for each in found.networks] == ["good"]
+    assert [container.name for container in found.containers] == ["whole"]
+    assert [image.name for image in found.images] == ["app:1"]
+    assert [network.name for network in found.networks] == ["good"]
     names = ["-bad name", "d" * 64, "e" * 64, "f" * 64, "metadata.db", "number 2", "short"]
-    assert sorted(each.name for each in found.left) == names
-    assert all(each.damaged for each in found.left)
+    assert sorted(skipped.name for skipped in found.left) == names
+    assert all(skipped.damaged for skipped in found.left)
 
 
 def test_of_another_storage_driver_volumes_are_read(tmp_path: Path) -> None:
@@ -95,9 +97,9 @@ def test_of_another_storage_driver_volumes_are_read(tmp_path: Path) -> None:
     docker.container(tmp_path, "web", docker.image(tmp_path, ["app:1"]), Driver="vfs")
     (tmp_path / "image/overlay2").rename(tmp_path / "image/vfs")
     found = DataRoot(tmp_path).read()
-    assert [each.name for each in found.volumes] == ["db"]
-    assert [(each.kind, each.damaged) for each in found.left] == [("image", True), ("container", True)]
-    assert all("vfs" in each.name + each.why for each in found.left)
+    assert [volume.name for volume in found.volumes] == ["db"]
+    assert [(skipped.kind, skipped.damaged) for skipped in found.left] == [("image", True), ("container", True)]
+    assert all("vfs" in skipped.name + skipped.why for skipped in found.left)
 
 
 @pytest.mark.parametrize("index", [False, True])

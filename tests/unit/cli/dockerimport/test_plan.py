@@ -72,7 +72,7 @@ def test_containers_come_after_those_they_join() -> None:
     second = a_container("b", "2", {"Links": ["a:alias"], "PidMode": "container:d"})
     circle = [a_container("c", "3", {"IpcMode": "container:d"}), a_container("d", "4", {"PidMode": "container:c"})]
     plan = planned(Source((), (), (), [first, second, *circle]), Existing(), ["container"])
-    assert [each.name for each in plan.containers] == ["d", "c", "a", "b"]
+    assert [container.name for container in plan.containers] == ["d", "c", "a", "b"]
 
 
 def test_a_container_keeps_its_volumes_and_addresses() -> None:

@@ -27,7 +27,7 @@ WELL = HostFacts(
 
 
 def bad(host: HostFacts, *, running: bool = True) -> list[Finding]:
-    return [each for each in judge(host, running=running) if each.level is not Level.OK]
+    return [finding for finding in judge(host, running=running) if finding.level is not Level.OK]
 
 
 def test_a_healthy_host_has_no_findings() -> None:

@@ -59,13 +59,13 @@ def test_what_only_swarms_need_is_no_fault_without_one(in_swarm: bool, level: Le
 
 def test_esp_is_asked_for_with_encrypted_networks_only() -> None:
     found = judge(kernel(BUILT_IN), in_swarm=True, encrypted=True)
-    assert ["ESP" in each.what or "XFRM" in each.what for each in found] == [True, True]
+    assert ["ESP" in finding.what or "XFRM" in finding.what for finding in found] == [True, True]
 
 
 def test_modules_that_went_with_an_upgrade_call_for_a_reboot() -> None:
     found = list(judge(kernel(dict.fromkeys(BUILT_IN, "m")), in_swarm=False, encrypted=False))
     assert len(found) == len(FEATURES)
-    assert all("reboot" in each.hint for each in found)
+    assert all("reboot" in finding.hint for finding in found)
 
 
 def test_a_kernel_without_seccomp_is_a_fault() -> None:

@@ -44,7 +44,7 @@ def problem(about: str, what: str) -> Problem:
 
 
 def managers(*took_s: float | None) -> list[Reached]:
-    return [Reached(f"m{number}", f"10.0.0.{number}:2377", each) for number, each in enumerate(took_s, 1)]
+    return [Reached(f"m{number}", f"10.0.0.{number}:2377", seconds) for number, seconds in enumerate(took_s, 1)]
 
 
 WELL = SwarmFacts(
@@ -58,7 +58,7 @@ WELL = SwarmFacts(
 
 
 def bad(facts: SwarmFacts) -> list[Finding]:
-    return [each for each in judge(facts) if each.level is not Level.OK]
+    return [finding for finding in judge(facts) if finding.level is not Level.OK]
 
 
 def test_a_healthy_swarm_has_no_findings() -> None:
@@ -68,7 +68,7 @@ def test_a_healthy_swarm_has_no_findings() -> None:
 
 def test_the_host_reports_its_own_restored_settings_for_an_hour_and_its_closed_uplinks() -> None:
     own = [*rules.restored_settings({"net.old": 0, "net.new": 3000}, 4000), rules.closed_uplink("eth0")]
-    checks = [HostCheck(check=each.check, what=each.what, hint=each.hint) for each in own]
+    checks = [HostCheck(check=finding.check, what=finding.what, hint=finding.hint) for finding in own]
     restored, closed = bad(replace(WELL, check=replace(CHECK, findings=checks)))
     assert "reset net.new within" in restored.what
     assert "off on eth0" in closed.what
@@ -148,7 +148,7 @@ def test_swarm_faults_are_reported(facts: SwarmFacts, level: Level, what: str) -
 
 def test_a_lost_majority_is_reported_besides_those_that_are_lost() -> None:
     found = bad(replace(WELL, reached=managers(0.001, None, None)))
-    assert [each.level for each in found] == [Level.FAULT] * 3
+    assert [finding.level for finding in found] == [Level.FAULT] * 3
     assert ("lost its quorum" in found[-1].what, "2 of 3 are needed" in found[-1].hint) == (True, True)
     assert "force-new-cluster" not in found[-1].hint
     assert "force-new-cluster" in bad(replace(WELL, reached=managers(0.001, None)))[-1].hint

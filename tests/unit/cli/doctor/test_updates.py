@@ -17,7 +17,7 @@ def test_a_process_is_named_once_its_program_is_replaced(tmp_path):
         program.unlink()
         for daemon, name in ((0, updates.HTTP_PROXY), (process.pid, "shoald")):
             findings = updates.check(daemon, tmp_path)
-            assert f"the update of a program has not reached {name}" in [each.what for each in findings]
+            assert f"the update of a program has not reached {name}" in [finding.what for finding in findings]
 
 
 def test_shared_memory_data_and_generated_code_are_not_old_code():

@@ -65,7 +65,7 @@ def test_warnings_and_short_faults_are_not_sent_but_one_that_keeps_returning_is(
     leader = Leader()
     assert leader.sees(600, as_warning(DOWN)) == []
     assert [leader.sees(20, DOWN) + leader.sees(70) for _ in range(5)] == [[]] * 5
-    assert [each for _ in range(9) for each in leader.sees(10, DOWN) + leader.sees(20)] == [("firing", DOWN.what)]
+    assert [message for _ in range(9) for message in leader.sees(10, DOWN) + leader.sees(20)] == [("firing", DOWN.what)]
 
 
 def test_a_new_leader_repeats_nothing_and_resolves_only_when_it_is_sure() -> None:
@@ -244,7 +244,7 @@ def test_a_silence_delays_a_fault_until_it_expires(target: str) -> None:
 
 def test_many_faults_are_all_sent_in_messages_of_limited_size() -> None:
     faults = [replace(CRASH, key=f"crash-loop/{number}", id=str(number), what="x" * 9000) for number in range(130)]
-    assert [len(each) - 1 for each in Leader().sees(31, *faults)] == [60, 60, 10]
+    assert [len(message) - 1 for message in Leader().sees(31, *faults)] == [60, 60, 10]
     sent = Leader().sees(31, replace(DOWN, consequences=faults))
     assert [len(texts) - 2 for texts in sent] == [60, 60, 10]
     message = decide.new_message(FIRING, faults, ORIGIN, NOW)

@@ -57,7 +57,9 @@ class Hook:
 
     def got(self, name: str, check: str = "") -> list[str]:
         bodies = [body for to, status, body in self.requests if (to, status) == (name, 200)]
-        return [body["Status"] for body in bodies if any(each["Key"].startswith(check) for each in body["Problems"])]
+        return [
+            body["Status"] for body in bodies if any(problem["Key"].startswith(check) for problem in body["Problems"])
+        ]
 
 
 @pytest.fixture
@@ -109,8 +111,8 @@ async def test_a_failed_delivery_is_reported_and_retried_by_the_next_leader(tmp_
         await swarm.until(lambda: second.control_raft().status().is_leader)
         del hook.statuses["broken"]
         await swarm.until(lambda: hook.got("broken", "missing-tasks"))
-        (after,) = [each for each in await second.control().problems() if each.name == "web"]
-        assert (after.key, after.since) in [(each.key, each.since) for each in before]
+        (after,) = [problem for problem in await second.control().problems() if problem.name == "web"]
+        assert (after.key, after.since) in [(problem.key, problem.since) for problem in before]
         await second.control().remove_service("web")
         await swarm.until(lambda: all("resolved" in hook.got(name, "missing-tasks") for name in ("good", "broken")))
         assert hook.got("good", "missing-tasks") == hook.got("broken", "missing-tasks") == ["firing", "resolved"]
@@ -121,7 +123,7 @@ async def test_a_manager_without_a_quorum_says_so_and_its_heartbeat_stops(tmp_pa
     def of_first() -> list[str]:
         bodies = [body for name, _, body in hook.requests if name == "ops" and body["Problems"]]
         ours = [body for body in bodies if body["Manager"] == bodies[0]["Manager"]]
-        return [body["Status"] for body in ours if any(each["Key"] == "no-leader" for each in body["Problems"])]
+        return [body["Status"] for body in ours if any(problem["Key"] == "no-leader" for problem in body["Problems"])]
 
     async with Swarm(tmp_path) as swarm:
         second = await swarm.add_manager("m2")
@@ -138,7 +140,7 @@ async def test_a_manager_without_a_quorum_says_so_and_its_heartbeat_stops(tmp_pa
         await swarm.until(lambda: "delivered_at" in record.read_text())
         await swarm.first.stop_manager()
         await swarm.first.start_manager()
-        assert [each.error for each in await alerts(swarm.first).test("ops")] == [""]
+        assert [result.error for result in await alerts(swarm.first).test("ops")] == [""]
         assert hook.requests.count(("beat", 200, None)) == beats
         await second.start_manager()
         await swarm.until(lambda: "resolved" in of_first())
@@ -296,11 +298,11 @@ async def test_receivers_and_silences_are_checked_and_leave_no_trace(tmp_path: P
     async with Swarm(tmp_path) as swarm:
         api = alerts(swarm.first)
         await api.add("ops", ReceiverBody(url=f"http://{free_addr()}/hidden"))
-        assert [each.error for each in await api.test("")] == ["cannot reach the server: connection refused"]
+        assert [result.error for result in await api.test("")] == ["cannot reach the server: connection refused"]
         with pytest.raises(Conflict):
             await api.add("ops", ReceiverBody(url=hook.url("ops")))
         await api.add("ops", ReceiverBody(url=hook.url("ops"), replace=True))
-        assert [each.error for each in await api.test("ops")] == [""]
+        assert [result.error for result in await api.test("ops")] == [""]
         for body in (
             SilenceBody(target="typo", seconds=60),
             SilenceBody(target="all"),
@@ -309,7 +311,7 @@ async def test_receivers_and_silences_are_checked_and_leave_no_trace(tmp_path: P
             with pytest.raises(InvalidArgument):
                 await api.silence(body)
         await api.silence(SilenceBody(target="all", seconds=60))
-        assert [each.target for each in (await api.report()).silences] == ["all"]
+        assert [silence.target for silence in (await api.report()).silences] == ["all"]
         await api.unsilence("all")
         await api.remove("ops")
         with pytest.raises(NotFound):

@@ -194,9 +194,11 @@ async def test_no_node_can_reach_a_task_by_the_address_of_another(seed: int) -> 
             await world.set_state(name, NodeState.READY if down else NodeState.DOWN)
         elif draw >= 0.97:
             world.change_leader()
-        for each in NODES:
-            mistaken = {at for at, holder in world.holders().items() if world.known[each].get(at, holder) != holder}
-            assert mistaken <= set(world.get(each).stale_addresses.get("net", ()))
+        for current_node in NODES:
+            mistaken = {
+                at for at, holder in world.holders().items() if world.known[current_node].get(at, holder) != holder
+            }
+            assert mistaken <= set(world.get(current_node).stale_addresses.get("net", ()))
 
 
 async def test_a_new_leader_does_not_reuse_the_vxlan_id_of_a_removed_network() -> None:

@@ -108,7 +108,7 @@ async def test_a_task_says_what_its_service_cannot_get() -> None:
     assert greedy is not None
     await store.update(Component.CONTROL_API, lambda batch: batch.delete(greedy))
     await allocator.allocate()
-    assert [(each.status.state, each.status.err) for each in store.view().all(Task)] == [(TaskState.PENDING, "")]
+    assert [(task.status.state, task.status.err) for task in store.view().all(Task)] == [(TaskState.PENDING, "")]
 
 
 async def test_networks_of_nodes_get_no_addresses_and_go_to_the_node_as_they_are() -> None:

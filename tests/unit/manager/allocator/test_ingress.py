@@ -166,7 +166,7 @@ def test_a_task_shows_what_its_user_chose() -> None:
         shown = msgspec.to_builtins(attachment_view(place, made))["Network"]["Spec"]
         assert (shown["Ingress"], shown["Scope"]) == (True, "swarm")
         configs = shown["IPAMOptions"].get("Configs")
-        assert (configs and [each["Subnet"] for each in configs]) == subnets
+        assert (configs and [config["Subnet"] for config in configs]) == subnets
 
 
 async def test_a_service_that_rolled_back_automatically_waits_for_a_new_ingress() -> None:

@@ -279,7 +279,7 @@ async def test_a_node_receives_only_the_networks_of_its_tasks() -> None:
     assert there == NodeNetworks()
     (entry,) = here.services.values()
     assert (entry.name, entry.vip, entry.aliases) == ("web", "10.1.0.2", ["w"])
-    assert [(each.address, each.node, each.serving) for each in entry.tasks] == [("10.1.0.3", "192.168.0.1", True)]
+    assert [(task.address, task.node, task.serving) for task in entry.tasks] == [("10.1.0.3", "192.168.0.1", True)]
 
 
 @pytest.mark.parametrize(
@@ -295,7 +295,7 @@ async def test_a_node_receives_only_the_networks_of_its_tasks() -> None:
 async def test_nodes_hear_the_host_names_of_tasks(hostname: str, told_name: str) -> None:
     spec = TaskSpec(container_spec=ContainerSpec(hostname=hostname))
     store, truth = await told(task("t", "10.1.0.3", spec=spec))
-    ((entry,), *_) = [each.tasks for each in wanted(truth, store, "n1").services.values()]
+    ((entry,), *_) = [service.tasks for service in wanted(truth, store, "n1").services.values()]
     assert entry.hostname == told_name
 
 
@@ -318,7 +318,7 @@ async def test_only_running_tasks_that_are_not_being_stopped_get_traffic(
     nodes = (node("n1", "192.168.0.1"), node("n2", "192.168.0.2", node_state))
     store, truth = await told(task("mine", "10.1.0.3"), other, nodes=nodes)
     (entry,) = wanted(truth, store, "n1").services.values()
-    found = {each.id: each.serving for each in entry.tasks}
+    found = {task.id: task.serving for task in entry.tasks}
     assert found == ({"mine": True, "t": serving} if present else {"mine": True})
 
 
@@ -492,11 +492,11 @@ async def test_the_first_message_holds_orders_to_stop_back_too() -> None:
     draining = Draining(100.0)
     orders = AssignmentSet("n1", truth, draining, store.clock.now_ns)
     first = orders.complete(store.view(), 100.0)
-    assert {each.id: each.desired_state for each in first.update_tasks} == {
+    assert {task.id: task.desired_state for task in first.update_tasks} == {
         "t": TaskState.RUNNING, "u": TaskState.SHUTDOWN,
     }  # fmt: skip
     (entry,) = first.update_services
-    assert [each.serving for each in entry.tasks] == [False], "it has left the tables already"
+    assert [task.serving for task in entry.tasks] == [False], "it has left the tables already"
     assert orders.retry_s is not None
     assert orders.next(store.view(), 101.0) == []
     for node_id in ("n1", "n2"):
@@ -504,5 +504,5 @@ async def test_the_first_message_holds_orders_to_stop_back_too() -> None:
         progress.looked = progress.sent = progress.acknowledged = store.view().index
     assert orders.next(store.view(), 101.1) == []
     (change,) = orders.next(store.view(), 101.1 + LINGER_S)
-    assert [(each.id, each.desired_state) for each in change.update_tasks] == [("t", TaskState.SHUTDOWN)]
+    assert [(task.id, task.desired_state) for task in change.update_tasks] == [("t", TaskState.SHUTDOWN)]
     assert orders.retry_s is None

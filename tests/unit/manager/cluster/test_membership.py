@@ -62,9 +62,11 @@ async def test_a_learner_that_died_keeps_nobody_from_being_demoted(monkeypatch: 
 
         def status(self) -> SimpleNamespace:
             members = {
-                each: Member(addr=f"m{each}", learner=each == 4, match=1, recent_active=True, is_leader=each == 1)
-                for each in (1, 2, 3, 4)
-                if each not in self.removed
+                raft_id: Member(
+                    addr=f"m{raft_id}", learner=raft_id == 4, match=1, recent_active=True, is_leader=raft_id == 1
+                )
+                for raft_id in (1, 2, 3, 4)
+                if raft_id not in self.removed
             }
             return SimpleNamespace(is_leader=True, former=frozenset(self.removed), members=members)
 
@@ -75,8 +77,13 @@ async def test_a_learner_that_died_keeps_nobody_from_being_demoted(monkeypatch: 
 
     store, _ = new_store()
     nodes = [
-        Node(id=f"n{each}", role="manager", spec=NodeSpec(role="manager"), manager_status=ManagerStatus(raft_id=each))
-        for each in (1, 2, 3, 4)
+        Node(
+            id=f"n{raft_id}",
+            role="manager",
+            spec=NodeSpec(role="manager"),
+            manager_status=ManagerStatus(raft_id=raft_id),
+        )
+        for raft_id in (1, 2, 3, 4)
     ]
     await put(store, *nodes, by=membership.Component.MANAGER)
     waiting, raft = asyncio.Event(), WithLearner()

@@ -294,7 +294,7 @@ async def test_a_manager_of_three_that_lost_its_log_or_keys_joins_under_a_new_id
 
             def three_vote(member: Host = third) -> bool:
                 found = member.control_raft().status().members.values()
-                return len(found) == 3 and not any(each.learner for each in found)
+                return len(found) == 3 and not any(member.learner for member in found)
 
             await swarm.until(three_vote)
             assert third.control_raft().raft_id != before

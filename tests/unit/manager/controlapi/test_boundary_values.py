@@ -68,7 +68,7 @@ def batches(cases: list[Case], sample: int, size: int) -> list[Any]:
     rest = [shuffled[sample + number :: count] for number in range(count)]
     return [
         pytest.param(known + shuffled[:sample], id="sample"),
-        *(pytest.param(each, id=str(number)) for number, each in enumerate(rest)),
+        *(pytest.param(case, id=str(number)) for number, case in enumerate(rest)),
     ]
 
 
@@ -101,7 +101,7 @@ class World:
         try:
             await self.swarm.until_running(name, 1)
         finally:
-            raised = [each for each in self._caplog.get_records("call") if each.exc_info]
+            raised = [record for record in self._caplog.get_records("call") if record.exc_info]
             assert not raised, f"{what}: {logging.Formatter().format(raised[0])}"
         await manager.control.remove_service(name)
         for path in ("/services?status=true", "/tasks", "/nodes", "/swarm"):
@@ -143,8 +143,8 @@ async def test_boundary_values_in_services(world: World, cases: list[Case]) -> N
                 host.engine.exit(task_id, 1)
     await world.check(what)
     changed = Case(("TaskTemplate", "ContainerSpec", "Args"), ["changed"])
-    for each in await world.get("/services"):
-        await world.update(f"/services/{each['ID']}", changed.applied, changed)
+    for current_service in await world.get("/services"):
+        await world.update(f"/services/{current_service['ID']}", changed.applied, changed)
     await world.check(what)
     drain = Case(("Availability",), "drain")
     assert await world.update(f"/nodes/{world.swarm.hosts['w1'].identity.node_id}", drain.applied, drain)

@@ -22,7 +22,7 @@ def test_each_task_that_waits_says_why_and_since_when() -> None:
     again = make.task(service, 3, state=TaskState.ASSIGNED, on="n1", at=8)
     pulls = make.task(service, 4, state=TaskState.PREPARING, on="n2", at=9)
     found = waiting([runs, nowhere, failed, again, pulls])
-    assert [(each.slot, each.reason) for each in found] == [
+    assert [(waiting_task.slot, waiting_task.reason) for waiting_task in found] == [
         (2, "no suitable node (x on 2 nodes)"),
         (3, "the previous task ended: task: non-zero exit (1); waiting for its node to accept it"),
         (4, "pulling the image or creating the container"),

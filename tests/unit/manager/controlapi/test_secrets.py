@@ -123,7 +123,7 @@ async def test_secrets_are_found_by_id_name_and_prefix() -> None:
         find(view_, "secret", "one")
 
     def names(**filters: list[str]) -> list[str]:
-        return [each.spec.name for each in select(view_, "config", filters)]
+        return [config.spec.name for config in select(view_, "config", filters)]
 
     assert names() == ["one", "only", "two"]
     assert names(name=["on"]) == ["one", "only"]

@@ -277,7 +277,7 @@ async def test_assignments_are_complete_first_then_gap_free(bench: Bench) -> Non
             await bench.write(replace(running, desired_state=S.SHUTDOWN))
             change = await first(stream)
             assert (change.complete, change.sequence) == (False, 1)
-            assert [(each.id, each.desired_state) for each in change.update_tasks] == [("t1", S.SHUTDOWN)]
+            assert [(task.id, task.desired_state) for task in change.update_tasks] == [("t1", S.SHUTDOWN)]
             await bench.store.update(Component.REAPER, lambda batch: batch.delete(batch.view.tasks_on_node("n1")[0]))
             assert (await first(stream)).remove_tasks == ["t1"]
 

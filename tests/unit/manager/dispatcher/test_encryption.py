@@ -21,7 +21,7 @@ def key(number: int) -> SendingKey:
 
 
 def able(number: int, *keys: int) -> Node:
-    described = NodeDescription(encryption=Encryption(keys=[key(each) for each in keys]))
+    described = NodeDescription(encryption=Encryption(keys=[key(overlay_key) for overlay_key in keys]))
     return msgspec.structs.replace(node(f"n{number}", f"192.168.0.{number}"), description=described)
 
 
@@ -42,7 +42,7 @@ async def test_a_node_gets_the_keys_of_packets_to_itself_and_of_no_others() -> N
     assert (found.encrypted, found.mtu, found.known) == (True, 1416, [11, 12])
     sender, receiver = "192.168.0.2", "192.168.0.1"
     assert found.keys is not None
-    assert [(each.node, each.spi, each.key) for each in found.keys] == [
+    assert [(key.node, key.spi, key.key) for key in found.keys] == [
         (sender, number, pair_key(key(number).secret, sender, receiver)) for number in (21, 22)
     ], "n3 has no task on it"
 
@@ -51,7 +51,7 @@ async def test_nodes_with_an_ingress_gateway_are_encryption_peers_too() -> None:
     gate = NetworkAttachment(network_id="net", addresses=["10.1.0.6/29"])
     third = msgspec.structs.replace(able(3, 31), attachments=[gate])
     store, truth = await swarm(able(1, 11), able(2, 21), third)
-    assert [each.spi for each in seen(store, truth, "n1").keys or ()] == [21, 31]
+    assert [key.spi for key in seen(store, truth, "n1").keys or ()] == [21, 31]
 
 
 async def test_a_node_of_an_older_version_is_not_informed_of_the_network() -> None:
@@ -72,5 +72,5 @@ async def test_a_new_key_is_told_to_all_where_there_are_encrypted_networks(drive
         truth.refresh(store.view(), (await changes.next()).changes)
     assert (truth.version > before) is heard
     if heard:
-        assert [each.spi for each in seen(store, truth, "n1").keys or ()] == [21, 22, 23]
+        assert [key.spi for key in seen(store, truth, "n1").keys or ()] == [21, 22, 23]
         assert seen(store, truth, "n2").known == [21, 22, 23]

@@ -35,7 +35,7 @@ async def test_a_task_of_a_lost_node_is_offered_until_its_replacement_runs(desir
     (entry,) = wanted(state, store, "n1").services.values()
     old = entry.tasks[0]
     assert (old.node_down, old.serving, old.pending) == (node_down, False, False)
-    assert [each.id for each in entry.tasks if each.pending] == ["new"] * (replacement is TaskState.STARTING)
+    assert [task.id for task in entry.tasks if task.pending] == ["new"] * (replacement is TaskState.STARTING)
 
 
 @pytest.mark.parametrize(
@@ -44,7 +44,7 @@ async def test_a_task_of_a_lost_node_is_offered_until_its_replacement_runs(desir
 )
 async def test_the_mtu_follows_the_smallest_reported_path(reported, option, mtu) -> None:
     nodes = tuple(
-        replace(each, description=NodeDescription(data_path_mtu=own)) for each, own in zip(NODES, reported, strict=True)
+        replace(node, description=NodeDescription(data_path_mtu=own)) for node, own in zip(NODES, reported, strict=True)
     )
     options = {"com.docker.network.driver.mtu": option} if option else {}
     store, state = await told(CLIENT, nodes=nodes, net=network(driver_configuration=Driver(options=options)))

@@ -67,7 +67,10 @@ async def stored(
 
 
 def problems(store: Store, now: int) -> list[tuple[str, str]]:
-    return [(each.about, each.why) for each in service_problems(store.view(), store.view().get(Service, "web"), now)]
+    return [
+        (problem.about, problem.why)
+        for problem in service_problems(store.view(), store.view().get(Service, "web"), now)
+    ]
 
 
 async def test_an_internal_certificate_is_renewed_and_goes_with_its_route() -> None:
@@ -161,7 +164,7 @@ async def test_retry_after_is_respected(tmp_path: Path, monkeypatch: pytest.Monk
     finally:
         abort(transports)
         await runner.cleanup()
-    assert ["Authorization" in each.headers for each in requests] == [False]
+    assert ["Authorization" in request.headers for request in requests] == [False]
 
 
 @pytest.fixture
@@ -245,7 +248,7 @@ async def test_a_certificate_is_renewed_in_time_whatever_the_ca_suggests(ca: Acm
 
 def test_retry_after_has_seconds_or_a_date() -> None:
     values = ("120", "Thu, 01 Jan 1970 00:10:00 GMT", "Thu, 01 Jan 1970 00:00:00 GMT", "soon", "", "-5", "9" * 400)
-    assert [acmeclient.retry_after_s(each, 100) for each in values] == [120, 500, 0, 0, 0, 0, 0]
+    assert [acmeclient.retry_after_s(value, 100) for value in values] == [120, 500, 0, 0, 0, 0, 0]
 
 
 @pytest.mark.parametrize(

@@ -57,21 +57,24 @@ def test_a_further_route_has_the_options_of_the_main_one_unless_it_sets_them() -
 @pytest.mark.parametrize(
     ("options", "reason"),
     [
-        *(({"allow": each}, "expected an address") for each in ("", "a", "10.0.0.0/8,", "::1%a b", "1.1.1.1 || TRUE")),
-        *(({"basic-auth": each}, "expected secret:NAME") for each in ("", "users", "secret:", "false")),
         *(
-            ({"forward-auth": each}, "expected service:NAME/PATH")
-            for each in ("", "http://auth/", "service:auth", "service:a b/", "service:auth/a b", "service:auth/\n")
+            ({"allow": value}, "expected an address")
+            for value in ("", "a", "10.0.0.0/8,", "::1%a b", "1.1.1.1 || TRUE")
+        ),
+        *(({"basic-auth": value}, "expected secret:NAME") for value in ("", "users", "secret:", "false")),
+        *(
+            ({"forward-auth": value}, "expected service:NAME/PATH")
+            for value in ("", "http://auth/", "service:auth", "service:a b/", "service:auth/a b", "service:auth/\n")
         ),
         ({"forward-auth-headers": "Remote-User, Host"}, "expected up to 20 header names"),
-        *(({f"header.{each}": "1"}, "expected a header name") for each in ("", "a b", "a:b", "Content-Length")),
-        *(({"header.X-A": each}, "one line of ASCII") for each in ("a\r\nb: c", "ü")),
+        *(({f"header.{value}": "1"}, "expected a header name") for value in ("", "a b", "a:b", "Content-Length")),
+        *(({"header.X-A": value}, "one line of ASCII") for value in ("a\r\nb: c", "ü")),
         ({"header.X-A": "a" * 2000, "header.X-B": "b" * 2000}, "limited to 4 kB"),
-        *(({"redirect": each}, "expected a host name") for each in ("https://a.test", "*.a.test", "a.test/b")),
+        *(({"redirect": value}, "expected a host name") for value in ("https://a.test", "*.a.test", "a.test/b")),
         *(({name: "off"}, "expected true or false") for name in ("compress", "strip-prefix", "maintenance", "log")),
         ({"maintenance-page": "secret:a"}, "expected config:NAME"),
-        *(({"rate-limit": each}, "per second, minute or hour") for each in ("10", "0/s", "1/d")),
-        *(({"body-limit": each}, "expected a size") for each in ("0", "-1", "much")),
+        *(({"rate-limit": value}, "per second, minute or hour") for value in ("10", "0/s", "1/d")),
+        *(({"body-limit": value}, "expected a size") for value in ("0", "-1", "much")),
         ({"tls": "dns:"}, "expected acme"),
         ({"route.a.port": "0", "route.a.path": "/a"}, r"invalid label shoal\.http\.route\.a\.port"),
         ({"route.a.port": "81"}, r"has the route shop\.test twice"),
@@ -94,7 +97,7 @@ def test_invalid_options_are_refused(options: dict[str, str], reason: str) -> No
     ("text", "reason"),
     [
         ("", "has 0 users"),
-        *((each, "line 1 is not USER:HASH") for each in ("ann:secret", "ann:", f"{BCRYPT} groups a")),
+        *((value, "line 1 is not USER:HASH") for value in ("ann:secret", "ann:", f"{BCRYPT} groups a")),
         (f"a b{BCRYPT}", "line 1 has an invalid user name"),
         ("ann:$apr1$secret$" + "a" * 22, "htpasswd -nB"),
         (BCRYPT.replace("$05$", "$14$"), "cost above 10"),
@@ -196,10 +199,12 @@ def test_only_another_port_replaces_the_tasks_and_each_keeps_its_own_until_then(
         assert httplabels.replaces_task(own, wanted) == replaced
         route = route_of(new_store()[0].view(), Service(id="svc", spec=wanted), [nets.task("t", "::", labels=own)])
         backends = [HttpBackend(port=port) for port in ports]
-        assert [each.outdated_backends.get("t", each.backend) for each in route.served] == backends
-        assert [each.backend for each in httplabels.routes(httplabels.with_backends(wanted.labels, own))] == backends
+        assert [
+            served_route.outdated_backends.get("t", served_route.backend) for served_route in route.served
+        ] == backends
+        assert [route.backend for route in httplabels.routes(httplabels.with_backends(wanted.labels, own))] == backends
 
 
 def test_a_route_with_its_own_host_inherits_no_redirect() -> None:
     labels = routed({"redirect": "shop.test", "route.a.path": "/a", "route.b.host": "b.test"}).labels
-    assert [each.policy.redirect for each in httplabels.routes(labels)] == ["shop.test", "shop.test", ""]
+    assert [route.policy.redirect for route in httplabels.routes(labels)] == ["shop.test", "shop.test", ""]

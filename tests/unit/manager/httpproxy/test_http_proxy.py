@@ -76,7 +76,7 @@ def test_labels_are_normalized() -> None:
         ({"path": "/.well-known/acme-challenge"}, "is reserved"),
         ({"tls": "secret:"}, "expected acme"),
         ({"protocol": "grpc"}, "h2c for gRPC"),
-        *(({"priority": each}, "expected a number") for each in ("", "-1", "high", "9" * 30)),
+        *(({"priority": value}, "expected a number") for value in ("", "-1", "high", "9" * 30)),
         ({"sticky": "yes"}, "expected true or false"),
     ],
 )
@@ -255,7 +255,7 @@ async def test_only_nodes_with_a_proxy_get_routes_and_keys() -> None:
     state = NetworkState()
     state.refresh(store.view(), None)
     (service,) = nets.wanted(state, store, "edge").services.values()
-    assert [each.pem for each in service.http.certificates] == [b"KEY"]
+    assert [certificate.pem for certificate in service.http.certificates] == [b"KEY"]
     assert service.http.outdated_backends == {"t1": HttpBackend(port=8000)}
     assert "KEY" not in repr(service)
     (service,) = nets.wanted(state, store, "inner").services.values()

@@ -66,7 +66,7 @@ async def test_labels_of_secrets_and_nodes_are_problems_unless_something_reads_t
         for name, label in (("good", "shoal.follow"), ("typo", "shoal.folow"))
     ]
     await fill(store, worker, replace(web, spec=replace(web.spec, task_template=template)), *secrets)
-    assert [f"{each.what}: {each.why}" for each in label_problems(store.view())] == [
+    assert [f"{problem.what}: {problem.why}" for problem in label_problems(store.view())] == [
         "Secret typo has a label without effect: unknown label 'shoal.folow' has no effect: did you mean shoal.follow?",
         "Node w1 has a label without effect: label shoal.rebalance has no effect on a node: it is a label of services",
     ]
@@ -91,7 +91,7 @@ async def test_the_service_is_accepted_and_the_warning_is_a_problem(tmp_path: Pa
         (warning,) = control.warnings(spec)
         await swarm.until_running("web", 1)
         assert swarm.first.manager is not None
-        assert [(each.about, each.why) for each in swarm.first.manager.problems()] == [("labels", warning)]
+        assert [(problem.about, problem.why) for problem in swarm.first.manager.problems()] == [("labels", warning)]
 
 
 @pytest.mark.parametrize("word", ["zone", "timezone"])

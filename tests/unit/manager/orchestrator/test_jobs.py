@@ -178,8 +178,8 @@ async def test_jobs_under_random_faults_and_updates(seed: int) -> None:
                 await execute(model, job(total := rng.randrange(1, 9), concurrent=3))
         await model.settle(1)
     model.cut.clear()
-    for each in model.store.view().all(Node):
-        await model.set_node(each.id, state=NodeState.READY, availability="active")
+    for stored_node in model.store.view().all(Node):
+        await model.set_node(stored_node.id, state=NodeState.READY, availability="active")
     await model.settle(150)
     assert (counts(model), model.counts()) == ((0, 3, total), {})
 

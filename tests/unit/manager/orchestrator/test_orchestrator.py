@@ -229,7 +229,7 @@ def test_a_node_that_no_longer_meets_the_constraints_loses_its_tasks() -> None:
     stopped = merged(moved, TaskStatus(state=S.SHUTDOWN))
     assert stopped is not None
     assert stopped.status.err == moved.status.err, "the node's report leaves the reason"
-    assert [task_view(each).status.state for each in (moved, stopped)] == ["running", "rejected"], "as dockerd shows it"
+    assert [task_view(task).status.state for task in (moved, stopped)] == ["running", "rejected"], "as dockerd shows it"
 
 
 def test_a_drained_tasks_successor_waits_until_it_has_stopped() -> None:

@@ -59,8 +59,8 @@ async def test_a_new_task_pushes_out_the_oldest_where_all_others_have_failed() -
             await store.update(component, lambda batch, moved=moved: batch.put(moved))  # type: ignore[misc]
 
     failed = [await create() for _ in range(3)]
-    for each in failed:
-        await fail(each)
+    for failed_task in failed:
+        await fail(failed_task)
     async with asyncio.timeout(DEADLINE_S), asyncio.TaskGroup() as group:
         running = group.create_task(Reaper(store).run())
         await asyncio.sleep(0)

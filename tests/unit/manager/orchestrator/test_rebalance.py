@@ -123,7 +123,7 @@ async def test_the_dry_run_lists_the_moves_of_services_that_are_off_too() -> Non
     model = Model()
     await uneven(model, "")
     found = preview(model.store.view(), model.clock.now_ns())
-    assert [(each.service.id, each.moves_a_minute, len(each.moves)) for each in found] == [("web", 0, 2)]
+    assert [(move.service.id, move.moves_a_minute, len(move.moves)) for move in found] == [("web", 0, 2)]
     assert [(move.source, move.target) for move in found[0].moves] == [("n0", "n2"), ("n1", "n2")]
     assert spread(model) == [3, 3, 0]
 

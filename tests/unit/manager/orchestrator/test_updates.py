@@ -220,7 +220,9 @@ def test_the_failure_ratio_limits_the_failed_slots(ratio: float, state: str) -> 
     status = UpdateStatus(state="updating", started_at=1 * NS)
     service, tasks = updated(4, UpdateConfig(parallelism=1, max_failure_ratio=ratio), update_status=status)
     ended = [msgspec.structs.replace(tasks[0], desired_state=S.SHUTDOWN)]
-    failed = [make.task(service, 1, state=S.FAILED, desired=S.SHUTDOWN, created=50, at=50 + each) for each in (1, 2)]
+    failed = [
+        make.task(service, 1, state=S.FAILED, desired=S.SHUTDOWN, created=50, at=50 + number) for number in (1, 2)
+    ]
     retry = make.task(service, 1, created=60)
     found = (plan(service, [*ended, *failed, retry, *tasks[1:]]).service or service).update_status
     assert found is not None

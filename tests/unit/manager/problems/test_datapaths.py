@@ -60,7 +60,7 @@ async def test_a_path_that_is_too_narrow_for_ipv6_is_reported(mtu: int, expected
 )
 async def test_the_node_that_lowers_the_mtu_is_named(mtu: int, narrowest: dict[str, str], expected: list[str]) -> None:
     store, _ = new_store()
-    nodes = [replace(node(each, each), description=NodeDescription(hostname=each, data_path_mtu=mtu)) for each in "abc"]
+    nodes = [replace(node(name, name), description=NodeDescription(hostname=name, data_path_mtu=mtu)) for name in "abc"]
     await fill(store, *nodes, network())
     usages = {name: NodeUsage(network=NetworkUsage(narrowest=[other])) for name, other in narrowest.items()}
     assert [problem.what for problem in path_problems(store.view(), usages)] == expected

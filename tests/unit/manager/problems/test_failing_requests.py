@@ -69,7 +69,7 @@ class Site:
                         self.responses[client.route] = Responses(answered + 1, errors)
             self._serve()
             for message in self._look():
-                sent |= {each.what: second for each in flattened(message.problems) if each.what not in sent}
+                sent |= {problem.what: second for problem in flattened(message.problems) if problem.what not in sent}
         return sent
 
     def release(self):
@@ -234,7 +234,7 @@ def test_a_fault_that_worsens_improves_and_returns_is_sent_each_time(outage):
         assert DOWN in site.run(120, outage)
         site.release()
         assert site.run(200, *mild) == {}
-        assert [(each.problem.key, each.problem.level) for each in site.mailbox.open] == [
+        assert [(alert.problem.key, alert.problem.level) for alert in site.mailbox.open] == [
             (f"http-errors/{site.service.id}", "degraded")
         ]
 
@@ -308,7 +308,7 @@ def test_a_hang_outlasts_a_new_proxy_process_until_requests_succeed(clients):
     assert DOWN in site.run(200, PING, Client(5, NEVER))
     site.reload()
     for _ in range(10):
-        assert site.run(15, *(each for each in clients if each != PING)) == {}
+        assert site.run(15, *(client for client in clients if client != PING)) == {}
         assert DOWN in [problem.what for problem in site.rule.problems]
     site.release()
     site.run(150, PAGES)
@@ -362,7 +362,7 @@ def test_errors_that_pings_outnumber_are_a_warning_while_they_last():
     site.run(30, pings)
     assert site.run(400, Client(0.25), Client(1, fails=1))
     assert site.run(330, pings, Client(6, fails=1)) == {}
-    assert [(each.what, each.severity) for each in site.rule.problems] == [
+    assert [(problem.what, problem.severity) for problem in site.rule.problems] == [
         ("web keeps failing some requests", "warning")
     ]
     assert site.mailbox.open == []

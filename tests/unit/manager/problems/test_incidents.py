@@ -36,7 +36,7 @@ def listed(*items: Node | Service | Task, now: int = NOW, **observations: Any) -
 
 
 def faults(*items: Node | Service | Task, **more: Any) -> list[str]:
-    return [each.what for each in flattened(listed(*items, **more)) if each.severity == FAULT]
+    return [problem.what for problem in flattened(listed(*items, **more)) if problem.severity == FAULT]
 
 
 def with_labels(service: Service, labels: dict[str, str]) -> Service:
@@ -108,7 +108,7 @@ def test_a_site_without_a_task_is_down_after_a_failure_but_not_during_its_first_
     assert faults(web, last, changed(task, state=TaskState.STARTING)) == ["The site shop.test is down"]
     last, task = after_crashes(web, 2, 90)
     (found,) = listed(web, last, changed(task, state=TaskState.STARTING))
-    assert [each.key for each in flattened([found])] == ["crash-loop/svc", "site-down/svc"]
+    assert [problem.key for problem in flattened([found])] == ["crash-loop/svc", "site-down/svc"]
 
 
 def test_an_automatic_rollback_is_a_fault_and_a_requested_one_is_not() -> None:
@@ -132,7 +132,7 @@ def test_a_failed_run_is_reported_until_a_later_one_succeeds(state: TaskState, f
 def test_a_run_that_blocks_its_schedule(age_s: int, severities: list[str]) -> None:
     status = ScheduleStatus(run=ScheduledRun(started_at=6000 * NS))
     job = with_labels(replace(JOB, schedule=status), {"shoal.schedule": "* * * * *"})
-    assert [each.severity for each in listed(job, now=(6000 + age_s) * NS)] == severities
+    assert [problem.severity for problem in listed(job, now=(6000 + age_s) * NS)] == severities
 
 
 # --- nodes ------------------------------------------------------------------------------------------------------------
@@ -150,7 +150,7 @@ def test_a_reboot_is_planned_until_the_node_is_overdue() -> None:
     assert faults(node, PINNED, GONE, WAITS, now=NOW + 200 * NS) == []
     (found,) = listed(node, PINNED, GONE, WAITS, now=NOW + 301 * NS, since={"node-down/n2": NOW + 16 * NS})
     assert (found.severity, found.why) == (FAULT, "it was stopped, and has not come back")
-    assert [each.what for each in found.consequences] == ["web is missing 1 task, and is down"]
+    assert [consequence.what for consequence in found.consequences] == ["web is missing 1 task, and is down"]
     assert absences.announced(node, 0, NOW + 30 * NS).away_until == NOW + 45 * NS
 
 
@@ -171,7 +171,7 @@ def test_a_lost_manager_is_one_problem_that_names_the_risk_to_the_quorum() -> No
     (silent,) = listed(*managers, silent=["n3"])
     (down,) = listed(*managers[:2], changed(managers[2], state=NodeState.DOWN), silent=["n3"])
     assert silent.key == down.key
-    assert all("one more manager ends the quorum" in each.why for each in (silent, down))
+    assert all("one more manager ends the quorum" in problem.why for problem in (silent, down))
     drained = replace(managers[2], spec=replace(managers[2].spec, availability="drain"))
     assert faults(*managers[:2], drained, silent=["n3"]) == []
     assert faults(*managers[:2], drained, silent=["n3"], since={down.key: NOW - 90 * NS}) == [silent.what]
@@ -206,7 +206,7 @@ def test_the_findings_of_a_host_are_problems(tmp_path: Path) -> None:
 def test_a_node_reports_only_on_its_own_services_and_their_present_login() -> None:
     web = make.service(registry_auth="old")
     usages = {"n1": NodeUsage(findings=[rules.registry_login(web.id, login_digest("old"), "denied")])}
-    assert [each.key for each in listed(web, make.task(web), usages=usages)] == ["registry-login/svc"]
+    assert [problem.key for problem in listed(web, make.task(web), usages=usages)] == ["registry-login/svc"]
     assert listed(replace(web, registry_auth="new"), make.task(web), usages=usages) == []
     assert listed(web, usages=usages) == []
 
@@ -222,4 +222,4 @@ def test_requests_that_fail_while_their_only_node_reboots_are_no_fault() -> None
 
 
 def test_a_new_task_that_only_a_lost_node_can_run_is_its_consequence() -> None:
-    assert [each.key for each in listed(make.node("n2", state=NodeState.DOWN), PINNED, WAITS)] == ["node-down/n2"]
+    assert [problem.key for problem in listed(make.node("n2", state=NodeState.DOWN), PINNED, WAITS)] == ["node-down/n2"]

@@ -330,7 +330,9 @@ def test_a_node_that_is_joining_is_no_fault_at_first():
 
 def test_a_flapping_node_with_a_standby_copy_is_not_told_to_give_it_up():
     service, node = labelled(DATABASE, "move"), make.node("n2", losses=[NOW - NS] * 3)
-    (problem,) = [each for each in listed(node, service, make.task(service, on="n2")) if each.key == "flapping/n2"]
+    (problem,) = [
+        problem for problem in listed(node, service, make.task(service, on="n2")) if problem.key == "flapping/n2"
+    ]
     assert "shoal volume move" in problem.hint
     assert "=stay" not in problem.hint
 

@@ -59,8 +59,8 @@ def test_the_tasks_that_wait_for_a_lost_node_are_its_consequences() -> None:
     for state, keys in ((NodeState.DOWN, ["node-down/n2"]), (NodeState.READY, [f"missing-tasks/{web.id}"])):
         store = view(web, make.node("n1"), make.node("n2", state=state), lost, waits)
         found = grouped(store, judge(store, [web], Observations("n1"), NOW))
-        assert [each.key for each in found] == keys
-        (own,) = [each for each in complete(found) if each.name == "web"]
+        assert [problem.key for problem in found] == keys
+        (own,) = [problem for problem in complete(found) if problem.name == "web"]
         assert own.what.startswith("web is missing 1 task")
         assert (own.level, own.cause) == (("down", "node-down/n2") if state is NodeState.DOWN else ("degraded", ""))
 

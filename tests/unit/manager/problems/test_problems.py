@@ -53,7 +53,7 @@ def again(of: Service, failures: int, *, since_s: float, state: TaskState = Task
 
 def said(*items: Task, service: Service | None = None) -> list[str]:
     of = service or make.service()
-    return [each.what.removesuffix(", and is down") for each in of_service(view(of, *items), of, NOW)]
+    return [problem.what.removesuffix(", and is down") for problem in of_service(view(of, *items), of, NOW)]
 
 
 @pytest.mark.parametrize(
@@ -163,7 +163,7 @@ def test_nodes_tell_what_is_wrong_with_them() -> None:
     (found,) = nodes(well, usages={"n1": NodeUsage(disk_bytes=99 * 2**30, disk_size=100 * 2**30)})
     assert (found.about, found.what) == ("disk", "The disk of host-n1 is 99% full")
     assert nodes(well, usages={"n1": NodeUsage(disk_bytes=93 * 2**30, disk_size=100 * 2**30)}) == []
-    assert [each.what for each in judge(view(well), [], Observations(""), NOW)] == ["The swarm has no leader"]
+    assert [problem.what for problem in judge(view(well), [], Observations(""), NOW)] == ["The swarm has no leader"]
 
 
 def test_a_flapping_node_is_reported_while_it_is_up() -> None:
@@ -181,7 +181,7 @@ def test_a_certificate_that_nobody_renews_is_reported_before_its_end() -> None:
     node = make.node("n1", certificate=Certificate(certificate_pem=pem, state="issued"))
 
     def told(now: int) -> list[str]:
-        return [each.about for each in judge(view(node), [], Observations("n1"), now)]
+        return [problem.about for problem in judge(view(node), [], Observations("n1"), now)]
 
     assert told(NOW + life_ns // 2) == []
     assert told(NOW + life_ns - life_ns // 100) == told(NOW + 2 * life_ns) == ["certificates"]
@@ -280,5 +280,5 @@ def test_a_wait_for_a_service_that_does_not_exist_is_reported_early(exists: bool
     others = [db] if exists else []
     wait = find_wait(view(web, *others), task, NOW)
     task = changed(task, err=wait.reason, hold=wait.hold)
-    found = [each.why for each in of_service(view(web, task, *others), web, NOW)]
+    found = [problem.why for problem in of_service(view(web, task, *others), web, NOW)]
     assert ["db, which does not exist" in why for why in found] == ([] if exists else [True])

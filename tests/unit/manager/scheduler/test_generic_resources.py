@@ -66,10 +66,12 @@ def test_tasks_get_names_of_their_own_and_no_more_than_there_are() -> None:
         ("", []),
     ]
     assert decisions[2].reason == "no suitable node (insufficient resources on 2 nodes)"
-    placed = [replace(each.task, node_id="n1", status=make.task(make.service()).status) for each in decisions[:2]]
+    placed = [
+        replace(decision.task, node_id="n1", status=make.task(make.service()).status) for decision in decisions[:2]
+    ]
     assert given(decide(pending(2, counted("gpu", 1)), nodes, placed)) == [("n1", ["DOCKER_RESOURCE_GPU=C"]), ("", [])]
     assert given(decide(pending(1, counted("gpu", 3)), nodes, placed[:0])) == [("n1", ["DOCKER_RESOURCE_GPU=A,B,C"])]
-    leaving = [replace(each, desired_state=TaskState.SHUTDOWN) for each in placed]
+    leaving = [replace(task, desired_state=TaskState.SHUTDOWN) for task in placed]
     assert given(decide(pending(1, counted("gpu", 3)), nodes, leaving)) == [("", [])], "they have them until they stop"
 
 

@@ -61,7 +61,7 @@ def test_a_task_that_never_ran_leaves_no_volumes() -> None:
 
 
 def test_tasks_with_their_data_are_not_moved_to_even_out_a_swarm() -> None:
-    nodes = {each.id: each for each in (make.node("n1"), make.node("n2"))}
+    nodes = {node.id: node for node in (make.node("n1"), make.node("n2"))}
     free = make.service(3)
     for of, moves in ((free, True), (replace(free, spec=replace(free.spec, labels=STAYS)), False)):
         tasks = [make.task(of, slot, on="n1") for slot in (1, 2, 3)]

@@ -141,8 +141,8 @@ def test_an_image_goes_where_it_can_run() -> None:
 
 def test_a_volume_goes_where_its_plugin_is() -> None:
     nodes = [make.node("a"), make.node("b", volumes=("acme/vols:latest",))]
-    assert [each.node_id for each in decide(pending(2, driver="acme/vols"), nodes, [])] == ["b", "b"]
-    assert {each.node_id for each in decide(pending(2, driver="local"), nodes, [])} == {"a", "b"}
+    assert [decision.node_id for decision in decide(pending(2, driver="acme/vols"), nodes, [])] == ["b", "b"]
+    assert {decision.node_id for decision in decide(pending(2, driver="local"), nodes, [])} == {"a", "b"}
     assert decide(pending(1, driver="other"), nodes, [])[0].reason == "no suitable node (missing plugin on 2 nodes)"
 
 
@@ -190,12 +190,14 @@ def spread_over(*labels: str, limit: int = 0) -> list[Task]:
 def test_tasks_spread_over_sites_before_nodes() -> None:
     where = {"n1": ("a", "1"), "n2": ("a", "2"), "n3": ("a", "2"), "n4": ("b", "1")}
     nodes = [make.node(name, labels={"zone": zone, "rack": rack}) for name, (zone, rack) in where.items()]
-    placed = Counter(each.node_id for each in decide(spread_over("node.labels.zone"), nodes, []))
+    placed = Counter(decision.node_id for decision in decide(spread_over("node.labels.zone"), nodes, []))
     assert placed == {"n1": 2, "n2": 2, "n3": 2, "n4": 6}
-    racks = Counter(each.node_id for each in decide(spread_over("node.labels.zone", "node.labels.rack"), nodes, []))
+    racks = Counter(
+        decision.node_id for decision in decide(spread_over("node.labels.zone", "node.labels.rack"), nodes, [])
+    )
     assert (racks["n4"], racks["n1"], racks["n2"] + racks["n3"]) == (6, 3, 3)
     some = decide(spread_over("node.labels.zone", limit=2), nodes, [])
-    assert Counter(each.node_id for each in some) == {"n1": 2, "n2": 2, "n3": 2, "n4": 2, "": 4}
+    assert Counter(decision.node_id for decision in some) == {"n1": 2, "n2": 2, "n3": 2, "n4": 2, "": 4}
     assert some[-1].reason == "no suitable node (max replicas per node limit exceed)"
 
 

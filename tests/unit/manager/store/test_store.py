@@ -119,7 +119,7 @@ async def test_indexes_follow_changes() -> None:
     pending = replace(task, status=replace(task.status, state=TaskState.PENDING))
     await put(store, pending, by=Component.ALLOCATOR)
     assert store.view().tasks_in_state(TaskState.NEW) == []
-    assert [each.id for each in store.view().tasks_in_state(TaskState.PENDING)] == ["t"]
+    assert [task.id for task in store.view().tasks_in_state(TaskState.PENDING)] == ["t"]
     await store.update(Component.REAPER, lambda batch: batch.delete(batch.view.all(Task)[0]))
     assert store.view().tasks_in_state(TaskState.PENDING) == store.view().tasks_of_service("a") == []
 

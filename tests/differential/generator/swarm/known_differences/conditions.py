@@ -23,7 +23,9 @@ def of_service(pattern: str) -> Condition:
     def check(found: Difference) -> bool:
         named = _SERVICE.match(found.place)
         own = rf"\$N{named[1]}(\b|_)|^docker node " if named else ""
-        return re.search(pattern, "\n".join(each for each in found.commands if re.search(own, each))) is not None
+        return (
+            re.search(pattern, "\n".join(command for command in found.commands if re.search(own, command))) is not None
+        )
 
     return Condition(check)
 
@@ -39,7 +41,7 @@ def _task(found: Difference) -> list[dict[str, Any]]:
 
 def task_has(field: str, pattern: str) -> Condition:
     """In both swarms, this field of the task that differs matches."""
-    return Condition(lambda found: all(re.fullmatch(pattern, str(each.get(field))) for each in _task(found)))
+    return Condition(lambda found: all(re.fullmatch(pattern, str(task.get(field))) for task in _task(found)))
 
 
 @Condition
@@ -48,7 +50,10 @@ def named_service_does_not_run(found: Difference) -> bool:
     names = re.findall(r"<(\S+) on ", found.shoald)
     tasks = _documents(found)[1].get("tasks", {})
     return not any(
-        task["State"] == "running" for slot, each in tasks.items() if slot.rpartition(".")[0] in names for task in each
+        task["State"] == "running"
+        for slot, slot_tasks in tasks.items()
+        if slot.rpartition(".")[0] in names
+        for task in slot_tasks
     )
 
 
@@ -58,7 +63,10 @@ def service_does_not_run(found: Difference) -> bool:
     name = found.place.split("/")[2]
     tasks = _documents(found)[1].get("tasks", {})
     return not any(
-        task["State"] == "running" for slot, each in tasks.items() if slot.rpartition(".")[0] == name for task in each
+        task["State"] == "running"
+        for slot, slot_tasks in tasks.items()
+        if slot.rpartition(".")[0] == name
+        for task in slot_tasks
     )
 
 
@@ -73,7 +81,9 @@ def same_label_preferences(found: Difference) -> bool:
     """The placements are equal but for spreads over anything else than labels."""
 
     def spreads(placement: dict[str, Any] | None) -> list[Any]:
-        return [each for each in (placement or {}).get("Preferences") or () if ".labels." in str(each)]
+        return [
+            preference for preference in (placement or {}).get("Preferences") or () if ".labels." in str(preference)
+        ]
 
     ours, theirs = enclosing(found, "Placement")
     return ours is not None and spreads(ours) == spreads(theirs)
@@ -88,7 +98,7 @@ def listed_twice(found: Difference) -> bool:
 @on_values
 def differ_in_ingress(found: Difference) -> bool:
     """The task's networks are the same but for the routing mesh's."""
-    ours, theirs = ([name for name in each if name != "ingress"] for each in values(found))
+    ours, theirs = ([name for name in value if name != "ingress"] for value in values(found))
     return ours == theirs
 
 
@@ -97,13 +107,13 @@ def network_is_unused(found: Difference) -> bool:
     """No container is on the network of `networks/NAME`."""
     name = found.place.rpartition("/")[2]
     containers = _documents(found)[1].get("containers", {}).values()
-    return not any(name in each.get("NetworkSettings", {}).get("Networks", ()) for each in containers)
+    return not any(name in container.get("NetworkSettings", {}).get("Networks", ()) for container in containers)
 
 
 @on_values
 def newest_tasks_alike(found: Difference) -> bool:
     """The slots differ in their history: the newest task is in the same state, and as wanted, in both."""
-    ours, theirs = ((each[-1].get("State"), each[-1].get("wanted")) for each in values(found))
+    ours, theirs = ((value[-1].get("State"), value[-1].get("wanted")) for value in values(found))
     return ours == theirs
 
 
@@ -111,5 +121,5 @@ def newest_tasks_alike(found: Difference) -> bool:
 def slot_has_two_containers(found: Difference) -> bool:
     """One swarm's container is the old task's and the other's the new task's, so the slot has both."""
     slot = found.place.split("/")[2]
-    slots = [each.get("tasks", {}).get(slot, ()) for each in _documents(found)]
+    slots = [document.get("tasks", {}).get(slot, ()) for document in _documents(found)]
     return any(sum(task["State"] in ("running", "starting") for task in tasks) > 1 for tasks in slots)

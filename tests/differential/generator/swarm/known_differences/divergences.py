@@ -47,7 +47,7 @@ class Change:
         """Whether the update, or its rollback, may have the order `start-first`."""
         specs = self.before["Spec"], self.after["Spec"], self.after.get("PreviousSpec") or {}
         configs = (spec.get(key) or {} for spec in specs for key in ("UpdateConfig", "RollbackConfig"))
-        return any(each.get("Order") == "start-first" for each in configs)
+        return any(config.get("Order") == "start-first" for config in configs)
 
     @property
     def state(self) -> str:
@@ -99,7 +99,7 @@ def _state(service: dict[str, Any]) -> str:
 
 
 def _same_spec_again(ours: Change, theirs: Change) -> bool:
-    forgotten = [each.after.get("PreviousSpec") == each.after["Spec"] for each in (ours, theirs)]
+    forgotten = [side.after.get("PreviousSpec") == side.after["Spec"] for side in (ours, theirs)]
     return _state(ours.before) in BUSY and not ours.changed() and forgotten == [False, True]
 
 
@@ -121,7 +121,9 @@ def _nothing_new_in_tasks(ours: Change, theirs: Change) -> bool:
 
 
 def _mesh_alone(ours: Change, theirs: Change) -> bool:
-    own = [[port for port in _ports(each) if port.get("PublishMode") == "host"] for each in (ours.before, ours.after)]
+    own = [
+        [port for port in _ports(service) if port.get("PublishMode") == "host"] for service in (ours.before, ours.after)
+    ]
     same = own[0] == own[1] and bool(_wanted(ours.old))
     return theirs.changed("EndpointSpec") and same and _replaced_by_dockerd_alone(ours, theirs)
 
@@ -132,7 +134,7 @@ def _ports(service: dict[str, Any]) -> Rows:
 
 def _replaced_by_dockerd_alone(ours: Change, theirs: Change) -> bool:
     """Although the template of the tasks means the same as before."""
-    old, new = (_bare(each["Spec"].get("TaskTemplate")) for each in (theirs.before, theirs.after))
+    old, new = (_bare(service["Spec"].get("TaskTemplate")) for service in (theirs.before, theirs.after))
     return old == new and theirs.slots > 0 and not ours.slots
 
 
@@ -148,7 +150,7 @@ def _unproven(ours: Change, theirs: Change) -> bool:
 
 
 def _job_without_end(ours: Change, theirs: Change) -> bool:
-    failures = [sum(task["Status"]["State"] in ("failed", "rejected") for task in each.new) for each in (ours, theirs)]
+    failures = [sum(task["Status"]["State"] in ("failed", "rejected") for task in side.new) for side in (ours, theirs)]
     return "JobStatus" in ours.after and 0 < failures[0] < failures[1]
 
 
@@ -166,7 +168,7 @@ def _bare(value: Any) -> Any:
     """Without fields that are empty or 0: the docker CLI writes some of these out."""
     if not isinstance(value, dict):
         return value
-    return {key: inner for key, each in value.items() if (inner := _bare(each))}
+    return {key: inner for key, item in value.items() if (inner := _bare(item))}
 
 
 _STANDING = re.compile(r"end\.json/(tasks/[^/]*(/\d+/(State|wanted))?|services/[^/]*/update/State)")
@@ -210,21 +212,25 @@ def parted(ours: tuple[Snapshot, Snapshot], theirs: tuple[Snapshot, Snapshot]) -
     """The names of services that a command has parted, with the entries. Of each swarm: before and after."""
     others = _changes(*theirs)
     for name, change in _changes(*ours).items():
-        yield from ((name, each.follows) for each in DIVERGENCES if name in others and each.seen(change, others[name]))
+        yield from (
+            (name, divergence.follows)
+            for divergence in DIVERGENCES
+            if name in others and divergence.seen(change, others[name])
+        )
 
 
 def moved(ours: tuple[Snapshot, Snapshot], theirs: tuple[Snapshot, Snapshot]) -> set[str]:
     """The names of services that a command has given new tasks or another spec, in either swarm."""
     return {
-        name for each in (ours, theirs) for name, change in _changes(*each).items() if change.new or change.changed()
+        name for side in (ours, theirs) for name, change in _changes(*side).items() if change.new or change.changed()
     }
 
 
 def apart(service: str, found: Iterable[Difference], listed: Callable[[Difference], object]) -> bool:
     """Whether the service has other tasks in each swarm, or another state of its update, for listed reasons alone.
     Other words for the same state don't count."""
-    own = [each for each in found if _names(each, service)]
-    return any(_STANDING.fullmatch(each.place) for each in own) and all(map(listed, own))
+    own = [difference for difference in found if _names(difference, service)]
+    return any(_STANDING.fullmatch(difference.place) for difference in own) and all(map(listed, own))
 
 
 def _names(found: Difference, service: str) -> bool:
@@ -239,12 +245,12 @@ def follows(found: Difference, service: str, entry: Consequences, *now: Snapshot
     templates = [
         _bare(task.get("Spec"))
         for services, tasks in now
-        for each in services
-        if each["Spec"]["Name"] == service
+        for candidate in services
+        if candidate["Spec"]["Name"] == service
         for task in tasks
-        if task["ServiceID"] == each["ID"] and task["Status"]["State"] in ("starting", "running")
+        if task["ServiceID"] == candidate["ID"] and task["Status"]["State"] in ("starting", "running")
     ]
-    same = bool(templates) and all(_comparable(each) == _comparable(templates[0]) for each in templates)
+    same = bool(templates) and all(_comparable(template) == _comparable(templates[0]) for template in templates)
     return entry.covers(found, same_template=same) and (_names(found, service) or not found.place.startswith("end."))
 
 
@@ -254,14 +260,14 @@ def _comparable(template: Any) -> str:
 
 
 def _changes(before: Snapshot, after: Snapshot) -> dict[str, Change]:
-    services, known = {each["ID"]: each for each in before[0]}, {task["ID"] for task in before[1]}
+    services, known = {service["ID"]: service for service in before[0]}, {task["ID"] for task in before[1]}
 
     def change(service: dict[str, Any]) -> Change:
         tasks = [task for task in after[1] if task["ServiceID"] == service["ID"]]
         new = [task for task in tasks if task["ID"] not in known]
         return Change(services[service["ID"]], service, [task for task in tasks if task["ID"] in known], new)
 
-    return {each["Spec"]["Name"]: change(each) for each in after[0] if each["ID"] in services}
+    return {service["Spec"]["Name"]: change(service) for service in after[0] if service["ID"] in services}
 
 
 def _slots(tasks: Iterable[dict[str, Any]]) -> set[int]:

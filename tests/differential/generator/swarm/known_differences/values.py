@@ -393,7 +393,7 @@ def meant(found: Difference, sequence: str = "") -> KnownDifference | None:
     plain = replace(found, dockerd=_CODE.sub("", found.dockerd), commands=tuple(sequence.splitlines()))
     entries = (_PARTS, *KNOWN_DIFFERENCES, *AFTER_COMMANDS)
     stored = replace(plain, place=_INSPECTED.sub("end.json/services/(inspected)", plain.place))
-    return next((each for each in entries if each.covers(plain) or each.covers(stored)), None) or _seen(plain)
+    return next((entry for entry in entries if entry.covers(plain) or entry.covers(stored)), None) or _seen(plain)
 
 
 def unlisted(task: dict[str, Any]) -> bool:
