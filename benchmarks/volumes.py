@@ -18,7 +18,7 @@ from typing import Any
 from benchmarks.results import keep
 from lab import swarm
 from lab.lab import Lab, running
-from tests.e2e.client import Today
+from tests.e2e.client import ModernDocker
 from tests.support.volumes import CREDENTIALS, Writer, daemon_proc, push_postgres, volumes_root
 
 OTHER = {"w1": "w2", "w2": "w1"}
@@ -42,14 +42,18 @@ Samples = dict[str, list[float]]
 class Database(Writer):
     def __init__(self, lab: Lab, size_mb: int) -> None:
         super().__init__(lab, "pg")
-        self.cli, image, scale = Today(lab.socket("m1")), push_postgres(lab), max(size_mb * ROWS_PER_MB // 100_000, 1)
+        self.cli, image, scale = (
+            ModernDocker(lab.socket("m1")),
+            push_postgres(lab),
+            max(size_mb * ROWS_PER_MB // 100_000, 1),
+        )
         self.cli.ok("network", "create", "-d", "overlay", "net")
         common = ("service", "create", "-d", "--network=net", "--user=site", "--no-resolve-image")
         options = ("--name=pg", "--mount=source=pg,target=/data", "--label=shoal.volumes=move", "--stop-signal=INT")
         more = ("--label=shoal.volumes.keep-old=0s", "--constraint=node.role==worker")
         self.cli.ok(*common, *options, *more, image, "sh", "-c", SERVER)
         node = self.running()
-        inside = Today(lab.socket(node)), self.containers(node)[0]["Id"]
+        inside = ModernDocker(lab.socket(node)), self.containers(node)[0]["Id"]
         self.until(lambda: inside[0].run("exec", inside[1], "pg_isready", "-h/tmp").code == 0, "PostgreSQL")
         inside[0].ok("exec", inside[1], "pgbench", "-h/tmp", "-iq", f"-s{scale}", "postgres", timeout_s=1800)
         inside[0].ok("exec", inside[1], "psql", "-h/tmp", "postgres", "-cCHECKPOINT", timeout_s=600)
@@ -109,7 +113,7 @@ def settle(service: Writer, host: str) -> None:
 def enable_backups(service: Writer) -> None:
     """Into a directory of the node on which the service runs."""
     (volumes_root(service.lab, service.running()).parent / "repository").mkdir()
-    Today(service.lab.socket("m1")).ok("secret", "create", "backup", "-", stdin=CREDENTIALS)
+    ModernDocker(service.lab.socket("m1")).ok("secret", "create", "backup", "-", stdin=CREDENTIALS)
     labels = {
         "shoal.backup": "@yearly",
         "shoal.backup.repository": "/var/lib/shoal/repository",

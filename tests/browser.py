@@ -256,7 +256,7 @@ async def compute(tab: Tab) -> None:
 
 
 @contextlib.contextmanager
-def shown(path: Path, *flags: str) -> Iterator[str]:
+def serve_web_ui(path: Path, *flags: str) -> Iterator[str]:
     """`shoald open` for a daemon's socket, for the length of a block: the link that it prints."""
     command = [sys.executable, "-m", "daemon.main", "open", "-H", f"unix://{path}", *flags]
     with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True, cwd=ROOT) as process:

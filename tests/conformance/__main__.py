@@ -26,7 +26,7 @@ def proven() -> set[str]:
     }
 
 
-def documented() -> set[str]:
+def documented_ids() -> set[str]:
     """Ids that `documented.md` names in backticks, exactly or by a pattern with `*`."""
     patterns = set(re.findall(r"`((?:1\.\d\d/)?[a-z-]+\.[a-z-]*[^`\s]*)`", DOCUMENTED.read_text()))
     exact = patterns & set(all_promises())
@@ -38,7 +38,7 @@ def main() -> int:
     parser = argparse.ArgumentParser(prog="tests.conformance", description=__doc__)
     parser.add_argument("--open", metavar="SECTION", help="list the open ones of a section (3.1) or version (1.30)")
     wanted = parser.parse_args().open
-    tested, limited = proven(), documented()
+    tested, limited = proven(), documented_ids()
 
     def state(promise: Promise) -> str:
         return "proven" if promise.id in tested else "documented" if promise.id in limited else "open"

@@ -10,13 +10,13 @@ import time
 from pathlib import Path
 
 from tests.differential import accepted, compare, scenario
-from tests.differential.engines import FIRST, NEWEST, TODAY
+from tests.differential.engines import AGE_1_44, FIRST, NEWEST
 from tests.differential.run import play_all
 
 
 def main(argv: list[str]) -> int:
     """Exit status 1 if anything differs that is not known."""
-    verbose, age = "-v" in argv, NEWEST if "--v1.51" in argv else TODAY if "--v1.44" in argv else FIRST
+    verbose, age = "-v" in argv, NEWEST if "--v1.51" in argv else AGE_1_44 if "--v1.44" in argv else FIRST
     sockets, words = (plain := [word for word in argv if not word.startswith("-")])[:2], plain[2:]
     chosen = [
         candidate
@@ -33,7 +33,7 @@ def main(argv: list[str]) -> int:
         theirs, ours = (play_all(chosen, engine) for engine in engines)
         for played in chosen:
             left, right = theirs[played.id].result(), ours[played.id].result()
-            changed = accepted.changed(played, right, age.scenarios)
+            changed = accepted.changed_places(played, right, age.scenarios)
             verdict = compare.judge(played.steps, right, left, played.known, common, changed=changed)
             owed += len(verdict.open)
             if verdict.bugs or verdict.stale or verbose:

@@ -21,7 +21,7 @@ Values = dict[str, normalize.Json]
 """By place."""
 
 
-def shown(scenario: Scenario, outcomes: Sequence[Outcome]) -> Values:
+def accepted_values(scenario: Scenario, outcomes: Sequence[Outcome]) -> Values:
     """shoald's values at and below the places of the scenario's accepted differences that have no pattern."""
     found: Values = {}
     for number, outcome in enumerate(outcomes, 1):
@@ -50,16 +50,16 @@ def _leaves(place: str, value: normalize.Json) -> Iterator[tuple[str, normalize.
         yield place, value
 
 
-def changed(scenario: Scenario, outcomes: Sequence[Outcome], directory: Path) -> set[str]:
+def changed_places(scenario: Scenario, outcomes: Sequence[Outcome], directory: Path) -> set[str]:
     """The places at which shoald does not show the recorded value."""
-    now, recorded = shown(scenario, outcomes), _load(directory).get(scenario.id, {})
+    now, recorded = accepted_values(scenario, outcomes), _load(directory).get(scenario.id, {})
     missing = object()
     places = {place for place in {*now, *recorded} if now.get(place, missing) != recorded.get(place, missing)}
     return {place.replace("<tag>", scenario.tag) for place in places}
 
 
 def record(scenario: Scenario, outcomes: Sequence[Outcome], directory: Path) -> None:
-    everything = _load(directory) | {scenario.id: shown(scenario, outcomes)}
+    everything = _load(directory) | {scenario.id: accepted_values(scenario, outcomes)}
     kept = {name: values for name, values in sorted(everything.items()) if values}
     (directory / "accepted.json").write_text(json.dumps(kept, indent=1, ensure_ascii=False) + "\n")
 

@@ -40,7 +40,7 @@ class Age:
 
 
 FIRST = Age("1.24", "dockerd", scenario.DIRECTORY)
-TODAY = Age("1.44", "dockerd-26", scenario.V1_44)
+AGE_1_44 = Age("1.44", "dockerd-26", scenario.V1_44)
 NEWEST = Age("1.51", "dockerd-28", scenario.V1_51)
 
 
@@ -49,7 +49,7 @@ def latest() -> Age:
     try:
         newest("dockerd")
     except LabError:
-        return TODAY
+        return AGE_1_44
     return NEWEST
 
 

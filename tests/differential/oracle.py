@@ -58,7 +58,7 @@ class Oracle:
     def _compare(self, scenario: Scenario, ours: list[Outcome]) -> Verdict:
         if os.environ.get("SHOAL_ACCEPT"):
             accepted.record(scenario, ours, self._age.scenarios)
-        changed = accepted.changed(scenario, ours, self._age.scenarios)
+        changed = accepted.changed_places(scenario, ours, self._age.scenarios)
         theirs = self._known[scenario.id]
         return compare.judge(scenario.steps, ours, theirs, scenario.known, self._common, changed=changed)
 

@@ -13,7 +13,7 @@ from tests.differential.conftest import RUN
 from tests.differential.engines import NEWEST, arena, latest
 from tests.differential.generator.generate import generate
 from tests.differential.generator.known_differences.examples import examples
-from tests.differential.generator.runner import duel, read_help, unused
+from tests.differential.generator.runner import duel, read_help, unused_entries
 
 SEEDS = range(1, 17)
 SECONDS = 70
@@ -49,5 +49,5 @@ def test_the_examples_show_only_accepted_differences() -> None:
             for example in examples()
             if (differences := both.play(example))
         ]
-    print(*unused(both.used), sep="\n")
+    print(*unused_entries(both.used), sep="\n")
     assert not found, "\n\n".join(found)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from tests.differential.conftest import Oracle, each_of
-from tests.differential.engines import TODAY as AGE
+from tests.differential.engines import AGE_1_44 as AGE
 from tests.differential.scenario import Scenario
 
 

@@ -40,7 +40,7 @@ def context(dockerfile: str, files: Files | None = None, *, mode: str = "w") -> 
 
 
 @dataclass(frozen=True)
-class Built:
+class BuildResult:
     """What a build came to."""
 
     status: int
@@ -72,12 +72,14 @@ def begin(docker: Docker, body: bytes, query: Query, headers: Mapping[str, str])
     return connection
 
 
-def build(docker: Docker, body: bytes, query: Query | None = None, headers: Mapping[str, str] | None = None) -> Built:
+def build(
+    docker: Docker, body: bytes, query: Query | None = None, headers: Mapping[str, str] | None = None
+) -> BuildResult:
     """Build and read all of the output."""
     connection = begin(docker, body, query or {}, headers or {})
     try:
         answer = connection.getresponse()
-        return Built(answer.status, [json.loads(line) for line in answer.read().splitlines()])
+        return BuildResult(answer.status, [json.loads(line) for line in answer.read().splitlines()])
     finally:
         connection.close()
 

@@ -98,8 +98,8 @@ class Docker:
         return ask(self.path, method, path, data, sent)
 
 
-class Today(Docker):
-    """The docker CLI of today, at the version that it settles on."""
+class ModernDocker(Docker):
+    """A recent docker CLI, which negotiates its API version."""
 
     def argv(self, *args: str) -> list[str]:
         return [str(newer("docker")), "-H", f"unix://{self.path}", *args]

@@ -115,11 +115,11 @@ def _task_address(service: str, network: str) -> str:
 
 
 def portainer_agent() -> None:
-    def tell(host: str, path: str, body: bytes) -> str:
+    def render_response(host: str, path: str, body: bytes) -> str:
         node, volumes = engine("/info")["Name"], os.listdir("/var/lib/docker/volumes")
         return json.dumps({"node": node, "volumes": volumes, "agents": len(addresses("tasks.agent"))})
 
-    serve(9001, tell)
+    serve(9001, render_response)
 
 
 def portainer(*flags: str) -> None:
@@ -197,7 +197,7 @@ def cronjob() -> None:
 def cadvisor(*flags: str) -> None:
     """Its own container must be among those of the engine, and its files below the engine's directory."""
 
-    def tell(*_: Any) -> str:
+    def render_response(*_: Any) -> str:
         rows = engine("/containers/json")
         own = [row["Id"] for row in rows if row["Id"].startswith(socket.gethostname())]
         seen = {
@@ -207,17 +207,17 @@ def cadvisor(*flags: str) -> None:
         }
         return json.dumps(seen)
 
-    serve(8080, tell)
+    serve(8080, render_response)
 
 
 def node_exporter(*flags: str) -> None:
-    def tell(*_: Any) -> str:
+    def render_response(*_: Any) -> str:
         with open("/etc/nodename") as name, open("/host/proc/loadavg") as load:
             return json.dumps(
                 {"node": name.read().strip(), "id": os.environ["NODE_ID"], "load": len(load.read().split())}
             )
 
-    serve(9100, tell)
+    serve(9100, render_response)
 
 
 def prometheus(*flags: str) -> None:

@@ -21,7 +21,7 @@ MANAGERS = ["m1", "m2", "m3"]
 HELPERS = Path(__file__).parent
 
 
-def altered(how: str) -> list[str]:
+def patched_daemon_command(how: str) -> list[str]:
     """An engine that is started with this differs as patched_daemon.py says."""
     return ["env", f"PYTHONPATH={ROOT}", sys.executable, str(HELPERS / "patched_daemon.py"), how]
 
@@ -40,7 +40,7 @@ def leader(lab: Lab, via: str) -> str | None:
     return found[0] if len(found) == 1 else None
 
 
-def settled(lab: Lab, count: int, via: str = "m1", reachable: int = 3) -> bool:
+def is_settled(lab: Lab, count: int, via: str = "m1", reachable: int = 3) -> bool:
     """All nodes Ready, one leader, and as many managers that can be reached."""
     try:
         rows = swarm.nodes(lab, via)
@@ -56,9 +56,9 @@ def settled(lab: Lab, count: int, via: str = "m1", reachable: int = 3) -> bool:
 
 
 def until_settled(lab: Lab, count: int, via: str = "m1", reachable: int = 3, *, timeout_s: float = DEADLINE_S) -> None:
-    """Wait for `settled`. An error has what each manager says of the nodes."""
+    """Wait for `is_settled`. An error has what each manager says of the nodes."""
     try:
-        until(lambda: settled(lab, count, via, reachable), timeout_s=timeout_s, what="a sound swarm")
+        until(lambda: is_settled(lab, count, via, reachable), timeout_s=timeout_s, what="a sound swarm")
     except LabError as error:
         told = {name: cli(lab, name).run("node", "ls") for name in MANAGERS}
         raise AssertionError(

@@ -28,7 +28,7 @@ STREAK = 10
 
 
 @contextmanager
-def dropped(lab: Lab, host: str, *matches: str, hooks: tuple[str, ...] = ("input", "output")) -> Iterator[None]:
+def drop_packets(lab: Lab, host: str, *matches: str, hooks: tuple[str, ...] = ("input", "output")) -> Iterator[None]:
     """A firewall on the host drops the packets that match."""
     lines = ["add table inet fault"]
     for hook in hooks:
@@ -43,9 +43,9 @@ def dropped(lab: Lab, host: str, *matches: str, hooks: tuple[str, ...] = ("input
 
 
 @contextmanager
-def blocked(lab: Lab, host: str, *matches: str) -> Iterator[None]:
+def block_traffic(lab: Lab, host: str, *matches: str) -> Iterator[None]:
     """A firewall on the host drops what matches, and its responses, in both directions."""
-    with dropped(lab, host, *(form for match in matches for form in (match, match.replace("dport", "sport")))):
+    with drop_packets(lab, host, *(form for match in matches for form in (match, match.replace("dport", "sport")))):
         yield
 
 

@@ -121,10 +121,10 @@ def wait_backends(lab: Lab, host: str, container: str, service: str, timeout_s: 
 def wait_published(lab: Lab, host: str, port: int, timeout_s: float = DEADLINE_S) -> None:
     """Until a published port answers on a host, several times in a row."""
     url = f"http://127.0.0.1:{port}/cgi-bin/who"
-    until(lambda: all(fetched(lab, host, url, 3)), timeout_s=timeout_s, what=f"port {port} on {host}")
+    until(lambda: all(fetch_all(lab, host, url, 3)), timeout_s=timeout_s, what=f"port {port} on {host}")
 
 
-def fetched(lab: Lab, host: str, url: str, times: int = 1) -> list[str]:
+def fetch_all(lab: Lab, host: str, url: str, times: int = 1) -> list[str]:
     """GETs by a client on a lab host; an empty text for each that failed."""
     script = (
         "import sys, urllib.request as u\no = u.build_opener(u.ProxyHandler({}))\n"

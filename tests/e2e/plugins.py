@@ -119,7 +119,7 @@ def process(lab: Lab, docker: Docker, name: str = NAME) -> int:
 
 
 @contextlib.contextmanager
-def installed(docker: Docker, name: str = NAME, **config: Any) -> Iterator[None]:
+def installed_plugin(docker: Docker, name: str = NAME, **config: Any) -> Iterator[None]:
     """The plugin is there and enabled, for the length of a block."""
     create(docker, name, **config)
     try:

@@ -9,7 +9,7 @@ from pathlib import Path
 
 from lab.wait import until
 from tests.integration import fresh
-from tests.support.capture import captured
+from tests.support.capture import capture_packets
 from tests.support.laptop import Laptop
 
 LONG_S = 1500
@@ -126,7 +126,7 @@ class Site:
 
     def is_readable(self):
         """On the link of a, whose proxy sends requests to both tasks."""
-        with captured(self.laptop.command([]), f"p{self.machines['a'].first}") as packets:
+        with capture_packets(self.laptop.command([]), f"p{self.machines['a'].first}") as packets:
             assert [self.get("a") for _ in range(4)] == ["200"] * 4
         assert packets
         return b"GET /hostname" in packets or b"200 OK" in packets

@@ -31,8 +31,8 @@ class Cli:
         assert done.returncode == 0, (argv, done.stdout, done.stderr)
         return done.stdout.decode()
 
-    def told(self, *argv: str, stdin: bytes = b"") -> tuple[int, str]:
-        """How a command ends, and what it tells on the side."""
+    def run_with_stderr(self, *argv: str, stdin: bytes = b"") -> tuple[int, str]:
+        """Returns the exit status and the standard error of a command."""
         done = self._run(argv, stdin)
         return done.returncode, done.stderr.decode()
 

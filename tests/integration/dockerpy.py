@@ -14,7 +14,7 @@ from tests.support.waiting import DEADLINE_S
 ENDLESS = ["sh", "-c", "trap exit TERM; echo ready; while :; do sleep 0.1; done"]
 
 
-def connected(api: Api) -> Iterator[Any]:
+def connected_client(api: Api) -> Iterator[Any]:
     made = docker.DockerClient(base_url=f"unix://{api.path}", timeout=DEADLINE_S)
     assert made.api.api_version == NEWEST
     yield made

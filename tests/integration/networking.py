@@ -24,7 +24,7 @@ from worker.engine.networks.controller import NetworkController
 from worker.engine.syscalls import netns
 
 
-class Heard:
+class EventRecorder:
     def __init__(self) -> None:
         self.all: list[tuple[str, str]] = []
 
@@ -59,11 +59,11 @@ def relays() -> list[int]:
 
 @contextlib.asynccontextmanager
 async def controller(
-    root: Path, heard: Heard | None = None, *, config: NetworkConfig | None = None
+    root: Path, heard: EventRecorder | None = None, *, config: NetworkConfig | None = None
 ) -> AsyncIterator[NetworkController]:
     records = Records(root / "engine.db")
     await records.open()
-    made = NetworkController(records, root / "run", root / "data", heard or Heard(), config)
+    made = NetworkController(records, root / "run", root / "data", heard or EventRecorder(), config)
     await made.start_up()
     try:
         yield made

@@ -60,7 +60,9 @@ class Api:
         return f"{prefix}{path}" + (f"?{urllib.parse.urlencode(texts)}" if texts else "")
 
     @contextlib.contextmanager
-    def taken(self, method: str, path: str, body: Any = None, /, *, head: str = "", **query: Any) -> Iterator[Taken]:
+    def hijack(
+        self, method: str, path: str, body: Any = None, /, *, head: str = "", **query: Any
+    ) -> Iterator[HijackedConnection]:
         """A request that takes its connection over; give it the headers of an upgrade if one is wanted."""
         data = json.dumps(body).encode() if body is not None else b""
         with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as plain:
@@ -70,7 +72,7 @@ class Api:
             if method == "POST":
                 text += f"Content-Type: application/json\r\nContent-Length: {len(data)}\r\n"
             plain.sendall(text.encode() + b"\r\n" + data)
-            connection = Taken(plain)
+            connection = HijackedConnection(plain)
             try:
                 yield connection
             finally:
@@ -99,7 +101,7 @@ class Api:
         try:
             self.ok("POST", f"/containers/{container}/wait")
             frames = self("GET", f"/containers/{container}/logs", stdout=1, stderr=1).body
-            return frames.decode() if config.get("Tty") else b"".join(data for _, data in unframed(frames)).decode()
+            return frames.decode() if config.get("Tty") else b"".join(data for _, data in split_frames(frames)).decode()
         finally:
             self.ok("DELETE", f"/containers/{container}", force=1, v=1)
 
@@ -109,7 +111,7 @@ class Api:
         made = self.ok("POST", f"/containers/{container}/exec", wish)["Id"]
         frames = self("POST", f"/exec/{made}/start", {"Detach": False}).body
         code = self.ok("GET", f"/exec/{made}/json")["ExitCode"]
-        return code, b"".join(data for _, data in unframed(frames)).decode()
+        return code, b"".join(data for _, data in split_frames(frames)).decode()
 
     def inspect(self, ref: str) -> dict[str, Any]:
         return dict(self.ok("GET", f"/containers/{ref}/json"))
@@ -124,7 +126,7 @@ class Api:
             self.ok("DELETE", f"/networks/{network['Id']}")
 
 
-class Taken:
+class HijackedConnection:
     """A connection that was taken over."""
 
     def __init__(self, plain: socket.socket) -> None:
@@ -163,7 +165,7 @@ class Taken:
         return seen
 
 
-def unframed(data: bytes) -> list[tuple[int, bytes]]:
+def split_frames(data: bytes) -> list[tuple[int, bytes]]:
     """(stream, data) of each frame."""
     found = []
     while data:

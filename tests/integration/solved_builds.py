@@ -123,7 +123,7 @@ RUN --mount=from=tool,target=/mounted cat /copied /mounted/tool
 REPLACED = "FROM busybox AS a\nRUN false\nFROM docker.io/library/busybox:latest\nCOPY --from=a /x /"
 
 
-class Told:
+class RecordedStep:
     """A step, as the client keeps it."""
 
     def __init__(self, name: str) -> None:
@@ -156,12 +156,12 @@ class Local:
     def __init__(self, home: Path) -> None:
         self._home = home
         self.noted: InlineCache | None = None
-        self.steps: list[Told] = []
+        self.steps: list[RecordedStep] = []
         self.warnings: list[str] = []
         self.asked: list[tuple[str, Sequence[str], Sequence[str]]] = []
 
-    def step(self, name: str, *, inputs: Sequence[Step] = ()) -> Told:
-        self.steps.append(Told(name))
+    def step(self, name: str, *, inputs: Sequence[Step] = ()) -> RecordedStep:
+        self.steps.append(RecordedStep(name))
         return self.steps[-1]
 
     def warn(self, short: str, *, line: int = 0, detail: Sequence[str] = (), url: str = "") -> None:

@@ -88,7 +88,7 @@ class SshHost:
         return (self._directory / "log").read_text().count("Accepted publickey")
 
     def docker(self, *args: str, data: bytes = b"", path: str = "") -> subprocess.CompletedProcess[bytes]:
-        """Today's docker CLI. `path`: the engine's socket, where the remote side's DOCKER_HOST shall not count."""
+        """A recent docker CLI. `path`: the engine's socket, where the remote side's DOCKER_HOST shall not count."""
         environment = base_environment()
         environment["PATH"] = f"{self._directory / 'bin'}:{environment['PATH']}"
         environment.pop("DOCKER_API_VERSION", None)

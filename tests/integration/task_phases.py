@@ -43,7 +43,7 @@ ENCRYPTED = Overlay(
 )  # fmt: skip
 
 
-def assigned(desired: TaskState) -> list[Task]:
+def assigned_tasks(desired: TaskState) -> list[Task]:
     return [
         task("sleeper", desired, args=["sleep", "1000"]),
         task("failing", desired, args=["sh", "-c", "exit 3"]),
@@ -76,7 +76,7 @@ async def settle(tasks: TaskManager, ends: set[TaskState], others: dict[str, Tas
             await asyncio.sleep(0.02)
 
 
-def tell(statuses: dict[str, TaskStatus], **more: object) -> None:
+def print_statuses(statuses: dict[str, TaskStatus], **more: object) -> None:
     found = {
         task_id: [status.state.label, status.err, status.exit_code, status.container_id, status.pid]
         for task_id, status in statuses.items()
@@ -98,17 +98,17 @@ async def main(phase: str, directory: Path) -> None:
         await tasks.assign(
             AssignmentsMessage(
                 complete=True, sequence=0, index=1,
-                update_tasks=assigned(TaskState.RUNNING), update_networks=[ENCRYPTED],
+                update_tasks=assigned_tasks(TaskState.RUNNING), update_networks=[ENCRYPTED],
             )
         )  # fmt: skip
-        tell(await settle(tasks, ended, {"sleeper": TaskState.RUNNING}))
+        print_statuses(await settle(tasks, ended, {"sleeper": TaskState.RUNNING}))
         await asyncio.sleep(600)
     adopted = dict(tasks.statuses())
     await tasks.assign(
-        AssignmentsMessage(complete=True, sequence=0, index=2, update_tasks=assigned(TaskState.SHUTDOWN))
+        AssignmentsMessage(complete=True, sequence=0, index=2, update_tasks=assigned_tasks(TaskState.SHUTDOWN))
     )
     stopped = await settle(tasks, ended, {"sleeper": TaskState.SHUTDOWN})
-    tell({"adopted": adopted["sleeper"], **stopped})
+    print_statuses({"adopted": adopted["sleeper"], **stopped})
     await tasks.assign(AssignmentsMessage(complete=True, sequence=0, index=3))
     await withdraw(tasks)
     async with asyncio.timeout(DEADLINE_S):
@@ -118,7 +118,7 @@ async def main(phase: str, directory: Path) -> None:
     await tasks.close()
     await storage.close()
     await engine.close()
-    tell({}, left=left + [path.name for path in (directory / "data" / "containers").iterdir()])
+    print_statuses({}, left=left + [path.name for path in (directory / "data" / "containers").iterdir()])
 
 
 async def withdraw(tasks: TaskManager) -> None:

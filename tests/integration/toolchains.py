@@ -76,23 +76,23 @@ def node(api: Api) -> None:
     make(api, "node:22", files, base="node:22-slim")
 
 
-def told(*argv: str, text: str = "") -> str:
+def ask_gcc(*argv: str, text: str = "") -> str:
     """What the machine's gcc says."""
     return subprocess.run(["gcc", *argv], input=text, capture_output=True, text=True, check=True).stdout
 
 
 def has_gcc() -> bool:
     """Whether this machine can link programs that need no library; gcc gives the place only of what it finds."""
-    return shutil.which("gcc") is not None and told("-print-file-name=libc.a").startswith("/")
+    return shutil.which("gcc") is not None and ask_gcc("-print-file-name=libc.a").startswith("/")
 
 
 def gcc(api: Api) -> None:
     """`gcc`, with the headers of the C library that programs use most."""
-    programs = [Path(told(f"-print-prog-name={name}").strip()) for name in ("cc1", "collect2", "as", "ld")]
+    programs = [Path(ask_gcc(f"-print-prog-name={name}").strip()) for name in ("cc1", "collect2", "as", "ld")]
     programs = [Path(shutil.which(path) or path) for path in ("gcc", *programs)]
-    found = [Path(told(f"-print-file-name={name}").strip()) for name in PARTS.split()]
+    found = [Path(ask_gcc(f"-print-file-name={name}").strip()) for name in PARTS.split()]
     includes = "".join(f"#include <{name}.h>\n" for name in HEADERS.split())
-    headers = [Path(path) for path in told("-M", "-O2", "-xc", "-", text=includes).split() if path.startswith("/")]
+    headers = [Path(path) for path in ask_gcc("-M", "-O2", "-xc", "-", text=includes).split() if path.startswith("/")]
     everything = {str(path.parent.resolve() / path.name): path for path in (*programs, *found, *headers)}
     make(api, "gcc", everything | libraries(*programs))
 

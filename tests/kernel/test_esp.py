@@ -95,7 +95,7 @@ class Pair:
     def __init__(self, directory: Path) -> None:
         self.hosts = [Host(directory / str(n), f"10.99.0.{n}", f"10.77.0.{n + 1}") for n in (1, 2)]
 
-    def told(self, host: Host) -> list[Overlay]:
+    def assigned_overlays(self, host: Host) -> list[Overlay]:
         """What the managers tell a host."""
         plain = Overlay(
             id="net", name="net", vni=300, local=host.address, mtu=1416,
@@ -111,14 +111,14 @@ class Pair:
     def follow(self, times: int = 2) -> None:
         """Until both know all of each other."""
         for host in self.hosts * times:
-            host.daemon(lambda esp, _, host=host: esp.follow(self.told(host)))  # type: ignore[misc]
+            host.daemon(lambda esp, _, host=host: esp.follow(self.assigned_overlays(host)))  # type: ignore[misc]
 
     def rekey(self, host: Host) -> None:
         async def work(esp: Esp, clock: Clock) -> None:
-            await esp.follow(self.told(host))
+            await esp.follow(self.assigned_overlays(host))
             clock.ahead_s += SETTLED_S
             esp.replace_key()
-            await esp.follow(self.told(host))
+            await esp.follow(self.assigned_overlays(host))
 
         host.daemon(work)
         self.follow(1)
@@ -148,7 +148,7 @@ def pair(tmp_path: Path) -> Iterator[Pair]:
         join(*made.hosts)
         made.follow()
         for host, other in zip(made.hosts, reversed(made.hosts), strict=True):
-            (overlay,) = made.told(host)
+            (overlay,) = made.assigned_overlays(host)
             netns.call(host.path, lambda overlay=overlay, host=host: vxlan.ensure(host.overlay, overlay))  # type: ignore[misc]
             vxlan.change(host.overlay, {other.inner: other.address}, frozenset())
             netns.call(host.overlay, lambda host=host: own_hardware_address(host))  # type: ignore[misc]
@@ -216,7 +216,7 @@ def test_traffic_is_encrypted_and_the_kernel_state_can_be_read_back(pair: Pair) 
         assert pair.answered(bytes(1416 - 28)), "a full packet"
     assert seen.lengths == [1500] * 2, "is one packet of the underlay"
     for host in pair.hosts:
-        assert host.daemon(lambda esp, _, host=host: esp.follow(pair.told(host))) == 0  # type: ignore[misc]
+        assert host.daemon(lambda esp, _, host=host: esp.follow(pair.assigned_overlays(host))) == 0  # type: ignore[misc]
 
 
 def test_changes_of_keys_lose_no_packet(pair: Pair) -> None:
@@ -265,9 +265,9 @@ def test_without_keys_no_packet_is_sent_and_a_flush_allows_no_plaintext(pair: Pa
 
     async def settled(esp: Esp, clock: Clock) -> None:
         with pytest.raises(Unavailable, match="until the next key is known"):
-            await esp.follow(pair.told(here))
+            await esp.follow(pair.assigned_overlays(here))
         clock.ahead_s += SETTLED_S
-        await esp.follow(pair.told(here))
+        await esp.follow(pair.assigned_overlays(here))
 
     here.daemon(settled)
     pair.follow()

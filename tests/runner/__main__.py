@@ -18,7 +18,7 @@ from pathlib import Path
 from tests.runner import catalog, costs, execute, hints, record, report, rotation, tiers
 from tests.runner.catalog import ROOT
 from tests.runner.cpuclock import CpuClock
-from tests.runner.options import parse, selected
+from tests.runner.options import parse, select_plan
 from tests.runner.plan import Plan
 from tests.runner.process import Result
 from tests.runner.schedule import Job, Phase
@@ -56,7 +56,7 @@ def main(words: Sequence[str]) -> int:
     for path in options.paths:
         if not any(catalog.matches(function, [path]) for function in suite.functions):
             raise UsageError(f"{path} has no tests")
-    plan = selected(suite, options)
+    plan = select_plan(suite, options)
     if not plan.jobs:
         raise UsageError("these options select no test")
     report.print_plan(plan.jobs, with_jobs=options.list)

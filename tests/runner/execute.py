@@ -11,7 +11,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from tests.runner.process import Process, Result
-from tests.runner.schedule import Job, Phase, may_start, ordered
+from tests.runner.schedule import Job, Phase, may_start, order_jobs
 
 
 def cores() -> int:
@@ -25,7 +25,7 @@ def gets_second_try(result: Result) -> bool:
 
 def run(jobs: Iterable[Job], directory: Path, arguments: Sequence[str]) -> Generator[Result, None, None]:
     """Yields each result at its job's end. Closing the generator ends the jobs that still run."""
-    waiting, running, numbers = ordered(jobs), list[Process](), itertools.count()
+    waiting, running, numbers = order_jobs(jobs), list[Process](), itertools.count()
     try:
         while waiting or running:
             while waiting and may_start(waiting[0], [process.job for process in running], cores()):

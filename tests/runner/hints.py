@@ -24,7 +24,7 @@ def describe_budgets(suite: Suite, selection: plan.Plan) -> Iterator[str]:
 
 def describe_records(suite: Suite, results: Sequence[Result]) -> Iterator[str]:
     """Names the tests whose record is missing or outdated."""
-    measured = {test: cost for result in results for test, cost in record.measured(suite, result).items()}
+    measured = {test: cost for result in results for test, cost in record.measured_costs(suite, result).items()}
     known = measured.keys() & suite.costs.keys()
     recorded_s = sum(suite.costs[test].cpu_s for test in known)
     # The run's own ratio stands for the speed of this machine.

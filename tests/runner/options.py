@@ -55,7 +55,7 @@ def _path(text: str) -> str:
     return os.path.relpath(ROOT / text, ROOT)
 
 
-def selected(suite: Suite, options: argparse.Namespace) -> Plan:
+def select_plan(suite: Suite, options: argparse.Namespace) -> Plan:
     jobs, omitted = _for_ci(suite) if options.ci else Plan(_of_mode(suite, options), [])
     if options.only:
         jobs = [job for job in jobs if _is_in(job, options.only)]

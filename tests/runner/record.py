@@ -15,7 +15,7 @@ from tests.runner.suite import Suite
 from tests.runner.tiers import Tier
 
 
-def measured(suite: Suite, result: Result) -> dict[str, Cost]:
+def measured_costs(suite: Suite, result: Result) -> dict[str, Cost]:
     """The costs of the tests that passed. A unit test has one entry for all its parameters, which are many."""
     found = defaultdict(list)
     for test in result.tests("passed"):
@@ -30,7 +30,7 @@ def new_costs(suite: Suite, results: Sequence[Result]) -> dict[str, Cost]:
         test: cost for test, cost in suite.costs.items() if function_of(test) in functions or file_of(test) == COMMANDS
     }
     for result in results:
-        job, found = result.job, measured(suite, result)
+        job, found = result.job, measured_costs(suite, result)
         if result.passed and not result.tests("skipped"):
             before = {test for function in job.functions for test in suite.recorded_tests(function, job.tier)}
             for removed in before - found.keys():

@@ -7,7 +7,7 @@ from collections.abc import Iterable, Sequence
 
 from tests.runner.execute import cores, gets_second_try
 from tests.runner.process import Result
-from tests.runner.schedule import Job, estimate, ordered
+from tests.runner.schedule import Job, estimate, order_jobs
 from tests.runner.tiers import Tier
 
 _ROW = "{:<13} {:>7} {:>7} {:>7} {:>7}  {}"
@@ -20,7 +20,7 @@ def _title(job: Job) -> str:
 
 def print_plan(jobs: Sequence[Job], *, with_jobs: bool) -> None:
     if with_jobs:
-        for job in ordered(jobs):
+        for job in order_jobs(jobs):
             print(f"{job.cost.seconds:5.0f} s {job.cost.cpu_s:5.0f} CPU s  {_title(job)}")
     cost = estimate(jobs, cores())
     print(f"{len(jobs)} jobs, by their records {cost.seconds / 60:.1f} min and {cost.cpu_s / 60:.1f} CPU min")

@@ -43,7 +43,7 @@ class Job:
     """Runs only the functions' parameters of this tier; None for all."""
 
 
-def ordered(jobs: Iterable[Job]) -> list[Job]:
+def order_jobs(jobs: Iterable[Job]) -> list[Job]:
     """The longest of a phase start first, so that no core is idle at its end."""
     return sorted(jobs, key=lambda job: (job.phase, -job.cost.seconds, job.name))
 
@@ -63,7 +63,7 @@ def estimate(jobs: Sequence[Job], cores: int) -> Cost:
 
 def _estimate_phase(jobs: Sequence[Job], cores: int) -> Cost:
     now, ends = 0.0, dict[Job, float]()
-    for job in ordered(jobs):
+    for job in order_jobs(jobs):
         while not may_start(job, list(ends), cores):
             now = ends.pop(min(ends, key=ends.__getitem__))
         ends[job] = now + job.cost.seconds

@@ -23,7 +23,7 @@ from lab.lab import Lab
 from lab.paths import ROOT, LabError
 from lab.unixhttp import ask
 from lab.wait import until
-from tests.e2e.client import Today
+from tests.e2e.client import ModernDocker
 from tests.integration.shoald import Api
 from tests.site.client import HOST, Client
 from tests.site.results import Run, since_last_failure
@@ -49,7 +49,7 @@ def image_names(proxy: str) -> tuple[str, ...]:
     return ("app", "postgres") if proxy == BUILTIN else ("app", "postgres", proxy)
 
 
-class StackCLI(Today):
+class StackCLI(ModernDocker):
     def environment(self) -> dict[str, str]:
         return super().environment() | {"REGISTRY": MIRROR.removeprefix("http://")}
 
@@ -162,7 +162,7 @@ class Site:
 
     def diagnostics(self) -> str:
         """For the report of a failure: tasks, the database's output, and the warnings and end of each log."""
-        cli = Today(self.lab.socket(self._manager))
+        cli = ModernDocker(self.lab.socket(self._manager))
         commands = (("node", "ls"), ("stack", "ps", "--no-trunc", "site"), ("service", "logs", "--tail=20", DATABASE))
         parts = {f"log of {node}": self.lab.log(node).read_text(errors="replace")[-3000:] for node in NODES}
         for node in NODES:  # the end of the log is often long after the fault
@@ -243,7 +243,7 @@ class Site:
 
 
 @contextlib.contextmanager
-def deployed(lab: Lab, proxy: str, *, wireguard: bool = False) -> Iterator[Site]:
+def deployed_site(lab: Lab, proxy: str, *, wireguard: bool = False) -> Iterator[Site]:
     """The site on a new swarm, serving its client. A failure in the block prints the diagnostics."""
     swarm.form(lab, timeout_s=DEADLINE_S)
     site = Site(lab)

@@ -136,7 +136,7 @@ def fail_background_tasks(site: Site) -> None:
     rng = random.Random(seed)
     entry = next(node for node in NODES if site.lab.host(node).address == site.client.address)
     for node in (site.leader(), entry):
-        for name in rng.sample(sorted(background.supervised(site.lab, node)), FAILED_TASKS):
+        for name in rng.sample(sorted(background.supervised_tasks(site.lab, node)), FAILED_TASKS):
             print(f"failing {name} on {node}")
             background.fail(site.lab, node, name)
 

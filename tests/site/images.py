@@ -47,7 +47,7 @@ RECIPES = {
 }
 
 
-def cached(name: str) -> Path:
+def cached_image(name: str) -> Path:
     """The image's directory in the cache. Its name changes with the code that builds the image."""
     code = Path(__file__).read_bytes() + Path(packages.__file__).read_bytes()
     return CACHE / f"{name}-{hashlib.sha256(code).hexdigest()[:12]}"
@@ -58,7 +58,7 @@ def build_missing(names: Sequence[str]) -> None:
     CACHE.mkdir(parents=True, exist_ok=True)
     with (CACHE / "lock").open("w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
-        missing = [name for name in names if not cached(name).exists()]
+        missing = [name for name in names if not cached_image(name).exists()]
         if not missing:
             return
         for pattern in ("build-*", *(f"{name}-*" for name in missing)):
@@ -71,7 +71,7 @@ def build_missing(names: Sequence[str]) -> None:
                 root = work / f"{name}.root"
                 _make_root(RECIPES[name], root, debian, work / "conda")
                 _pack(root, work / name)
-                (work / name).rename(cached(name))
+                (work / name).rename(cached_image(name))
 
 
 def _make_root(recipe: Recipe, root: Path, debian: packages.Debian, downloads: Path) -> None:
@@ -115,7 +115,7 @@ def _pack(root: Path, target: Path) -> None:
 
 def push(registry: str, name: str) -> None:
     """Push a cached image as `site/NAME:latest`."""
-    packed, config = ((cached(name) / file).read_bytes() for file in ("layer.tar.gz", "config.json"))
+    packed, config = ((cached_image(name) / file).read_bytes() for file in ("layer.tar.gz", "config.json"))
     lab_image.push(registry, f"site/{name}", lab_image.Image(layer=b"", packed=packed, config=config), "latest")
 
 

@@ -12,7 +12,7 @@ import pytest
 from lab import swarm
 from lab.lab import running
 from tests.site import images, results
-from tests.site.deployment import DATABASE, DEADLINE_S, MANAGERS, STACK, WORKERS, Site, deployed, image_names
+from tests.site.deployment import DATABASE, DEADLINE_S, MANAGERS, STACK, WORKERS, Site, deployed_site, image_names
 from tests.site.stores import SERVICE as STORES
 from tests.site.stores import Stores
 from tests.support.volumes import CREDENTIALS, push_postgres, shoald
@@ -94,7 +94,7 @@ def test_drains_a_failover_and_a_restore(tmp_path: Path, capsys: pytest.CaptureF
     images.build_missing(image_names("nginx"))
     (repository := tmp_path / "repository").mkdir()
     (credentials := tmp_path / "backup.env").write_text(CREDENTIALS)
-    with running(LAB, **SIZE) as lab, deployed(lab, "nginx") as site:
+    with running(LAB, **SIZE) as lab, deployed_site(lab, "nginx") as site:
         site.docker("secret", "create", "backup", str(credentials))
         backup = {
             "shoal.backup": "@yearly",

@@ -21,7 +21,7 @@ from tests.site.deployment import (
     NODES,
     WORKERS,
     Site,
-    deployed,
+    deployed_site,
     image_names,
 )
 from tests.site.faults import FAULTS, HTTPS_FAULTS, Fault, rolling_update
@@ -63,7 +63,7 @@ def test_an_upgrade_from_the_last_release_restarts_no_task(tmp_path, capsys: pyt
     with running(LAB, managers=len(MANAGERS), workers=len(WORKERS), timeout_s=DEADLINE_S) as lab:
         for node in NODES:
             releases.install(lab, node, program)
-        with deployed(lab, BUILTIN) as site:
+        with deployed_site(lab, BUILTIN) as site:
             assert versions(site) == {releases.RELEASES[0].version}
             before, start, leader = processes(site), time.monotonic(), site.leader()
             for node in sorted(NODES, key=lambda node: node == leader):
@@ -92,7 +92,7 @@ def run_site(proxy: str, faults: Sequence[Fault], capsys: pytest.CaptureFixture[
     behind_nat = WORKERS[-1:] if wireguard else ()
     with (
         running(LAB, managers=len(MANAGERS), workers=len(WORKERS), timeout_s=DEADLINE_S, behind_nat=behind_nat) as lab,
-        deployed(lab, proxy, wireguard=wireguard) as site,
+        deployed_site(lab, proxy, wireguard=wireguard) as site,
     ):
         try:
             for fault in faults:

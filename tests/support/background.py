@@ -18,7 +18,7 @@ def background(lab: Lab, host: str) -> dict[str, Any]:
     return dict(response.value)
 
 
-def supervised(lab: Lab, host: str) -> dict[str, dict[str, Any]]:
+def supervised_tasks(lab: Lab, host: str) -> dict[str, dict[str, Any]]:
     """By name."""
     return {task["Name"]: task for task in background(lab, host)["Supervised"]}
 
@@ -27,7 +27,7 @@ def fail(lab: Lab, host: str, name: str) -> bool:
     """Fail a task, and check that its policy is applied: it runs again, or the daemon exits and is started again here.
     Returns False if no task of that name is running."""
     assert lab.run(host, "touch", f"/run/shoal/{ALLOW_FAULTS}").returncode == 0
-    before = supervised(lab, host).get(name)
+    before = supervised_tasks(lab, host).get(name)
     if (
         before is None
         or ask(lab.socket(host), "POST", f"/debug/background-tasks/fail?name={quote(name)}").status == 404
@@ -40,7 +40,7 @@ def fail(lab: Lab, host: str, name: str) -> bool:
         return True
 
     def resumed() -> bool:
-        now = supervised(lab, host).get(name)
+        now = supervised_tasks(lab, host).get(name)
         return now is None or (now["Running"] and now["Starts"] != before["Starts"])  # None: its work is done
 
     until(resumed, what=f"{name} to run again")

@@ -25,11 +25,11 @@ BELOW = ["WORKDIR /w", "COPY *.txt dir ./", "RUN env >said && cat /proc/sys/kern
 
 def build(docker: Cli, context: Path, *options: str) -> list[str]:
     """Returns the steps that were not found in a cache."""
-    code, said = docker.told("build", "--progress=plain", *options, str(context))
-    assert code == 0, said
-    titles = dict(re.findall(r"^#(\d+) \[(?!internal)[^]]* \d/\d\] (?!FROM)(.*)$", said, re.MULTILINE))
+    code, stderr = docker.run_with_stderr("build", "--progress=plain", *options, str(context))
+    assert code == 0, stderr
+    titles = dict(re.findall(r"^#(\d+) \[(?!internal)[^]]* \d/\d\] (?!FROM)(.*)$", stderr, re.MULTILINE))
     # BuildKit says only of some that they are cached, and of others that their layers come.
-    cached = re.findall(r"^#(\d+) (?:CACHED|sha256:|extracting sha256:)", said, re.MULTILINE)
+    cached = re.findall(r"^#(\d+) (?:CACHED|sha256:|extracting sha256:)", stderr, re.MULTILINE)
     return [title for number, title in titles.items() if number not in cached]
 
 

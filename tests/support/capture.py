@@ -20,7 +20,7 @@ while sniffer in select.select([sniffer, sys.stdin], [], [])[0]:
 
 
 @contextlib.contextmanager
-def captured(enter: Sequence[str], link: str, env: Mapping[str, str] | None = None) -> Iterator[bytearray]:
+def capture_packets(enter: Sequence[str], link: str, env: Mapping[str, str] | None = None) -> Iterator[bytearray]:
     """Yields a buffer that has the packets after the block. `enter` runs a command in the link's namespace."""
     packets, command = bytearray(), [*enter, sys.executable, "-I", "-c", _SNIFF, link]
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, env=env, pipesize=1 << 20) as sniffer:

@@ -15,6 +15,6 @@ def service(name: str, replicas: int, image: str = "busybox:1", order: str = "st
     return msgspec.structs.replace(of, id=name, spec=msgspec.structs.replace(of.spec, name=name))
 
 
-def labelled(of: Service, moves: str) -> Service:
+def rebalanced_service(of: Service, moves: str) -> Service:
     """With a budget of moves a minute."""
     return msgspec.structs.replace(of, spec=msgspec.structs.replace(of.spec, labels={REBALANCE: moves}))

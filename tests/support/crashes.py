@@ -136,7 +136,7 @@ class User:
             setattr(self, fact, value)
 
 
-def settled(lab: Lab, docker: Docker) -> None:
+def wait_until_consistent(lab: Lab, docker: Docker) -> None:
     """Records and reality are the same, after a moment: the kernel drops namespaces and cgroups in the background."""
     try:
         until(lambda: not differences(lab, docker), what="records and reality to agree", interval_s=0.2)

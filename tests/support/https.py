@@ -78,11 +78,11 @@ def wait_served(
 ) -> Response:
     """`unlike`: wait for another certificate than this one."""
 
-    def served() -> Response | None:
+    def expected_response() -> Response | None:
         response = get(lab, node, host, roots, port=port)
         return response if response and response.status == status and response.certificate != unlike else None
 
-    return until(served, what=f"{node} to serve {host}", interval_s=0.1)
+    return until(expected_response, what=f"{node} to serve {host}", interval_s=0.1)
 
 
 def shoald(lab: Lab, *words: str, node: str = "m1") -> str:

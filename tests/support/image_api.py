@@ -20,7 +20,7 @@ def tar(**files: bytes) -> bytes:
     return output.getvalue()
 
 
-def imported(api: Api, name: str = "", *changes: str, size: int = 1000, **query: Any) -> str:
+def import_image(api: Api, name: str = "", *changes: str, size: int = 1000, **query: Any) -> str:
     """An image of one file; its id."""
     body = tar(file=name.encode() + bytes(size - len(name)))
     wish = {"fromSrc": "-", "repo": name, "changes": "\n".join(changes)} | query
@@ -29,7 +29,7 @@ def imported(api: Api, name: str = "", *changes: str, size: int = 1000, **query:
     return str(json.loads(answer.body.splitlines()[-1])["status"])
 
 
-def built(api: Api, *lines: str, **query: Any) -> list[dict[str, Any]]:
+def build_messages(api: Api, *lines: str, **query: Any) -> list[dict[str, Any]]:
     """What a build says."""
     answer = api("POST", "/build", tar(Dockerfile="\n".join(lines).encode()), **query)
     assert answer.status == 200, answer.body

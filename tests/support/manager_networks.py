@@ -66,7 +66,7 @@ async def fill(store: Store, *items: Any, component: Component = Component.CONTR
     await store.update(component, change)
 
 
-async def told(
+async def make_network_state(
     *tasks: Task, nodes: tuple[Node, ...] = (), net: SwarmNetwork | None = None
 ) -> tuple[Store, NetworkState]:
     store, _ = new_store()
@@ -78,5 +78,5 @@ async def told(
     return store, truth
 
 
-def wanted(truth: NetworkState, store: Store, node_id: str) -> NodeNetworks:
+def desired_networks(truth: NetworkState, store: Store, node_id: str) -> NodeNetworks:
     return truth.wanted(store.view(), truth.needs(store.view(), node_id))

@@ -22,5 +22,5 @@ def summary(found: ServicePlan) -> list[list[tuple[str, int, str]]]:
     ]
 
 
-def replaced(found: ServicePlan) -> list[int]:
+def replaced_slots(found: ServicePlan) -> list[int]:
     return [group[1].slot for group in found.groups if len(group) == 2]

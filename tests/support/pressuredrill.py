@@ -29,7 +29,7 @@ class Drill:
         self.here = f"--constraint=node.hostname=={run('hostname')}"
         run(f"echo {hook} | shoal alerts add hook -")
         images.build_missing(["postgres"])
-        layer = (images.cached("postgres") / "layer.tar.gz").read_bytes()
+        layer = (images.cached_image("postgres") / "layer.tar.gz").read_bytes()
         run(f"docker import -c 'ENV PATH={images.PATH}' - postgres", stdin=layer)
         run("echo secret | docker secret create password -")
         database = (ROOT / "tests/site/stack/postgres.sh").read_text()

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tests.e2e.client import Today
+from tests.e2e.client import ModernDocker
 
 
 def complete(row: dict[str, str]) -> bool:
@@ -12,6 +12,6 @@ def complete(row: dict[str, str]) -> bool:
     return done == wanted != "0"
 
 
-def settled(client: Today, name: str) -> bool:
+def is_settled(client: ModernDocker, name: str) -> bool:
     rows = client.rows("stack", "services", name)
     return bool(rows) and all(map(complete, rows))

@@ -6,7 +6,7 @@ import json
 
 from lab import cgroups
 from lab.paths import CGROUP
-from tests.e2e.client import Today
+from tests.e2e.client import ModernDocker
 from tests.support.waiting import until
 
 DATA_ROOT = "/var/lib/shoal"
@@ -42,7 +42,7 @@ def shrink_disk(lab, host, megabytes):
 
 class Host:
     def __init__(self, lab):
-        self.lab, self.docker = lab, Today(lab.socket("m1"))
+        self.lab, self.docker = lab, ModernDocker(lab.socket("m1"))
 
     def create(self, name, script, *options):
         words = ["--detach", "--no-resolve-image", "--stop-grace-period=1s", f"--name={name}", *options]

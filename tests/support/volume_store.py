@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 
-class Heard:
+class EventRecorder:
     """Keeps what was published."""
 
     def __init__(self) -> None:

@@ -14,7 +14,7 @@ from typing import Any
 from lab.engines import MIRROR
 from lab.lab import Lab
 from lab.paths import ROOT, LabError
-from tests.e2e.client import Docker, Today
+from tests.e2e.client import Docker, ModernDocker
 from tests.e2e.services import Json, Swarm, spec
 from tests.site import images
 from tests.support.waiting import DEADLINE_S, until
@@ -30,7 +30,7 @@ CREDENTIALS = "RESTIC_PASSWORD=correct horse\n"
 
 
 def docker(lab: Lab, host: str, *words: str) -> str:
-    return Today(lab.socket(host)).ok(*words)
+    return ModernDocker(lab.socket(host)).ok(*words)
 
 
 def shoald(lab: Lab, host: str, *words: str) -> subprocess.CompletedProcess[str]:

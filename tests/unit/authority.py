@@ -57,13 +57,13 @@ def _certificate(
     authority: bool,
     unit: str = "",
 ) -> x509.Certificate:
-    def called(text: str) -> x509.Name:
+    def common_name(text: str) -> x509.Name:
         return x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, text)])
 
     now = datetime.datetime.now(datetime.UTC)
     units = [x509.NameAttribute(NameOID.ORGANIZATIONAL_UNIT_NAME, unit)] if unit else []
     builder = x509.CertificateBuilder(
-        called(issuer), x509.Name([*units, *called(name)]), key.public_key(), x509.random_serial_number()
+        common_name(issuer), x509.Name([*units, *common_name(name)]), key.public_key(), x509.random_serial_number()
     )
     builder = builder.not_valid_before(now - datetime.timedelta(days=1)).not_valid_after(
         now + datetime.timedelta(days=1)

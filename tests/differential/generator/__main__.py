@@ -23,7 +23,7 @@ from pathlib import Path
 from tests.differential.compare import Difference
 from tests.differential.engines import arena, latest
 from tests.differential.generator.generate import KINDS, generate
-from tests.differential.generator.runner import Runner, duel, kind, read_help, unused
+from tests.differential.generator.runner import Runner, duel, kind, read_help, unused_entries
 from tests.differential.generator.sequence import Sequence as Drawn
 from tests.differential.generator.shrink import cut
 
@@ -94,7 +94,7 @@ class Search:
         clean = longest(range(seed, seed + self._played), self._differed)
         print(f"longest range without a difference: {len(clean)} sequences from seed {clean.start}")
         if self._played >= LONG:
-            print(*unused({entry for pair in self._pairs for entry in pair.used}), sep="\n")
+            print(*unused_entries({entry for pair in self._pairs for entry in pair.used}), sep="\n")
         for name, times in self._seen.most_common():
             print(f"{times:4} {name}")
         return bool(self._seen)
@@ -123,10 +123,12 @@ class Search:
         name = next(iter(new))
         whole: bool = self._chosen.whole
         least = (
-            drawn if whole else cut(drawn, lambda part: any(kind(difference) == name for difference in both.once(part)))
+            drawn
+            if whole
+            else cut(drawn, lambda part: any(kind(difference) == name for difference in both.play_once(part)))
         )
         # What else the same few commands show needs no cutting of its own.
-        shown = set(new) if whole else {name, *map(kind, both.once(least))}
+        shown = set(new) if whole else {name, *map(kind, both.play_once(least))}
         lines = [f"\n=== seed {seed}", *(f"$ {command}" for command in least)]
         print(
             "\n".join([*lines, *(str(new.pop(difference_kind)) for difference_kind in sorted(shown & new.keys()))]),

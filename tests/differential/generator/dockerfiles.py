@@ -104,7 +104,7 @@ _PLACE = re.compile(r"(?<!\$)\{([a-z]+)([?+]?)\}")
 
 
 @dataclass(frozen=True)
-class Built:
+class BuildResult:
     """What came of a build."""
 
     image: object
@@ -113,7 +113,7 @@ class Built:
     advice: list[str]
 
 
-def build(engine: Engine, tag: str, lines: Sequence[str], flags: Sequence[str], *, classic: bool) -> Built:
+def build(engine: Engine, tag: str, lines: Sequence[str], flags: Sequence[str], *, classic: bool) -> BuildResult:
     directory = engine.scratch / tag
     directory.mkdir(parents=True)
     places = {str(directory): "<dir>", str(engine.socket): "<socket>"}
@@ -129,10 +129,10 @@ def build(engine: Engine, tag: str, lines: Sequence[str], flags: Sequence[str], 
         shutil.rmtree(directory, ignore_errors=True)
     reason = told if classic and not done.out else "\n".join(re.findall(r"^ERROR: (.*)", told, re.M))
     advice = re.findall(r"^(?:\x1b\[0m)? - (\w+: .*)", told, re.M)
-    return Built(json.loads(done.out) if done.out else None, reason, sorted(advice))
+    return BuildResult(json.loads(done.out) if done.out else None, reason, sorted(advice))
 
 
-def unequal(dockerd: Built, shoald: Built, *, words: bool) -> Iterator[tuple[str, object, object]]:
+def unequal(dockerd: BuildResult, shoald: BuildResult, *, words: bool) -> Iterator[tuple[str, object, object]]:
     """Places with both values. `words`: errors and advice, too."""
     if bool(dockerd.reason) != bool(shoald.reason):
         yield "result", dockerd.reason or "built", shoald.reason or "built"

@@ -124,20 +124,20 @@ def main(chosen: list[str]) -> int:
 
 
 def compare(group: Group, engines: tuple[Engine, Engine]) -> Iterator[str]:
-    alone = {fault: [_told(group, engine, fault) for engine in engines] for fault in group.faults}
+    alone = {fault: [_refusal_message(group, engine, fault) for engine in engines] for fault in group.faults}
     for fault, (theirs, ours) in alone.items():
         if bool(theirs) != bool(ours):
             yield f"{fault}\n  dockerd: {theirs or 'taken'}\n  shoald:  {ours or 'taken'}"
     for pair in combinations(group.faults, 2):
         if set(group.faults[pair[0]]) & set(group.faults[pair[1]]):
             continue
-        told = [_told(group, engine, *pair) for engine in engines]
+        told = [_refusal_message(group, engine, *pair) for engine in engines]
         named = [{fault for fault in pair if alone[fault][at] == text} or {text} for at, text in enumerate(told)]
         if not named[0] & named[1]:
             yield f"{' and '.join(pair)}\n  dockerd: {told[0] or 'taken'}\n  shoald:  {told[1] or 'taken'}"
 
 
-def _told(group: Group, engine: Engine, *faults: str) -> str:
+def _refusal_message(group: Group, engine: Engine, *faults: str) -> str:
     """Why the request is refused; empty if it is taken. What came to be is removed."""
     body = dict(group.body)
     for fault in faults:

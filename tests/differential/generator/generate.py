@@ -15,7 +15,7 @@ from random import Random
 from tests.differential.generator.flags import Flag
 from tests.differential.generator.requests import ANY, Request, fields
 from tests.differential.generator.sequence import Command, Sequence
-from tests.differential.generator.values import VALUES, drawn
+from tests.differential.generator.values import VALUES, candidate_values
 
 Help = Mapping[str, tuple[Flag, ...]]
 """The flags of each command in `ASKED`."""
@@ -98,7 +98,7 @@ class Draft:
 
     def flags(self, command: str, most: int) -> tuple[tuple[str, ...], ...]:
         """Some flags of the command, each with a value."""
-        known = [(flag, *drawn(command, flag)) for flag in self.help[command]]
+        known = [(flag, *candidate_values(command, flag)) for flag in self.help[command]]
         known = [entry for entry in known if entry[1] or entry[2]]
         chosen = self.random.sample(known, min(self.random.randint(0, most), len(known)))
         found = []

@@ -9,7 +9,7 @@ from pathlib import Path
 from random import Random
 from typing import Any
 
-from tests.differential.generator.sequence import Command, quoted
+from tests.differential.generator.sequence import Command, quote_word
 from tests.differential.generator.values import sections
 
 Choices = tuple[tuple[str, ...], tuple[str, ...]]
@@ -41,7 +41,7 @@ class Request(Command):
 
     def __str__(self) -> str:
         body = (self.body,) if self.body else ()
-        return " ".join(("api", *map(quoted, (*self.verb, *body))))
+        return " ".join(("api", *map(quote_word, (*self.verb, *body))))
 
 
 def _choices(values: str) -> Choices:

@@ -33,7 +33,7 @@ from tests.differential.generator.known_differences.entry import KnownDifference
 from tests.differential.generator.known_differences.requests import REQUESTED
 from tests.differential.generator.requests import Request
 from tests.differential.generator.sequence import Command, Sequence
-from tests.differential.generator.snapshot import LOOK, Surveyor, members_by_name, shaped
+from tests.differential.generator.snapshot import LOOK, Surveyor, members_by_name, structure_outcome
 from tests.differential.run import Engine, run_program
 
 TAG = "gen"
@@ -82,17 +82,17 @@ class Runner:
     def play(self, sequence: Sequence) -> list[Difference]:
         """What is not meant, with places that begin with a command's name or `end`; each shows every time, for
         dockerd answers some requests before it has done what they ask for."""
-        found = every_time(lambda: self.once(sequence))
+        found = every_time(lambda: self.play_once(sequence))
         if found and self.surveyors[self.dockerd].counts_removed():
             # Now and then dockerd goes on counting a container that it has removed, until the daemon ends.
             found = [difference for difference in found if not _COUNTS.match(difference.place)]
         return found
 
-    def once(self, sequence: Sequence) -> list[Difference]:
+    def play_once(self, sequence: Sequence) -> list[Difference]:
         """As `play`, with what differed by chance."""
         with ThreadPoolExecutor(2) as pool:
             theirs, ours = pool.map(lambda engine: self._run(sequence, engine), (self.dockerd, self.shoald))
-        return compared(sequence, ours, theirs, self.used)
+        return compare_outcomes(sequence, ours, theirs, self.used)
 
     def _run(self, sequence: Sequence, engine: Engine) -> list[Outcome]:
         directory = engine.scratch / TAG
@@ -112,7 +112,7 @@ class Runner:
             if "0s" in words and "--until" in words:
                 # The CLI sends whole seconds: what came in this second would be left out, or not.
                 time.sleep(1 - time.time() % 1)
-            outcome = shaped(run_program(words, directory, environment, places))
+            outcome = structure_outcome(run_program(words, directory, environment, places))
             outcome = replace(outcome, out=_CUT_OFF.sub("(cut off)", outcome.out))
             if _MAKING & {*command.verb}:
                 outcome = replace(outcome, out=_DIGEST.sub("(digest)", outcome.out))
@@ -253,14 +253,14 @@ def duel(dockerd: Engine, shoald: Engine) -> Runner:
     return Runner(dockerd, shoald, surveyors)
 
 
-def unused(used: set[KnownDifference]) -> list[str]:
+def unused_entries(used: set[KnownDifference]) -> list[str]:
     """The entries that accepted nothing, for a report. After a long search, they may no longer apply."""
     return [
         f"unused: {entry.reason} ({entry.shoald})" for entry in (*KNOWN_DIFFERENCES, *REQUESTED) if entry not in used
     ]
 
 
-def compared(
+def compare_outcomes(
     sequence: Sequence, ours: list[Outcome], theirs: list[Outcome], used: set[KnownDifference] | None = None
 ) -> list[Difference]:
     """What is not accepted. The outcomes are those of `Runner._run`. The entries that apply are added to `used`."""

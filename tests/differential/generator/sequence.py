@@ -31,13 +31,13 @@ class Command:
         return [_KNOWN.sub(lambda match: values[match[1]], word) for word in self.words]
 
     def __str__(self) -> str:
-        return " ".join(map(quoted, ("docker", *self.words)))
+        return " ".join(map(quote_word, ("docker", *self.words)))
 
 
 Sequence = tuple[Command, ...]
 
 
-def quoted(word: str) -> str:
+def quote_word(word: str) -> str:
     """The word for a shell; its known variables are still filled in."""
     if _PLAIN.fullmatch(word):
         return word

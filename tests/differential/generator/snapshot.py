@@ -36,7 +36,7 @@ _HOST_SIDE = re.compile(r"\b(sv[0-9a-f]{12}|veth[0-9a-f]{7})\b")
 """The host's end of a container's link, which `--network host` shows. Each start gives it a new name."""
 
 
-def seen(text: str) -> dict[str, dict[str, Any]]:
+def parse_look_output(text: str) -> dict[str, dict[str, Any]]:
     """The output of `LOOK` by topic and name; several lines of one name are a list."""
     topics: dict[str, dict[str, Any]] = {}
     text = text.replace("\r", "").replace(
@@ -52,9 +52,13 @@ def seen(text: str) -> dict[str, dict[str, Any]]:
     return topics
 
 
-def shaped(outcome: Outcome) -> Outcome:
+def structure_outcome(outcome: Outcome) -> Outcome:
     """A step's outcome, with what `LOOK` told as JSON."""
-    return Outcome(outcome.code, json.dumps(seen(outcome.out)), outcome.err) if "== mounts" in outcome.out else outcome
+    return (
+        Outcome(outcome.code, json.dumps(parse_look_output(outcome.out)), outcome.err)
+        if "== mounts" in outcome.out
+        else outcome
+    )
 
 
 def events(found: list[dict[str, Any]]) -> dict[str, list[str]]:
@@ -127,7 +131,7 @@ class Surveyor:
             "volumes": self._volumes(),
             "images": self._made_images(),
             "sees": {
-                name: seen(self.look(container["Id"]))
+                name: parse_look_output(self.look(container["Id"]))
                 for name, container in containers.items()
                 if container["State"]["Running"] and not container["State"]["Paused"]
             },
@@ -138,18 +142,18 @@ class Surveyor:
         """All events so far. dockerd tells the end of a container after its state, and after the response to `wait`."""
         deadline = time.monotonic() + _END_TOLD_S
         while True:
-            found = self._told(since)
+            found = self._json_lines(since)
             if not untold(found, ended) or time.monotonic() > deadline:
                 return found
             time.sleep(0.02)
 
-    def _told(self, since: float) -> list[dict[str, Any]]:
+    def _json_lines(self, since: float) -> list[dict[str, Any]]:
         path = f"/events?since={since:.9f}&until={time.time():.9f}"
         return [json.loads(line) for line in self._ask("GET", path).body.splitlines()]
 
     def made_in_vain(self, since: float) -> Outcome:
         """After a creation that failed: what became of volumes that were made since then, if no container was."""
-        told = Counter((event["Type"], event["Action"]) for event in self._told(since))
+        told = Counter((event["Type"], event["Action"]) for event in self._json_lines(since))
         made = 0 if told["container", "create"] else told["volume", "create"]
         return Outcome(0, f"{made} made, {made - told['volume', 'destroy']} left" if made else "", "")
 

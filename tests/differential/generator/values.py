@@ -34,7 +34,7 @@ VALUES = read((Path(__file__).parent / "values.txt").read_text())
 _ANY, _NEVER = VALUES["any"], VALUES["never"]
 
 
-def drawn(command: str, flag: Flag) -> tuple[tuple[str, ...], tuple[str, ...]]:
+def candidate_values(command: str, flag: Flag) -> tuple[tuple[str, ...], tuple[str, ...]]:
     """What the command's flag may be given: usual values (an empty word for a switch), and odd ones. Neither for a flag
     that is never drawn."""
     if flag.name in _NEVER or f"{command} {flag.name}" in _NEVER:

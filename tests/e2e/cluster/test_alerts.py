@@ -24,7 +24,7 @@ from lab import cgroups, swarm
 from lab.lab import Lab, running
 from lab.network import REGISTRY
 from lab.paths import CGROUP, VENV_BIN
-from tests.browser import Browser, shown
+from tests.browser import Browser, serve_web_ui
 from tests.e2e.client import Docker
 from tests.e2e.conftest import RUN
 from tests.support import alertreceiver
@@ -71,7 +71,7 @@ class Drill:
         lines = self.sh("registry", "cat /run/alerts.jsonl").splitlines()
         return [json.loads(line) for line in lines[self.checked :]]
 
-    def told(self, status: str) -> list[dict[str, Any]]:
+    def sent_problems(self, status: str) -> list[dict[str, Any]]:
         return [
             problem for message in self.messages() if message["Status"] == status for problem in message["Problems"]
         ]
@@ -92,7 +92,7 @@ class Drill:
 
     def wait_for(self, status: str, names: Mapping[str, str], timeout_s: float) -> None:
         def all_told() -> bool:
-            return names.keys() <= {name_of(problem) for problem in self.told(status)}
+            return names.keys() <= {name_of(problem) for problem in self.sent_problems(status)}
 
         with suppress(Exception):
             until(all_told, timeout_s=timeout_s, what=status, interval_s=1)
@@ -113,9 +113,11 @@ class Drill:
 
     def expect_resolutions(self, texts: Mapping[str, str], timeout_s: float = 150, *, once: bool = True) -> None:
         """Of all faults since the last call, with the same key and start time."""
-        self.wait_for("resolved", dict.fromkeys(map(name_of, self.told("firing")), "") | dict(texts), timeout_s)
+        self.wait_for(
+            "resolved", dict.fromkeys(map(name_of, self.sent_problems("firing")), "") | dict(texts), timeout_s
+        )
         firing, resolved = (
-            sorted((problem["Key"], problem["Since"] if once else "") for problem in self.told(status))
+            sorted((problem["Key"], problem["Since"] if once else "") for problem in self.sent_problems(status))
             for status in ("firing", "resolved")
         )
         assert set(firing) == set(resolved), json.dumps(self.messages(), indent=1)
@@ -217,7 +219,7 @@ def test_faults_that_become_outages_are_sent_again() -> None:
             )
 
         def levels() -> dict[str, str]:
-            return {name_of(problem): problem["Level"] for problem in drill.told("firing")}
+            return {name_of(problem): problem["Level"] for problem in drill.sent_problems("firing")}
 
         with visitors("/", "/", "/", "/cgi-bin/x"):
             drill.expect_faults(mild := {"http-errors:web": "web fails ", "missing-tasks:queue": "missing 1 task"})
@@ -227,7 +229,7 @@ def test_faults_that_become_outages_are_sent_again() -> None:
         with visitors("/cgi-bin/x"):
             outages = dict.fromkeys([*mild, "site-down:web", "node-down:w1"], "down")
             until(lambda: levels() == outages, what="the outages", interval_s=1)
-        assert any("got no response" in problem.get("Why", "") for problem in drill.told("firing"))
+        assert any("got no response" in problem.get("Why", "") for problem in drill.sent_problems("firing"))
 
 
 # --- the whole drill --------------------------------------------------------------------------------------------------
@@ -415,7 +417,7 @@ def test_alerts_for_a_host_at_its_memory_limit(drill: Drill) -> None:
 
 async def expect_old_state(socket: Path, picture: Path) -> None:
     async with Browser() as browser:
-        with shown(socket) as link:
+        with serve_web_ui(socket) as link:
             tab = await browser.open(link, width=1400)
             await tab.until_text("This manager has had no leader since")
             await tab.until("document.querySelectorAll('.node.down').length === 2")
@@ -446,7 +448,7 @@ def test_alerts_for_lost_nodes(drill: Drill, tmp_path: Path) -> None:
     drill.docker = Newest(lab.socket(survivor := "m2" if leader == "m1" else "m1"))
     lab.power_off(leader)
     drill.expect_faults(manager := {f"node-down:{leader}": f" {leader} is "})
-    assert "one more manager ends the quorum" in drill.told("firing")[0]["Why"]
+    assert "one more manager ends the quorum" in drill.sent_problems("firing")[0]["Why"]
 
     (second,) = {"m1", "m2", "m3"} - {leader, survivor}
     drill.create("shop", *route("shop"), "busybox", "sh", "-c", SERVE, on=second)

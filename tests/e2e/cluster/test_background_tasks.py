@@ -14,7 +14,7 @@ from lab.lab import Lab, running
 from lab.paths import VENV_BIN, LabError
 from tests.e2e.client import Docker, fetch
 from tests.e2e.conftest import RUN
-from tests.support.background import background, fail, supervised
+from tests.support.background import background, fail, supervised_tasks
 from tests.support.waiting import DEADLINE_S, until
 
 pytestmark = pytest.mark.heartbeat("5s")
@@ -58,7 +58,7 @@ def wait_serving(lab: Lab, port: int) -> None:
 
 
 def fail_all(lab: Lab, policy: str) -> list[str]:
-    names = [name for name, task in supervised(lab, "m1").items() if task["OnFailure"] == policy]
+    names = [name for name, task in supervised_tasks(lab, "m1").items() if task["OnFailure"] == policy]
     for name in names:
         until(lambda: fail(lab, "m1", name), what=f"{name} to be running")  # noqa: B023
     return names
@@ -109,7 +109,7 @@ def test_work_resumes_after_each_task_has_failed(lab: Lab) -> None:
     docker = Newest(lab.socket("m1"))
     names = fail_all(lab, "restart")
     assert {"leader/scheduler", "agent/session", "containers/watch", "http-proxy/monitor"} <= set(map(kind_of, names))
-    assert set(names) <= set(supervised(lab, "m1"))
+    assert set(names) <= set(supervised_tasks(lab, "m1"))
 
     docker.ok("exec", "alone", "touch", "/tmp/sick")
     until(lambda: docker.state("alone")["Health"]["Status"] == "unhealthy", what="a health check")

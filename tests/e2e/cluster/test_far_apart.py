@@ -14,7 +14,7 @@ from lab.lab import Lab, running
 from lab.paths import VENV_BIN
 from lab.state import Distance
 from tests.e2e.conftest import RUN
-from tests.e2e.managers import LONG, MANAGERS, cli, label, leader, settled
+from tests.e2e.managers import LONG, MANAGERS, cli, is_settled, label, leader
 from tests.support.waiting import until
 
 SITES = [["m1", "w1"], ["m2", "w2"], ["m3"]]
@@ -35,7 +35,7 @@ def lab() -> Iterator[Lab]:
             token = cli(found).ok("swarm", "join-token", "-q", "manager" if name in MANAGERS else "worker")
             cli(found, name).ok("swarm", "join", "--token", token, f"{address}:2377")
             assert [row["Status"] for row in swarm.nodes(found, "m1")] == ["Ready"] * count, name
-        until(lambda: settled(found, 5), what="three managers that vote")
+        until(lambda: is_settled(found, 5), what="three managers that vote")
         yield found
 
 
@@ -83,7 +83,7 @@ def test_certificates_are_renewed(lab: Lab) -> None:
 
 
 def test_a_lost_leader_is_replaced(lab: Lab) -> None:
-    until(lambda: settled(lab, 5), what="a sound swarm")
+    until(lambda: is_settled(lab, 5), what="a sound swarm")
     first = leader(lab, "m1")
     assert first is not None
     others = [name for name in MANAGERS if name != first]
@@ -92,17 +92,17 @@ def test_a_lost_leader_is_replaced(lab: Lab) -> None:
     until(lambda: label(cli(lab, others[0]), "after"), what="a write through another manager")
     print(f"written {time.monotonic() - began:.1f} s after the leader was lost")
     lab.start(first)
-    until(lambda: settled(lab, 5, others[0]), what="a sound swarm")
+    until(lambda: is_settled(lab, 5, others[0]), what="a sound swarm")
 
 
 def test_high_latency_causes_no_election(lab: Lab) -> None:
     """SHOAL_LONG=1: for ten minutes. No node is missed either."""
-    until(lambda: settled(lab, 5), what="a sound swarm")
+    until(lambda: is_settled(lab, 5), what="a sound swarm")
     before, began = elections(lab), time.monotonic()
     down = {name: lab.log(name).read_text().count("node down") for name in MANAGERS}
     while time.monotonic() - began < QUIET_S:
         assert elections(lab) == before, f"after {time.monotonic() - began:.0f} s"
         time.sleep(1)
     assert {name: lab.log(name).read_text().count("node down") for name in MANAGERS} == down
-    assert settled(lab, 5)
+    assert is_settled(lab, 5)
     print(f"{QUIET_S} s without an election, load {os.getloadavg()[0]:.1f}")

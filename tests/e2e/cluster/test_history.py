@@ -15,7 +15,7 @@ from base.clock import parse_time
 from lab import swarm as swarms
 from lab.lab import Lab, running
 from lab.paths import VENV_BIN
-from tests.browser import Browser, Tab, shown
+from tests.browser import Browser, Tab, serve_web_ui
 from tests.e2e.conftest import RUN
 from tests.e2e.services import NS, Json, Swarm, spec
 from tests.support.waiting import until
@@ -59,7 +59,7 @@ def lab() -> Iterator[Lab]:
 @pytest_asyncio.fixture
 async def tab(lab: Lab) -> AsyncIterator[Tab]:
     async with Browser() as browser:
-        with shown(lab.socket("m2")) as link:
+        with serve_web_ui(lab.socket("m2")) as link:
             found = await browser.open(link)
             yield found
             assert await found.run("window.harmed") is None

@@ -19,7 +19,7 @@ from lab import swarm
 from lab.hosts import host_lib
 from lab.lab import Lab, running
 from tests.e2e.conftest import RUN
-from tests.e2e.managers import LONG, MANAGERS, cli, label, settled
+from tests.e2e.managers import LONG, MANAGERS, cli, is_settled, label
 from tests.support.waiting import until
 
 MANAGER, WORKER, ALONE = "m2", "w2", "w1"
@@ -85,16 +85,16 @@ def containers(lab: Lab, host: str) -> dict[str, str]:
     return {container_id: docker.state(container_id)["StartedAt"] for container_id in ids}
 
 
-def told(lab: Lab, host: str) -> tuple[str, str]:
+def swarm_state(lab: Lab, host: str) -> tuple[str, str]:
     """What `docker info` says of the swarm: state and error."""
     state, _, error = cli(lab, host).ok("info", "-f", "{{.Swarm.LocalNodeState}}|{{.Swarm.Error}}").partition("|")
     return state, error
 
 
 def back(lab: Lab, host: str) -> bool:
-    if told(lab, host) != ("active", ""):
+    if swarm_state(lab, host) != ("active", ""):
         return False
-    return settled(lab, 1, via=ALONE, reachable=1) if host == ALONE else settled(lab, len(MEMBERS), via="m1")
+    return is_settled(lab, 1, via=ALONE, reachable=1) if host == ALONE else is_settled(lab, len(MEMBERS), via="m1")
 
 
 def spoil(path: Path, how: str, before: Path) -> None:
@@ -127,8 +127,8 @@ def test_a_lost_file_costs_no_container_and_no_swarm(swarms: Lab, host: str, nam
     for path in sorted(directory.glob(f"{name}*")) if name == RECORDS else [directory / name]:
         spoil(path, how, older(swarms, host) / name)
     swarms.start(host)
-    until(lambda: told(swarms, host)[0] != "pending", what="an answer")
-    state, error = told(swarms, host)
+    until(lambda: swarm_state(swarms, host)[0] != "pending", what="an answer")
+    state, error = swarm_state(swarms, host)
     if host == ALONE and state == "error":  # nobody else has its log
         assert name in LOG
         assert str(Path("/var/lib/shoal/swarm/raft.db")) in error

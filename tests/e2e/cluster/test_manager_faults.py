@@ -24,7 +24,7 @@ from lab.paths import ROOT, TOOLS, LabError, program
 from lab.state import alive
 from tests.e2e.client import Docker
 from tests.e2e.conftest import RUN
-from tests.e2e.managers import HELPERS, LONG, MANAGERS, altered, cli, label, leader, mark, until_settled
+from tests.e2e.managers import HELPERS, LONG, MANAGERS, cli, label, leader, mark, patched_daemon_command, until_settled
 from tests.e2e.services import spec
 from tests.support.waiting import DEADLINE_S, until
 
@@ -291,7 +291,7 @@ def test_managers_are_upgraded_one_after_the_other(three: Lab) -> None:
     for number, (name, how) in enumerate(versions):
         three.stop(name)
         if how:
-            three.start(name, program=altered(how))
+            three.start(name, program=patched_daemon_command(how))
         else:
             three.start(name)
         until_settled(three, 3)
@@ -359,7 +359,7 @@ def test_certificates_of_a_minute_are_renewed_twice_under_write_load() -> None:
     with running(f"{RUN}-crt", managers=3, workers=1, registry=False) as lab:
         for name in (*MANAGERS, "w1"):
             lab.stop(name)
-            lab.start(name, program=altered("short"))
+            lab.start(name, program=patched_daemon_command("short"))
         address = lab.host("m1").address
         cli(lab).ok("swarm", "init", "--advertise-addr", address, "--cert-expiry", f"{life_s}s")
         for name in ("m2", "m3", "w1"):

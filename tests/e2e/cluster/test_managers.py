@@ -14,7 +14,18 @@ from lab import swarm
 from lab.lab import Lab, running
 from lab.paths import VENV_BIN, program
 from tests.e2e.conftest import RUN
-from tests.e2e.managers import LONG, MANAGERS, altered, cli, label, leader, mark, settled, sound, until_settled
+from tests.e2e.managers import (
+    LONG,
+    MANAGERS,
+    cli,
+    is_settled,
+    label,
+    leader,
+    mark,
+    patched_daemon_command,
+    sound,
+    until_settled,
+)
 from tests.linearizability.run import run
 from tests.support.waiting import until
 
@@ -152,7 +163,7 @@ def test_a_manager_that_is_demoted_and_then_killed_restarts_as_a_worker(three: L
         told = json.loads(cli(three, "w1").ok("info", "--format", "{{json .Swarm}}"))
         return (told["LocalNodeState"], told["ControlAvailable"]) == ("active", False)
 
-    until(lambda: works() and settled(three, 4), what="w1 to be a worker")
+    until(lambda: works() and is_settled(three, 4), what="w1 to be a worker")
 
 
 def test_a_join_succeeds_only_once_the_node_can_work(three: Lab) -> None:
@@ -165,7 +176,7 @@ def test_a_join_succeeds_only_once_the_node_can_work(three: Lab) -> None:
     until(lambda: worker.run("swarm", "leave").code == 0, what="w1 to leave as a worker")
     cli(three).ok("node", "rm", "--force", "w1")
     three.stop("w1")
-    three.start("w1", program=altered("hasty"))
+    three.start("w1", program=patched_daemon_command("hasty"))
     token = cli(three).ok("swarm", "join-token", "-q", "worker")
     three.partition(["w1"], [first])
     told = worker.bad("swarm", "join", "--token", token, f"{three.host(follower).address}:2377").err
@@ -196,7 +207,7 @@ def test_a_manager_that_moves_is_found_at_its_new_address(three: Lab) -> None:
 
         def moved() -> bool:
             found = cli(three).run("node", "inspect", "--format", "{{.ManagerStatus.Addr}}", "m2").out.strip()
-            return found == f"{new}:2377" and settled(three, 4)
+            return found == f"{new}:2377" and is_settled(three, 4)
 
         until(moved, what="the others to know the new address")
     finally:

@@ -18,9 +18,9 @@ import pytest
 from lab import swarm
 from lab.lab import Lab, running
 from lab.paths import VENV_BIN
-from tests.browser import Browser, shown
+from tests.browser import Browser, serve_web_ui
 from tests.e2e.conftest import RUN
-from tests.e2e.managers import MANAGERS, cli, leader, settled, sound, until_settled
+from tests.e2e.managers import MANAGERS, cli, is_settled, leader, sound, until_settled
 from tests.failures import promised
 from tests.support.waiting import DEADLINE_S, until
 
@@ -55,7 +55,7 @@ def post(lab: Lab, path: str, body: Any) -> Any:
     return answer.value
 
 
-def told(lab: Lab, host: str, since: float) -> list[tuple[str, str, dict[str, str]]]:
+def swarm_events(lab: Lab, host: str, since: float) -> list[tuple[str, str, dict[str, str]]]:
     """What a manager has told of the swarm so far: kind, action and attributes."""
     wanted = quote(json.dumps({"scope": ["swarm"]}))
     answer = cli(lab, host).http("GET", f"/v1.44/events?since={since:.9f}&until={time.time():.9f}&filters={wanted}")
@@ -86,11 +86,13 @@ def test_each_manager_reports_every_change(three: Lab) -> None:
     expected = {(kind, action) for kind in kinds for action in ("create", "remove")}
 
     def heard(host: str) -> bool:
-        return expected <= {(kind, action) for kind, action, _ in told(three, host, since)}
+        return expected <= {(kind, action) for kind, action, _ in swarm_events(three, host, since)}
 
     for host in MANAGERS:
         until(partial(heard, host), what=f"all events on {host}")
-        updates = [(kind, attributes) for kind, action, attributes in told(three, host, since) if action == "update"]
+        updates = [
+            (kind, attributes) for kind, action, attributes in swarm_events(three, host, since) if action == "update"
+        ]
         assert ("service", {"name": "seen-web", "replicas.old": "0", "replicas.new": "1"}) in updates
         assert ("node", {"name": "w1", "availability.old": "active", "availability.new": "pause"}) in updates
 
@@ -114,7 +116,7 @@ def measured(lab: Lab, host: str) -> set[tuple[str, str]]:
     return set(re.findall(r'^shoal_trouble\{about="(\w+)",kind="\w*",name="([\w-]+)"\}', text, re.MULTILINE))
 
 
-async def told_alike(lab: Lab, wrong: dict[tuple[str, str], str]) -> None:
+async def until_reports_agree(lab: Lab, wrong: dict[tuple[str, str], str]) -> None:
     """Page, doctor and metrics name these problems, and no other. `wrong`: how each sentence begins."""
     first, seen = leader(lab, "m1"), set[tuple[str, str]]()
     assert first is not None
@@ -129,7 +131,7 @@ async def told_alike(lab: Lab, wrong: dict[tuple[str, str], str]) -> None:
     for (about, _), words in wrong.items():
         assert any(text.startswith(words) for text in found[about]), (words, found)
     async with Browser() as browser:
-        with shown(lab.socket("m3")) as link:
+        with serve_web_ui(lab.socket("m3")) as link:
             tab = await browser.open(link)
             for words in wrong.values():
                 await tab.until_text(words.strip())
@@ -150,7 +152,7 @@ async def test_web_ui_doctor_and_metrics_agree_about_services_and_disks(three: L
     used = int(three.run("w1", "df", "--output=used", "-k", DATA).stdout.split()[-1])
     assert three.run("w1", "mount", "-o", f"remount,size={used + 10_000}k", DATA).returncode == 0
     try:
-        await told_alike(
+        await until_reports_agree(
             three,
             {
                 ("tasks", "crashes"): "crashes exits with code 3 ",
@@ -184,7 +186,7 @@ def test_the_remaining_managers_report_the_new_leader(three: Lab) -> None:
     others = [name for name in MANAGERS if name != first]
 
     def heard(host: str) -> bool:
-        changes = [attributes for _, _, attributes in told(three, host, since) if "leader.new" in attributes]
+        changes = [attributes for _, _, attributes in swarm_events(three, host, since) if "leader.new" in attributes]
         led = {change["name"]: change["leader.new"] for change in changes}
         return led.get(first) == "false" and "true" in led.values()
 
@@ -192,7 +194,7 @@ def test_the_remaining_managers_report_the_new_leader(three: Lab) -> None:
         until(partial(heard, host), what=f"the new leader on {host}")
 
     def reached(host: str) -> list[str]:
-        changes = [attributes for _, _, attributes in told(three, host, since) if attributes["name"] == first]
+        changes = [attributes for _, _, attributes in swarm_events(three, host, since) if attributes["name"] == first]
         return [change["reachability.new"] for change in changes if "reachability.new" in change]
 
     until(lambda: [reached(host) for host in others] == [["unreachable"]] * 2, what="who is gone")
@@ -225,7 +227,7 @@ def test_the_doctor_names_lost_and_hanging_nodes(three: Lab) -> None:
     three.kill(victim, signal.SIGSTOP)
     others = [name for name in MANAGERS if name != victim]
     try:
-        until(lambda: not settled(three, 4, others[0]), what="the swarm to see it")
+        until(lambda: not is_settled(three, 4, others[0]), what="the swarm to see it")
 
         def told_dead(host: str) -> bool:
             return any(text.startswith("Node w1 is down") for text in doctor(three, host)[1].get("nodes", []))
@@ -254,11 +256,11 @@ def test_the_doctor_reports_a_lost_majority(three: Lab) -> None:
 async def test_web_ui_doctor_and_metrics_agree_about_a_node_that_fails_and_returns(three: Lab) -> None:
     for _ in range(3):
         three.kill("w1")
-        until(lambda: not settled(three, 4), what="w1 to be missed")
+        until(lambda: not is_settled(three, 4), what="w1 to be missed")
         three.start("w1")
         until_settled(three, 4)
     # The earlier tests may have taken a manager down as often.
     others = [
         problem["Name"] for problem in cli(three).http("GET", "/swarm/troubles").value if "flapping/" in problem["Key"]
     ]
-    await told_alike(three, {("nodes", name): f"Node {name} is flapping: down " for name in ("w1", *others)})
+    await until_reports_agree(three, {("nodes", name): f"Node {name} is flapping: down " for name in ("w1", *others)})

@@ -127,7 +127,7 @@ def drill() -> Iterator[Drill]:
         names = plant_services(found) | plant_jobs(found)
 
         def all_sent() -> bool:
-            return names <= {problem.get("Name") for problem in found.told("firing")}
+            return names <= {problem.get("Name") for problem in found.sent_problems("firing")}
 
         until(all_sent, timeout_s=180, what="an alert for each field", interval_s=1)
         yield found
@@ -189,7 +189,7 @@ def test_no_alert_and_no_audit_entry_has_a_secret(drill: Drill) -> None:
 
 
 def test_alerts_still_say_what_has_failed(drill: Drill) -> None:
-    reasons = {problem.get("Name"): problem.get("Why", "") for problem in drill.told("firing")}
+    reasons = {problem.get("Name"): problem.get("Why", "") for problem in drill.sent_problems("firing")}
     assert reasons["env"] == "task: non-zero exit (1)"
     assert reasons["health"].endswith("unhealthy container")
     assert "failed to mount local volume: <hidden> (" in reasons["cifs-user"]

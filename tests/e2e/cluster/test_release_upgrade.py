@@ -15,9 +15,9 @@ from daemon import VERSION
 from lab import swarm
 from lab.lab import Lab, running
 from lab.paths import ROOT
-from tests.e2e.client import Today, fetch
+from tests.e2e.client import ModernDocker, fetch
 from tests.e2e.conftest import RUN
-from tests.e2e.managers import MANAGERS, cli, label, leader, mark, settled
+from tests.e2e.managers import MANAGERS, cli, is_settled, label, leader, mark
 from tests.e2e.network_load import Load
 from tests.e2e.upgrade_workloads import (
     ECHO_SERVER,
@@ -62,7 +62,7 @@ class MixedSwarm:
         docker = cli(self.lab, via)
         inspect = ("node", "inspect", "--format", "{{.Description.Engine.EngineVersion}}", host)
         until(lambda: docker.run(*inspect).out.strip() == version, what=f"{host} to report {version}")
-        until(lambda: settled(self.lab, len(HOSTS), via=via), what=f"a healthy swarm with {host}")
+        until(lambda: is_settled(self.lab, len(HOSTS), via=via), what=f"a healthy swarm with {host}")
         value = f"{host}-{version}"
         assert label(docker, value)
         assert {mark(cli(self.lab, manager)) for manager in MANAGERS} == {value}, "all releases read the write"
@@ -93,7 +93,7 @@ def mixed(tmp_path_factory: pytest.TempPathFactory) -> Iterator[MixedSwarm]:
 
 
 def deploy(lab: Lab) -> None:
-    docker = Today(lab.socket("m1"))
+    docker = ModernDocker(lab.socket("m1"))
     create = ("service", "create", "-d")
     docker.ok("network", "create", "-d", "overlay", "net")
     docker.ok("secret", "create", "password", "-", stdin="open sesame")
@@ -133,7 +133,7 @@ def check_services(lab: Lab) -> None:
 
 def check_mixed(lab: Lab, upgraded: str) -> None:
     """`upgraded` is a manager of this release, under a leader of the old one."""
-    docker = Today(lab.socket(upgraded))
+    docker = ModernDocker(lab.socket(upgraded))
     assert docker.ok("service", "logs", "--raw", "web").split() == ["started"] * len(HOSTS)
     curl = ("curl", "-sN", "--max-time", "20", "--unix-socket", str(lab.socket(upgraded)), "http://x/swarm/picture")
     missing = {'"Silent":[]', '"Whole":true'}  # the old leader reports which managers it reaches
@@ -268,7 +268,7 @@ def test_a_stopped_swarm_of_the_first_releases_is_upgraded_directly(pair: MixedS
 
 @pytest.mark.parametrize("pair", [V0_1_0], indirect=True, ids=["0.1.0"])
 def test_the_state_of_labels_is_migrated(pair: MixedSwarm) -> None:
-    lab, docker = pair.lab, Today(pair.lab.socket("m1"))
+    lab, docker = pair.lab, ModernDocker(pair.lab.socket("m1"))
     create = ("service", "create", "-d", "--stop-grace-period", "100ms", "--name")
     docker.ok(*create, "web", "--replicas", "3", "--label", "shoal.canary=1", "-e", "V=1", *SLEEP)
     docker.ok(*create, "db", "--label", "shoal.volumes=stay", "--mount", "src=data,dst=/d", *SLEEP)

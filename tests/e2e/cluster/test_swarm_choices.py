@@ -9,21 +9,21 @@ import pytest
 
 from lab.lab import Lab
 from lab.paths import VENV_BIN
-from tests.e2e.client import Today
+from tests.e2e.client import ModernDocker
 from tests.support.waiting import DEADLINE_S, until
 
 POOL = ("--default-addr-pool", "10.77.0.0/16", "--default-addr-pool-mask-length", "26")
 
 
 @pytest.fixture
-def alone(single: Lab) -> Iterator[Today]:
+def alone(single: Lab) -> Iterator[ModernDocker]:
     """A host that is in no swarm, and is in none afterwards."""
-    client = Today(single.socket("m1"))
+    client = ModernDocker(single.socket("m1"))
     yield client
     client.run("swarm", "leave", "--force")
 
 
-def init(lab: Lab, client: Today, *choices: str) -> str:
+def init(lab: Lab, client: ModernDocker, *choices: str) -> str:
     return client.ok("swarm", "init", "--advertise-addr", lab.host("m1").address, *choices)
 
 
@@ -33,7 +33,7 @@ def init(lab: Lab, client: Today, *choices: str) -> str:
     "1.39/swarm.init.body.DefaultAddrPool",
     "1.40/swarm.init.body.DataPathPort",
 )
-def test_a_swarm_has_the_networks_that_its_user_chose(single: Lab, alone: Today) -> None:
+def test_a_swarm_has_the_networks_that_its_user_chose(single: Lab, alone: ModernDocker) -> None:
     for wrong, told in (
         (("--default-addr-pool", "10.77.0.0/28", *POOL[2:]), "Subnet size is too small for pool"),
         (("--data-path-port", "80"), "1024"),
@@ -59,7 +59,7 @@ def test_a_swarm_has_the_networks_that_its_user_chose(single: Lab, alone: Today)
     "1.25/swarm.unlock.post",
     "1.25/swarm.update.query.rotateManagerUnlockKey",
 )
-def test_a_manager_with_autolock_waits_for_its_key(single: Lab, alone: Today) -> None:
+def test_a_manager_with_autolock_waits_for_its_key(single: Lab, alone: ModernDocker) -> None:
     assert "SWMKEY-1-" in init(single, alone, "--autolock")
     first = alone.ok("swarm", "unlock-key", "-q")
     assert first in alone.ok("swarm", "unlock-key")
@@ -84,7 +84,7 @@ def test_a_manager_with_autolock_waits_for_its_key(single: Lab, alone: Today) ->
     assert "no unlock key is set" in alone.bad("swarm", "unlock-key", "-q").err
 
 
-def test_a_backup_of_a_swarm_with_autolock_stays_locked(single: Lab, alone: Today) -> None:
+def test_a_backup_of_a_swarm_with_autolock_stays_locked(single: Lab, alone: ModernDocker) -> None:
     init(single, alone, "--autolock")
     alone.ok("service", "create", "-d", "--name", "kept", "--replicas", "0", "busybox", "true")
     key = alone.ok("swarm", "unlock-key", "-q")
@@ -114,7 +114,7 @@ def test_a_backup_of_a_swarm_with_autolock_stays_locked(single: Lab, alone: Toda
     "1.30/swarm.inspect.response.RootRotationInProgress",
     "1.30/nodes.inspect.response.Description.TLSInfo",
 )
-def test_the_docker_cli_rotates_the_root_ca(single: Lab, alone: Today) -> None:
+def test_the_docker_cli_rotates_the_root_ca(single: Lab, alone: ModernDocker) -> None:
     init(single, alone)
     before = alone.ok("swarm", "ca")
     assert before.startswith("-----BEGIN CERTIFICATE-----")

@@ -12,7 +12,7 @@ from lab import swarm
 from lab.lab import Lab, running
 from tests.e2e.client import Docker
 from tests.e2e.conftest import RUN
-from tests.e2e.managers import settled
+from tests.e2e.managers import is_settled
 from tests.e2e.services import Swarm
 from tests.support.waiting import until
 
@@ -61,7 +61,7 @@ def test_disks_fail_in_a_swarm(five: Lab) -> None:
 
     for host in ("m2", "w1"):
         five.run(host, "rm", f"{DATA}/filler")
-    until(lambda: settled(five, 5), what="a whole swarm")
+    until(lambda: is_settled(five, 5), what="a whole swarm")
     services.running("web", 10)
 
 

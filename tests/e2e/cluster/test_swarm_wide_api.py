@@ -21,7 +21,7 @@ import pytest
 from daemon.features.containers.nodes import WAIT_S
 from lab import swarm
 from lab.lab import Lab, running
-from tests.e2e.client import Docker, Today
+from tests.e2e.client import Docker, ModernDocker
 from tests.e2e.conftest import RUN
 from tests.e2e.services import Swarm, spec
 from tests.support.waiting import until
@@ -31,8 +31,8 @@ pytestmark = pytest.mark.heartbeat("5s")
 ROW = '{{.Names}} {{.Label "shoal.node"}}'
 
 
-def everywhere(lab: Lab, host: str = "m2") -> Today:
-    return Today(lab.socket(host).with_name("swarm.sock"))
+def everywhere(lab: Lab, host: str = "m2") -> ModernDocker:
+    return ModernDocker(lab.socket(host).with_name("swarm.sock"))
 
 
 def task_on(lab: Lab, host: str) -> str:
@@ -55,7 +55,7 @@ def test_a_task_on_a_worker_is_listed_and_reached(swarm_lab: Lab, tmp_path: Path
     docker, name = everywhere(swarm_lab), task_on(swarm_lab, "w1")
     label = ("--filter", "label=com.docker.swarm.service.name=far")
     assert docker.ok("ps", *label, "--format", ROW) == f"{name} w1"
-    assert Today(swarm_lab.socket("m2")).ok("ps", "-q", *label) == "", "the main socket stays local"
+    assert ModernDocker(swarm_lab.socket("m2")).ok("ps", "-q", *label) == "", "the main socket stays local"
     short = docker.ok("ps", "-q", *label)
     assert docker.inspect(name)["Id"].startswith(short)
     done = docker.run("exec", "-i", short, "sh", "-c", "cat; echo failed >&2; exit 3", stdin="typed")
@@ -172,7 +172,7 @@ def test_the_setting_and_the_authorization_plugins_of_both_nodes() -> None:
             container(lab, "w1", "open"),
         ):
             swarm.wait_ready(lab, 3)
-            docker = Today(lab.socket("m1"))
+            docker = ModernDocker(lab.socket("m1"))
             until(lambda: docker.ok("ps", "--format", ROW) == "open w1" or None, what="the list")
             assert docker.ok("exec", "open", "echo", "allowed") == "allowed"
             assert "gate: m1" in docker.bad("exec", "open", "uptime").err

@@ -8,7 +8,7 @@ import pytest
 import pytest_asyncio
 
 from lab.lab import Lab
-from tests.browser import Browser, compute, shown
+from tests.browser import Browser, compute, serve_web_ui
 from tests.e2e.services import Swarm, spec
 from tests.failures import promised
 
@@ -34,7 +34,7 @@ async def test_a_service_is_scaled_updated_and_rolled_back(swarm_lab: Lab, brows
     swarm = Swarm(swarm_lab, "m2")
     swarm.create(spec("web", Mode={"Replicated": {"Replicas": 2}}, Labels={"note": HARM}))
     swarm.running("web", 2)
-    with shown(swarm_lab.socket("m2")) as link:
+    with serve_web_ui(swarm_lab.socket("m2")) as link:
         tab = await browser.open(link)
         await tab.until_text("5 nodes, 1 service, 2 tasks running")
         await tab.click("table a", "web")
@@ -74,7 +74,7 @@ async def test_the_web_ui_shows_the_progress_of_an_update(swarm_lab: Lab, browse
     made = spec("web", Mode={"Replicated": {"Replicas": 3}}, UpdateConfig=careful, RollbackConfig=careful)
     swarm.create(made)
     swarm.running("web", 3)
-    with shown(swarm_lab.socket("m3")) as link:
+    with serve_web_ui(swarm_lab.socket("m3")) as link:
         tab = await browser.open(link)
         await tab.click("table a", "web")
         await tab.until_text("3 of 3 tasks running")
@@ -96,7 +96,7 @@ async def test_the_web_ui_shows_the_progress_of_an_update(swarm_lab: Lab, browse
 
 async def test_the_web_ui_handles_a_manager_that_stops_and_returns(swarm_lab: Lab, browser: Browser) -> None:
     swarm = Swarm(swarm_lab, "m1")
-    with shown(swarm_lab.socket("m2")) as link:
+    with serve_web_ui(swarm_lab.socket("m2")) as link:
         tab = await browser.open(link)
         tile = f"document.querySelector('a[data-id=\"{node_of(swarm, 'm3')}\"]')"
         await tab.until(f"/CPU: \\d+ % used/.test({tile}?.querySelector('.bar')?.title)")
@@ -115,7 +115,7 @@ async def test_tasks_of_a_lost_node_are_seen_to_move(swarm_lab: Lab, browser: Br
     swarm.create(spec("web", Mode={"Replicated": {"Replicas": 10}}))
     swarm.running("web", 10)
     lost = node_of(swarm, "w1")
-    with shown(swarm_lab.socket("m1")) as link:
+    with serve_web_ui(swarm_lab.socket("m1")) as link:
         tab = await browser.open(link)
         await tab.until_text("10 tasks running")
         tile = f"document.querySelector('a[data-id=\"{lost}\"]')"

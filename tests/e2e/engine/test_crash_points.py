@@ -18,7 +18,7 @@ from lab.paths import LabError
 from lab.state import alive
 from tests.e2e.client import Docker
 from tests.support.crash_points import ALL, Always, Driver
-from tests.support.crashes import settled
+from tests.support.crashes import wait_until_consistent
 from tests.support.waiting import until
 
 LONG = bool(os.environ.get("SHOAL_LONG"))
@@ -38,7 +38,7 @@ def test_the_engine_recovers_from_every_crash_point(single: Lab, docker: Docker)
         # what the last crash left is the one that dies next.
         single.start("m1", env={faultpoint.VARIABLE: point})
         try:
-            settled(single, docker)
+            wait_until_consistent(single, docker)
             driver.check()
         except AssertionError as error:
             raise AssertionError(f"{last}: {error}") from None

@@ -18,7 +18,7 @@ import pytest
 from lab.lab import Lab, running
 from tests.e2e.client import Docker
 from tests.e2e.conftest import RUN
-from tests.support.crashes import User, settled
+from tests.support.crashes import User, wait_until_consistent
 
 ROUNDS = int(os.environ.get("SHOAL_CRASH_ROUNDS", "6"))
 SEED = int(os.environ.get("SHOAL_CRASH_SEED", "1"))
@@ -47,13 +47,13 @@ def test_the_engine_recovers_from_crashes_at_random_moments(crashing: Lab) -> No
                 life.result()
         crashing.start("m1")
         try:
-            settled(crashing, docker)
+            wait_until_consistent(crashing, docker)
             for user in users:
                 user.check()
         except AssertionError as error:
             raise AssertionError(f"round {turn} (seed {SEED}): {error}") from None
     _clean_up(docker)
-    settled(crashing, docker)
+    wait_until_consistent(crashing, docker)
 
 
 def _clean_up(docker: Docker) -> None:

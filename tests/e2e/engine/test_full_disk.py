@@ -17,7 +17,7 @@ from lab.unixhttp import Answer
 from tests.e2e.client import Docker
 from tests.e2e.conftest import RUN
 from tests.support.crash_points import Always, Driver
-from tests.support.crashes import settled
+from tests.support.crashes import wait_until_consistent
 from tests.support.waiting import until
 
 ONE_OF = range(2, 41) if os.environ.get("SHOAL_LONG") else (2, 5, 7)
@@ -84,7 +84,7 @@ def test_the_daemon_survives_a_full_disk(host: Lab) -> None:
     host.kill("m1")
     host.start("m1")
     assert states(docker) == there | {"paused": "running"}
-    settled(host, docker)
+    wait_until_consistent(host, docker)
     docker.ok("rm", "-f", "-v", *there)
     docker.ok("volume", "rm", "more")
     docker.ok("network", "rm", "own")
@@ -104,7 +104,7 @@ def test_a_start_on_a_read_only_disk(host: Lab) -> None:
     host.run("m1", "umount", DATA)
     host.start("m1")
     assert states(docker) == {"kept": "running", "stopped": "exited"}
-    settled(host, docker)
+    wait_until_consistent(host, docker)
     docker.ok("rm", "-f", "kept", "stopped")
 
 
@@ -131,13 +131,13 @@ def test_writes_of_records_fail(host: Lab) -> None:
         try:
             for _ in range(2):
                 user.circle()
-            settled(host, docker)
+            wait_until_consistent(host, docker)
             user.check()
         except AssertionError as error:
             raise AssertionError(f"one of {number} writes fails: {error}") from None
     host.kill("m1")
     host.start("m1")
     user.check()
-    settled(host, docker)
+    wait_until_consistent(host, docker)
     assert docker.state("kept")["Pid"] == pid
     docker.ok("rm", "-f", "kept")

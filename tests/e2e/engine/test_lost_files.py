@@ -56,7 +56,7 @@ def host() -> Iterator[Lab]:
         yield lab
 
 
-def told(docker: Docker) -> dict[str, Any]:
+def engine_state(docker: Docker) -> dict[str, Any]:
     """All that a user counts on."""
     containers = {
         container["Names"][0]: docker.http("GET", f"/v1.24/containers/{container['Id']}/json").value
@@ -94,7 +94,7 @@ def harmed(lab: Lab, docker: Docker, file: str, harm: str) -> dict[str, Any]:
     lab.start("m1")
     assert done.returncode == 0, done.stderr
     disagreement(lab, docker)
-    return told(docker)
+    return engine_state(docker)
 
 
 def disagreement(lab: Lab, docker: Docker) -> list[str]:
@@ -115,7 +115,7 @@ RECORDS = [
 
 def test_the_engine_starts_after_its_records_are_lost(host: Lab) -> None:
     docker = Docker(host.socket("m1"))
-    before = told(docker)
+    before = engine_state(docker)
     assert before["containers"]["/web"][1]
     for file, harm in RECORDS:
         assert harmed(host, docker, file, harm) == before, f"{file} {harm}"
@@ -129,7 +129,7 @@ def test_the_engine_starts_after_the_loss_of_any_file(host: Lab) -> None:
     """Files that users wrote or images brought are not ours to guard. An image without its configuration is missing
     until that blob is back."""
     docker = Docker(host.socket("m1"))
-    before = told(docker)
+    before = engine_state(docker)
     theirs = " ".join(f"-not -path '*/{directory}/*'" for directory in ("merged", "upper", "_data", "diff"))
     wrong = []
     for file in host.run("m1", "sh", "-c", f"find {DATA} -type f {theirs}").stdout.splitlines():
@@ -144,7 +144,7 @@ def test_the_engine_starts_after_the_loss_of_any_file(host: Lab) -> None:
             host.run("m1", "cp", "-a", "/var/lib/safe", file)
             host.start("m1")
     assert wrong == []
-    assert told(docker) == before
+    assert engine_state(docker) == before
 
 
 def test_containers_without_records_keep_running_until_an_operator_stops_them(host: Lab) -> None:

@@ -13,7 +13,7 @@ import pytest
 
 from lab import hosts, swarm
 from lab.lab import Lab, running
-from tests.e2e.client import Docker, Today
+from tests.e2e.client import Docker, ModernDocker
 from tests.e2e.conftest import RUN
 from tests.support.swarm_cli import cli, wait_running
 from tests.support.waiting import until
@@ -29,7 +29,7 @@ def lab() -> Iterator[Lab]:
 
 @pytest.fixture
 def docker(lab: Lab) -> Docker:
-    return Today(lab.socket("m1"))
+    return ModernDocker(lab.socket("m1"))
 
 
 def member(name: str, kind: bytes = tarfile.REGTYPE, **fields: object) -> tarfile.TarInfo:

@@ -6,14 +6,14 @@ from lab.dockerd import dockerd, load
 from lab.unixhttp import ask
 from tests.e2e.conftest import RUN
 from tests.integration.shoald import running
-from tests.support.image_api import built
+from tests.support.image_api import build_messages
 
 
 def test_dockerd_loads_a_saved_archive_in_the_current_format() -> None:
     with running() as api, dockerd(f"{RUN}-archives") as lab:
         now, socket = api.at("1.44"), lab.socket("m1")
-        built(now, "FROM busybox", "RUN echo 1 >/one", "LABEL a=1", t="travels:v1")
-        built(now, "FROM travels:v1", "RUN echo 2 >/two", t="travels:v2")
+        build_messages(now, "FROM busybox", "RUN echo 1 >/one", "LABEL a=1", t="travels:v1")
+        build_messages(now, "FROM travels:v1", "RUN echo 2 >/two", t="travels:v2")
         ours = now("GET", "/images/get", names="travels").body
         load(socket, ours)
         for name in ("travels:v1", "travels:v2"):

@@ -17,7 +17,7 @@ import pytest
 
 from lab.lab import Lab
 from lab.paths import base_environment
-from tests.e2e.builds import Built, basic_registry, begin, build, context, run, web_server
+from tests.e2e.builds import BuildResult, basic_registry, begin, build, context, run, web_server
 from tests.e2e.client import Docker
 from tests.support.waiting import until
 
@@ -223,7 +223,7 @@ class TestRemote:
     @pytest.mark.promise(f"{BUILD}.b9", f"{BUILD}.b12", f"{BUILD}.b13", f"{BUILD}.b14", f"{BUILD}.b15",
                          f"{BUILD}.query.remote")  # fmt: skip
     def test_build_with_every_kind_of_instruction(self, docker: Docker, site: str) -> None:
-        def remote(path: str, **query: str) -> Built:
+        def remote(path: str, **query: str) -> BuildResult:
             return build(docker, b"", {"remote": f"{site}/{path}", **query})
 
         text = remote("Dockerfile.txt", dockerfile="ignored")

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from lab.lab import Lab
-from tests.e2e.client import Today
+from tests.e2e.client import ModernDocker
 from tests.e2e.networks import web
 from tests.support.swarm_cli import cli
 from tests.support.waiting import DEADLINE_S, until
@@ -19,7 +19,7 @@ SERVE = ("busybox", "sh", "-c", "echo from-db >/index.html; trap 'exit 0' TERM; 
 class Attachment:
     """A running container on the network."""
 
-    def __init__(self, engine: Today, name: str) -> None:
+    def __init__(self, engine: ModernDocker, name: str) -> None:
         self.engine, self.name = engine, name
 
     def reaches(self, url: str) -> bool:
@@ -34,7 +34,7 @@ class Attachment:
 
 @pytest.mark.promise("1.25/networks.create.body.Attachable")
 def test_containers_of_all_hosts_reach_each_other_on_an_attachable_overlay(swarm_lab: Lab) -> None:
-    m1, w1, w2 = (Today(swarm_lab.socket(host)) for host in ("m1", "w1", "w2"))
+    m1, w1, w2 = (ModernDocker(swarm_lab.socket(host)) for host in ("m1", "w1", "w2"))
     m1.ok("network", "create", "-d", "overlay", "--attachable", "shared")
     web(swarm_lab, "web", "--network", "shared", replicas=1)
     published = ("--network", "shared", "--network-alias", "store", "-p", "8123:80")
@@ -65,7 +65,7 @@ def test_containers_of_all_hosts_reach_each_other_on_an_attachable_overlay(swarm
 
 
 def test_an_overlay_for_services_takes_no_other_containers(swarm_lab: Lab) -> None:
-    m1, w1 = (Today(swarm_lab.socket(host)) for host in ("m1", "w1"))
+    m1, w1 = (ModernDocker(swarm_lab.socket(host)) for host in ("m1", "w1"))
     m1.ok("network", "create", "-d", "overlay", "closed")
     assert "not manually attachable" in w1.bad("run", "--name", "no", "--network", "closed", "busybox", "true").err
     assert "network nowhere not found" in w1.bad("run", "--name", "nor", "--network", "nowhere", "busybox", "true").err

@@ -43,10 +43,12 @@ class Fault(NamedTuple):
 
 
 FAULTS = {
-    "VXLAN blocked": Fault(lambda lab, host: faults.blocked(lab, host, VXLAN), True, False),
-    "VXLAN blocked inbound": Fault(lambda lab, host: faults.dropped(lab, host, VXLAN, hooks=("input",)), True, False),
-    "managers blocked": Fault(lambda lab, host: faults.blocked(lab, host, CONTROL), False, True),
-    "managers blocked outbound": Fault(lambda lab, host: faults.dropped(lab, host, CONTROL), False, True),
+    "VXLAN blocked": Fault(lambda lab, host: faults.block_traffic(lab, host, VXLAN), True, False),
+    "VXLAN blocked inbound": Fault(
+        lambda lab, host: faults.drop_packets(lab, host, VXLAN, hooks=("input",)), True, False
+    ),
+    "managers blocked": Fault(lambda lab, host: faults.block_traffic(lab, host, CONTROL), False, True),
+    "managers blocked outbound": Fault(lambda lab, host: faults.drop_packets(lab, host, CONTROL), False, True),
     "frozen": Fault(faults.frozen, False, False),
     "daemon down": Fault(faults.without_daemon, False, True),
 }

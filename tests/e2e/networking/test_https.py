@@ -16,8 +16,8 @@ from lab import hosts, swarm
 from lab.lab import Lab, running
 from lab.paths import LabError
 from manager.httpproxy import x509
-from tests.browser import Browser, shown
-from tests.e2e.client import Today, fetch
+from tests.browser import Browser, serve_web_ui
+from tests.e2e.client import ModernDocker, fetch
 from tests.e2e.conftest import RUN
 from tests.e2e.network_load import app
 from tests.e2e.services import Swarm
@@ -63,7 +63,7 @@ def httpd(lab: Lab, name: str, *options: str) -> None:
 def update(lab: Lab, name: str, *options: str) -> None:
     """Waits until the update has replaced all tasks."""
     before = {container_id for ids in containers(lab, name, NODES).values() for container_id in ids}
-    Today(lab.socket("m1")).ok("service", "update", "--detach", "--update-order=start-first", *options, name)
+    ModernDocker(lab.socket("m1")).ok("service", "update", "--detach", "--update-order=start-first", *options, name)
 
     def replaced() -> bool:
         now = {container_id for ids in containers(lab, name, NODES).values() for container_id in ids}
@@ -95,7 +95,9 @@ def test_a_program_that_listens_on_its_host_name_is_served_and_a_503_has_a_reaso
         options = ("--network=own", "--stop-signal=KILL", *labels(f"{name}.test", tls="off"))
         if name == "local":  # otherwise its task would never count as running
             options += ("--label=shoal.port-check=false",)
-        Today(lab.socket("m1")).ok("service", "create", "-d", "--name", name, *options, "busybox", "sh", "-c", script)
+        ModernDocker(lab.socket("m1")).ok(
+            "service", "create", "-d", "--name", name, *options, "busybox", "sh", "-c", script
+        )
     for node in NODES:
         wait_served(lab, node, "next.test")
     reason = "requests get a 503: no task accepts connections to port 80 from w1"
@@ -114,7 +116,7 @@ def restart(lab: Lab, node: str, program: Sequence[str] = ()) -> None:
 
 
 def test_protected_routes_and_their_log(lab: Lab) -> None:
-    Today(lab.socket("m1")).ok("secret", "create", "users", "-", stdin=BCRYPT)
+    ModernDocker(lab.socket("m1")).ok("secret", "create", "users", "-", stdin=BCRYPT)
     cli(lab).ok("network", "create", "--driver=overlay", "two-ports")
     script = (
         "mkdir /a /b; echo a >/a/index.html; echo b >/b/index.html; httpd -h /a; httpd -f -h /b -p $(hostname -i):81"
@@ -122,7 +124,7 @@ def test_protected_routes_and_their_log(lab: Lab) -> None:
     second = {"route.b.path": "/b", "route.b.port": "81", "route.b.strip-prefix": "true"}
     options = labels("shop.test", tls="off", **{"basic-auth": "secret:users"}, **second)
     options += ("--network=two-ports", "--stop-signal=KILL", "--constraint=node.role==manager")
-    Today(lab.socket("m1")).ok("service", "create", "-d", "--name=shop", *options, "busybox", "sh", "-c", script)
+    ModernDocker(lab.socket("m1")).ok("service", "create", "-d", "--name=shop", *options, "busybox", "sh", "-c", script)
     for node in NODES:
         wait_served(lab, node, "shop.test", status=401)
         until(lambda node=node: get(lab, node, "shop.test", **ANN).body == "a\n", what="the task")
@@ -227,7 +229,7 @@ def test_a_get_that_was_sent_to_a_dead_host_goes_to_another_task(lab: Lab) -> No
 async def test_the_web_ui_shows_routes_and_certificates(lab: Lab) -> None:
     httpd(lab, "shop", *labels("shop.test"))
     async with Browser() as browser:
-        with shown(lab.socket("m1")) as link:
+        with serve_web_ui(lab.socket("m1")) as link:
             tab = await browser.open(link)
             await tab.until_text("shop has no certificate for shop.test")
             await tab.click("table a", "shop")
@@ -249,7 +251,7 @@ def test_labels_change_on_a_running_service(lab: Lab) -> None:
     task = wait_served(lab, "w1", "shop.test").body
     ca, key = x509.new_ca("mine", time.time_ns())
     pem = x509.issue("*.shop.test", ca, key, time.time_ns()).pem.decode()
-    Today(lab.socket("m1")).ok("secret", "create", "site", "-", stdin=pem)
+    ModernDocker(lab.socket("m1")).ok("secret", "create", "site", "-", stdin=pem)
     cli(lab).ok(
         "service", "update", "--label-add=shoal.http.tls=secret:site", "--label-add=shoal.http.host=a.shop.test", "shop"
     )

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 import pytest
 
 from lab.lab import Lab
-from tests.e2e.client import Today, fetch
+from tests.e2e.client import ModernDocker, fetch
 from tests.e2e.managers import cli, leader
 from tests.e2e.networks import check
 from tests.support.waiting import until
@@ -18,9 +18,9 @@ OWN = ("--subnet", "10.11.0.0/16", "--gateway", "10.11.0.2", "--opt", "com.docke
 
 
 @pytest.fixture
-def today(swarm_lab: Lab) -> Iterator[Today]:
+def modern_docker(swarm_lab: Lab) -> Iterator[ModernDocker]:
     """The tests that come after find an ingress network as theirs was."""
-    client = Today(swarm_lab.socket("m1"))
+    client = ModernDocker(swarm_lab.socket("m1"))
     yield client
     client.run("service", "rm", "web")
     client.run("network", "rm", "my-ingress", stdin="y")
@@ -35,30 +35,32 @@ def served(lab: Lab, *hosts: str) -> None:
 
 
 @pytest.mark.promise("1.29/networks.create.body.Ingress", "1.29/networks.remove.ingress")
-def test_the_mesh_works_on_a_custom_ingress_network(swarm_lab: Lab, today: Today) -> None:
+def test_the_mesh_works_on_a_custom_ingress_network(swarm_lab: Lab, modern_docker: ModernDocker) -> None:
     where = ("--constraint", "node.hostname==w1", "-p", f"{PORT}:80", "--stop-grace-period", "100ms")
-    today.ok("service", "create", "-d", "--name", "web", *where, "busybox", "sh", "-c", SERVE)
+    modern_docker.ok("service", "create", "-d", "--name", "web", *where, "busybox", "sh", "-c", SERVE)
     served(swarm_lab, "w1", "w2")
-    refused = today.run("network", "rm", "ingress", stdin="y")
+    refused = modern_docker.run("network", "rm", "ingress", stdin="y")
     assert "ingress network cannot be removed because service" in refused.err
-    assert "is already present" in today.bad("network", "create", "-d", "overlay", "--ingress", "my-ingress").err
+    assert (
+        "is already present" in modern_docker.bad("network", "create", "-d", "overlay", "--ingress", "my-ingress").err
+    )
 
-    today.ok("service", "update", "-d", "--publish-rm", "80", "web")
-    today.ok("network", "rm", "ingress", stdin="y")
+    modern_docker.ok("service", "update", "-d", "--publish-rm", "80", "web")
+    modern_docker.ok("network", "rm", "ingress", stdin="y")
     first = leader(swarm_lab, "m1")
     assert first is not None
     swarm_lab.kill(first)
     swarm_lab.start(first)
     until(lambda: leader(swarm_lab, "m1"), what="the next leader")
-    shown = today.ok("network", "ls", "--filter", "scope=swarm", "--format", "{{.Name}}")
+    shown = modern_docker.ok("network", "ls", "--filter", "scope=swarm", "--format", "{{.Name}}")
     assert shown == "", "no leader makes it anew"
     publish = ("service", "update", "-d", "--publish-add", f"{PORT}:80", "web")
-    assert "service needs ingress network, but no ingress network is present" in today.bad(*publish).err
+    assert "service needs ingress network, but no ingress network is present" in modern_docker.bad(*publish).err
 
-    today.ok("network", "create", "-d", "overlay", "--ingress", *OWN, "my-ingress")
-    today.ok(*publish)
+    modern_docker.ok("network", "create", "-d", "overlay", "--ingress", *OWN, "my-ingress")
+    modern_docker.ok(*publish)
     served(swarm_lab, "w1", "w2", first)
-    shown = today.ok("network", "inspect", "my-ingress", "-f", "{{.Ingress}} {{.Scope}} {{json .IPAM.Config}}")
+    shown = modern_docker.ok("network", "inspect", "my-ingress", "-f", "{{.Ingress}} {{.Scope}} {{json .IPAM.Config}}")
     assert shown == 'true swarm [{"Subnet":"10.11.0.0/16","Gateway":"10.11.0.2"}]'
     gate = cli(swarm_lab, "w2").http("GET", "/v1.24/networks/my-ingress").value["Containers"]["ingress-sbox"]
     assert gate["IPv4Address"].startswith("10.11.")

@@ -19,7 +19,7 @@ from tests.e2e.networks import (
     check,
     client,
     clients,
-    fetched,
+    fetch_all,
     get,
     left_over,
     overlay,
@@ -106,7 +106,7 @@ def test_a_published_port_answers_on_every_node(swarm_lab: Lab) -> None:
     for host in HOSTS:
         wait_published(swarm_lab, host, 8080)
     for host, address in ports.items():
-        answers = fetched(swarm_lab, "m1", f"http://{address}:8080/cgi-bin/who", 4)
+        answers = fetch_all(swarm_lab, "m1", f"http://{address}:8080/cgi-bin/who", 4)
         assert all(answers), f"all are answered through {host}"
         if host in placed and host != "m1":
             clients_seen = {answer.split()[0].strip("[]").removeprefix("::ffff:") for answer in answers}
@@ -172,7 +172,7 @@ def test_network_state_that_other_programs_delete_is_restored(swarm_lab: Lab, ne
     assert swarm_lab.run("w1", "nft", "flush", "ruleset").returncode == 0
     # Well before the regular check, which comes every 30 s.
     until(lambda: "_mesh" in swarm_lab.run("w1", "nft", "list", "tables").stdout, timeout_s=5, what="the mesh's table")
-    assert all(fetched(swarm_lab, "w1", "http://127.0.0.1:8083/cgi-bin/who", 3))
+    assert all(fetch_all(swarm_lab, "w1", "http://127.0.0.1:8083/cgi-bin/who", 3))
     network_id = cli(swarm_lab).ok("network", "inspect", "--format", "{{.Id}}", net)
     vxlan = f"/run/shoal/overlay/{network_id}"
     swarm_lab.run("w1", "nsenter", f"--net={vxlan}", "ip", "neigh", "flush", "dev", "vxlan0", "nud", "permanent")
@@ -232,7 +232,7 @@ def test_a_local_only_service_is_served_where_it_runs(swarm_lab: Lab) -> None:
     (home,) = running_on(swarm_lab, "near")
     wait_published(swarm_lab, home, 8085)
     for host in set(HOSTS) - {home}:
-        assert fetched(swarm_lab, host, "http://127.0.0.1:8085/cgi-bin/who") == [""]
+        assert fetch_all(swarm_lab, host, "http://127.0.0.1:8085/cgi-bin/who") == [""]
 
 
 @pytest.mark.skipif(not probe(), reason="this kernel has ESP: tests/kernel/test_encryption.py")

@@ -16,7 +16,7 @@ import pytest
 
 from lab import swarm
 from lab.lab import Lab
-from tests.e2e.network_faults import CONTROL, VXLAN, blocked
+from tests.e2e.network_faults import CONTROL, VXLAN, block_traffic
 from tests.e2e.network_invariants import CLIENTS, client, join_clients, truth, wait_true
 from tests.e2e.networks import HEALED_S, LONG, NET, overlay, resolve, rounds, wait_published, web
 from tests.runner import rotation
@@ -111,7 +111,7 @@ def test_a_node_with_blocked_ports(served: Lab, ports: tuple[str, ...]) -> None:
     seconds = 40 if LONG else 3
     for _ in range(rounds(1, 5)):
         before = truth(served, NET, "m1")
-        with blocked(served, "w1", *ports):
+        with block_traffic(served, "w1", *ports):
             begun = time.monotonic()
             cli(served).ok("service", "scale", "web=7")
             if ports == (VXLAN,):

@@ -5,17 +5,17 @@ from __future__ import annotations
 import json
 
 from lab.lab import Lab
-from tests.e2e.client import Today
+from tests.e2e.client import ModernDocker
 from tests.support.waiting import until
 
 
-def settings(engine: Today, addresses: str) -> None:
+def settings(engine: ModernDocker, addresses: str) -> None:
     pool = ("--subnet", "10.99.0.0/16", "--gateway", "10.99.0.1", "--ip-range", addresses)
     engine.ok("network", "create", "--config-only", *pool, "-o", "parent=eth0", "lan-settings")
 
 
 def test_services_have_addresses_of_the_hosts_own_network(swarm_lab: Lab) -> None:
-    m1, w1, w2 = (Today(swarm_lab.socket(host)) for host in ("m1", "w1", "w2"))
+    m1, w1, w2 = (ModernDocker(swarm_lab.socket(host)) for host in ("m1", "w1", "w2"))
     settings(w1, "10.99.201.0/24")
     settings(w2, "10.99.202.0/24")
     m1.ok(

@@ -8,7 +8,7 @@ import re
 import pytest
 
 from lab.lab import Lab
-from tests.e2e.client import Today
+from tests.e2e.client import ModernDocker
 from tests.e2e.networks import check
 from tests.support.waiting import until
 
@@ -18,7 +18,7 @@ SERVE = ("busybox", "sh", "-c", "hostname >/index.html; trap 'exit 0' TERM; http
 class Member:
     """A running container on the network."""
 
-    def __init__(self, engine: Today, name: str) -> None:
+    def __init__(self, engine: ModernDocker, name: str) -> None:
         self.engine = engine
         # An id may have these letters, too, and a container of the test before may still be about to end.
         listed = ("ps", "-q", "--filter", f"name=^{re.escape(name)}", "--filter", "network=six")
@@ -36,7 +36,7 @@ class Member:
 
 @pytest.mark.promise("networks.create.body.EnableIPv6")
 def test_containers_of_all_hosts_find_and_reach_each_other_by_ipv6(swarm_lab: Lab) -> None:
-    m1, w1, w2 = (Today(swarm_lab.socket(host)) for host in ("m1", "w1", "w2"))
+    m1, w1, w2 = (ModernDocker(swarm_lab.socket(host)) for host in ("m1", "w1", "w2"))
     m1.ok("network", "create", "-d", "overlay", "--ipv6", "--subnet", "fd00:77::/64", "--attachable", "six")
     create = ("service", "create", "-d", "--network", "six", "--name")
     m1.ok(*create, "rr", "--endpoint-mode", "dnsrr", "--mode", "global", "--constraint", "node.role==worker", *SERVE)

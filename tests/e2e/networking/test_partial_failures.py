@@ -17,9 +17,9 @@ from tests.e2e.network_faults import (
     CONTROL,
     VXLAN,
     Client,
-    blocked,
+    block_traffic,
     create_named,
-    dropped,
+    drop_packets,
     frozen,
     peer_state,
     replace_tasks,
@@ -72,7 +72,7 @@ def test_a_node_without_managers_never_reaches_the_next_owner_of_an_address(lab:
     earlier = set(addresses(lab, "shop").values())
     with closing(Client(lab, "w1", "stale", SHOP)) as stale:
         stale.assert_recovers("shop", time.monotonic())
-        with blocked(lab, "w1", CONTROL):
+        with block_traffic(lab, "w1", CONTROL):
             cli(lab).ok("service", "rm", "shop")
             until(lambda: len(cli(lab).http("GET", "/v1.44/tasks").value) <= 2, what="shop to be gone")
             restart_daemon(lab, "m1")
@@ -96,7 +96,7 @@ def test_an_unreachable_node_stays_out_after_an_update_and_a_daemon_restart(lab:
     wait_running(lab, "shop", 2)
     with closing(Client(lab, "m1", "client", SHOP)) as client:
         wait_peer(lab, "m1", "w2", "responds")
-        with blocked(lab, "w2", VXLAN):
+        with block_traffic(lab, "w2", VXLAN):
             wait_peer(lab, "m1", "w2", "silent")
             replace_tasks(lab, "shop")
             wait_updated(lab, "shop")
@@ -111,7 +111,7 @@ def test_an_unreachable_node_stays_out_after_an_update_and_a_daemon_restart(lab:
 def test_a_node_without_managers_responds_to_new_clients(lab: Lab) -> None:
     create_named(lab, "shop", "-p", "8080:80", *on("w2"))
     wait_running(lab, "shop", 1)
-    with blocked(lab, "w2", CONTROL):
+    with block_traffic(lab, "w2", CONTROL):
         until(node_is(lab, "w2", "Down"), what="w2 to be down")
         with closing(Client(lab, "w1", "late", SHOP)) as late:
             late.assert_recovers("shop", time.monotonic())
@@ -253,5 +253,5 @@ def test_a_lower_path_mtu_is_found_within_30_seconds(lab: Lab) -> None:
         return cli(lab, "w1").ok("exec", container, "cat", "/sys/class/net/eth0/mtu")
 
     until(measured, what="the first measurement")
-    with dropped(lab, "w2", f"{VXLAN} meta length > 1300", hooks=("input",)), promised(30):
+    with drop_packets(lab, "w2", f"{VXLAN} meta length > 1300", hooks=("input",)), promised(30):
         until(lambda: mtu() == "1250", what="a lower MTU")

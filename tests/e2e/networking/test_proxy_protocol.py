@@ -60,7 +60,7 @@ class Talk:
         self._process.communicate()
 
 
-def told(lab: Lab, host: str, target: str) -> bool:
+def server_sees_client(lab: Lab, host: str, target: str) -> bool:
     """Whether the server knows the truth about a new connection."""
     with Talk(lab, host, target) as talk:
         return bool(talk.own) and talk.ask()[:2] == [talk.own, f"{target}:{PORT}"]
@@ -72,7 +72,9 @@ def refused(lab: Lab, host: str) -> bool:
 
 
 def wait_told(lab: Lab, host: str, target: str = "127.0.0.1", timeout_s: float = DEADLINE_S) -> None:
-    until(lambda: told(lab, host, target), timeout_s=timeout_s, what=f"an answer through {target} to {host}")
+    until(
+        lambda: server_sees_client(lab, host, target), timeout_s=timeout_s, what=f"an answer through {target} to {host}"
+    )
 
 
 def relays(lab: Lab, host: str) -> list[int]:
@@ -84,8 +86,8 @@ def test_the_server_learns_the_clients_address_through_every_node(swarm_lab: Lab
     app(swarm_lab, "web", *PROXY, "--constraint", "node.hostname==w1", replicas=1, proxied=True)
     for host in HOSTS:
         wait_told(swarm_lab, host)
-        assert told(swarm_lab, "m1", swarm_lab.host(host).address)
-        assert told(swarm_lab, "w1", swarm_lab.host(host).address)
+        assert server_sees_client(swarm_lab, "m1", swarm_lab.host(host).address)
+        assert server_sees_client(swarm_lab, "w1", swarm_lab.host(host).address)
     for host in ("m1", "w1"):
         asked = f"http://{swarm_lab.host(host).address}:{PORT}/"
         answer = cli(swarm_lab, host).ok("run", "--rm", "busybox", "sh", "-c", f"hostname -i; wget -qO- {asked}")
@@ -109,7 +111,7 @@ def test_updates_add_and_remove_the_proxy_protocol_label(swarm_lab: Lab) -> None
         wait_told(swarm_lab, "m1", swarm_lab.host("w1").address)
         with Talk(swarm_lab, "m1", swarm_lab.host("w1").address) as talk:
             cli(swarm_lab).ok("service", "update", "--label-rm", "shoal.mesh", "web")
-            until(lambda: not told(swarm_lab, "m1", swarm_lab.host("w1").address), what="no header")
+            until(lambda: not server_sees_client(swarm_lab, "m1", swarm_lab.host("w1").address), what="no header")
             assert talk.ask()[0] == talk.own, "open connections stay what they are"
     wrong = cli(swarm_lab).bad("service", "update", "--label-add", "shoal.mesh=porxy", "web")
     assert "'porxy' is neither local nor proxy" in wrong.err
@@ -123,14 +125,14 @@ def test_connections_outlive_the_daemon_and_a_killed_relay_is_replaced(swarm_lab
     with Talk(swarm_lab, "m2", "127.0.0.1") as talk:
         swarm_lab.kill("m2")
         assert talk.ask()[0] == talk.own
-        assert told(swarm_lab, "m2", "127.0.0.1"), "new ones need no daemon either"
+        assert server_sees_client(swarm_lab, "m2", "127.0.0.1"), "new ones need no daemon either"
         swarm_lab.start("m2")
         until(lambda: check(swarm_lab, "m2")["Lag"] == 0, what="m2 to be up to date")
         assert talk.ask()[0] == talk.own
         assert relays(swarm_lab, "m2") == before
         swarm_lab.run("m2", "kill", "-9", *map(str, before))
         killed = time.monotonic()
-        assert told(swarm_lab, "m2", "127.0.0.1"), "who connects now waits for the next relay"
+        assert server_sees_client(swarm_lab, "m2", "127.0.0.1"), "who connects now waits for the next relay"
         assert time.monotonic() - killed < 3
         assert talk.ask() in ([], ["closed"])
     assert relays(swarm_lab, "m2") != before

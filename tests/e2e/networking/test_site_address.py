@@ -14,7 +14,7 @@ from api.rules.httplabels import HEALTH_PATH
 from lab import swarm
 from lab.lab import running
 from lab.paths import HTTP_TOOLS, KEEPALIVED, ROOT
-from tests.e2e.client import Today
+from tests.e2e.client import ModernDocker
 from tests.e2e.conftest import RUN
 from tests.e2e.network_load import app
 from tests.support.https import OUTSIDE, connect, labels, outside, send, wait_served
@@ -180,7 +180,7 @@ def test_clients_of_both_recipes_are_served_throughout(tmp_path, processes):
 
             leaving = holder()
             staying = next(node for node in NODES if node != leaving)
-            Today(lab.socket(staying)).ok("service", "update", "--detach", "--update-order=start-first", "shop")
+            ModernDocker(lab.socket(staying)).ok("service", "update", "--detach", "--update-order=start-first", "shop")
             lab.docker(staying, "node", "update", "--availability=drain", leaving)
             until(lambda: not lab.docker(leaving, "ps", "-q"), what="the end of the drain")
             lab.docker(leaving, "swarm", "leave", "--force")

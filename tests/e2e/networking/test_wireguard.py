@@ -12,10 +12,10 @@ from lab import hosts, swarm
 from lab.lab import HOST_BIN, running
 from lab.network import GATEWAY
 from lab.paths import WIREGUARD_TOOLS, program, tool_environment
-from tests.e2e.client import Today, fetch
+from tests.e2e.client import ModernDocker, fetch
 from tests.e2e.conftest import RUN
 from tests.e2e.network_load import Load
-from tests.support.capture import captured
+from tests.support.capture import capture_packets
 from tests.support.laptop import SHOAL
 from tests.support.waiting import until
 
@@ -54,7 +54,7 @@ def lab():
 
 
 def docker(lab, host, *words):
-    return Today(lab.socket(host)).ok(*words).strip()
+    return ModernDocker(lab.socket(host)).ok(*words).strip()
 
 
 def wireguard(lab, *words, status=0):
@@ -69,7 +69,7 @@ def nft(lab, host, commands):
 
 def in_client(lab, host, script):
     container = docker(lab, host, "ps", "-qf", "name=client")
-    return Today(lab.socket(host)).run("exec", container, "sh", "-c", script).out.strip() if container else ""
+    return ModernDocker(lab.socket(host)).run("exec", container, "sh", "-c", script).out.strip() if container else ""
 
 
 def wait_served(lab, host):
@@ -77,7 +77,7 @@ def wait_served(lab, host):
 
 
 def capture(lab, link, *enter):
-    return captured(lab.command("w1", enter), link, lab.environment())
+    return capture_packets(lab.command("w1", enter), link, lab.environment())
 
 
 def is_readable(lab):
@@ -161,7 +161,7 @@ def test_a_worker_behind_nat_is_relayed_and_loses_access_when_it_is_removed(lab)
     *_, behind = status["Nodes"]
     assert (status["Relay"], behind["Endpoint"], behind["BehindNat"]) == ("m1", GATEWAY, True)
     assert not is_readable(lab)
-    refused = Today(lab.socket("m1")).bad("node", "promote", "w2")
+    refused = ModernDocker(lab.socket("m1")).bad("node", "promote", "w2")
     assert "w2 is behind NAT, so it cannot be a manager" in refused.err
 
     def peers():

@@ -6,7 +6,7 @@ import pytest
 
 from lab import swarm
 from lab.lab import running
-from tests.e2e.client import Today
+from tests.e2e.client import ModernDocker
 from tests.e2e.conftest import RUN
 from tests.e2e.network_load import Load
 from tests.support.laptop import SHOAL
@@ -22,7 +22,9 @@ def test_reboots_of_the_relay_fail_no_request_whether_or_not_it_leads():
             lab.provide_wireguard(host)
         lab.run("m1", SHOAL, "wireguard", "on", timeout_s=300).check_returncode()
         create = ("service", "create", "--init", "--name=web", "-p8080:80", "--constraint=node.hostname==w2")
-        Today(lab.socket("m1")).ok(*create, "busybox", "sh", "-c", "touch /etc/index.html; exec httpd -f -h /etc")
+        ModernDocker(lab.socket("m1")).ok(
+            *create, "busybox", "sh", "-c", "touch /etc/index.html; exec httpd -f -h /etc"
+        )
         failed, led = [], set()
         while len(led) < 2:
             relay = json.loads(lab.run("m1", SHOAL, "wireguard", "--json").stdout)["Relay"]

@@ -12,7 +12,7 @@ import pytest
 
 from lab import swarm
 from lab.lab import Lab, running
-from tests.e2e.client import Today
+from tests.e2e.client import ModernDocker
 from tests.e2e.conftest import RUN
 from tests.integration import shoald
 from tests.integration.cli import Cli
@@ -160,7 +160,7 @@ def test_containers_see_the_same_as_under_compose(lab: Lab, tmp_path: Path) -> N
     project.write({"conf/site.conf": "three\n"})
     project.deploy("--build-arg=GREETING=hu", "--no-deps", "same", "web")
     for host in HOSTS:
-        Today(lab.socket(host)).ok("system", "prune", "-f")
+        ModernDocker(lab.socket(host)).ok("system", "prune", "-f")
     emptiest = min(HOSTS, key=lambda host: len(lab.docker(host, "images", "-aq")))
     project_on(shoald.Api(lab.socket(emptiest)), tmp_path).command("rollback", "same", "1")
     assert sides[1]("web", "cat /built /conf/site.conf /key.pem").split() == ["hi", "one", "key"]

@@ -10,7 +10,7 @@ import pytest
 from lab import swarm
 from lab.lab import Lab, running
 from lab.network import REGISTRY
-from tests.e2e.client import Docker, Today
+from tests.e2e.client import Docker, ModernDocker
 from tests.e2e.conftest import RUN
 from tests.e2e.services import Swarm, spec
 from tests.support.waiting import until
@@ -41,7 +41,7 @@ def holders(lab: Lab, image: str, *hosts: str) -> list[str]:
 
 def test_a_build_on_a_follower_is_deployed_updated_and_rolled_back(swarm_lab: Lab, tmp_path: Path) -> None:
     follower = next(row["Hostname"] for row in swarm.nodes(swarm_lab, "m1") if row["ManagerStatus"] == "Reachable")
-    docker, api = Today(swarm_lab.socket(follower)), Swarm(swarm_lab, follower)
+    docker, api = ModernDocker(swarm_lab.socket(follower)), Swarm(swarm_lab, follower)
     stack = tmp_path / "stack.yaml"
 
     def deploy(replicas: int) -> None:
@@ -67,7 +67,7 @@ def test_a_build_on_a_follower_is_deployed_updated_and_rolled_back(swarm_lab: La
 
 
 def test_a_name_that_lives_in_a_registry_is_not_pinned(swarm_lab: Lab) -> None:
-    docker, api = Today(swarm_lab.socket("m1")), Swarm(swarm_lab)
+    docker, api = ModernDocker(swarm_lab.socket("m1")), Swarm(swarm_lab)
     name = f"{REGISTRY}:5000/lives:1"
     pushed = build(docker, name, "pushed")
     docker.ok("push", name)
@@ -85,7 +85,7 @@ def test_a_task_moves_after_the_building_node_is_killed() -> None:
     with running(f"{RUN}-build", managers=3, workers=1) as lab:
         swarm.form(lab)
         lab.kill("registry")
-        docker, api = Today(lab.socket("m1")), Swarm(lab, "m2")
+        docker, api = ModernDocker(lab.socket("m1")), Swarm(lab, "m2")
         docker.ok("node", "update", "--availability", "pause", "m2")
         docker.ok("node", "update", "--availability", "pause", "m3")
         docker.ok("node", "update", "--availability", "pause", "w1")
@@ -101,7 +101,7 @@ def test_a_task_moves_after_the_building_node_is_killed() -> None:
 
 
 def test_a_replacement_starts_while_the_registry_is_down(swarm_lab: Lab) -> None:
-    docker, api = Today(swarm_lab.socket("m1")), Swarm(swarm_lab)
+    docker, api = ModernDocker(swarm_lab.socket("m1")), Swarm(swarm_lab)
     name = f"{REGISTRY}:5000/outage:1"
     image = build(docker, name, "1")
     docker.ok("push", name)
@@ -118,7 +118,7 @@ def test_a_replacement_starts_while_the_registry_is_down(swarm_lab: Lab) -> None
 def test_a_worker_removes_the_builds_that_no_spec_needs() -> None:
     with running(f"{RUN}-gc", managers=1, workers=1, daemon_args=["--image-gc-max-age=1s"]) as lab:
         swarm.form(lab)
-        docker, api = Today(lab.socket("m1")), Swarm(lab)
+        docker, api = ModernDocker(lab.socket("m1")), Swarm(lab)
         docker.ok("swarm", "update", "--task-history-limit", "0")
         built = [build(docker, "ages", "0")]
         docker.ok("service", "create", "-d", "--name", "ages", "--constraint", "node.role==worker", "ages")

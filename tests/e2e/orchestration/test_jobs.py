@@ -7,12 +7,12 @@ import json
 import pytest
 
 from lab.lab import Lab
-from tests.e2e.client import Today
+from tests.e2e.client import ModernDocker
 
 
-def listed(today: Today, name: str) -> str:
+def listed(modern_docker: ModernDocker, name: str) -> str:
     """What `docker service ls` says of a service's tasks."""
-    (row,) = [row for row in today.rows("service", "ls") if row["Name"] == name]
+    (row,) = [row for row in modern_docker.rows("service", "ls") if row["Name"] == name]
     return f"{row['Mode']} {row['Replicas']}"
 
 
@@ -22,21 +22,21 @@ def listed(today: Today, name: str) -> str:
     "1.41/services.list.query.status", "1.41/services.list.response.[].ServiceStatus",
 )  # fmt: skip
 def test_jobs_complete_and_can_run_again(swarm_lab: Lab) -> None:
-    today = Today(swarm_lab.socket("m2"))
+    modern_docker = ModernDocker(swarm_lab.socket("m2"))
     job = ("service", "create", "--mode", "replicated-job", "--name", "sum", "busybox", "true")
-    today.ok(*job[:-2], "--replicas", "5", "--max-concurrent", "2", *job[-2:])  # returns when all is done
-    assert listed(today, "sum") == "replicated job 0/2 (5/5 completed)"
-    rows = today.rows("service", "ps", "sum")
+    modern_docker.ok(*job[:-2], "--replicas", "5", "--max-concurrent", "2", *job[-2:])  # returns when all is done
+    assert listed(modern_docker, "sum") == "replicated job 0/2 (5/5 completed)"
+    rows = modern_docker.rows("service", "ps", "sum")
     assert [(row["DesiredState"], row["CurrentState"].split()[0]) for row in rows] == [("Complete", "Complete")] * 5
-    today.ok("service", "scale", "sum=3")
-    assert listed(today, "sum") == "replicated job 0/2 (3/3 completed)"
-    today.ok("service", "update", "--force", "sum")
-    assert listed(today, "sum") == "replicated job 0/2 (3/3 completed)"
-    (shown,) = json.loads(today.ok("service", "inspect", "sum"))
+    modern_docker.ok("service", "scale", "sum=3")
+    assert listed(modern_docker, "sum") == "replicated job 0/2 (3/3 completed)"
+    modern_docker.ok("service", "update", "--force", "sum")
+    assert listed(modern_docker, "sum") == "replicated job 0/2 (3/3 completed)"
+    (shown,) = json.loads(modern_docker.ok("service", "inspect", "sum"))
     assert shown["JobStatus"]["JobIteration"] == {"Index": 2}
     assert shown["JobStatus"]["LastExecution"] > shown["CreatedAt"]
     spec = {"Name": "bad", "TaskTemplate": {"ContainerSpec": {"Image": "busybox"}}, "Mode": {"GlobalJob": {}}}
-    refused = today.http("POST", "/v1.41/services/create", spec | {"UpdateConfig": {"Parallelism": 1}})
+    refused = modern_docker.http("POST", "/v1.41/services/create", spec | {"UpdateConfig": {"Parallelism": 1}})
     assert (refused.status, refused.value["message"]) == (400, "Jobs may not have an update config")
-    today.ok("service", "create", "--mode", "global-job", "--name", "each", "busybox", "true")
-    assert listed(today, "each") == "global job 0/0 (5/5 completed)"
+    modern_docker.ok("service", "create", "--mode", "global-job", "--name", "each", "busybox", "true")
+    assert listed(modern_docker, "each") == "global job 0/0 (5/5 completed)"

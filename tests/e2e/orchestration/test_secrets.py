@@ -10,7 +10,7 @@ import pytest
 from base import faultpoint
 from lab.lab import Lab
 from lab.state import alive
-from tests.e2e.client import Today
+from tests.e2e.client import ModernDocker
 from tests.e2e.services import Swarm
 from tests.support.swarm_cli import containers
 from tests.support.waiting import until
@@ -31,22 +31,22 @@ configs: {conf: {file: conf, template_driver: golang}}
 
 
 @pytest.fixture
-def stack(swarm_lab: Lab, tmp_path: Path) -> Iterator[Today]:
+def stack(swarm_lab: Lab, tmp_path: Path) -> Iterator[ModernDocker]:
     for name, text in (("stack.yaml", STACK), ("key", VALUE), ("conf", "on {{.Node.Hostname}}")):
         (tmp_path / name).write_text(text)
-    today = Today(swarm_lab.socket("m2"))
-    yield today
-    today.ok("stack", "rm", "shop")
+    modern_docker = ModernDocker(swarm_lab.socket("m2"))
+    yield modern_docker
+    modern_docker.ok("stack", "rm", "shop")
 
 
 def seen(lab: Lab, host: str) -> str:
     """What the container there has, as its engine shows it."""
     (container,) = containers(lab, "shop_web", (host,))[host]
     script = "cat /run/secrets/key /etc/app.key; stat -c ' %u %a ' /etc/app.key; cat /conf"
-    return Today(lab.socket(host)).ok("exec", container, "sh", "-c", script).replace("\n", "")
+    return ModernDocker(lab.socket(host)).ok("exec", container, "sh", "-c", script).replace("\n", "")
 
 
-def test_secret_and_config_files_survive_crashes(stack: Today, swarm_lab: Lab, tmp_path: Path) -> None:
+def test_secret_and_config_files_survive_crashes(stack: ModernDocker, swarm_lab: Lab, tmp_path: Path) -> None:
     others = {kind: stack.ok(kind, "ls", "-q").split() for kind in ("secret", "config")}  # the swarm is shared
     swarm_lab.kill("w2")
     swarm_lab.start("w2", env={faultpoint.VARIABLE: "files.handed"})
@@ -67,7 +67,7 @@ def test_secret_and_config_files_survive_crashes(stack: Today, swarm_lab: Lab, t
         assert seen(swarm_lab, host) == f"{VALUE}{VALUE} 7 400 on {host}"
     for host, found in before.items():
         for container in found:
-            assert VALUE not in Today(swarm_lab.socket(host)).ok("inspect", container)
+            assert VALUE not in ModernDocker(swarm_lab.socket(host)).ok("inspect", container)
     assert "in use by the following service: shop_web" in stack.bad("secret", "rm", "shop_key").err
     stack.ok("stack", "rm", "shop")
     assert {kind: stack.ok(kind, "ls", "-q").split() for kind in others} == others

@@ -14,7 +14,7 @@ import yaml
 
 from lab.lab import Lab
 from lab.paths import VENV_BIN, newer
-from tests.e2e.client import Today, fetch
+from tests.e2e.client import ModernDocker, fetch
 from tests.e2e.network_load import Load
 from tests.support.waiting import DEADLINE_S, until
 
@@ -28,7 +28,7 @@ class Stack:
 
     def __init__(self, lab: Lab, directory: Path) -> None:
         self.socket, self.file = lab.socket("m2"), directory / "s.yaml"
-        self.docker = Today(self.socket)
+        self.docker = ModernDocker(self.socket)
 
     def write(self, services: dict[str, Any], **more: Any) -> None:
         self.file.write_text(yaml.safe_dump({"version": "3.8", "services": services, **more}))
@@ -162,38 +162,38 @@ def test_an_undone_rotation_and_the_cause_of_a_rollback_are_reported(stack: Stac
 
 
 def test_a_drain_of_a_single_replica_with_start_first_fails_no_request(swarm_lab: Lab) -> None:
-    today, address = Today(swarm_lab.socket("m1")), swarm_lab.host("m1").address
+    modern_docker, address = ModernDocker(swarm_lab.socket("m1")), swarm_lab.host("m1").address
     script = "sleep 2; echo here >/index.html; exec httpd -f -h /"
     health = ("--health-cmd", "test -f /index.html", "--health-interval", "500ms", "--health-start-period", "30s")
     options = ("--update-order", "start-first", "--constraint", "node.role==worker", "-p", "8072:80", *health)
-    today.ok("service", "create", "-d", "--name", "one", *options, "busybox", "sh", "-c", script)
+    modern_docker.ok("service", "create", "-d", "--name", "one", *options, "busybox", "sh", "-c", script)
     until(lambda: "here" in fetch(swarm_lab, "m2", f"http://{address}:8072/"), what="the service")
-    (node,) = (row["Node"] for row in today.rows("service", "ps", "one"))
+    (node,) = (row["Node"] for row in modern_docker.rows("service", "ps", "one"))
     try:
         with Load(swarm_lab, "m2", (address, 8072)) as load:
-            today.ok("node", "update", "--availability", "drain", node)
+            modern_docker.ok("node", "update", "--availability", "drain", node)
             containers = ("ps", "-q", "-f", "name=^one")
-            until(lambda: not Today(swarm_lab.socket(node)).ok(*containers), what="the drained node")
+            until(lambda: not ModernDocker(swarm_lab.socket(node)).ok(*containers), what="the drained node")
             load.clean(at_least=100)
     finally:
-        today.ok("node", "update", "--availability", "active", node)
+        modern_docker.ok("node", "update", "--availability", "active", node)
 
 
 def test_tasks_that_nothing_replaced_outlast_the_absence_of_their_daemon(swarm_lab: Lab) -> None:
-    today, worker = Today(swarm_lab.socket("m1")), Today(swarm_lab.socket("w1"))
+    modern_docker, worker = ModernDocker(swarm_lab.socket("m1")), ModernDocker(swarm_lab.socket("w1"))
     create, command = ("service", "create", "-d", "--name"), ("busybox", "sleep", "1000")
-    today.ok(*create, "kept-pinned", "--constraint", "node.hostname==w1", *command)
-    today.ok(*create, "kept-global", "--mode", "global", *command)
+    modern_docker.ok(*create, "kept-pinned", "--constraint", "node.hostname==w1", *command)
+    modern_docker.ok(*create, "kept-global", "--mode", "global", *command)
 
     def replicas() -> list[str]:
-        return [row["Replicas"] for row in today.rows("service", "ls", "-f", "name=kept")]
+        return [row["Replicas"] for row in modern_docker.rows("service", "ls", "-f", "name=kept")]
 
     until(lambda: replicas() == ["5/5", "1/1"], what="both services")
     containers = worker.ok("ps", "-aq", "-f", "name=^kept")
     swarm_lab.kill("w1")
     until(lambda: replicas() == ["4/4", "0/1"], what="the node to be down")
-    assert "its node is down" in today.ok("service", "ps", "--no-trunc", "kept-pinned")
+    assert "its node is down" in modern_docker.ok("service", "ps", "--no-trunc", "kept-pinned")
     swarm_lab.start("w1")
     until(lambda: replicas() == ["5/5", "1/1"], what="the node to be back")
-    until(lambda: len(today.rows("service", "ps", "kept-pinned")) == 1, what="the successor to go")
+    until(lambda: len(modern_docker.rows("service", "ps", "kept-pinned")) == 1, what="the successor to go")
     assert worker.ok("ps", "-q", "-f", "name=^kept") == containers

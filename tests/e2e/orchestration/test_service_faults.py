@@ -13,7 +13,7 @@ import pytest
 from lab import swarm
 from lab.lab import Lab
 from lab.paths import VENV_BIN
-from tests.e2e.client import Docker, Today
+from tests.e2e.client import Docker, ModernDocker
 from tests.e2e.managers import leader
 from tests.e2e.services import Swarm, spec
 from tests.runner import rotation
@@ -168,18 +168,18 @@ def test_tasks_come_back_to_a_node_that_lost_its_power(swarm_lab: Lab) -> None:
 def test_a_job_loses_its_leader_and_a_worker_in_the_middle(swarm_lab: Lab) -> None:
     first = leader(swarm_lab, "m1")
     assert first is not None
-    today = Today(swarm_lab.socket(next(host for host in ("m1", "m2", "m3") if host != first)))
-    today.ok("service", "create", "-d", "--mode", "replicated-job", "--name", "long", "--replicas", "12",
+    modern_docker = ModernDocker(swarm_lab.socket(next(host for host in ("m1", "m2", "m3") if host != first)))
+    modern_docker.ok("service", "create", "-d", "--mode", "replicated-job", "--name", "long", "--replicas", "12",
              "--max-concurrent", "6", "busybox", "sleep", "2")  # fmt: skip
 
     def job() -> str:
-        return today.ok("service", "ls", "--format", "{{.Replicas}}", "--filter", "name=long")
+        return modern_docker.ok("service", "ls", "--format", "{{.Replicas}}", "--filter", "name=long")
 
     until(lambda: "(0/" not in job(), what="the first to be done")
     swarm_lab.kill("w1", signal.SIGSTOP)
     swarm_lab.kill(first)
     try:
-        until(lambda: today.run("service", "ls").code == 0, what="a new leader")
+        until(lambda: modern_docker.run("service", "ls").code == 0, what="a new leader")
         until(lambda: job().endswith("(12/12 completed)"), what="the job to end")
     finally:
         swarm_lab.kill("w1", signal.SIGCONT)

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from lab.lab import Lab
-from tests.e2e.client import Docker, Today
+from tests.e2e.client import Docker, ModernDocker
 from tests.e2e.managers import leader
 from tests.e2e.services import Swarm
 from tests.support.swarm_cli import HOSTS
@@ -26,42 +26,45 @@ CONTEXT = "com.docker.swarm.node.id={},com.docker.swarm.service.id={},com.docker
     "1.29/tasks.logs.get",
 )
 def test_every_log_line_names_its_task(swarm_lab: Lab) -> None:
-    today, swarm = Today(swarm_lab.socket("m2")), Swarm(swarm_lab, "m2")
+    modern_docker, swarm = ModernDocker(swarm_lab.socket("m2")), Swarm(swarm_lab, "m2")
     script = "echo one; echo two >&2; sleep 1d"
     create = ("service", "create", "--detach", "--name")
-    today.ok(*create, "web", "--replicas", "3", "busybox", "sh", "-c", script)
+    modern_docker.ok(*create, "web", "--replicas", "3", "busybox", "sh", "-c", script)
     tasks = {task["ID"]: task for task in swarm.running("web", 3)}
-    nodes = {row["ID"]: row["Hostname"] for row in today.rows("node", "ls")}
-    seen = today.run("service", "logs", "--no-trunc", "web")
+    nodes = {row["ID"]: row["Hostname"] for row in modern_docker.rows("node", "ls")}
+    seen = modern_docker.run("service", "logs", "--no-trunc", "web")
     for stream, word in ((seen.out, "one"), (seen.err, "two")):
         found = dict(re.findall(r"^web\.\d\.(\w+)@(\w+) +\| (?:one|two)$", stream, re.MULTILINE))
         assert found == {task_id: nodes[task["NodeID"]] for task_id, task in tasks.items()}, stream
         assert stream.count(word) == 3
-    assert re.fullmatch(r"(web\.\d@\w+ +\| one\n){3}", today.run("service", "logs", "--no-task-ids", "web").out)
-    assert today.run("service", "logs", "--raw", "web").out == "one\n" * 3
-    last = today.run("service", "logs", "--raw", "--tail", "1", "-t", "web")
+    assert re.fullmatch(r"(web\.\d@\w+ +\| one\n){3}", modern_docker.run("service", "logs", "--no-task-ids", "web").out)
+    assert modern_docker.run("service", "logs", "--raw", "web").out == "one\n" * 3
+    last = modern_docker.run("service", "logs", "--raw", "--tail", "1", "-t", "web")
     assert re.fullmatch(r"(\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{9}Z two\n){3}", last.err), "of each task, and its time"
     assert last.out == ""
-    assert today.run("service", "logs", "--since", str(int(time.time()) + 60), "web").out == ""
+    assert modern_docker.run("service", "logs", "--since", str(int(time.time()) + 60), "web").out == ""
 
     one, task = next(iter(tasks.items()))
-    assert today.run("service", "logs", "--raw", one).out == "one\n"
+    assert modern_docker.run("service", "logs", "--raw", one).out == "one\n"
     context = CONTEXT.format(task["NodeID"], task["ServiceID"], one).encode()
-    answer = today.http("GET", f"/v1.44/tasks/{one}/logs?stdout=1&details=1")
+    answer = modern_docker.http("GET", f"/v1.44/tasks/{one}/logs?stdout=1&details=1")
     assert (answer.status, answer.body[8:]) == (200, context + b"one\n")
     assert answer.headers["content-type"] == "application/vnd.docker.multiplexed-stream"
-    assert today.http("GET", "/v1.44/services/web/logs").status == 400, "no stream is named"
-    assert today.http("GET", "/v1.44/services/none/logs?stdout=1").status == 404
-    assert today.http("GET", "/v1.44/tasks/none/logs?stdout=1").status == 404
+    assert modern_docker.http("GET", "/v1.44/services/web/logs").status == 400, "no stream is named"
+    assert modern_docker.http("GET", "/v1.44/services/none/logs?stdout=1").status == 404
+    assert modern_docker.http("GET", "/v1.44/tasks/none/logs?stdout=1").status == 404
     assert Docker(swarm_lab.socket("w1")).http("GET", "/v1.44/services/web/logs?stdout=1").status == 503
 
-    today.ok(*create, "tty", "--tty", "busybox", "sh", "-c", "echo on a terminal; sleep 1d")
-    today.ok(*create, "none", "--log-driver", "none", "busybox", "sleep", "1d")
+    modern_docker.ok(*create, "tty", "--tty", "busybox", "sh", "-c", "echo on a terminal; sleep 1d")
+    modern_docker.ok(*create, "none", "--log-driver", "none", "busybox", "sleep", "1d")
     swarm.running("tty", 1)
     swarm.running("none", 1)
-    assert today.run("service", "logs", "--raw", "tty").out == "on a terminal\n"
+    assert modern_docker.run("service", "logs", "--raw", "tty").out == "on a terminal\n"
     for follow in ((), ("--follow",)):
-        assert "configured logging driver does not support reading" in today.bad("service", "logs", *follow, "none").err
+        assert (
+            "configured logging driver does not support reading"
+            in modern_docker.bad("service", "logs", *follow, "none").err
+        )
 
 
 class Followed:
@@ -109,19 +112,19 @@ def test_followed_logs_arrive_promptly_across_leader_changes(swarm_lab: Lab, tmp
     swarm = Swarm(swarm_lab)
     led = leader(swarm_lab, "m1")
     via = next(host for host in ("m1", "m2", "m3") if host != led)
-    today = Today(swarm_lab.socket(via))
-    today.ok("service", "create", "--detach", "--name", "web", "--replicas", "2", "busybox", "sleep", "1d")
+    modern_docker = ModernDocker(swarm_lab.socket(via))
+    modern_docker.ok("service", "create", "--detach", "--name", "web", "--replicas", "2", "busybox", "sleep", "1d")
 
     def say(word: str, count: int) -> None:
         for task in swarm.running("web", count):
-            there = next(row["Hostname"] for row in today.rows("node", "ls") if row["ID"] == task["NodeID"])
+            there = next(row["Hostname"] for row in modern_docker.rows("node", "ls") if row["ID"] == task["NodeID"])
             container = task["Status"]["ContainerStatus"]["ContainerID"]
             Docker(swarm_lab.socket(there)).ok("exec", container, "sh", "-c", f"echo {word} >/proc/1/fd/1")
 
-    with follow(today, tmp_path / "out", "-t", "web") as seen:
+    with follow(modern_docker, tmp_path / "out", "-t", "web") as seen:
         say("first", 2)
         seen.until("first", count=2)
-        today.ok("service", "scale", "--detach", "web=4")
+        modern_docker.ok("service", "scale", "--detach", "web=4")
         say("scaled", 4)
         seen.until("scaled", count=4)
         assert led is not None

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from lab.lab import Lab
-from tests.e2e.client import Today
+from tests.e2e.client import ModernDocker
 from tests.e2e.network_load import Load, app
 from tests.e2e.networks import wait_published
 from tests.e2e.services import Swarm
@@ -39,8 +39,8 @@ volumes: {data: {}}
 
 
 @pytest.fixture
-def today(swarm_lab: Lab) -> Iterator[Today]:
-    client = Today(swarm_lab.socket("m2"))
+def modern_docker(swarm_lab: Lab) -> Iterator[ModernDocker]:
+    client = ModernDocker(swarm_lab.socket("m2"))
     yield client
     for name in client.ok("stack", "ls", "--format", "{{.Name}}").split():
         client.ok("stack", "rm", name)
@@ -60,12 +60,12 @@ def today(swarm_lab: Lab) -> Iterator[Today]:
     ),
     "1.41/services.create.body.TaskTemplate.Resources.Limits.Pids",
 )
-def test_a_container_has_all_that_its_stack_says(today: Today, swarm_lab: Lab, tmp_path: Path) -> None:
+def test_a_container_has_all_that_its_stack_says(modern_docker: ModernDocker, swarm_lab: Lab, tmp_path: Path) -> None:
     (tmp_path / "stack.yaml").write_text(WHOLE)
-    today.ok("stack", "deploy", "-c", str(tmp_path / "stack.yaml"), "shop")
+    modern_docker.ok("stack", "deploy", "-c", str(tmp_path / "stack.yaml"), "shop")
     task = Swarm(swarm_lab, "m2").running("shop_web", 2)[0]
-    host = today.ok("node", "inspect", "-f", "{{.Description.Hostname}}", task["NodeID"])
-    there = Today(swarm_lab.socket(host))
+    host = modern_docker.ok("node", "inspect", "-f", "{{.Description.Hostname}}", task["NodeID"])
+    there = ModernDocker(swarm_lab.socket(host))
     container = task["Status"]["ContainerStatus"]["ContainerID"]
     shown = there.inspect(container)
     assert shown["State"]["Health"]["Status"] == "healthy", "a task runs when its check says so"
@@ -91,11 +91,11 @@ def test_a_container_has_all_that_its_stack_says(today: Today, swarm_lab: Lab, t
     "1.29/services.create.body.UpdateConfig.Order",
     "1.29/services.create.body.RollbackConfig.Order",
 )
-def test_update_and_rollback_fail_no_request(today: Today, swarm_lab: Lab) -> None:
+def test_update_and_rollback_fail_no_request(modern_docker: ModernDocker, swarm_lab: Lab) -> None:
     swarm = Swarm(swarm_lab, "m2")
 
     def update(*what: str, state: str) -> None:
-        today.ok("service", *what, "web")
+        modern_docker.ok("service", *what, "web")
         swarm.until(lambda: swarm.update_state("web") == state, "web", f"the update to be {state}")
 
     app(swarm_lab, "web", "-p", "8097:80", replicas=2)
@@ -107,8 +107,8 @@ def test_update_and_rollback_fail_no_request(today: Today, swarm_lab: Lab) -> No
         update("update", "--detach", "--env-add", "ROUND=1", state="completed")
         update("update", "--detach", "--args", "false", state="rollback_completed")
         load.clean(at_least=100)
-    assert "ROUND=1" in today.ok("service", "inspect", "web"), "what failed is gone"
+    assert "ROUND=1" in modern_docker.ok("service", "inspect", "web"), "what failed is gone"
     update("update", "--detach", "--env-add", "ROUND=2", state="completed")
     update("rollback", "--detach", state="rollback_completed")
-    assert "ROUND=1" in today.ok("service", "inspect", "-f", "{{.Spec.TaskTemplate.ContainerSpec.Env}}", "web")
+    assert "ROUND=1" in modern_docker.ok("service", "inspect", "-f", "{{.Spec.TaskTemplate.ContainerSpec.Env}}", "web")
     assert len(swarm.running("web", 2)) == 2

@@ -16,8 +16,8 @@ import pytest
 from lab.engines import MIRROR
 from lab.lab import Lab
 from lab.paths import ROOT
-from tests.e2e.client import Today, fetch
-from tests.support.public_stacks import settled
+from tests.e2e.client import ModernDocker, fetch
+from tests.support.public_stacks import is_settled
 from tests.support.swarm_cli import HOSTS
 from tests.support.waiting import until
 
@@ -32,21 +32,21 @@ def images() -> set[str]:
 
 
 @pytest.fixture
-def tools(swarm_lab: Lab, images: set[str]) -> Iterator[Today]:
+def tools(swarm_lab: Lab, images: set[str]) -> Iterator[ModernDocker]:
     if not images:
         done = swarm_lab.run(
             "m1", "env", f"PYTHONPATH={ROOT}", sys.executable, "-m", "tests.e2e.fake_images", MIRROR, timeout_s=120
         )
         assert done.returncode == 0, done.stderr
         images.add(MIRROR)
-    client = Today(swarm_lab.socket("m1"))
+    client = ModernDocker(swarm_lab.socket("m1"))
     for name in NAMES:
         client.ok("stack", "deploy", "--detach", "-c", str(STACKS / f"{name}.yaml"), name)
     yield client
     client.ok("stack", "rm", *NAMES)
 
 
-def told(lab: Lab, url: str) -> Any:
+def fetch_json(lab: Lab, url: str) -> Any:
     """The JSON of a response, once there is one: a program listens a moment after its task has begun."""
 
     def look() -> Any:
@@ -56,9 +56,9 @@ def told(lab: Lab, url: str) -> Any:
     return until(look, what=f"an answer of {url}", interval_s=0.5)
 
 
-def test_common_swarm_tools_work(tools: Today, swarm_lab: Lab) -> None:
+def test_common_swarm_tools_work(tools: ModernDocker, swarm_lab: Lab) -> None:
     def all_settled() -> bool:
-        return all(settled(tools, name) for name in NAMES if name != "cronjob")
+        return all(is_settled(tools, name) for name in NAMES if name != "cronjob")
 
     try:
         until(all_settled, what="all stacks to run", interval_s=1)
@@ -76,7 +76,7 @@ def test_common_swarm_tools_work(tools: Today, swarm_lab: Lab) -> None:
 
     # Portainer finds the agent of each node, and these their engine's volumes.
     def agents() -> list[Any]:
-        return list(told(swarm_lab, "http://127.0.0.1:9000/"))
+        return list(fetch_json(swarm_lab, "http://127.0.0.1:9000/"))
 
     until(lambda: sorted(agent["node"] for agent in agents()) == sorted(HOSTS), what="Portainer's agents")
     found = agents()
@@ -85,10 +85,10 @@ def test_common_swarm_tools_work(tools: Today, swarm_lab: Lab) -> None:
 
     # Swarmpit hears of each node, by its agents and from the manager.
     everybody = {"nodes": sorted(HOSTS), "told": sorted(HOSTS)}
-    until(lambda: told(swarm_lab, "http://127.0.0.1:888/api") == everybody, what="Swarmpit to hear of all")
+    until(lambda: fetch_json(swarm_lab, "http://127.0.0.1:888/api") == everybody, what="Swarmpit to hear of all")
 
     # Prometheus, behind Caddy, finds all exporters, and these the host and the engine's containers.
-    scraped = told(swarm_lab, "http://127.0.0.1:9090/")
+    scraped = fetch_json(swarm_lab, "http://127.0.0.1:9090/")
     assert scraped["cadvisor"] == [{"cadvisor": 1, "rootfs": True, "volumes": True}] * len(HOSTS)
     assert sorted(response["node"] for response in scraped["node-exporter"]) == sorted(HOSTS)
     assert len({response["id"] for response in scraped["node-exporter"]}) == len(HOSTS)
@@ -103,5 +103,5 @@ def test_common_swarm_tools_work(tools: Today, swarm_lab: Lab) -> None:
     until(lambda: image(tools) != before, what="Shepherd to update the service")
 
 
-def image(client: Today) -> str:
+def image(client: ModernDocker) -> str:
     return client.ok("service", "inspect", "--format", "{{.Spec.TaskTemplate.ContainerSpec.Image}}", "shepherd_site")

@@ -17,7 +17,7 @@ from lab.paths import ROOT
 from lab.state import alive
 from tests.e2e import plugins
 from tests.e2e.client import Docker
-from tests.e2e.plugins import FULL, NAME, create, inspect, installed, process, publish
+from tests.e2e.plugins import FULL, NAME, create, inspect, installed_plugin, process, publish
 from tests.support.waiting import until
 
 ROUNDS = 60 if os.environ.get("SHOAL_LONG") else 3
@@ -44,7 +44,7 @@ def _no_plugins(single: Lab, docker: Docker) -> Iterator[None]:
 
 
 def test_a_plugin_that_dies_is_started_again(single: Lab, docker: Docker) -> None:
-    with installed(docker):
+    with installed_plugin(docker):
         docker.ok("volume", "create", "-d", NAME, "-o", "tmpfs=1", "ram")
         docker.ok("run", "-d", "--name", "user", "-v", "ram:/v", "busybox", "sh", "-c", "echo x >/v/f; sleep 99")
         until(lambda: docker.run("exec", "user", "cat", "/v/f").out == "x\n", what="the file")
@@ -61,7 +61,7 @@ def test_a_plugin_that_dies_is_started_again(single: Lab, docker: Docker) -> Non
 
 
 def test_a_monitor_that_dies_takes_its_plugin_with_it_once(single: Lab, docker: Docker) -> None:
-    with installed(docker):
+    with installed_plugin(docker):
         before = process(single, docker)
         monitor = int(single.run("m1", "cat", f"/run/shoal/p/m/{inspect(docker)['Id'][:12]}/monitor.pid").stdout)
         assert single.run("m1", "kill", "-9", str(monitor)).returncode == 0
@@ -72,7 +72,7 @@ def test_a_monitor_that_dies_takes_its_plugin_with_it_once(single: Lab, docker: 
 
 
 def test_a_plugin_outlives_the_daemon(single: Lab, docker: Docker) -> None:
-    with installed(docker):
+    with installed_plugin(docker):
         before = process(single, docker)
         docker.ok("run", "-d", "--name", "user", "--volume-driver", NAME, "-v", "vv:/v", "busybox", "sleep", "99")
         single.kill("m1")
@@ -97,7 +97,7 @@ def test_a_plugin_outlives_the_daemon(single: Lab, docker: Docker) -> None:
 
 
 def test_after_a_power_loss_a_plugin_starts_before_its_containers(single: Lab, docker: Docker) -> None:
-    with installed(docker):
+    with installed_plugin(docker):
         command = ["sh", "-c", "echo x >>/v/f; sleep 99"]
         docker.ok("run", "-d", "--name", "user", "--restart", "always", "--volume-driver", NAME, "-v", "vv:/v",
                   "busybox", *command)  # fmt: skip
@@ -152,7 +152,7 @@ def test_the_engine_is_killed_at_any_moment(single: Lab, docker: Docker) -> None
 def test_the_engine_is_killed_while_containers_come_and_go(single: Lab, docker: Docker) -> None:
     """The plugin's own count of users is that of the containers that run; the same again after every restart."""
     chance = random.Random(SEED)
-    with installed(docker):
+    with installed_plugin(docker):
         docker.ok("volume", "create", "-d", NAME, "-o", "tmpfs=1", "ram")
         for number in range(ROUNDS):
             name = f"u{number}"

@@ -14,7 +14,7 @@ from tests.e2e.builds import basic_registry
 from tests.e2e.client import Docker
 from tests.e2e.fields import Kinds, assert_fields
 from tests.e2e.fields import promises as fields_of
-from tests.e2e.plugins import FULL, NAME, ask, create, inspect, installed, publish
+from tests.e2e.plugins import FULL, NAME, ask, create, inspect, installed_plugin, publish
 from tests.support.waiting import until
 
 NOTHING = type(None)
@@ -132,7 +132,7 @@ def test_plugin_lifecycle_from_pull_to_removal(single: Lab, docker: Docker) -> N
 
 
 def test_containers_use_plugin_volumes(single: Lab, docker: Docker) -> None:
-    with installed(docker):
+    with installed_plugin(docker):
         assert FULL in docker.ok("info", "--format", "{{.Plugins.Volume}}")
         docker.ok("volume", "create", "-d", NAME, "-o", "tmpfs=1", "ram")
         docker.ok("run", "-d", "--name", "first", "-v", "ram:/v", "busybox", "sh", "-c", "echo x >/v/f; sleep 99")

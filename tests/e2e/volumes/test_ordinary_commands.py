@@ -12,7 +12,7 @@ import pytest
 from lab import swarm
 from lab.lab import running
 from lab.paths import VENV_BIN
-from tests.e2e.client import Today
+from tests.e2e.client import ModernDocker
 from tests.e2e.conftest import RUN
 from tests.support.volumes import CREDENTIALS, Writer, copies, docker
 
@@ -42,7 +42,7 @@ class Operator:
         self.labels, self.node, self.mark, self.marks = MOVE | self.backup, "", "", 0
         self.snapshots = [""]
         """The last one of each volume that had the name."""
-        Today(lab.socket("m1")).ok("secret", "create", "backup", "-", stdin=CREDENTIALS)
+        ModernDocker(lab.socket("m1")).ok("secret", "create", "backup", "-", stdin=CREDENTIALS)
         self.deploy()
 
     def docker(self, *words):

@@ -12,7 +12,7 @@ import pytest
 from lab import swarm
 from lab.lab import running
 from lab.paths import ROOT
-from tests.e2e.client import Today
+from tests.e2e.client import ModernDocker
 from tests.e2e.conftest import RUN
 from tests.e2e.orchestration.test_deploy import on_the_manager
 from tests.support.volumes import CREDENTIALS, Writer, docker, push_postgres
@@ -29,7 +29,7 @@ class Database:
         self.image, self.rows = push_postgres(lab), 0
         self.shoal = partial(on_the_manager, lab, self.project)
         for name, data in (("backup", CREDENTIALS), ("password", "secret")):
-            Today(lab.socket("m1")).ok("secret", "create", name, "-", stdin=data)
+            ModernDocker(lab.socket("m1")).ok("secret", "create", name, "-", stdin=data)
 
     def write_file(self, name, volume="data"):
         labels = {"shoal.volumes": "move", "shoal.volumes.standby": "5s", "shoal.backup": "@yearly"}

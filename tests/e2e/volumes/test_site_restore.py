@@ -11,7 +11,7 @@ import pytest
 from lab import hosts, swarm
 from lab.lab import running
 from lab.paths import NEWER, VENV_BIN, newer
-from tests.e2e.client import Today
+from tests.e2e.client import ModernDocker
 from tests.e2e.conftest import RUN
 from tests.support.https import Pebble, get, wait_served
 from tests.support.volumes import CREDENTIALS, docker
@@ -66,7 +66,7 @@ class User:
         return done.stdout + done.stderr
 
     def report(self, host):
-        return Today(self.lab.socket(host)).http("GET", "/swarm/site").value
+        return ModernDocker(self.lab.socket(host)).http("GET", "/swarm/site").value
 
     def in_database(self, host, script):
         container = docker(self.lab, host, "ps", "-q", "--filter=name=shop_db").strip()

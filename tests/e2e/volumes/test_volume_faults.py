@@ -11,7 +11,7 @@ from base import faultpoint
 from lab import swarm
 from lab.lab import running
 from lab.state import alive
-from tests.e2e.client import Today
+from tests.e2e.client import ModernDocker
 from tests.e2e.conftest import RUN
 from tests.support.volumes import CREDENTIALS, Writer, copies, volumes_root
 from tests.support.waiting import until
@@ -133,7 +133,7 @@ def test_power_loss_at_every_step_of_a_failover(lab):
 
 
 def test_power_loss_at_every_step_of_a_restore(lab, tmp_path):
-    Today(lab.socket("m1")).ok("secret", "create", "restic", "-", stdin=CREDENTIALS)
+    ModernDocker(lab.socket("m1")).ok("secret", "create", "restic", "-", stdin=CREDENTIALS)
     labels = {"shoal.backup": "@yearly", "shoal.backup.repository": str(tmp_path), "shoal.backup.secret": "restic"}
     writer = Writer(lab, "restored")
     node = writer.create(MOVE | labels)

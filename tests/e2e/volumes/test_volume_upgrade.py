@@ -10,7 +10,7 @@ import pytest
 from lab import swarm
 from lab.hosts import host_lib
 from lab.lab import running
-from tests.e2e.client import Today
+from tests.e2e.client import ModernDocker
 from tests.e2e.conftest import RUN
 from tests.releases import V0_2_0, unpack
 from tests.support.volumes import CREDENTIALS, Writer
@@ -34,7 +34,7 @@ def test_the_data_of_release_0_2_0_survives_an_upgrade_and_a_wrong_standby_copy_
             lab.stop(host)
             lab.start(host, program=old)
         swarm.form(lab)
-        Today(lab.socket("m1")).ok("secret", "create", "backup", "-", stdin=CREDENTIALS)
+        ModernDocker(lab.socket("m1")).ok("secret", "create", "backup", "-", stdin=CREDENTIALS)
         labels = {"shoal.volumes": "move", "shoal.volumes.standby": "5s", "shoal.backup": "@yearly"}
         labels |= {"shoal.backup.repository": str(repository), "shoal.backup.secret": "backup"}
         writer = Writer(lab, "old")

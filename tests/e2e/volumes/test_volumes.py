@@ -9,7 +9,7 @@ import subprocess
 import pytest
 
 from lab import swarm
-from tests.e2e.client import Docker, Today
+from tests.e2e.client import Docker, ModernDocker
 from tests.e2e.services import Swarm, spec
 from tests.support.volumes import CREDENTIALS, WRITER, Writer, copies, docker, volumes_root
 from tests.support.waiting import until
@@ -33,7 +33,7 @@ def lab(swarm_lab):
 
 def backup_labels(lab, name, repository, **more):
     repository.mkdir(exist_ok=True)
-    Today(lab.socket("m1")).ok("secret", "create", name, "-", stdin=CREDENTIALS)
+    ModernDocker(lab.socket("m1")).ok("secret", "create", name, "-", stdin=CREDENTIALS)
     labels = {"shoal.backup": "0 3 1 1 *", "shoal.backup.repository": str(repository), "shoal.backup.secret": name}
     return labels | {f"shoal.backup.{key}": value for key, value in more.items()}
 
@@ -286,7 +286,7 @@ def test_data_follows_a_stack_through_redeploy_scale_to_zero_and_rollback(lab, t
 
 
 def test_other_mounts_are_named_and_a_bind_mount_is_backed_up_and_checked(lab, tmp_path):
-    writer, cli = Writer(lab, "mixed"), Today(lab.socket("m1"))
+    writer, cli = Writer(lab, "mixed"), ModernDocker(lab.socket("m1"))
     cli.ok("build", "-q", "-t", "declares", "-", stdin="FROM busybox\nVOLUME /db/data\nSTOPSIGNAL KILL\n")
     assert lab.run("w1", "sh", "-c", "mkdir /var/lib/uploads; echo saved >/var/lib/uploads/file").returncode == 0
     labels = MOVE | backup_labels(lab, "mixed", tmp_path / "repository", binds="/uploads", check="@every 5s")
@@ -329,7 +329,9 @@ def test_an_exec_waits_for_the_end_of_a_freeze(lab):
     with subprocess.Popen(curl, stdout=subprocess.PIPE, text=True) as paused:
         try:
             assert any('"pause"' in line and container["Id"] in line for line in paused.stdout)
-            created = Today(lab.socket(node)).http("POST", f"/containers/{container['Id']}/exec", {"Cmd": ["true"]})
+            created = ModernDocker(lab.socket(node)).http(
+                "POST", f"/containers/{container['Id']}/exec", {"Cmd": ["true"]}
+            )
         finally:
             paused.kill()
     assert created.status == 201, created.body

@@ -25,7 +25,7 @@ def archive(name: str, data: bytes = b"x") -> bytes:
 def test_an_attachment_ends_after_its_container(api: Api) -> None:
     for _ in range(ROUNDS):
         container = api.create("", "sh", "-c", "echo out; exit 3")
-        with api.taken("POST", f"/containers/{container}/attach", stream=1, stdout=1) as stream:
+        with api.hijack("POST", f"/containers/{container}/attach", stream=1, stdout=1) as stream:
             api.ok("POST", f"/containers/{container}/start")
             assert stream.rest().endswith(b"out\n")
         state = api.inspect(container)["State"]

@@ -21,7 +21,7 @@ from api.types.swarm import ContainerSpec, ServiceSpec, TaskSpec
 from api.wire import versions
 from cli.swarm.oneoff.spec import Overrides, one_off
 from lab.paths import base_environment, newer, tool
-from tests.browser import Browser, shown
+from tests.browser import Browser, serve_web_ui
 from tests.integration.api.test_tls import PORT, Remote
 from tests.integration.daemon.test_prometheus import ASK, PROMETHEUS, Prometheus
 from tests.integration.shoald import NEWEST, Api, running
@@ -240,7 +240,7 @@ def test_shoal_works_and_so_does_the_swarm_wide_socket(site: Site) -> None:
 @pytest.mark.parametrize("how", ["socket", "flag"])
 async def test_the_web_ui_shows_a_reader_the_swarm_without_values(site: Site, how: str) -> None:
     arguments = (site.reader.path,) if how == "socket" else (site.admin.path, "--reader")
-    with shown(*arguments) as link:
+    with serve_web_ui(*arguments) as link:
         async with Browser() as browser:
             tab = await browser.open(link)
             await tab.until_text("Live, as a reader")

@@ -18,7 +18,7 @@ pytestmark = pytest.mark.root
 
 
 @pytest.fixture(scope="module")
-def told() -> Iterator[dict[str, Answers]]:
+def responses() -> Iterator[dict[str, Answers]]:
     """By an engine of its own: some answers count what is there."""
     with running() as api:
         yield play(api)
@@ -37,14 +37,14 @@ def with_current_version(recorded: Lines) -> Lines:
 
 
 @pytest.mark.parametrize("noun", NOUNS)
-def test_answers_are_as_recorded(told: dict[str, Answers], noun: str) -> None:
+def test_answers_are_as_recorded(responses: dict[str, Answers], noun: str) -> None:
     wanted = {title: with_current_version(lines) for title, lines in read(noun).items()}
     for correction in corrections():
         for title, recorded in wanted.items():
             if correction.applies(title, recorded):
                 wanted[title] = correction.put_right(recorded)
-    assert list(told[noun]) == list(wanted), "the list of requests has changed: record anew"
-    found = list(differences(wanted, told[noun]))
+    assert list(responses[noun]) == list(wanted), "the list of requests has changed: record anew"
+    found = list(differences(wanted, responses[noun]))
     assert not found, "\n".join(found)
 
 

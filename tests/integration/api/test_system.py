@@ -17,7 +17,7 @@ from tests.support.waiting import until
 pytestmark = [pytest.mark.root, pytest.mark.api_version("1.44")]
 
 
-def told(api: Api, since: float, **filters: list[str]) -> list[dict[str, Any]]:
+def read_events(api: Api, since: float, **filters: list[str]) -> list[dict[str, Any]]:
     """Events up to now."""
     answer = api("GET", "/events", since=f"{since:.9f}", until=f"{time.time():.9f}", filters=filters)
     assert answer.status == 200, answer.body
@@ -115,18 +115,18 @@ def test_response_of_the_events_endpoint(api: Api) -> None:
     began = time.time()
     container = api.run("web")
     assert api.exec(container, "sh", "-c", "exit 3")[0] == 3
-    (died,) = until(lambda: told(api, began, event=["exec_die"]) or None, what="the end of the command")
+    (died,) = until(lambda: read_events(api, began, event=["exec_die"]) or None, what="the end of the command")
     attributes = died["Actor"]["Attributes"]
     assert (died["Actor"]["ID"], attributes["exitCode"], len(attributes["execID"])) == (container, "3", 64)
     api.ok("POST", "/images/prune", filters={"until": ["2001-01-01"]})
     api.ok("POST", "/build/prune", filters={"id": ["nosuch"]})
-    assert [event["Type"] for event in told(api, began, event=["prune"])] == ["image", "builder"]
-    everything = told(api, began)
+    assert [event["Type"] for event in read_events(api, began, event=["prune"])] == ["image", "builder"]
+    everything = read_events(api, began)
     assert {event["scope"] for event in everything} == {"local"}
-    assert told(api, began, scope=["local"]) == everything
-    assert told(api, began, scope=["swarm"]) == []
-    assert told(api, began, status=["start"]) == everything  # an unknown filter
-    assert not any("scope" in event for event in told(api.at("1.24"), began))
+    assert read_events(api, began, scope=["local"]) == everything
+    assert read_events(api, began, scope=["swarm"]) == []
+    assert read_events(api, began, status=["start"]) == everything  # an unknown filter
+    assert not any("scope" in event for event in read_events(api.at("1.24"), began))
 
 
 @pytest.mark.promise("1.39/misc.auth.status.401")

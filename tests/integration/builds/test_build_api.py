@@ -9,7 +9,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from tests.integration.shoald import Api
-from tests.support.image_api import built, imported, tar
+from tests.support.image_api import build_messages, import_image, tar
 from tests.support.waiting import DEADLINE_S
 
 pytestmark = pytest.mark.root
@@ -18,10 +18,10 @@ pytestmark = pytest.mark.root
 @pytest.mark.promise("1.30/images.build.response.aux")
 def test_the_build_reports_the_image_id_to_clients(images: Api) -> None:
     steps = ("FROM busybox AS one", "LABEL a=1", "FROM busybox", "LABEL a=2")
-    told = [message["aux"]["ID"] for message in built(images, *steps, t="two") if "aux" in message]
+    told = [message["aux"]["ID"] for message in build_messages(images, *steps, t="two") if "aux" in message]
     assert told[1:] == [images.ok("GET", "/images/two/json")["Id"]]
     assert told[0] != told[1]
-    assert not any("aux" in message for message in built(images.at("1.29"), *steps))
+    assert not any("aux" in message for message in build_messages(images.at("1.29"), *steps))
 
 
 @pytest.mark.promise(
@@ -29,7 +29,7 @@ def test_the_build_reports_the_image_id_to_clients(images: Api) -> None:
 )
 def test_the_environment_of_build_steps(images: Api) -> None:
     steps = ("FROM busybox AS first", "RUN ls /sys/class/net; cat /etc/hosts", "FROM first", "RUN false")
-    said = built(images, *steps, target="first", networkmode="none", extrahosts="far:10.9.8.7")
+    said = build_messages(images, *steps, target="first", networkmode="none", extrahosts="far:10.9.8.7")
     output = "".join(message.get("stream", "") for message in said)
     assert "eth0" not in output
     assert "10.9.8.7\tfar" in output
@@ -39,12 +39,12 @@ def test_the_environment_of_build_steps(images: Api) -> None:
 
 
 def test_version_2_without_a_session_builds_the_body(images: Api) -> None:
-    built(images, "FROM busybox", "LABEL a=1", version="2", t="made")
+    build_messages(images, "FROM busybox", "LABEL a=1", version="2", t="made")
     assert images.ok("GET", "/images/made/json")["Config"]["Labels"]["a"] == "1"
 
 
 def test_version_2_without_a_session_follows_the_rules_of_buildkit(images: Api) -> None:
-    said = built(
+    said = build_messages(
         images,
         *("FROM busybox AS files", "RUN mkdir /out && touch /out/f && chown 7:8 /out/f"),
         *("FROM busybox AS unneeded", "RUN false"),
@@ -62,26 +62,26 @@ def test_version_2_without_a_session_follows_the_rules_of_buildkit(images: Api) 
     assert {"id": "moby.image.id", "aux": {"ID": images.ok("GET", "/images/made/json")["Id"]}} in said
     assert " said\n" in "".join(message.get("stream", "") for message in said)
     assert said[-1] == {"stream": "Successfully tagged made:latest\n"}
-    assert built(images, "FROM busybox", "RUN exit 3", version="2")[-1]["errorDetail"]["code"] == 3
+    assert build_messages(images, "FROM busybox", "RUN exit 3", version="2")[-1]["errorDetail"]["code"] == 3
     assert images("POST", "/build", tar(Dockerfile=b"FROM busybox\nNONSENSE"), version="2").status == 400
 
 
 @pytest.mark.parametrize(("command", "query"), [("exit 3", {}), ("true", {"rm": 0})], ids=["failed", "rm=0"])
 def test_version_2_leaves_no_container(images: Api, command: str, query: dict[str, int]) -> None:
-    built(images, "FROM busybox", f"RUN {command}", version="2", nocache=1, **query)
+    build_messages(images, "FROM busybox", f"RUN {command}", version="2", nocache=1, **query)
     assert {image["Containers"] for image in images.ok("GET", "/system/df", type="image")["Images"]} == {0}
 
 
 def test_run_without_words_runs_the_images_own_command(images: Api) -> None:
-    said = built(images, "FROM busybox", 'ENTRYPOINT ["expr", "40"]', 'CMD ["+", "2"]', "RUN []")
+    said = build_messages(images, "FROM busybox", 'ENTRYPOINT ["expr", "40"]', 'CMD ["+", "2"]', "RUN []")
     assert {"stream": "42\n"} in said
 
 
 @pytest.mark.promise("1.25/images.build.query.cachefrom")
 def test_images_as_cache(images: Api) -> None:
-    imported(images, "base")
-    built(images, "FROM base", "LABEL a=1", t="source")
-    said = built(images, "FROM base", "LABEL a=1", cachefrom=["source"])
+    import_image(images, "base")
+    build_messages(images, "FROM base", "LABEL a=1", t="source")
+    said = build_messages(images, "FROM base", "LABEL a=1", cachefrom=["source"])
     assert any("Using cache" in message.get("stream", "") for message in said)
 
 
@@ -91,16 +91,16 @@ def test_build_for_a_platform(images: Api) -> None:
         found = api.ok("GET", f"/images/{name}/json")
         return "/".join(filter(None, (found["Os"], found["Architecture"], found.get("Variant"))))
 
-    imported(images, "far", platform="linux/arm/v7")
-    imported(images.at("1.31"), "near", platform="linux/arm/v7")
+    import_image(images, "far", platform="linux/arm/v7")
+    import_image(images.at("1.31"), "near", platform="linux/arm/v7")
     assert (architecture(images, "far"), architecture(images, "near")) == ("linux/arm/v7", "linux/amd64")
     for wanted in ("linux/s390x", "linux/amd64"):  # the second finds nothing of the first in the cache
-        built(images, "FROM scratch", "COPY Dockerfile /", t="made", platform=wanted)
+        build_messages(images, "FROM scratch", "COPY Dockerfile /", t="made", platform=wanted)
         assert architecture(images, "made") == wanted
-    built(images, "FROM far", "LABEL a=1", t="above", platform="linux/arm/v7")
+    build_messages(images, "FROM far", "LABEL a=1", t="above", platform="linux/arm/v7")
     assert architecture(images, "above") == "linux/arm/v7"
     several = ("FROM --platform=linux/arm/v7 far AS far", "FROM busybox", "COPY --from=far /file /")
-    assert built(images, *several)[-1]["stream"].startswith("Successfully built")
+    assert build_messages(images, *several)[-1]["stream"].startswith("Successfully built")
     for bad in ("a b", "windows/amd64"):
         assert images("POST", "/build", tar(Dockerfile=b"FROM scratch"), platform=bad).status == 400
 
@@ -135,7 +135,7 @@ def test_pruning_the_build_cache(images: Api) -> None:
     steps = ("FROM busybox", "LABEL a=1", "LABEL a=2")
 
     def cached() -> int:
-        said = built(images, *steps, t="made")
+        said = build_messages(images, *steps, t="made")
         return sum("Using cache" in message.get("stream", "") for message in said)
 
     assert (cached(), cached()) == (0, 2)
@@ -150,7 +150,7 @@ def test_pruning_the_build_cache(images: Api) -> None:
     assert cached() == 0
     assert images.at("1.38").ok("POST", "/build/prune") == {"SpaceReclaimed": 0}
     assert cached() == 0
-    built(images, "FROM busybox", "LABEL b=1")
+    build_messages(images, "FROM busybox", "LABEL b=1")
     # No image with a name stands on it. `docker system prune` sends its labels here, too, where nothing has any.
     assert len(images.ok("POST", "/build/prune", filters={"label": ["nope"]})["CachesDeleted"]) == 1
     for bad in ({"odd": ["1"]}, {"shared": ["odd"]}, {"until": ["odd"]}, {"until": ["1h"], "unused-for": ["1h"]}):
@@ -165,8 +165,8 @@ def test_pruning_the_build_cache(images: Api) -> None:
 )  # fmt: skip
 def test_the_records_of_the_cache(images: Api) -> None:
     images.ok("POST", "/build/prune", all=1)
-    built(images, "FROM busybox", "RUN echo 12345 >/f", "LABEL a=1", t="made")
-    built(images, "FROM busybox", "LABEL b=1")
+    build_messages(images, "FROM busybox", "RUN echo 12345 >/f", "LABEL a=1", t="made")
+    build_messages(images, "FROM busybox", "LABEL b=1")
     records = {record["Description"][-9:]: record for record in images.ok("GET", "/system/df")["BuildCache"]}
     run, used, loose = (next(value for key, value in records.items() if end in key) for end in (">/f", "a=1", "b=1"))
     assert (run["Size"], run["Shared"], run["InUse"], run["Type"]) == (6, True, True, "regular")
@@ -187,7 +187,7 @@ def test_the_records_of_the_cache(images: Api) -> None:
 @pytest.mark.promise("1.38/images.build.query.buildid", "1.38/images.build-cancel.post")
 def test_a_build_that_is_cancelled(images: Api) -> None:
     with ThreadPoolExecutor(1) as threads:
-        building = threads.submit(built, images, "FROM busybox", "RUN sleep 1000", buildid="mine")
+        building = threads.submit(build_messages, images, "FROM busybox", "RUN sleep 1000", buildid="mine")
         deadline = time.monotonic() + DEADLINE_S
         while not images.ok("GET", "/containers/json"):
             assert time.monotonic() < deadline

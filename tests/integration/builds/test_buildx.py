@@ -44,7 +44,7 @@ def docker(images: Api, home: Path) -> Cli:
 
 def test_a_first_build_and_a_rebuild(images: Api, docker: Cli, home: Path) -> None:
     options = ("--progress=plain", "--build-arg=A=b", "--label=l=m", "-t", "made", "-t", "made:2", str(home / "c"))
-    code, said = docker.told("build", *options)
+    code, said = docker.run_with_stderr("build", *options)
     assert code == 0, said
     assert "a=b" in said
     assert "CACHED" not in said
@@ -53,14 +53,14 @@ def test_a_first_build_and_a_rebuild(images: Api, docker: Cli, home: Path) -> No
     image = images.ok("GET", "/images/made/json")
     assert image["Config"]["Labels"] == {"l": "m"}
     assert images.output("cat", "/c/file", Image="made:2") == "content\n"
-    code, said = docker.told("build", *options)
+    code, said = docker.run_with_stderr("build", *options)
     assert said.count("CACHED") >= 3
     ids = [str(home / "id"), str(home / "meta")]
     said = docker("build", "-q", "--target=one", "--iidfile", ids[0], "--metadata-file", ids[1], str(home / "c"))
     assert said.strip() == (home / "id").read_text()
     assert json.loads((home / "meta").read_text())["containerimage.digest"] == said.strip()
     assert said.strip() != image["Id"]
-    assert "a=b" in docker.told("build", "--no-cache", *options)[1]
+    assert "a=b" in docker.run_with_stderr("build", "--no-cache", *options)[1]
 
 
 def test_a_build_is_reproducible(images: Api, docker: Cli, home: Path) -> None:
@@ -74,14 +74,16 @@ def test_a_build_is_reproducible(images: Api, docker: Cli, home: Path) -> None:
     assert {step["Created"] for step in history[:-base]} == {1_000_000}
     assert 1_000_000 not in {step["Created"] for step in history[-base:]}
     assert docker(*build).strip() == first
-    code, said = docker.told("build", "--build-arg=SOURCE_DATE_EPOCH=noon", str(home / "c"))
-    assert (code, "invalid SOURCE_DATE_EPOCH: 'noon'" in said) == (1, True)
+    code, stderr = docker.run_with_stderr("build", "--build-arg=SOURCE_DATE_EPOCH=noon", str(home / "c"))
+    assert (code, "invalid SOURCE_DATE_EPOCH: 'noon'" in stderr) == (1, True)
 
 
 def test_build_for_several_platforms(images: Api, docker: Cli, home: Path) -> None:
     (home / "c/Dockerfile").write_text("FROM scratch\nARG TARGETARCH\nCOPY file /$TARGETARCH\n")
-    code, said = docker.told("build", "--platform=linux/amd64,linux/s390x", "--load", "-t", "both", str(home / "c"))
-    assert code == 0, said
+    code, stderr = docker.run_with_stderr(
+        "build", "--platform=linux/amd64,linux/s390x", "--load", "-t", "both", str(home / "c")
+    )
+    assert code == 0, stderr
     assert [name for image in images.ok("GET", "/images/json") for name in image["RepoTags"] if "both" in name] == [
         "both:latest"
     ]
@@ -93,8 +95,8 @@ def test_build_for_several_platforms(images: Api, docker: Cli, home: Path) -> No
     assert {container["Image"] for container in images.ok("GET", "/containers/json", all=1)} == {"both"}
     assert images("POST", "/containers/create", body, platform="linux/arm64").status == 404
     (home / "c/Dockerfile").write_text("FROM both\nCOPY file /x\n")
-    code, said = docker.told("build", "--platform=linux/s390x", "-t", "upon", str(home / "c"))
-    assert code == 0, said
+    code, stderr = docker.run_with_stderr("build", "--platform=linux/s390x", "-t", "upon", str(home / "c"))
+    assert code == 0, stderr
     assert images.ok("GET", "/images/upon/json")["Architecture"] == "s390x"
 
 
@@ -111,10 +113,10 @@ def test_images_in_a_directory_of_the_client(images: Api, docker: Cli, home: Pat
     (home / "c/Dockerfile").write_text("FROM base\nARG TARGETARCH\nCOPY --from=base /$TARGETARCH /again\n")
     for number, place in enumerate((f"{layout}:3", f"{layout}@{index['digest']}")):
         context = f"--build-context=base=oci-layout://{place}"
-        code, said = docker.told(
+        code, stderr = docker.run_with_stderr(
             "build", both, context, "--provenance=true", f"--output={home}/{number}", str(home / "c")
         )
-        assert code == 0, said
+        assert code == 0, stderr
         for platform, name in (("linux_amd64", "amd64"), ("linux_s390x", "s390x")):
             assert {(home / f"{number}/{platform}/{reference}").read_text() for reference in (name, "again")} == {
                 "content\n"
@@ -143,9 +145,9 @@ def test_a_build_exports_its_sbom_and_provenance(docker: Cli, home: Path) -> Non
         f"--output={home}/out",
         str(home / "c"),
     )
-    code, said = docker.told("build", "--progress=plain", *options)
-    assert code == 0, said
-    assert "[linux/amd64] generating sbom using scanner" in said
+    code, stderr = docker.run_with_stderr("build", "--progress=plain", *options)
+    assert code == 0, stderr
+    assert "[linux/amd64] generating sbom using scanner" in stderr
     assert json.loads((home / "out/a.spdx.json").read_text())["predicate"] == {"name": "seen"}
     told = json.loads((home / "out/provenance.json").read_text())["predicate"]
     (base,) = told["materials"]
@@ -155,9 +157,9 @@ def test_a_build_exports_its_sbom_and_provenance(docker: Cli, home: Path) -> Non
     assert told["invocation"]["parameters"]["args"] == {"build-arg:A": "b"}
     (home / "scanner/scan").write_text("#!/bin/sh\nexit 5\n")
     docker("build", "-t", "scanner", str(home / "scanner"))
-    code, said = docker.told("build", *options)
+    code, stderr = docker.run_with_stderr("build", *options)
     assert code != 0
-    assert "scanner scanner ended with exit code 5" in said
+    assert "scanner scanner ended with exit code 5" in stderr
 
 
 def test_copies_of_one_file_are_files_of_their_own(images: Api, docker: Cli, home: Path) -> None:
@@ -167,39 +169,41 @@ def test_copies_of_one_file_are_files_of_their_own(images: Api, docker: Cli, hom
     steps = ["RUN mkdir -p /b/deep && echo former >/b/file", "COPY . /a", "COPY . /b"]
     changes = "cp /a/file /b/file && cp -a /b/deep/er/leaf /a/deep/er/leaf && echo more >>/a/file && cat /b/file"
     (home / "c/Dockerfile").write_text("\n".join(["FROM busybox", *steps, f"RUN {changes}"]))
-    assert docker.told("build", "-t", "own:1", str(home / "c"))[0] == 0
+    assert docker.run_with_stderr("build", "-t", "own:1", str(home / "c"))[0] == 0
     (home / "c/file").write_text("changed\n")
-    assert docker.told("build", "-t", "own:2", str(home / "c"))[0] == 0
+    assert docker.run_with_stderr("build", "-t", "own:2", str(home / "c"))[0] == 0
     for tag, word in (("1", "content"), ("2", "changed")):
         read = images.output("cat", "/a/file", "/b/file", "/a/deep/er/leaf", "/b/deep/er/leaf", Image=f"own:{tag}")
         assert read == f"{word}\nmore\n{word}\nleaf\nleaf\n"
 
 
 def test_a_failure_shows_its_lines(docker: Cli) -> None:
-    code, said = docker.told("build", "-", stdin=b"FROM busybox\nRUN echo words; exit 7\nRUN true\n")
+    code, stderr = docker.run_with_stderr("build", "-", stdin=b"FROM busybox\nRUN echo words; exit 7\nRUN true\n")
     assert code == 1
-    assert ">>> RUN echo words; exit 7" in said
-    assert 'process "/bin/sh -c echo words; exit 7" did not complete successfully: exit code: 7' in said
-    code, said = docker.told("build", "-", stdin=b"# syntax=some/frontend:1\nFROM busybox\n")
+    assert ">>> RUN echo words; exit 7" in stderr
+    assert 'process "/bin/sh -c echo words; exit 7" did not complete successfully: exit code: 7' in stderr
+    code, stderr = docker.run_with_stderr("build", "-", stdin=b"# syntax=some/frontend:1\nFROM busybox\n")
     assert code == 1
-    assert ">>> # syntax=some/frontend:1" in said
-    code, said = docker.told("build", "-", stdin=b"# syntax = docker.io/docker/dockerfile:1.4\nFROM busybox\n")
-    assert code == 0, said
+    assert ">>> # syntax=some/frontend:1" in stderr
+    code, stderr = docker.run_with_stderr(
+        "build", "-", stdin=b"# syntax = docker.io/docker/dockerfile:1.4\nFROM busybox\n"
+    )
+    assert code == 0, stderr
 
 
 def test_remote_build_contexts(docker: Cli, home: Path) -> None:
     dockerfile = b"FROM busybox\nCOPY file /\nRUN cat /file\n"
     archive = files({"Dockerfile": dockerfile, "file": b"of the archive"})
     for context in (archive, gzip.compress(archive)):
-        code, said = docker.told("build", "--progress=plain", "-", stdin=context)
-        assert code == 0, said
-    assert "CACHED" in said
+        code, stderr = docker.run_with_stderr("build", "--progress=plain", "-", stdin=context)
+        assert code == 0, stderr
+    assert "CACHED" in stderr
     ignoring = files({"Dockerfile": dockerfile, "file": b"x", ".dockerignore": b"file\n"})
-    assert "file not found" in docker.told("build", "-", stdin=ignoring)[1]
-    assert "of the archive" in docker.told("build", "--progress=plain", "--no-cache", "-", stdin=archive)[1]
-    code, said = docker.told("build", "--progress=plain", "-f", "-", str(home / "c"), stdin=dockerfile)
-    assert code == 0, said
-    assert "content" in said
+    assert "file not found" in docker.run_with_stderr("build", "-", stdin=ignoring)[1]
+    assert "of the archive" in docker.run_with_stderr("build", "--progress=plain", "--no-cache", "-", stdin=archive)[1]
+    code, stderr = docker.run_with_stderr("build", "--progress=plain", "-f", "-", str(home / "c"), stdin=dockerfile)
+    assert code == 0, stderr
+    assert "content" in stderr
 
 
 def test_contexts_on_the_web(images: Api, docker: Cli) -> None:
@@ -210,8 +214,8 @@ def test_contexts_on_the_web(images: Api, docker: Cli) -> None:
     images.ok("PUT", f"/containers/{server}/archive", pages, path="/home")
     address = images.inspect(server)["NetworkSettings"]["Networks"]["bridge"]["IPAddress"]
     for page, words in (("context.tar", "of the web"), ("alone", " alone\n")):
-        code, said = docker.told("build", "--progress=plain", "--no-cache", f"http://{address}/{page}")
-        assert (code, words in said) == (0, True), said
+        code, stderr = docker.run_with_stderr("build", "--progress=plain", "--no-cache", f"http://{address}/{page}")
+        assert (code, words in stderr) == (0, True), stderr
 
 
 @pytest.mark.parametrize("how", [signal.SIGINT, signal.SIGKILL])
@@ -260,10 +264,10 @@ def test_what_steps_ask_the_client_for(images: Api, docker: Cli, home: Path) -> 
     )
     contexts = ("--build-context", f"more={home / 'more'}", "--build-context", "under=docker-image://busybox")
     options = ("--progress=plain", "-t", "made", "--secret", f"id=word,src={home / 'word'}", *contexts)
-    code, said = docker.told("build", *options, str(home / "c"))
-    assert code == 0, said
-    assert " 11\n" in said
-    assert " content\n" in said
+    code, stderr = docker.run_with_stderr("build", *options, str(home / "c"))
+    assert code == 0, stderr
+    assert " 11\n" in stderr
+    assert " content\n" in stderr
     assert images.output("cat", "/file", Image="made") == "of another directory\n"
     assert "very secret" not in json.dumps(images.ok("GET", "/images/made/history"))
 
@@ -272,8 +276,8 @@ def test_a_target_that_builds_on_another(images: Api, docker: Cli, home: Path) -
     above = {"contexts": {"under": "target:base"}, "dockerfile-inline": "FROM under\nRUN cat /c/file", "tags": ["up"]}
     targets = {"base": {"context": str(home / "c")}, "app": above}
     (home / "bake.json").write_text(json.dumps({"target": targets}))
-    code, said = docker.told("buildx", "bake", "--progress=plain", "-f", str(home / "bake.json"), "app")
-    assert code == 0, said
+    code, stderr = docker.run_with_stderr("buildx", "bake", "--progress=plain", "-f", str(home / "bake.json"), "app")
+    assert code == 0, stderr
     assert images.output("cat", "/c/file", Image="up") == "content\n"
 
 
@@ -285,7 +289,7 @@ def test_the_builder_and_its_cache(docker: Cli, home: Path) -> None:
     assert "source.local" not in docker("buildx", "du", "--filter", "type=regular", "--verbose")
     docker("builder", "prune", "--all", "--force")
     assert "source.local" not in docker("buildx", "du", "--verbose")
-    assert docker.told("buildx", "du", "--filter", "odd=1")[0] == 1
+    assert docker.run_with_stderr("buildx", "du", "--filter", "odd=1")[0] == 1
 
 
 @pytest.mark.promise("1.31/misc.session.post", "1.39/misc.session.stable", "1.40/misc.grpc.post")
@@ -293,7 +297,7 @@ def test_buildx_connections_are_hijacked(images: Api) -> None:
     session = f"{UPGRADE}X-Docker-Expose-Session-Uuid: one\r\n"
     for api in (images, images.at("1.40"), images.at("")):
         for path, head in (("/session", session), ("/grpc", UPGRADE)):
-            with api.taken("POST", path, head=head) as taken:
+            with api.hijack("POST", path, head=head) as taken:
                 assert (taken.status, b"\r\nUpgrade: h2c\r\n" in taken.head) == (101, True)
                 # HTTP/2: a client begins with its preface, a server with its settings.
                 assert taken.read(4) == b"PRI " if path == "/session" else taken.read(9)[3] == 4
@@ -308,18 +312,20 @@ def test_a_cli_without_buildx(images: Api, home: Path) -> None:
     """It asks for a build by `POST /build`, and has a session for the rest."""
     docker = Cli(images, home, program=TOOLS / "bin/docker")
     docker.environment |= {"DOCKER_BUILDKIT": "1"}
-    code, said = docker.told("build", "--progress=plain", "--build-arg=A=b", "--add-host=far:10.0.0.1", str(home / "c"))
-    assert code == 0, said
-    assert "a=b" in said
-    assert "left" not in said
+    code, stderr = docker.run_with_stderr(
+        "build", "--progress=plain", "--build-arg=A=b", "--add-host=far:10.0.0.1", str(home / "c")
+    )
+    assert code == 0, stderr
+    assert "a=b" in stderr
+    assert "left" not in stderr
     image = docker("build", "-q", "-t", "made", "--build-arg=A=b", str(home / "c")).strip()
     assert images.ok("GET", "/images/made/json")["Id"] == image
     docker("build", "-o", str(home / "out"), "--target=one", str(home / "c"))
     assert (home / "out/c/file").read_text() == "content\n"
-    code, said = docker.told("build", "-", stdin=b"FROM busybox\nRUN exit 7\n")
-    assert (code, "exit code: 7" in said) == (1, True), said
-    code, said = docker.told("build", "-", stdin=files({"Dockerfile": b"FROM busybox"}))
-    assert (code, "needs buildx" in said) == (1, True), said
+    code, stderr = docker.run_with_stderr("build", "-", stdin=b"FROM busybox\nRUN exit 7\n")
+    assert (code, "exit code: 7" in stderr) == (1, True), stderr
+    code, stderr = docker.run_with_stderr("build", "-", stdin=files({"Dockerfile": b"FROM busybox"}))
+    assert (code, "needs buildx" in stderr) == (1, True), stderr
 
 
 def test_neighbours_of_a_build_see_nothing_of_its_steps(images: Api, docker: Cli, home: Path) -> None:
@@ -381,14 +387,14 @@ def test_steps_have_the_same_host_name_in_each_build(docker: Cli, home: Path, ne
 
 def test_an_impossible_host_name_of_steps_is_refused(docker: Cli, home: Path) -> None:
     (home / "c/Dockerfile").write_text("FROM busybox\nRUN true\n")
-    code, said = docker.told("build", "--build-arg=BUILDKIT_SANDBOX_HOSTNAME=a:b", str(home / "c"))
-    assert (code, "BUILDKIT_SANDBOX_HOSTNAME: 'a:b' is not a valid host name" in said) == (1, True), said
+    code, stderr = docker.run_with_stderr("build", "--build-arg=BUILDKIT_SANDBOX_HOSTNAME=a:b", str(home / "c"))
+    assert (code, "BUILDKIT_SANDBOX_HOSTNAME: 'a:b' is not a valid host name" in stderr) == (1, True), stderr
 
 
 def test_a_policy_is_refused_and_not_ignored(docker: Cli, home: Path) -> None:
     rule = {"action": "DENY", "selector": {"identifier": "docker-image://*"}}
     (home / "policy.json").write_text(json.dumps({"rules": [rule]}))
     docker.environment["EXPERIMENTAL_BUILDKIT_SOURCE_POLICY"] = str(home / "policy.json")
-    code, said = docker.told("build", str(home / "c"))
+    code, stderr = docker.run_with_stderr("build", str(home / "c"))
     assert code != 0
-    assert "does not enforce build policies" in said
+    assert "does not enforce build policies" in stderr

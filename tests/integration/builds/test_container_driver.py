@@ -38,8 +38,10 @@ def test_a_build_in_a_container_is_loaded(tmp_path: Path) -> None:
         docker("build", "-t", "127.0.0.1:9/buildkit", str(tmp_path / "builder"))
         options = "--driver-opt=image=127.0.0.1:9/buildkit,network=host,cgroup-parent=/shoal"
         docker("buildx", "create", "--name=own", "--driver=docker-container", options)
-        code, said = docker.told("buildx", "build", "--builder=own", "--load", "-t", "app", str(tmp_path / "app"))
-        assert (code, "importing to docker" in said) == (0, True), said
+        code, stderr = docker.run_with_stderr(
+            "buildx", "build", "--builder=own", "--load", "-t", "app", str(tmp_path / "app")
+        )
+        assert (code, "importing to docker" in stderr) == (0, True), stderr
         assert api.output("cat", "/f", Image="app") == "x\n"
         host = api.at("1.44").inspect("buildx_buildkit_own0")["HostConfig"]
         assert (host["Privileged"], host["Init"], host["Mounts"][0]["Target"]) == (True, True, "/var/lib/buildkit")

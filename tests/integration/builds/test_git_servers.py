@@ -108,9 +108,9 @@ def test_ssh_with_the_clients_agent_and_the_hosts_known_hosts(api, served, tmp_p
     build = ("build", "--tag=over-ssh", f"ssh://root@localhost:{PORT}{served}/app.git")
     with_key = (*build, f"--ssh=default={tmp_path}/user")
     with SshHost(api, tmp_path).serving():
-        assert "Host key verification failed" in docker.told(*with_key)[1]
+        assert "Host key verification failed" in docker.run_with_stderr(*with_key)[1]
         find_on_host(api, "/etc/ssh/ssh_known_hosts").write_text((tmp_path / "known").read_text())
-        assert "Permission denied" in docker.told(*build, f"--ssh=default={tmp_path}/host")[1]
+        assert "Permission denied" in docker.run_with_stderr(*build, f"--ssh=default={tmp_path}/host")[1]
         docker(*with_key)
     assert api.output("cat", "/file", Image="over-ssh") == "from the server"
     assert "without a sandbox" not in api.path.with_name("log").read_text()

@@ -41,9 +41,11 @@ class Builds:
     def build(self, project: str, *options: str, tag: str = "") -> str:
         """What the build says."""
         directory = str(self.home / "projects" / project)
-        code, said = self.docker.told("build", "--progress=plain", "-t", tag or project, *options, directory)
-        assert code == 0, said
-        return said
+        code, stderr = self.docker.run_with_stderr(
+            "build", "--progress=plain", "-t", tag or project, *options, directory
+        )
+        assert code == 0, stderr
+        return stderr
 
     def run(self, image: str, *argv: str) -> str:
         return self.docker("run", "--rm", image, *argv)
@@ -209,7 +211,7 @@ def test_project_build_with_targets(builds: Builds) -> None:
     assert builds.inside("targets:prod", "ls") == "calc.py\n"
     builds.edit("targets/calc.py", "sum(", "1 + sum(")
     directory = str(builds.home / "projects/targets")
-    code, said = builds.docker.told("build", "--progress=plain", "--target=test", directory)
+    code, said = builds.docker.run_with_stderr("build", "--progress=plain", "--target=test", directory)
     assert (code, "AssertionError: 4 != 3" in said) == (1, True), said
 
 
@@ -233,7 +235,7 @@ def test_project_build_with_a_private_index(builds: Builds) -> None:
         == ""
     )
     directory = str(builds.home / "projects/private-index")
-    assert builds.docker.told("build", "--no-cache", directory)[0] == 1
+    assert builds.docker.run_with_stderr("build", "--no-cache", directory)[0] == 1
 
 
 def test_project_build_with_a_base_with_onbuild(builds: Builds) -> None:

@@ -15,7 +15,7 @@ import docker.errors
 import pytest
 from docker.types import EndpointConfig, IPAMConfig, IPAMPool
 
-from tests.integration.dockerpy import ENDLESS, connected
+from tests.integration.dockerpy import ENDLESS, connected_client
 from tests.integration.shoald import NEWEST, Api
 from tests.support.waiting import DEADLINE_S, until
 
@@ -29,13 +29,13 @@ pytestmark = [
 
 @pytest.fixture
 def client(api: Api) -> Iterator[Any]:
-    yield from connected(api)
+    yield from connected_client(api)
 
 
 @pytest.fixture
 def builder(images: Api) -> Iterator[Any]:
     """A client of the engine whose images are this test's own."""
-    yield from connected(images)
+    yield from connected_client(images)
 
 
 def archive(**files: str) -> bytes:

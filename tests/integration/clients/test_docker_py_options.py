@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 from docker.types import DriverConfig, LogConfig, Mount, Ulimit
 
-from tests.integration.dockerpy import ENDLESS, connected
+from tests.integration.dockerpy import ENDLESS, connected_client
 from tests.integration.shoald import Api
 from tests.support.waiting import until
 
@@ -18,7 +18,7 @@ pytestmark = [pytest.mark.root, pytest.mark.api_version("1.44")]
 
 @pytest.fixture
 def client(api: Api) -> Iterator[Any]:
-    yield from connected(api)
+    yield from connected_client(api)
 
 
 LOOK = """cat /bound/file /proc/sys/net/ipv4/ip_local_port_range /sys/fs/cgroup/memory/memory.limit_in_bytes

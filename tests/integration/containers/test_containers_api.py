@@ -29,7 +29,7 @@ def gone(api: Api, container: str) -> bool:
 def test_the_daemon_removes_containers_with_autoremove(api: Api) -> None:
     host = {"AutoRemove": True}
     container = api.create("", "sh", "-c", "exit 3", host=host, Volumes={"/anonymous": {}})
-    with api.taken("POST", f"/containers/{container}/wait", condition="removed") as waiting:
+    with api.hijack("POST", f"/containers/{container}/wait", condition="removed") as waiting:
         api.ok("POST", f"/containers/{container}/start")
         assert b'{"StatusCode":3}' in waiting.until(b"}\n")
     assert api("GET", f"/containers/{container}/json").status == 404
@@ -62,7 +62,7 @@ def test_a_wait_is_registered_once_its_response_headers_arrive(api: Api) -> None
     """`docker run` waits before it starts: an end that comes at once must not be missed."""
     for _ in range(5):
         container = api.create("", "true")
-        with api.taken("POST", f"/containers/{container}/wait", condition="next-exit") as waiting:
+        with api.hijack("POST", f"/containers/{container}/wait", condition="next-exit") as waiting:
             assert waiting.status == 200
             api.ok("POST", f"/containers/{container}/start")
             assert b'{"StatusCode":0}' in waiting.until(b"}\n")
@@ -164,7 +164,7 @@ def test_the_content_type_says_whether_a_stream_is_multiplexed(api: Api) -> None
     upgrade = "Connection: Upgrade\r\nUpgrade: tcp\r\n"
     for tty, kind in ((False, b"multiplexed"), (True, b"raw")):
         container = api.create("", "true", Tty=tty)
-        with api.taken("POST", f"/containers/{container}/attach", head=upgrade, stream=1, stdout=1) as stream:
+        with api.hijack("POST", f"/containers/{container}/attach", head=upgrade, stream=1, stdout=1) as stream:
             assert b"application/vnd.docker." + kind + b"-stream" in stream.head
         api.ok("POST", f"/containers/{container}/start")
         logs = api("GET", f"/containers/{container}/logs", stdout=1)

@@ -73,7 +73,7 @@ def test_create_options_for_the_process_and_its_environment(api: Api) -> None:
     made = api("POST", "/containers/create", body, name="/my_Box-1.x")
     assert (made.status, made.value["Warnings"]) == (201, [])
     api.ok("POST", "/containers/my_Box-1.x/start")
-    with api.taken("POST", "/containers/my_Box-1.x/attach", logs=1, stream=1, stdout=1) as stream:
+    with api.hijack("POST", "/containers/my_Box-1.x/attach", logs=1, stream=1, stdout=1) as stream:
         seen = stream.until(b"tty\r\n").decode().split("\r\n")
     assert seen == ["here", "here.example.org", "1000", "1001", "1 two words", "/usr/deep/down", "tty", ""]
     shown = api.inspect("my_Box-1.x")
@@ -442,7 +442,7 @@ def test_create_options_for_restarts_logs_and_stdin(api: Api) -> None:
         assert (refused.status, kind in refused.message) == (400, True)
 
     once = api.create("", "sh", "-c", "cat; echo end", OpenStdin=True, StdinOnce=True, AttachStdin=True)
-    with api.taken("POST", f"/containers/{once}/attach", stream=1, stdin=1, stdout=1) as stream:
+    with api.hijack("POST", f"/containers/{once}/attach", stream=1, stdin=1, stdout=1) as stream:
         api.ok("POST", f"/containers/{once}/start")
         stream.send(b"typed\n")
         stream.until(b"typed\n")

@@ -13,7 +13,7 @@ from typing import Any
 
 import pytest
 
-from tests.integration.shoald import Api, unframed
+from tests.integration.shoald import Api, split_frames
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.root
@@ -170,10 +170,10 @@ def test_container_top_endpoint(api: Api) -> None:
 def test_container_logs_endpoint(api: Api) -> None:
     api.run("one", "sh", "-c", "echo out1; echo err1 >&2; sleep 1.2; echo out2; echo err2 >&2")
     followed = api("GET", "/containers/one/logs", stdout=1, stderr=1, follow=1)  # to its end
-    assert sorted(unframed(followed.body)) == [(1, b"out1\n"), (1, b"out2\n"), (2, b"err1\n"), (2, b"err2\n")]
+    assert sorted(split_frames(followed.body)) == [(1, b"out1\n"), (1, b"out2\n"), (2, b"err1\n"), (2, b"err2\n")]
 
     def logs(**query: Any) -> bytes:
-        return b"".join(data for _, data in unframed(api("GET", "/containers/one/logs", **query).body))
+        return b"".join(data for _, data in split_frames(api("GET", "/containers/one/logs", **query).body))
 
     assert api("GET", "/containers/one/logs").status == 400
     assert api("GET", "/containers/one/logs", stdout=0, stderr=0).status == 400
@@ -193,16 +193,16 @@ def test_container_logs_endpoint(api: Api) -> None:
     assert api("GET", "/containers/one/logs", stdout=1, since="odd").status == 400
     assert api("GET", "/containers/nobody/logs", stdout=1).status == 404
     head = "Connection: Upgrade\r\nUpgrade: tcp\r\n"
-    with api.taken("GET", "/containers/one/logs", stdout=1, head=head) as stream:
+    with api.hijack("GET", "/containers/one/logs", stdout=1, head=head) as stream:
         assert stream.status == 101
         assert b"Connection: Upgrade\r\nUpgrade: tcp\r\n" in stream.head
         assert stream.rest() == api("GET", "/containers/one/logs", stdout=1).body
     log = {"Type": "json-file", "Config": {"labels": "tier", "env": "COLOR", "tag": "{{.Name}}/1"}}
     told = api.run("told", "echo", "x", host={"LogConfig": log}, Labels={"tier": "web", "b": "2"}, Env=["COLOR=blue"])
     api.ok("POST", f"/containers/{told}/wait")
-    detailed = unframed(api("GET", "/containers/told/logs", stdout=1, details=1).body)
+    detailed = split_frames(api("GET", "/containers/told/logs", stdout=1, details=1).body)
     assert detailed == [(1, b"COLOR=blue,tag=told%2F1,tier=web x\n")]
-    assert unframed(api("GET", "/containers/told/logs", stdout=1).body) == [(1, b"x\n")]
+    assert split_frames(api("GET", "/containers/told/logs", stdout=1).body) == [(1, b"x\n")]
     assert logs(stdout=1, details=1) == b" out1\n out2\n"
     wrong = api.create("wrong", host={"LogConfig": {"Type": "json-file", "Config": {"tag": "{{.Nope}}"}}})
     refused = api("POST", f"/containers/{wrong}/start")
@@ -272,7 +272,7 @@ def test_container_stats_endpoint(api: Api) -> None:
         assert memory["stats"]["hierarchical_memory_limit"] == 64 << 20
     assert one["pids_stats"]["current"] >= 1
     assert isinstance(one["blkio_stats"], dict)
-    with api.taken("GET", "/containers/busy/stats") as stream:
+    with api.hijack("GET", "/containers/busy/stats") as stream:
         body = b""
         while body.count(b"precpu_stats") < 3:
             body += stream.read(1)

@@ -11,7 +11,7 @@ from typing import Any
 import aiohttp
 import pytest
 
-from tests.integration.shoald import Api, unframed
+from tests.integration.shoald import Api, split_frames
 from tests.support.streams import ready, till
 
 pytestmark = pytest.mark.root
@@ -49,15 +49,15 @@ def test_container_attach_endpoint(api: Api) -> None:
         ({}, []),
         ({"stdout": 0}, []),
     ):
-        with api.taken("POST", path, head=UPGRADE, logs=1, stream=0, **query) as stream:
+        with api.hijack("POST", path, head=UPGRADE, logs=1, stream=0, **query) as stream:
             assert stream.status == 101
-            assert unframed(stream.rest()) == wanted
-    with api.taken("POST", path, stream=1, stdin=1, stdout=1) as deaf, api.taken("POST", path, stream=1) as nothing:
-        with api.taken("POST", path, head=UPGRADE, logs=1, stream=1, stdin=1, stdout=1, stderr=1) as stream:
-            assert sorted(unframed(stream.read(8 + 6 + 8 + 8))) == [(1, b"ready\n"), (2, b"problem\n")]
+            assert split_frames(stream.rest()) == wanted
+    with api.hijack("POST", path, stream=1, stdin=1, stdout=1) as deaf, api.hijack("POST", path, stream=1) as nothing:
+        with api.hijack("POST", path, head=UPGRADE, logs=1, stream=1, stdin=1, stdout=1, stderr=1) as stream:
+            assert sorted(split_frames(stream.read(8 + 6 + 8 + 8))) == [(1, b"ready\n"), (2, b"problem\n")]
             stream.send(b"words\n")
             assert stream.read(8 + 10) == b"\x01\0\0\0\0\0\0\x0agot words\n"
-        with api.taken("POST", path, stream=1, stdin=1) as silent:
+        with api.hijack("POST", path, stream=1, stdin=1) as silent:
             silent.send(b"more\n")
         assert deaf.read(18 + 17) == b"\x01\0\0\0\0\0\0\x0agot words\n\x01\0\0\0\0\0\0\x09got more\n"
         api.ok("POST", "/containers/one/kill")
@@ -65,7 +65,7 @@ def test_container_attach_endpoint(api: Api) -> None:
 
     api.run("tty", "sh", "-c", "echo ready; cat", Tty=True, OpenStdin=True)
     ready(api, "tty")
-    with api.taken("POST", "/containers/tty/attach", stream=1, stdin=1, stdout=1, detachKeys="ctrl-a,x") as stream:
+    with api.hijack("POST", "/containers/tty/attach", stream=1, stdin=1, stdout=1, detachKeys="ctrl-a,x") as stream:
         stream.send(b"in\r")
         stream.until(b"in\r\n")
         stream.send(b"\x01x")
@@ -160,7 +160,7 @@ def test_container_exec_endpoint(api: Api) -> None:
     before = api.ok("GET", f"/exec/{both}/json")
     assert (before["Running"], before["ExitCode"], before["ContainerID"]) == (False, None, one)
     started = api("POST", f"/exec/{both}/start", {"Detach": False, "Tty": False})
-    assert (started.status, sorted(unframed(started.body))) == (200, [(1, b"out\n"), (2, b"err\n")])
+    assert (started.status, sorted(split_frames(started.body))) == (200, [(1, b"out\n"), (2, b"err\n")])
     after = api.ok("GET", f"/exec/{both}/json")
     assert (after["ID"], after["Running"], after["ExitCode"]) == (both, False, 4)
     assert (after["OpenStdin"], after["OpenStdout"], after["OpenStderr"], after["CanRemove"]) == (
@@ -173,16 +173,19 @@ def test_container_exec_endpoint(api: Api) -> None:
     assert (config["entrypoint"], config["arguments"]) == ("sh", ["-c", "echo out; echo err >&2; exit 4"])
     assert (config["tty"], config["privileged"]) == (False, False)
     only = api("POST", f"/exec/{made(Cmd=['sh', '-c', 'echo out; echo err >&2'], AttachStdout=False)}/start", {})
-    assert unframed(only.body) == [(2, b"err\n")]
-    assert unframed(api("POST", f"/exec/{made(Cmd='hostname')}/start", {}).body) == [(1, f"{one[:12]}\n".encode())]
+    assert split_frames(only.body) == [(2, b"err\n")]
+    assert split_frames(api("POST", f"/exec/{made(Cmd='hostname')}/start", {}).body) == [(1, f"{one[:12]}\n".encode())]
     for user, shown in (("nobody", "65534 65534"), ("nobody:bin", "65534 2"), ("7", "7 0"), ("7:8", "7 8")):
         command = ["sh", "-c", "echo $(id -u) $(id -g)"]
         item = made(Cmd=command, User=user)
-        assert unframed(api("POST", f"/exec/{item}/start", {}).body) == [(1, f"{shown}\n".encode())]
+        assert split_frames(api("POST", f"/exec/{item}/start", {}).body) == [(1, f"{shown}\n".encode())]
         assert api.ok("GET", f"/exec/{item}/json")["ProcessConfig"]["user"] == user
     caps = ["grep", "CapEff", "/proc/self/status"]
     plain, more = (
-        int(unframed(api("POST", f"/exec/{made(Cmd=caps, Privileged=privileged)}/start", {}).body)[0][1].split()[1], 16)
+        int(
+            split_frames(api("POST", f"/exec/{made(Cmd=caps, Privileged=privileged)}/start", {}).body)[0][1].split()[1],
+            16,
+        )
         for privileged in (False, True)
     )
     assert plain & more == plain < more
@@ -196,7 +199,7 @@ def test_container_exec_endpoint(api: Api) -> None:
             break
 
     tty = made(Cmd=["sh", "-c", "stty size; read x; stty size; cat"], Tty=True, AttachStdin=True, DetachKeys="ctrl-a")
-    with api.taken("POST", f"/exec/{tty}/start", {"Tty": True}, head=UPGRADE) as stream:
+    with api.hijack("POST", f"/exec/{tty}/start", {"Tty": True}, head=UPGRADE) as stream:
         assert stream.status == 101
         stream.until(b"\r\n")
         assert api("POST", f"/exec/{tty}/resize", h=33, w=99).status == 201
@@ -287,7 +290,7 @@ def test_log_and_stream_join_without_gap_or_repeat(api: Api, tty: bool) -> None:
     ready(api, "one", b"50,")
     for _ in range(8):
         query = {"logs": 1, "stream": 1, "stdout": 1, "stderr": 1}
-        with api.taken("POST", "/containers/one/attach", head=UPGRADE, **query) as stream:
+        with api.hijack("POST", "/containers/one/attach", head=UPGRADE, **query) as stream:
             seen = bytearray()
             ended = time.monotonic() + 0.3
             while time.monotonic() < ended:
@@ -328,11 +331,11 @@ CONTAINER += ("update", "oom", "commit")
 def test_container_events_endpoint(api: Api) -> None:
     since = f"{time.time():.6f}"
     api.ok("POST", "/networks/create", {"Name": "blue"})
-    with api.taken("GET", "/events", filters={"type": ["container"]}) as live:
+    with api.hijack("GET", "/events", filters={"type": ["container"]}) as live:
         check = {"Test": ["CMD", "true"], "Interval": 100_000_000}
         host = {"NetworkMode": "blue", "Binds": ["vol:/v"]}
         one = api.create("one", "cat", host=host, Tty=True, OpenStdin=True, Labels={"tier": "web"}, Healthcheck=check)
-        with api.taken("POST", "/containers/one/attach", stream=1, stdin=1, stdout=1) as stream:
+        with api.hijack("POST", "/containers/one/attach", stream=1, stdin=1, stdout=1) as stream:
             api.ok("POST", "/containers/one/start")
             api.ok("POST", "/containers/one/resize", h=20, w=70)
             stream.send(b"\x10\x11")
@@ -341,7 +344,7 @@ def test_container_events_endpoint(api: Api) -> None:
     made = api.ok(
         "POST", "/containers/one/exec", {"Cmd": ["cat"], "Tty": True, "AttachStdin": True, "AttachStdout": True}
     )
-    with api.taken("POST", f"/exec/{made['Id']}/start", {"Tty": True}, head=UPGRADE) as stream:
+    with api.hijack("POST", f"/exec/{made['Id']}/start", {"Tty": True}, head=UPGRADE) as stream:
         stream.send(b"\x10\x11")
         stream.rest()
     api.ok("GET", "/containers/one/top")

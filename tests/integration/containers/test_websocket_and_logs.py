@@ -49,17 +49,17 @@ def test_logs_do_not_hijack_the_connection(api: Api) -> None:
     container = api.create("", "echo", "hello")
     api.ok("POST", f"/containers/{container}/start")
     api.ok("POST", f"/containers/{container}/wait")
-    with api.taken("GET", f"/containers/{container}/logs", head=UPGRADE, stdout=1) as stream:
+    with api.hijack("GET", f"/containers/{container}/logs", head=UPGRADE, stdout=1) as stream:
         assert stream.status == 200
         assert b"hello\n" in stream.until(b"hello\n")
-    with api.at("1.39").taken("GET", f"/containers/{container}/logs", head=UPGRADE, stdout=1) as stream:
+    with api.at("1.39").hijack("GET", f"/containers/{container}/logs", head=UPGRADE, stdout=1) as stream:
         assert stream.status == 101
 
 
 def test_a_followed_log_has_one_frame_in_each_http_chunk(api: Api) -> None:
     container = api.run("", "seq", "3")
     api.ok("POST", f"/containers/{container}/wait")
-    with api.taken("GET", f"/containers/{container}/logs", head="Connection: close\r\n", stdout=1, follow=1) as taken:
+    with api.hijack("GET", f"/containers/{container}/logs", head="Connection: close\r\n", stdout=1, follow=1) as taken:
         chunks = [b"a\r\n\x01\0\0\0\0\0\0\x02%d\n\r\n" % number for number in (1, 2, 3)]
         assert taken.rest() == b"".join([*chunks, b"0\r\n\r\n"])
 

@@ -50,8 +50,8 @@ def test_containers_get_what_the_file_says(api: Api) -> None:
 
 
 def test_the_default_ipc_mode_applies_to_current_clients(api: Api) -> None:
-    today = api.at("1.44")
-    assert today.inspect(today.create("shares"))["HostConfig"]["IpcMode"] == "shareable"
+    v1_44 = api.at("1.44")
+    assert v1_44.inspect(v1_44.create("shares"))["HostConfig"]["IpcMode"] == "shareable"
 
 
 def test_containers_do_not_reach_one_another(api: Api) -> None:

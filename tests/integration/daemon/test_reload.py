@@ -36,7 +36,7 @@ def test_a_reload_applies_changed_settings(tmp_path: Path) -> None:
         assert api.ok("GET", "/info")["Labels"] == ["rack=1"]
         changed = {"labels": ["rack=2"], "debug": True, "insecure-registries": ["r:5000"], "mtu": 1300}
         file.write_text(json.dumps(changed | {"node-generic-resources": ["gpu=A"]}))
-        with api.taken("GET", "/events", filters={"type": ["daemon"]}) as live:
+        with api.hijack("GET", "/events", filters={"type": ["daemon"]}) as live:
             os.kill(api.pid, signal.SIGHUP)
             live.until(b'"Action":"reload"')
         info = api.ok("GET", "/info")

@@ -19,7 +19,7 @@ from cryptography import x509
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
 from daemon import VERSION
-from tests.browser import Browser, Tab, compute, shown
+from tests.browser import Browser, Tab, compute, serve_web_ui
 from tests.integration.shoald import Api, running
 from tests.support.deploy import docker_with_compose
 from tests.support.doctor import doctor
@@ -58,7 +58,7 @@ async def test_web_ui_shows_containers_of_a_host(page_api: Api, browser: Browser
     page_api.run("web", "sh", "-c", f'echo "{HARM}"; sleep 1000', Labels={"note": HARM})
     page_api.run("spent", "false")
     page_api.ok("POST", "/containers/spent/wait")
-    with shown(page_api.path) as link:
+    with serve_web_ui(page_api.path) as link:
         tab = await browser.open(link)
         await tab.until_text("1 container failed")
         version = page_api.ok("GET", "/version")
@@ -96,7 +96,7 @@ TYPED = """import(new URL("forms.js", document.querySelector("script[src]").src)
 
 
 async def test_live_updates_do_not_overwrite_typed_text(page_api: Api, browser: Browser) -> None:
-    with shown(page_api.path) as link:
+    with serve_web_ui(page_api.path) as link:
         tab = await browser.open(link)
         await tab.until_text("Containers")
         assert await tab.run(TYPED) == ["typed", "typed", "new"]
@@ -104,7 +104,7 @@ async def test_live_updates_do_not_overwrite_typed_text(page_api: Api, browser: 
 
 @pytest.mark.parametrize("broken", ["page/chart.js", "session"])
 async def test_a_page_whose_parts_did_not_arrive_is_loaded_again(page_api: Api, browser: Browser, broken: str) -> None:
-    with shown(page_api.path) as link:
+    with serve_web_ui(page_api.path) as link:
         tab = await browser.open("about:blank")
         await tab.call("Network.enable")
         await tab.call("Network.setBlockedURLs", urls=[f"*/{broken}"])
@@ -115,7 +115,7 @@ async def test_a_page_whose_parts_did_not_arrive_is_loaded_again(page_api: Api, 
 
 
 async def test_the_retry_of_a_style_sheet_does_not_interrupt_the_login(page_api: Api, browser: Browser) -> None:
-    with shown(page_api.path) as link:
+    with serve_web_ui(page_api.path) as link:
         tab = await browser.open("about:blank")
         await tab.call("Network.enable")
         await tab.call("Network.setBlockedURLs", urls=["*/page/style.css"])
@@ -139,7 +139,7 @@ async def test_web_ui_shows_a_service_of_a_swarm_of_one(page_api: Api, browser: 
     def replicas() -> int:
         return int(page_api.ok("GET", "/services/shop")["Spec"]["Mode"]["Replicated"]["Replicas"])
 
-    with shown(page_api.path) as link:
+    with serve_web_ui(page_api.path) as link:
         tab = await browser.open(link)
         await tab.until_text("No problems")
         await tab.click("a", "shop")
@@ -162,7 +162,7 @@ async def test_web_ui_shows_a_service_of_a_swarm_of_one(page_api: Api, browser: 
 
 async def test_the_web_ui_is_usable_by_keyboard(page_api: Api, browser: Browser) -> None:
     """Goes on with the service of the test before."""
-    with shown(page_api.path) as link:
+    with serve_web_ui(page_api.path) as link:
         tab = await browser.open(link)
         await tab.until_text("No problems")
         await tab.tab_to("shop")
@@ -204,7 +204,7 @@ async def test_scaling_and_canaries_tell_their_reasons(page_api: Api, browser: B
     labels = {"shoal.scale": "2-3 cpu=60%", "shoal.canary": "1"}
     spec = {"Name": "busy", "TaskTemplate": {"ContainerSpec": container}, "Mode": {"Replicated": {"Replicas": 1}}}
     page_api.ok("POST", "/services/create", spec | {"Labels": labels})
-    with shown(page_api.path) as link:
+    with serve_web_ui(page_api.path) as link:
         tab = await browser.open(link)
         await tab.until_text("No problems")
         await tab.click("a", "busy")
@@ -228,7 +228,7 @@ async def test_a_failed_backup_shows_in_the_volumes_and_in_doctor(page_api: Api,
     page_api.ok(
         "POST", "/services/create", {"Name": "db", "TaskTemplate": {"ContainerSpec": container}, "Labels": labels}
     )
-    with shown(page_api.path) as link:
+    with serve_web_ui(page_api.path) as link:
         tab = await browser.open(link)
         await tab.until_text("The backup of db.1 failed")
         assert any("The backup of db.1 failed" in line for line in doctor(page_api)[1]["volumes"])
@@ -246,7 +246,7 @@ async def test_web_ui_doctor_and_api_show_the_same_problem(page_api: Api, browse
     template = {"ContainerSpec": container, "RestartPolicy": {"Delay": 100_000_000}}
     spec = {"Name": "broken", "TaskTemplate": template, "Mode": {"Replicated": {"Replicas": 1}}}
     page_api.ok("POST", "/services/create", spec)
-    with shown(page_api.path) as link:
+    with serve_web_ui(page_api.path) as link:
         tab = await browser.open(link)
         await tab.until_text("broken exits with code 3", timeout_s=120)  # 20 s after the first exit at the earliest
         (found,) = page_api.ok("GET", "/swarm/troubles")
@@ -282,7 +282,7 @@ async def test_a_stack_is_deployed_changed_and_removed(page_api: Api, browser: B
         found = page_api.ok("GET", "/services", filters='{"label":["com.docker.stack.namespace=store"]}')
         return {task["Spec"]["Name"]: task["Spec"]["Mode"]["Replicated"]["Replicas"] for task in found}
 
-    with shown(page_api.path) as link:
+    with serve_web_ui(page_api.path) as link:
         tab = await browser.open(link)
         await tab.click("a", "Deploy a stack…")
         await tab.until("document.querySelector('textarea')?.value.includes('services:')")
@@ -323,7 +323,7 @@ async def test_a_stack_is_deployed_changed_and_removed(page_api: Api, browser: B
 
 @pytest.mark.usefixtures("swarm")
 async def test_objects_are_made_and_removed(page_api: Api, browser: Browser) -> None:
-    with shown(page_api.path) as link:
+    with serve_web_ui(page_api.path) as link:
         tab = await browser.open(link)
         await tab.click("a", "New service…")
         await tab.fill("form label:nth-of-type(1) input", "made")
@@ -363,7 +363,7 @@ async def test_objects_are_made_and_removed(page_api: Api, browser: Browser) -> 
 
 
 async def test_read_only_web_ui(page_api: Api, browser: Browser) -> None:
-    with shown(page_api.path, "--read-only") as link:
+    with serve_web_ui(page_api.path, "--read-only") as link:
         tab = await browser.open(link)
         await tab.until_text("Live, read-only")
         await tab.click("nav a", "This host")

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.browser import Browser, shown
+from tests.browser import Browser, serve_web_ui
 from tests.integration.shoald import running
 
 pytestmark = pytest.mark.root
@@ -35,7 +35,7 @@ def api():
 
 async def test_a_fault_is_silenced_and_a_failing_receiver_is_shown(api):
     async with Browser() as browser:
-        with shown(api.path) as link:
+        with serve_web_ui(api.path) as link:
             tab = await browser.open(link, width=390)
             await tab.click("nav a", "Alerts")
             await tab.until_text("failing: cannot reach the server: connection refused")
@@ -59,7 +59,7 @@ async def test_a_fault_is_silenced_and_a_failing_receiver_is_shown(api):
 
 async def test_a_job_lists_its_runs(api):
     async with Browser() as browser:
-        with shown(api.path) as link:
+        with serve_web_ui(api.path) as link:
             tab = await browser.open(link)
             await tab.click("table a", "tick")
             await tab.until("document.querySelector('section[aria-label=Runs]')?.innerText.includes('completed')")
@@ -71,7 +71,7 @@ async def test_a_job_lists_its_runs(api):
 @pytest.mark.parametrize("width", [1400, 390])
 async def test_a_long_error_widens_no_page(api, width, tmp_path):
     async with Browser() as browser:
-        with shown(api.path) as link:
+        with serve_web_ui(api.path) as link:
             tab = await browser.open(link, width=width)
             await tab.until_text("shop_web is missing")
             (task,) = api.ok("GET", "/tasks", filters='{"service": ["shop_web"]}')
@@ -111,7 +111,7 @@ def wide_service(api):
 
 async def test_the_table_of_services_fits_beside_the_events_and_on_a_tablet(api, wide_service):
     async with Browser() as browser:
-        with shown(api.path) as link:
+        with serve_web_ui(api.path) as link:
             tab = await browser.open(link)
             await tab.until_text(wide_service)
             await tab.fill("input[type=search]", wide_service)  # the other rows change with time

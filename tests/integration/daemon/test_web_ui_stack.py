@@ -13,7 +13,7 @@ from api.client.aio import AsyncClient
 from api.errors import InvalidArgument, ShoalError
 from api.types.labels import STACK_LABEL
 from daemon.ui.stacks import StackFile, Stacks
-from tests.browser import Browser, Tab, shown
+from tests.browser import Browser, Tab, serve_web_ui
 from tests.integration.shoald import Api, running
 from tests.support.deploy import Project, docker_with_compose
 from tests.support.waiting import DEADLINE_S
@@ -98,7 +98,7 @@ async def test_a_broken_deployment_is_found_read_and_rolled_back(api: Api, tmp_p
     project.deploy("shop", status=1)
 
     async with Browser() as browser:
-        with shown(api.path, "--reader") as link:
+        with serve_web_ui(api.path, "--reader") as link:
             tab = await browser.open(link)
             await tab.click(".stacks a", "shop")
             await tab.click(".tabs a", "Deployments")
@@ -109,7 +109,7 @@ async def test_a_broken_deployment_is_found_read_and_rolled_back(api: Api, tmp_p
             assert "Settings" not in await tab.run("document.querySelector('.tabs').innerText")
             assert not tab.complaints
 
-        with shown(api.path) as link:
+        with serve_web_ui(api.path) as link:
             tab = await browser.open(link)
             await tab.click(".stacks li.bad a", "shop")
             await shows(tab, "section[aria-label=Problems]", "shop_web")
@@ -222,7 +222,7 @@ async def test_the_page_explains_a_failure_and_offers_the_rollback_for_a_problem
     api.ok("DELETE", f"{path}/lock", token="t")
 
     async with Browser() as browser:
-        with shown(api.path) as link:
+        with serve_web_ui(api.path) as link:
             tab = await browser.open(link)
             await tab.click(".stacks a", "notes")
             await shows(tab, ".failure", "notes_job: failed")

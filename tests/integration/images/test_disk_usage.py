@@ -8,7 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from tests.integration.shoald import Api
-from tests.support.image_api import built, imported
+from tests.support.image_api import build_messages, import_image
 from tests.support.waiting import DEADLINE_S
 
 pytestmark = pytest.mark.root
@@ -18,8 +18,8 @@ QUICK_S = 0.1
 
 @pytest.mark.promise("1.25/misc.df.get")
 def test_disk_usage_has_the_size_of_each_object(images: Api) -> None:
-    base = imported(images, "base", size=4000)
-    built(images, "FROM base", "LABEL a=1", t="above")
+    base = import_image(images, "base", size=4000)
+    build_messages(images, "FROM base", "LABEL a=1", t="above")
     volumes = ["used:/v", "/tmp:/t"]
     container = images.run("writes", "sh", "-c", "head -c 3000 /dev/zero >/f; head -c 500 /dev/zero >/v/f",
                            host={"Binds": volumes})  # fmt: skip
@@ -44,7 +44,7 @@ def test_disk_usage_has_the_size_of_each_object(images: Api) -> None:
     "1.31/misc.df.response.BuilderSize", "1.42/misc.df.query.type", "1.44/misc.df.response.Images[].VirtualSize"
 )
 def test_disk_usage_returns_only_the_requested_types(images: Api) -> None:
-    imported(images)
+    import_image(images)
     found = images.ok("GET", "/system/df", type="volume")
     assert found == {"LayersSize": 0, "Images": None, "Containers": None, "Volumes": [], "BuildCache": None}
     assert images("GET", "/system/df", type="odd").status == 400
@@ -58,7 +58,7 @@ def test_disk_usage_returns_only_the_requested_types(images: Api) -> None:
 @pytest.mark.promise("1.42/misc.df.concurrent")
 def test_disk_usage_with_many_objects_and_concurrent_clients(images: Api) -> None:
     for number in range(MANY):
-        imported(images, f"many{number}")
+        import_image(images, f"many{number}")
         images.create(f"c{number}")
     took: list[float] = []
     deadline = time.monotonic() + DEADLINE_S

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from tests.integration.shoald import Api
-from tests.support.image_api import built, imported, tar
+from tests.support.image_api import build_messages, import_image, tar
 
 pytestmark = pytest.mark.root
 
@@ -25,8 +25,8 @@ def listed(api: Api, **query: Any) -> dict[str, Any]:
     "1.29/images.prune.query.filters.label!",
 )
 def test_image_prune(images: Api) -> None:
-    loose, kept = imported(images, size=5000), imported(images, "", "LABEL keep=yes")
-    named, used = imported(images, "named"), imported(images, "used", "CMD true")
+    loose, kept = import_image(images, size=5000), import_image(images, "", "LABEL keep=yes")
+    named, used = import_image(images, "named"), import_image(images, "used", "CMD true")
     images.ok("POST", "/containers/create", {"Image": "used"})
     images.create()  # of busybox, which stays for it
     assert images.ok("POST", "/images/prune", filters={"until": ["1h"]}) == {
@@ -50,8 +50,8 @@ def test_image_prune(images: Api) -> None:
 
 
 def test_a_prune_takes_the_steps_of_a_build_with_its_image(images: Api) -> None:
-    built(images, "FROM busybox", "LABEL a=1", "LABEL b=1", t="kept")
-    built(images, "FROM busybox", "LABEL a=1", "LABEL b=2")
+    build_messages(images, "FROM busybox", "LABEL a=1", "LABEL b=1", t="kept")
+    build_messages(images, "FROM busybox", "LABEL a=1", "LABEL b=2")
     before = len(listed(images, all=1))
     images.ok("POST", "/images/prune")
     assert len(listed(images, all=1)) == before - 1
@@ -71,8 +71,8 @@ def test_a_prune_takes_the_steps_of_a_build_with_its_image(images: Api) -> None:
     "1.44/images.list.response.[].VirtualSize",
 )
 def test_image_list(images: Api) -> None:
-    base, alone = imported(images, "base", size=4000), imported(images)
-    built(images, "FROM base", "LABEL a=1", t="above")
+    base, alone = import_image(images, "base", size=4000), import_image(images)
+    build_messages(images, "FROM base", "LABEL a=1", t="above")
     found = listed(images)
     assert (found[alone]["RepoTags"], found[alone]["RepoDigests"]) == ([], [])
     assert {(image["SharedSize"], image["Containers"]) for image in found.values()} == {(-1, -1)}

@@ -11,7 +11,7 @@ import pytest
 
 from tests.integration.cli import Cli
 from tests.integration.shoald import NEWEST, Api
-from tests.support.image_api import built
+from tests.support.image_api import build_messages
 from worker.engine.images.platforms import HOST
 
 pytestmark = pytest.mark.root
@@ -123,7 +123,7 @@ def test_a_prune_of_the_cache_keeps_within_its_limits(newest: Api) -> None:
     """A step shares its bytes with images: a limit for bytes does not concern it."""
 
     def pruned(version: str, **limits: int) -> int:
-        built(newest, "FROM busybox", "LABEL limits=1")
+        build_messages(newest, "FROM busybox", "LABEL limits=1")
         return len(newest.at(version).ok("POST", "/build/prune", all=1, **limits)["CachesDeleted"] or [])
 
     assert pruned(NEWEST, **{"reserved-space": 10**10}) == 0

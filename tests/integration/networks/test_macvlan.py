@@ -14,7 +14,7 @@ from pyroute2 import IPRoute
 from api.errors import Conflict
 from api.types.endpoint import EndpointIPAMConfig, EndpointSettings, PortBinding
 from api.types.network import IPAM, ConfigReference, IPAMConfig, NetworkCreate
-from tests.integration.networking import Heard, alone, ask, ask_from, controller, echo, links, request
+from tests.integration.networking import EventRecorder, alone, ask, ask_from, controller, echo, links, request
 from worker.engine.database.records import Put, Records
 from worker.engine.interfaces import Sandbox
 from worker.engine.networks.kernel.links import index_of
@@ -80,7 +80,7 @@ def test_macvlan_containers_are_reachable_on_the_parent_link(tmp_path: Path) -> 
     async def body() -> None:
         neighbour = await asyncio.to_thread(wire, tmp_path, "10.77.0.200")
         before = links()
-        heard = Heard()
+        heard = EventRecorder()
         async with controller(tmp_path, heard) as networks:
             await networks.create(wanted("lan", "10.77.0.0/24", parent="wire0"))
             with pytest.raises(Conflict, match="is already using parent interface wire0"):

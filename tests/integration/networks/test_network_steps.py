@@ -15,7 +15,7 @@ from api.errors import Internal
 from api.types.dataplane import Overlay, OverlayChange, OverlayPool, OverlayService, OverlayTask
 from api.types.endpoint import EndpointIPAMConfig, EndpointSettings, PortBinding
 from api.types.network import NetworkCreate
-from tests.integration.networking import Heard, alone, controller, links, request
+from tests.integration.networking import EventRecorder, alone, controller, links, request
 from worker.engine.database.records import Records
 from worker.engine.networks.config import NetworkConfig
 from worker.engine.networks.controller import NetworkController
@@ -95,7 +95,7 @@ def kernel() -> tuple[object, ...]:
     return links(), rules, *(text.replace("linkdown ", "") for text in texts)
 
 
-async def everything(networks: NetworkController, root: Path, heard: Heard) -> dict[str, Any]:
+async def everything(networks: NetworkController, root: Path, heard: EventRecorder) -> dict[str, Any]:
     """All that a container's place on networks consists of, and all that others hear of it."""
     catalog, sandboxes = networks._catalog, networks._sandbox_store
     await networks._leaving.over()
@@ -143,7 +143,7 @@ async def break_each(
 
 def test_a_start_that_fails_at_any_step_leaves_nothing(tmp_path: Path) -> None:
     async def body() -> None:
-        heard = Heard()
+        heard = EventRecorder()
         async with controller(tmp_path, heard) as networks:
             await networks.create(NetworkCreate(name="blue"))
             web = request(tmp_path, "web", mode="blue", ports=PORTS)
@@ -160,7 +160,7 @@ def test_a_connect_that_fails_at_any_step_leaves_the_container_as_it_was(tmp_pat
     """The container is on no network yet: the connect brings links, routes, ports and the DNS server."""
 
     async def body() -> None:
-        heard = Heard()
+        heard = EventRecorder()
         async with controller(tmp_path, heard, config=NetworkConfig(bridge="none")) as networks:
             await networks.create(NetworkCreate(name="blue"))
             web = request(tmp_path, "web", ports=PORTS)
@@ -176,7 +176,7 @@ def test_a_connect_that_fails_at_any_step_leaves_the_container_as_it_was(tmp_pat
 
 def test_a_teardown_that_fails_half_way_blocks_no_other_container(tmp_path: Path) -> None:
     async def body() -> None:
-        heard = Heard()
+        heard = EventRecorder()
         async with controller(tmp_path, heard) as networks:
             web = request(tmp_path, "web", ports=PORTS)
             before = await everything(networks, tmp_path, heard)
@@ -210,7 +210,7 @@ async def know_overlay(networks: NetworkController, root: Path) -> None:
 
 def test_a_start_on_an_overlay_that_fails_at_any_step_leaves_nothing(tmp_path: Path) -> None:
     async def body() -> None:
-        heard = Heard()
+        heard = EventRecorder()
         async with controller(tmp_path, heard) as networks:
             await know_overlay(networks, tmp_path)
             web = request(tmp_path, "web", mode="net", endpoints={"net": ON_OVERLAY}, ports=PORTS)
@@ -227,7 +227,7 @@ def test_a_connect_to_an_overlay_that_fails_at_any_step_leaves_the_container_as_
     """The overlay brings `docker_gwbridge` along, and by it published ports."""
 
     async def body() -> None:
-        heard = Heard()
+        heard = EventRecorder()
         async with controller(tmp_path, heard) as networks:
             await know_overlay(networks, tmp_path)
             await networks.create(NetworkCreate(name="inner", internal=True))

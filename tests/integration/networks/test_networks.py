@@ -24,7 +24,7 @@ from api.errors import Conflict, Forbidden, NotFound
 from api.types.endpoint import EndpointIPAMConfig, EndpointSettings, PortBinding
 from api.types.network import IPAM, IPAMConfig, NetworkCreate
 from tests.integration.networking import (
-    Heard,
+    EventRecorder,
     alone,
     ask_from,
     ask_here,
@@ -57,7 +57,7 @@ def _namespaces(tmp_path: Path) -> Iterator[None]:
 
 def test_two_containers_talk_and_detach_leaves_nothing(tmp_path: Path) -> None:
     async def body() -> None:
-        heard = Heard()
+        heard = EventRecorder()
         async with controller(tmp_path, heard) as networks:
             one = await networks.attach(request(tmp_path, "one"))
             two = await networks.attach(request(tmp_path, "two"))

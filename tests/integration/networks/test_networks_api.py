@@ -21,7 +21,7 @@ from api.types.cluster import SwarmInit, SwarmJoin
 from api.types.endpoint import EndpointSettings
 from base.clock import SystemClock
 from daemon.networks import Networks
-from tests.integration.networking import Heard, alone, controller, request
+from tests.integration.networking import EventRecorder, alone, controller, request
 from worker.engine.database.records import Records
 from worker.engine.events.bus import EventBus
 from worker.engine.networks.controller import NetworkController
@@ -146,7 +146,7 @@ def _namespaces(tmp_path: Path) -> Any:
 )
 def test_networks_over_http(tmp_path: Path) -> None:
     async def body() -> None:
-        heard = Heard()
+        heard = EventRecorder()
         async with controller(tmp_path, heard) as networks, served(tmp_path, networks) as client:
             status, listed = await client.call("GET", "/networks")
             assert status == 200

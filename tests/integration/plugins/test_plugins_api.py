@@ -255,12 +255,12 @@ def test_the_docker_cli_manages_plugins(api: Api, tmp_path: Path) -> None:
 def test_a_log_driver_plugin(api: Api, tmp_path: Path) -> None:
     cli = Cli(api, tmp_path)
     assert api("POST", "/plugins/create", archive(LOG_PROGRAM, Interface=LOG_DRIVER), name="acme/logs").status == 204
-    refused = cli.told("run", "--log-driver", "acme/logs", "busybox", "true")
+    refused = cli.run_with_stderr("run", "--log-driver", "acme/logs", "busybox", "true")
     assert (refused[0], "plugin acme/logs:latest is disabled" in refused[1]) == (125, True)
     cli("plugin", "enable", "acme/logs")
     home = api.path.parent / "lib/plugins/installed" / api.ok("GET", "/plugins/acme/logs/json")["Id"]
 
-    refused = cli.told("run", "--log-driver", "acme/logs", "--log-opt", "refuse=1", "busybox", "true")
+    refused = cli.run_with_stderr("run", "--log-driver", "acme/logs", "--log-opt", "refuse=1", "busybox", "true")
     words = "failed to initialize logging driver: error creating logger: refuse is no option of mine"
     assert (refused[0], words in refused[1]) == (125, True)
     cli(
@@ -279,7 +279,7 @@ def test_a_log_driver_plugin(api: Api, tmp_path: Path) -> None:
     until(lambda: lines.exists() and len(lines.read_text().splitlines()) == 2, what="the lines to arrive")
     assert sorted(lines.read_text().splitlines()) == ["/talks stderr b", "/talks stdout a"]
     assert cli("logs", "talks") == "a\n"
-    in_use = cli.told("plugin", "disable", "acme/logs")
+    in_use = cli.run_with_stderr("plugin", "disable", "acme/logs")
     assert (in_use[0], "in use by containers - [talks]" in in_use[1]) == (1, True)
     cli("rm", "-f", "talks")
     assert "StopLogging" in (home / "propagated-mount/calls.log").read_text().splitlines()[-1]

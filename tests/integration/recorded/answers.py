@@ -9,7 +9,7 @@ from collections.abc import Container, Iterator
 from typing import Any
 
 from lab.unixhttp import Answer
-from tests.integration.shoald import unframed
+from tests.integration.shoald import split_frames
 
 Lines = dict[str, str]
 """The value, as JSON, of each path into a response."""
@@ -65,7 +65,7 @@ def _content(answer: Answer) -> Any:
     """Frames, JSON, a row of JSON objects, or text."""
     kind = answer.headers.get("content-type", "")
     if "raw-stream" in kind or answer.body[:1] in (b"\0", b"\1", b"\2"):
-        return [[stream, data.decode()] for stream, data in unframed(answer.body)]
+        return [[stream, data.decode()] for stream, data in split_frames(answer.body)]
     if not kind.startswith("application/json"):
         return answer.body.decode()
     values = [json.loads(line) for line in answer.body.splitlines() if line.strip()]

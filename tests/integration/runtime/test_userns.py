@@ -181,10 +181,10 @@ def test_builds_with_userns_remap(api: Api, tmp_path: Path) -> None:
     (tmp_path / "secret").write_text("s")
     docker = Cli(api, tmp_path)
     options = ("--progress=plain", f"--secret=id=s,src={tmp_path / 'secret'}", "-t", "made", str(tmp_path / "c"))
-    code, said = docker.told("build", *options)
-    assert code == 0, said
+    code, stderr = docker.run_with_stderr("build", *options)
+    assert code == 0, stderr
     for words in ("cache 3", "bind 5", " one", "secret 9", "copied 7"):
-        assert f"{words}\n" in said, said
+        assert f"{words}\n" in stderr, stderr
     assert docker("run", "--rm", "made", "stat", "-c", "%u", "/made", "/d/one") == "0\n7\n"
     assert "Loaded image: made" in docker("load", stdin=api("GET", "/images/made/get").body)
 

@@ -134,7 +134,7 @@ print(ask(f"stacks/shop/{sys.argv[2]}", body))
 def test_a_compose_file_of_the_web_ui_reads_no_files_of_roots(api: Api, tmp_path: Path) -> None:
     api.ok("POST", "/swarm/init", {"AdvertiseAddr": "127.0.0.1", "ListenAddr": "127.0.0.1"})
 
-    def told(verb: str, file: Path) -> str:
+    def fetch_output(verb: str, file: Path) -> str:
         services = "services: {web: {image: busybox, configs: [note]}}"
         text = f"version: '3.8'\nconfigs: {{note: {{file: {file}}}}}\n{services}"
         enter = ["nsenter", "-t", str(api.pid), "-n", sys.executable, "-I", "-c", DEPLOY, key_link(api), verb, text]
@@ -143,17 +143,17 @@ def test_a_compose_file_of_the_web_ui_reads_no_files_of_roots(api: Api, tmp_path
     marker = tmp_path / "marker"
     marker.write_text("harmless")
     marker.chmod(0o600)
-    assert "permission denied" in told("plan", marker)
-    assert "permission denied" in told("deploy", marker)
+    assert "permission denied" in fetch_output("plan", marker)
+    assert "permission denied" in fetch_output("deploy", marker)
     assert api.ok("GET", "/configs") == []
-    assert "service shop_web would be made" in (plan := told("plan", Path("/etc/hostname")))
+    assert "service shop_web would be made" in (plan := fetch_output("plan", Path("/etc/hostname")))
     assert "docker stack deploy reads this file" in plan
-    assert told("deploy", Path("/etc/hostname")).strip() == ""
+    assert fetch_output("deploy", Path("/etc/hostname")).strip() == ""
     assert len(api.ok("GET", "/configs")) == 2, "the note, and the compose file"
 
 
 def test_with_compose_the_web_ui_runs_shoal_deploy_without_privileges(monkeypatch: pytest.MonkeyPatch) -> None:
-    def told(verb: str, keys: str) -> str:
+    def fetch_output(verb: str, keys: str) -> str:
         text = (
             f"services: {{web: {{image: busybox, init: true, deploy: {{replicas: 0}}, {keys}}}}}\nvolumes: {{data: }}"
         )
@@ -166,15 +166,15 @@ def test_with_compose_the_web_ui_runs_shoal_deploy_without_privileges(monkeypatc
         marker.chmod(0o600)
         with running("--ui", f"127.0.0.1:{PAGE}") as api:
             api.ok("POST", "/swarm/init", {"AdvertiseAddr": "127.0.0.1", "ListenAddr": "127.0.0.1"})
-            assert "permission denied" in told("deploy", f"env_file: {marker}")
-            assert "is on this machine" in told("deploy", "volumes: ['./data:/data']")
-            assert "create service shop_web" in told("plan", "volumes: ['data:/data']")
-            assert "shop is deployed" in told("deploy", "volumes: ['data:/data']")
+            assert "permission denied" in fetch_output("deploy", f"env_file: {marker}")
+            assert "is on this machine" in fetch_output("deploy", "volumes: ['./data:/data']")
+            assert "create service shop_web" in fetch_output("plan", "volumes: ['data:/data']")
+            assert "shop is deployed" in fetch_output("deploy", "volumes: ['data:/data']")
             assert api.ok("GET", "/services/shop_web")["Spec"]["Labels"]["shoal.volumes"] == "stay"
             assert api.ok("GET", "/swarm/stacks/shop/revisions")["Revisions"][0]["User"].startswith("web UI: ")
-            assert "shop is deployed" in told("deploy", "volumes: ['data:/data'], hostname: other")
-            assert "shop is back at revision 1" in told("rollback", "")
-            assert (told("remove", "").strip(), api.ok("GET", "/services")) == ("", [])
+            assert "shop is deployed" in fetch_output("deploy", "volumes: ['data:/data'], hostname: other")
+            assert "shop is back at revision 1" in fetch_output("rollback", "")
+            assert (fetch_output("remove", "").strip(), api.ok("GET", "/services")) == ("", [])
 
 
 def test_the_docker_cli_may_lie_in_a_private_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

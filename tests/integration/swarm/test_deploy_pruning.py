@@ -45,7 +45,7 @@ def test_a_login_service_stays_while_a_canary_waits(api, project):
     for _ in range(2):
         assert "s_auth: is not removed yet" in project.deploy("s", "--prune")
     assert names(api) == ["s_app", "s_auth"]
-    status, warning = project.docker.told("service", "scale", "--detach", "s_app=2")
+    status, warning = project.docker.run_with_stderr("service", "scale", "--detach", "s_app=2")
     assert (status, "waits until you run shoal promote s_app" in warning) == (0, True)
     project.command("promote", "s_app")
     until(

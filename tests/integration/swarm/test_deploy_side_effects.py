@@ -89,7 +89,7 @@ def test_a_rollback_holds_until_the_next_build(api: Api, project: Project, by_sh
         project.docker("service", "rollback", "-d", "s_app")
     for count in (2, 1):
         project.docker("service", "scale", "-d", f"s_app={count}")
-    status, warning = project.docker.told("service", "update", "-d", "--force", "s_app")
+    status, warning = project.docker.run_with_stderr("service", "update", "-d", "--force", "s_app")
     assert (status, build_of(api)) == (0, good)
     assert f"--image {bad}" in warning
     release(project, f"fixed-{by_shoal}")
@@ -108,7 +108,7 @@ def test_an_update_does_not_take_the_build_of_a_failed_deployment(api: Api, proj
     project.write({"compose.yaml": BUILT + nowhere})
     project.deploy("s", status=1)
     refused = api.ok("GET", "/images/s-app/json")["Id"]
-    status, warning = project.docker.told("service", "update", "-d", "--limit-memory=100M", "s_app")
+    status, warning = project.docker.run_with_stderr("service", "update", "-d", "--limit-memory=100M", "s_app")
     assert (status, build_of(api)) == (0, deployed)
     assert f"--image {refused}" in warning
     project.docker("service", "update", "-d", "--image", refused, "s_app")
@@ -141,7 +141,7 @@ def test_the_secret_of_a_kept_revision_can_be_removed(api: Api, project: Project
     old = api.ok("GET", "/services/s_app")["Spec"]["TaskTemplate"]["ContainerSpec"]["Secrets"][0]["SecretName"]
     project.write({"key": "new"})
     project.deploy("s")
-    status, error = project.docker.told("secret", "rm", old)
+    status, error = project.docker.run_with_stderr("secret", "rm", old)
     assert (status, "run shoal history --clear s" in error) == (1, True)
     if way_out == "stack rm":
         project.docker("stack", "rm", "s")
@@ -200,12 +200,12 @@ def test_labels_follow_the_secrets_of_their_own_stack(api: Api, project: Project
         project.write({"users": users})
         project.deploy("shop")
     assert (option("shop", "basic-auth") != first, wanted(api)) == (True, tasks)
-    status, error = project.docker.told("secret", "rm", first.removeprefix("secret:"))
+    status, error = project.docker.run_with_stderr("secret", "rm", first.removeprefix("secret:"))
     assert (status, "is needed to roll back the stack shop" in error) == (1, True)
     newest = option("shop", "basic-auth")
     assert "keeps the present passwords of shop_admins" in project.command("rollback", "shop", "1")
     assert option("shop", "basic-auth") == newest
-    status, warning = project.docker.told("service", "rollback", "-d", "shop_app")
+    status, warning = project.docker.run_with_stderr("service", "rollback", "-d", "shop_app")
     assert (status, "keeps its present passwords" in warning, option("shop", "basic-auth")) == (0, True, newest)
 
     project.replace("compose.yaml", "secret:admins", "secret:shop_admins")
@@ -247,7 +247,7 @@ def test_a_subnet_that_overlaps_the_gateway_bridge_is_refused(api: Api, project:
     project.write({"compose.yaml": SLEEPER + f"networks: {{default: {{ipam: {{config: [{{subnet: {subnet}}}]}}}}}}\n"})
     assert "overlaps this node's docker_gwbridge" in project.deploy("t", status=1)
     project.docker("network", "create", "-d", "overlay", "--attachable", f"--subnet={subnet}", "same")
-    status, error = project.docker.told("run", "--rm", "--network=same", "busybox", "true")
+    status, error = project.docker.run_with_stderr("run", "--rm", "--network=same", "busybox", "true")
     assert (status != 0, f"of network same overlaps {subnet}" in error) == (True, True)
 
 
@@ -269,7 +269,7 @@ def test_a_shoal_label_under_labels_replaces_no_task(api: Api, project: Project)
     project.replace("compose.yaml", "sleep 1d", "sleep 2d")
     project.deploy("s")
     assert labels() == ("10.1.0.0/16", "10.1.0.0/16")
-    status, error = project.docker.told("service", "update", "-d", "--label-rm", name, "s_app")
+    status, error = project.docker.run_with_stderr("service", "update", "-d", "--label-rm", name, "s_app")
     assert (status, "also pass --container-label-rm" in error) == (1, True)
     project.write({"compose.yaml": site.replace("sleep 1d", "sleep 2d")})
     project.deploy("s")
@@ -299,7 +299,7 @@ def test_a_local_image_whose_name_is_in_a_registry_is_deployed_once(api: Api, pr
 
 
 def test_an_external_bridge_network_gets_advice_that_fits(project: Project) -> None:
-    assert project.docker.told("network", "create", "proxy")[0] == 0
+    assert project.docker.run_with_stderr("network", "create", "proxy")[0] == 0
     services = "services: {app: {image: busybox, networks: [proxy]}}"
     project.write({"compose.yaml": f"{services}\nnetworks: {{proxy: {{external: true}}}}"})
     assert "docker network create -d overlay --attachable proxy" in project.deploy("s", "--dry-run", status=1)

@@ -34,7 +34,7 @@ def body(name: str, data: bytes = VALUE, **more: Any) -> dict[str, Any]:
     return {"Name": name, "Data": base64.b64encode(data).decode(), **more}
 
 
-def told(api: Api, since: float, **filters: list[str]) -> list[tuple[str, str, str]]:
+def read_events(api: Api, since: float, **filters: list[str]) -> list[tuple[str, str, str]]:
     """(kind, action, name) of the events."""
     lines = api("GET", "/events", since=f"{since:.9f}", until=f"{time.time():.9f}", filters=filters)
     found = [part for part in lines.body.decode().split("\n") if part.strip()]
@@ -84,7 +84,7 @@ def test_secret_lifecycle(swarm: Api, kind: str) -> None:
     assert swarm("DELETE", f"{pages}/key").status == swarm("GET", f"{pages}/key").status == 404
     assert swarm.at("1.24").ok("GET", pages) == []
     wanted_events = [(kind, action, "key") for action in ("create", "update", "remove")]
-    until(lambda: told(swarm, began, **{kind: ["key"]}) == wanted_events, what="the events")
+    until(lambda: read_events(swarm, began, **{kind: ["key"]}) == wanted_events, what="the events")
 
 
 def test_unsupported_secret_options_are_refused_by_name(api: Api) -> None:

@@ -7,7 +7,7 @@ import subprocess
 from contextlib import asynccontextmanager, contextmanager
 
 from api.types.volumeorders import ServeOrder
-from tests.support.volume_store import Heard
+from tests.support.volume_store import EventRecorder
 from worker.engine.database.records import Records
 from worker.engine.volumes.store import VolumeStore
 from worker.volumes.local import LocalVolumes
@@ -31,7 +31,7 @@ class NoContainers:
 async def node_in(tmp_path):
     records = Records(tmp_path / "engine.db")
     await records.open()
-    store = VolumeStore(records, tmp_path, Heard())
+    store = VolumeStore(records, tmp_path, EventRecorder())
     await store.start_up()
     yield NodeVolumes(LocalVolumes(store, NoContainers(), None, tmp_path / "frozen"), tmp_path / "cache")
     await store.close()
@@ -71,7 +71,7 @@ def fill(root):
     root.chmod(0o700)
 
 
-def described(root):
+def describe_tree(root):
     found = {}
     for path in (root, *root.rglob("*")):
         info = path.lstat()

@@ -24,7 +24,7 @@ from api.types.volumepeers import RestoreOrder
 from base.clock import NS
 from base.supervise import alongside
 from lab.paths import XFS_TOOLS
-from tests.integration.volumes.copies import described, fill, mounted, node_in, volume
+from tests.integration.volumes.copies import describe_tree, fill, mounted, node_in, volume
 from tests.support.waiting import DEADLINE_S
 from worker.volumes import backups, programs, watchdog
 from worker.volumes.backups import Observer
@@ -90,7 +90,7 @@ async def restore(node, location, snapshot, **names):
 
 async def test_a_backup_restores_the_volume_and_retention_spares_other_swarms(node, location):
     fill(source := await volume(node))
-    expected = described(source)
+    expected = describe_tree(source)
     first = await node.backups.run(order(location, owner="old"))
     (source / "acl").unlink()
     newest = [await node.backups.run(order(location, owner="new", keep={"last": 1})) for _ in range(2)][-1]
@@ -100,7 +100,7 @@ async def test_a_backup_restores_the_volume_and_retention_spares_other_swarms(no
     }
     assert listed == {(first.snapshot, "old", 6, 8), (newest.snapshot, "new", 5, 8)}
     (old,) = await restore(node, location, first.snapshot)
-    assert described(source) == expected
+    assert describe_tree(source) == expected
     assert node.local.store.find("data").labels == {"team": "shop"}
     assert not (node.local.store.data(old) / "acl").exists()
     assert node.local.store.find(old).labels[OLD_COPY_LABEL] == "data", "it keeps the old data from a prune"
@@ -368,7 +368,7 @@ async def test_with_reflinks_the_local_copy_takes_no_space(location, tmp_path):
 
             async def compare():
                 (copy,) = node.local.store.root.glob(".copies/*/a/data")
-                assert described(copy) == described(source)
+                assert describe_tree(copy) == describe_tree(source)
 
             made = await node.backups.run(order(location), Observer(await_turn=compare))
             assert made.notice == ""

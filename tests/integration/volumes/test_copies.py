@@ -13,7 +13,7 @@ from api.errors import Conflict, Forbidden
 from api.types.volumeidentity import Claim, Member
 from api.types.volumepeers import Mode
 from base.clock import NS
-from tests.integration.volumes.copies import described, fill, node_in, replica_of, volume
+from tests.integration.volumes.copies import describe_tree, fill, node_in, replica_of, volume
 from worker.volumes import filesystems, programs
 from worker.volumes import replica as replicas
 from worker.volumes.copies import COMPLETE, Complete
@@ -28,11 +28,11 @@ async def test_owners_modes_xattrs_acls_links_holes_and_special_files_survive(no
     with socket.socket(socket.AF_UNIX) as server:
         server.bind("socket")
     await replica.run_pass(Mode.LIVE)
-    assert described(replica.directory / "data") == described(source)
+    assert describe_tree(replica.directory / "data") == describe_tree(source)
     with open(source / "new and sparse", "wb") as file:
         file.truncate(8 << 20)
     await replica.run_pass(Mode.FINAL)
-    assert described(replica.directory / "data") == described(source)
+    assert describe_tree(replica.directory / "data") == describe_tree(source)
     assert all((replica.directory / "data" / name).stat().st_blocks < 100 for name in ("sparse", "new and sparse"))
 
 
@@ -52,7 +52,7 @@ async def test_changes_that_keep_size_and_time_are_copied(node, monkeypatch):
     (source / "replaced").write_bytes(b"new")
     (source / "removed").unlink()
     await replica.run_pass(Mode.FINAL)
-    assert described(replica.directory / "data") == described(source)
+    assert describe_tree(replica.directory / "data") == describe_tree(source)
 
 
 async def test_rsync_gets_only_the_changed_paths_and_all_names_of_their_inodes(node, monkeypatch):
@@ -70,7 +70,7 @@ async def test_rsync_gets_only_the_changed_paths_and_all_names_of_their_inodes(n
     os.setxattr(source / "d/labeled", "trusted.note", b"new")
     monkeypatch.setattr(replicas.rsync, "receive", receive := Mock(wraps=replicas.rsync.receive))
     await replica.run_pass(Mode.FINAL)
-    assert described(replica.directory / "data") == described(source), "the last pass has missed a change"
+    assert describe_tree(replica.directory / "data") == describe_tree(source), "the last pass has missed a change"
     listed = receive.call_args.kwargs["file_list"].decode().split("\0")[:-1]
     assert listed == ["./a", "./b/linked", "./c", "./d/labeled", "./new", "./new/link"]
 
@@ -83,7 +83,7 @@ async def test_long_paths_and_names_with_backslashes_are_copied(node, rsync):
     (deep := source.joinpath(*["d" * 250] * 15)).mkdir(parents=True)
     (deep / "file").write_text("deep")
     await replica.run_pass(Mode.FINAL)
-    assert described(replica.directory / "data") == described(source)
+    assert describe_tree(replica.directory / "data") == describe_tree(source)
 
 
 async def test_a_copy_that_an_earlier_daemon_left_is_not_trusted(node):

@@ -15,7 +15,7 @@ from api.rpc.server import Subject
 from api.types.volumeorders import ServeOrder
 from api.types.volumepeers import Mode, PassRequest
 from base.clock import NS
-from tests.integration.volumes.copies import described, mounted, node_in, replica_of, volume
+from tests.integration.volumes.copies import describe_tree, mounted, node_in, replica_of, volume
 from tests.releases import V0_2_0, unpack
 from worker.peers.stream import PeerStream
 from worker.volumes import replica as replicas
@@ -50,7 +50,7 @@ async def test_copy_of_a_file_that_now_ends_in_zeros(node, size):
     await replica_of(node).run_pass(Mode.LIVE)
     (source / "file").write_bytes(b"BBBB".ljust(size, b"\0"))
     await replica_of(node, final=True).run_pass(Mode.FINAL)
-    assert described(node.copies.side("copy") / "data") == described(source)
+    assert describe_tree(node.copies.side("copy") / "data") == describe_tree(source)
 
 
 async def test_copy_of_a_directory_replaced_by_one_with_the_same_sizes_and_times(node):
@@ -67,7 +67,7 @@ async def test_copy_of_a_directory_replaced_by_one_with_the_same_sizes_and_times
     (source / "loop").unlink()
     (source / "old").rename(source / "loop")
     await replica.run_pass(Mode.FINAL)
-    assert described(replica.directory / "data") == described(source)
+    assert describe_tree(replica.directory / "data") == describe_tree(source)
 
 
 async def test_files_that_vanish_do_not_fail_a_live_pass(node, rsync):
@@ -81,7 +81,7 @@ async def test_files_that_vanish_do_not_fail_a_live_pass(node, rsync):
         os.killpg(program.pid, 9)
         await program.wait()
     await replica.run_pass(Mode.FINAL)
-    assert described(replica.directory / "data") == described(source)
+    assert describe_tree(replica.directory / "data") == describe_tree(source)
 
 
 async def test_wrong_bytes_are_repaired_and_reported_or_stop_the_pass(node, monkeypatch):
@@ -171,7 +171,7 @@ async def test_a_pass_that_waits_for_a_named_pipe_ends(node, monkeypatch):
         assert "no progress" in error.message or "timeout" in error.message  # noqa: PT017
     assert stat.S_ISFIFO((source / "file").lstat().st_mode)
     await replica.run_pass(Mode.LIVE)
-    assert described(replica.directory / "data") == described(source)
+    assert describe_tree(replica.directory / "data") == describe_tree(source)
 
 
 async def test_the_sandbox_of_rsync_has_no_devices_host_files_network_or_mounts(tmp_path):

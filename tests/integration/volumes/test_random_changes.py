@@ -11,7 +11,7 @@ import pytest
 
 from api.types.volumeorders import ServeOrder
 from api.types.volumepeers import Mode, PassRequest
-from tests.integration.volumes.copies import ACL, described, replica_of, volume
+from tests.integration.volumes.copies import ACL, describe_tree, replica_of, volume
 from tests.integration.volumes.earlierpeer import earlier_peer
 from tests.releases import V0_4_0, unpack
 from worker.volumes.replica import Replica
@@ -164,7 +164,7 @@ class Program:
 
 
 def differences(first, second):
-    one, other = described(first), described(second)
+    one, other = describe_tree(first), describe_tree(second)
     return [path for path in one | other if one.get(path) != other.get(path)]
 
 

@@ -9,7 +9,7 @@ import pytest
 
 from api.errors import InvalidArgument
 from api.types.volume import VolumeCreate
-from tests.support.volume_store import Heard
+from tests.support.volume_store import EventRecorder
 from worker.engine.database.records import Records
 from worker.engine.syscalls.mounts import limits_of
 from worker.engine.volumes.store import VolumeStore
@@ -20,7 +20,7 @@ pytestmark = pytest.mark.root
 async def test_a_tmpfs_volume_is_there_while_somebody_uses_it(tmp_path: Path) -> None:
     records = Records(tmp_path / "engine.db")
     await records.open()
-    store = VolumeStore(records, tmp_path, Heard())
+    store = VolumeStore(records, tmp_path, EventRecorder())
     await store.start_up()
     options = {"type": "tmpfs", "device": "tmpfs", "o": "size=64k,nosuid"}
     await store.create(VolumeCreate(name="ram", driver_opts=options))
@@ -29,7 +29,7 @@ async def test_a_tmpfs_volume_is_there_while_somebody_uses_it(tmp_path: Path) ->
     (path / "file").write_text("x")
     await store.close()
 
-    store = VolumeStore(records, tmp_path, Heard())  # the daemon was restarted, both containers ran on
+    store = VolumeStore(records, tmp_path, EventRecorder())  # the daemon was restarted, both containers ran on
     await store.start_up()
     await store.unmount("ram", "c1")
     assert (path / "file").read_text() == "x"
@@ -43,7 +43,7 @@ async def test_a_tmpfs_volume_is_there_while_somebody_uses_it(tmp_path: Path) ->
 async def test_a_bind_volume_shows_the_directory_and_never_removes_it(tmp_path: Path) -> None:
     records = Records(tmp_path / "engine.db")
     await records.open()
-    store = VolumeStore(records, tmp_path, Heard())
+    store = VolumeStore(records, tmp_path, EventRecorder())
     await store.start_up()
     (tmp_path / "source").mkdir()
     (tmp_path / "source/file").write_text("there")
@@ -78,7 +78,7 @@ async def test_finishing_a_removal_never_walks_into_a_mount(tmp_path: Path) -> N
     half_removed = tmp_path / "volumes/.removing-1/_data"
     half_removed.mkdir(parents=True)
     subprocess.run(["mount", "--bind", str(tmp_path / "precious"), str(half_removed)], check=True)
-    store = VolumeStore(records, tmp_path, Heard())
+    store = VolumeStore(records, tmp_path, EventRecorder())
     await store.start_up()
     assert (tmp_path / "precious/file").read_text() == "x"
     assert not (tmp_path / "volumes/.removing-1").exists()

@@ -197,7 +197,7 @@ class Swarm(RuleBasedStateMachine):
     @rule(service=some, label=st.sampled_from(sorted(specs.LABELS)), value=some, pause=pauses)
     def change_label(self, service: int, label: str, value: int, pause: float) -> None:
         name, values = self._name(service), [*specs.LABELS[label], None]
-        if specs.allowed(self.file[name], label):
+        if specs.is_allowed(self.file[name], label):
             self._update(name, lambda spec: specs.with_label(spec, label, values[value % len(values)]))
         self.world.wait(pause)
 

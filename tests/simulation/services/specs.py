@@ -44,7 +44,7 @@ LABELS = {
 """Labels that can be added, changed and removed at any time, with their values."""
 
 
-def allowed(spec: ServiceSpec, label: str) -> bool:
+def is_allowed(spec: ServiceSpec, label: str) -> bool:
     """Whether the control API accepts the label on this service, and it means something there."""
     serves = not spec.task_template.container_spec.args
     if label.startswith(("shoal.schedule.", "swarm.cronjob.")):
@@ -115,7 +115,7 @@ def services(draw: st.DrawFn, name: str) -> ServiceSpec:
     spec = with_constraint(spec, draw(st.sampled_from(["", "", POOL, POOL, POOL, TYPO])))
     for label, values in LABELS.items():
         rare = label in ("shoal.after", "shoal.scale")
-        if allowed(spec, label):
+        if is_allowed(spec, label):
             spec = with_label(spec, label, draw(st.sampled_from([None] * (5 if rare else 1) + values)))
     if draw(st.booleans()):
         spec = with_label(spec, "shoal.promote", "first")

@@ -12,7 +12,7 @@ from worker.engine.builder.dockerfile.typos import nearest
 from worker.engine.builder.dockerfile.validate import validate_stage
 
 
-def told(*lines: str, stage: int = 0, named: str = "") -> list[str]:
+def warning_texts(*lines: str, stage: int = 0, named: str = "") -> list[str]:
     todo = plan(parse("\n".join(("FROM a AS one", *lines))), "", {})
     state = State({"Env": ["PATH=/bin"]}, BuildArguments({}), last_wins=True)
     state.stand_on(state.config)
@@ -22,15 +22,15 @@ def told(*lines: str, stage: int = 0, named: str = "") -> list[str]:
 
 def test_variables_without_a_value() -> None:
     meant = "UndefinedVar: Usage of undefined variable '$KEX' (did you mean $KEY?) (line 3)"
-    assert told("ENV KEY=1", "LABEL a=${KEX:-default}") == [meant]
-    assert told("ARG LATE", "RUN echo $NONE", "EXPOSE 80 $NONE", "ENV A=$LATE") == []
-    assert told("COPY <<EOF /", "$X", "EOF") == ["UndefinedVar: Usage of undefined variable '$X' (line 2)"]
+    assert warning_texts("ENV KEY=1", "LABEL a=${KEX:-default}") == [meant]
+    assert warning_texts("ARG LATE", "RUN echo $NONE", "EXPOSE 80 $NONE", "ENV A=$LATE") == []
+    assert warning_texts("COPY <<EOF /", "$X", "EOF") == ["UndefinedVar: Usage of undefined variable '$X' (line 2)"]
 
 
 def test_a_relative_workdir_depends_on_the_base_image() -> None:
-    (found,) = told("WORKDIR a", "WORKDIR b")
+    (found,) = warning_texts("WORKDIR a", "WORKDIR b")
     assert found.startswith('WorkdirRelativePath: Relative workdir "a" can have unexpected results')
-    assert told("WORKDIR /a", "WORKDIR b") == []
+    assert warning_texts("WORKDIR /a", "WORKDIR b") == []
 
 
 @pytest.mark.parametrize(
@@ -46,13 +46,13 @@ def test_a_relative_workdir_depends_on_the_base_image() -> None:
 )
 def test_an_invalid_step_is_reported(step: str, why: str) -> None:
     with pytest.raises(BadLine) as raised:
-        told("RUN make", step, "FROM b AS two")
+        warning_texts("RUN make", step, "FROM b AS two")
     assert why in raised.value.message
     assert raised.value.line == 3
 
 
 def test_a_named_context_hides_a_stage() -> None:
-    assert told("COPY --from=two a b", "FROM b AS two", named="two") == []
+    assert warning_texts("COPY --from=two a b", "FROM b AS two", named="two") == []
 
 
 def test_misspelt_words() -> None:

@@ -29,7 +29,7 @@ COPY --from=tool / /
 """
 
 
-def said(result: dict[str, bytes]) -> dict[str, Any]:
+def decode_result(result: dict[str, bytes]) -> dict[str, Any]:
     found: dict[str, Any] = json.loads(result["result.json"])
     assert (result["version"], len(found.pop("sources"))) == (b"1.0.0", 1)
     return found
@@ -44,7 +44,7 @@ def lines(entries: list[dict[str, Any]]) -> list[tuple[Any, ...]]:
 
 def test_the_outline_lists_targets() -> None:
     result = targets(SourceInfo(data=TEXT), BuildRequest(target="tool"))
-    assert lines(said(result)["targets"]) == [
+    assert lines(decode_result(result)["targets"]) == [
         (3, "tool", "has the compiler", "busybox", "$BUILDPLATFORM"),
         (8, "unneeded", "scratch"),
         (10, True, "busybox"),
@@ -56,7 +56,7 @@ def test_the_outline_lists_targets() -> None:
 
 def test_the_outline_lists_the_inputs_of_a_target() -> None:
     result = outline(SourceInfo(data=TEXT), BuildRequest(build_args={"GIVEN": "yes"}))
-    found = said(result)
+    found = decode_result(result)
     assert lines(found["args"]) == [
         (6, "FLAGS", "for the compiler", "-O2 -g"), (11, "VERSION", "1"), (11, "NAME", "v1"), (11, "FULL", "v1-x"),
         (12, "GIVEN", "yes"),
@@ -65,7 +65,7 @@ def test_the_outline_lists_the_inputs_of_a_target() -> None:
     assert lines(found["ssh"]) == [(13, "default")]
     assert "name" not in found
     assert b"\nkey      true" in result["result.txt"]
-    assert said(outline(SourceInfo(data=TEXT), BuildRequest(target="unneeded")))["name"] == "unneeded"
+    assert decode_result(outline(SourceInfo(data=TEXT), BuildRequest(target="unneeded")))["name"] == "unneeded"
 
 
 def test_outline_of_an_invalid_dockerfile() -> None:

@@ -12,7 +12,7 @@ from worker.engine.buildkit.messages import SourceInfo, StatusResponse
 from worker.engine.buildkit.progress import MESSAGE_BYTES_MAX, WAITING_BYTES_MAX, Progress
 
 
-async def told(progress: Progress) -> list[StatusResponse]:
+async def read_statuses(progress: Progress) -> list[StatusResponse]:
     await progress.close()
     found = []
     while (news := await progress.fetch()) is not None:
@@ -35,7 +35,7 @@ async def test_progress_of_a_step_from_start_to_end() -> None:
     first.cached()
     first.failed("too late")
     second.failed("why")
-    (news,) = await told(progress)
+    (news,) = await read_statuses(progress)
     assert [(vertex.name, vertex.cached, vertex.error) for vertex in news.vertexes] == [
         ("two", False, ""), ("one", True, ""), ("two", False, "why")
     ]  # fmt: skip
@@ -50,7 +50,7 @@ async def test_progress_with_large_output() -> None:
     step.output(written)
     step.output(b"end", stderr=True)
     step.done()
-    messages = await told(progress)
+    messages = await read_statuses(progress)
     assert b"".join(log.msg for news in messages for log in news.logs) == written + b"end"
     assert all(sum(len(log.msg) for log in news.logs) <= 2 * MESSAGE_BYTES_MAX for news in messages)
     assert messages[-1].logs[-1].stream == 2
@@ -62,7 +62,7 @@ async def test_progress_with_a_client_that_does_not_read() -> None:
     step = progress.begin("one")
     for _ in range(100):
         step.output(b"x" * MESSAGE_BYTES_MAX)
-    logs = [log.msg for news in await told(progress) for log in news.logs]
+    logs = [log.msg for news in await read_statuses(progress) for log in news.logs]
     assert sum(map(len, logs)) <= WAITING_BYTES_MAX + 100
     assert logs[-1].startswith(b"[output clipped")
 

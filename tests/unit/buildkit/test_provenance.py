@@ -40,7 +40,7 @@ STORY = BuildMetadata(
 )
 
 
-def told(wish: ProvenanceOptions, story: BuildMetadata = STORY) -> dict[str, Any]:
+def provenance_of(wish: ProvenanceOptions, story: BuildMetadata = STORY) -> dict[str, Any]:
     found: dict[str, Any] = json.loads(provenance(wish, story).predicate)
     return found
 
@@ -66,7 +66,8 @@ def test_provenance_requests(options: dict[str, str], found: ProvenanceOptions) 
 
 def test_minimal_provenance_omits_arguments_and_secrets() -> None:
     short, whole = (
-        told(ProvenanceOptions(provenance=True, whole=is_full))["invocation"]["parameters"] for is_full in (False, True)
+        provenance_of(ProvenanceOptions(provenance=True, whole=is_full))["invocation"]["parameters"]
+        for is_full in (False, True)
     )
     assert short["args"] == {"target": "t"}
     assert "secrets" not in short
@@ -75,7 +76,7 @@ def test_minimal_provenance_omits_arguments_and_secrets() -> None:
 
 
 def test_both_provenance_versions_have_the_same_facts() -> None:
-    old, new = (told(ProvenanceOptions(provenance=True, version=version)) for version in ("v0.2", "v1"))
+    old, new = (provenance_of(ProvenanceOptions(provenance=True, version=version)) for version in ("v0.2", "v1"))
     assert old["materials"] == new["buildDefinition"]["resolvedDependencies"] == [BASE.as_json()]
     assert old["metadata"]["buildStartedOn"] == new["runDetails"]["metadata"]["startedOn"] == "1970-01-01T00:00:01Z"
     assert old["metadata"]["https://mobyproject.org/buildkit@v1#metadata"]["vcs"] == {"revision": "r"}
@@ -85,7 +86,7 @@ def test_both_provenance_versions_have_the_same_facts() -> None:
 def test_a_build_of_a_repository_is_complete() -> None:
     taken = BuildInputs(repositories={REPOSITORY: "c" * 40})
     story = replace(STORY, locations={"context": REPOSITORY, "dockerfile": REPOSITORY}, taken=taken)
-    found = told(ProvenanceOptions(provenance=True), story)
+    found = provenance_of(ProvenanceOptions(provenance=True), story)
     assert found["invocation"]["configSource"] == {
         "uri": REPOSITORY,
         "digest": {"sha1": "c" * 40},
@@ -93,4 +94,4 @@ def test_a_build_of_a_repository_is_complete() -> None:
     }
     assert found["metadata"]["completeness"]["materials"] is True
     assert found["metadata"]["https://mobyproject.org/buildkit@v1#hermetic"] is True
-    assert told(ProvenanceOptions(provenance=True))["metadata"]["completeness"]["materials"] is False
+    assert provenance_of(ProvenanceOptions(provenance=True))["metadata"]["completeness"]["materials"] is False

@@ -95,7 +95,7 @@ class FakeProcess:
     async def resize(self, height: int, width: int) -> None:
         self.size = (height, width)
 
-    def says(self, data: bytes) -> None:
+    def write_output(self, data: bytes) -> None:
         for stream in self.streams:
             stream.output.put_nowait(data)
 

@@ -204,7 +204,7 @@ async def test_attach_before_the_start_misses_nothing(client: Client, bench: Ben
     assert "Connection: Upgrade\r\nUpgrade: tcp\r\n" in head
     await bench.containers.start(container_id)
     process = bench.runtime.processes[container_id]
-    process.says(b"hello\n")
+    process.write_output(b"hello\n")
     writer.write(b"typed")
     writer.write_eof()
     assert await reader.readexactly(14) == b"\x01\x00\x00\x00\x00\x00\x00\x06hello\n"
@@ -212,7 +212,7 @@ async def test_attach_before_the_start_misses_nothing(client: Client, bench: Ben
         while not process.stdin_closed:
             await asyncio.sleep(0.005)
     assert process.typed == b"typed"
-    process.says(b"after")
+    process.write_output(b"after")
     process.ends(0)
     assert (await reader.read())[8:] == b"after"
     writer.close()
@@ -241,7 +241,7 @@ async def test_attach_to_a_terminal_is_raw_and_can_be_left(client: Client, bench
         f"/containers/{container_id}/attach?stream=1&stdin=1&stdout=1", upgrade=False
     )
     assert head.startswith("HTTP/1.1 200 OK\r\n")
-    bench.runtime.processes[container_id].says(b"raw")
+    bench.runtime.processes[container_id].write_output(b"raw")
     assert await reader.readexactly(3) == b"raw"
     writer.write(b"ab\x10\x11")
     assert await reader.read() == b""
@@ -254,7 +254,7 @@ async def test_a_terminal_has_no_stderr(client: Client, bench: Bench) -> None:
     """The docker CLI expects frames if it asks for stderr alone, and stops at raw output."""
     container_id = await bench.run(tty=True)
     _, reader, writer = await client.hijack(f"/containers/{container_id}/attach?stream=1&stderr=1", upgrade=False)
-    bench.runtime.processes[container_id].says(b"raw")
+    bench.runtime.processes[container_id].write_output(b"raw")
     bench.runtime.processes[container_id].ends(0)
     assert await reader.read() == b""
     writer.close()
@@ -303,7 +303,7 @@ async def test_the_exec_endpoint(client: Client, bench: Bench) -> None:
         while f"exec {exec_id}" not in bench.runtime.processes:  # it is started behind the head
             await asyncio.sleep(0)
     process = bench.runtime.processes[f"exec {exec_id}"]
-    process.says(b"listing")
+    process.write_output(b"listing")
     process.ends(3)
     assert (await reader.read())[8:] == b"listing"
     writer.close()

@@ -75,7 +75,7 @@ _OF_BODY = {
 }
 
 
-async def told(bench: Bench, fields: dict[str, Any]) -> str:
+async def refusal_message(bench: Bench, fields: dict[str, Any]) -> str:
     """Why a container with these settings can't be."""
     host = {name: value for name, value in fields.items() if name not in _OF_BODY}
     with pytest.raises(ShoalError) as caught:
@@ -86,10 +86,10 @@ async def told(bench: Bench, fields: dict[str, Any]) -> str:
 async def test_of_two_faults_the_first_in_dockerds_order_is_reported(bench: Bench) -> None:
     await bench.create("taken")
     for fields, text in FAULTS:
-        assert text in await told(bench, fields)
+        assert text in await refusal_message(bench, fields)
     for (fields, text), (later, _) in combinations(FAULTS, 2):
         if not fields.keys() & later.keys():
-            assert text in await told(bench, later | fields), f"{fields} and {later}"
+            assert text in await refusal_message(bench, later | fields), f"{fields} and {later}"
 
 
 async def test_an_impossible_update_is_reported_before_a_container_that_is_not_there(bench: Bench) -> None:

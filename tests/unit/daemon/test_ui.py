@@ -319,17 +319,17 @@ async def test_the_feed_outlives_the_daemon(world: World, tmp_path: Path) -> Non
     world.daemon.overview = [b'{"Begins":true}\n']
     async with world.client.get(f"{world.url}/feed", headers={HEADER: "1"}) as answer:
 
-        async def told(wanted: str) -> None:
+        async def wait_for_message(wanted: str) -> None:
             async with asyncio.timeout(DEADLINE_S):
                 while wanted not in json.loads(await answer.content.readline()):
                     pass
 
-        await told("Begins")
+        await wait_for_message("Begins")
         await world.api.close()
         (tmp_path / "api.sock").unlink(missing_ok=True)
-        await told("Lost")
+        await wait_for_message("Lost")
         world.api = await serve(world.daemon, tmp_path)
-        await told("Begins")
+        await wait_for_message("Begins")
 
 
 @pytest.mark.parametrize(

@@ -37,9 +37,9 @@ def reported(ours, theirs, step="end", after=()):
     sequence = tuple(command for command, _ in after)
     before = [outcome for _, said in after for outcome in (said, OK)]
     if step == "end":
-        return runner.compared(sequence, *([*before, outcome(side), OK] for side in (ours, theirs)))
+        return runner.compare_outcomes(sequence, *([*before, outcome(side), OK] for side in (ours, theirs)))
     played = ([*before, outcome(side), OK, OK, OK] for side in (ours, theirs))
-    return runner.compared((*sequence, Command((step,))), *played)
+    return runner.compare_outcomes((*sequence, Command((step,))), *played)
 
 
 def check(shape, dockerd, accepted, faults, **context):
@@ -197,7 +197,7 @@ def test_no_accepted_difference_hides_a_refusal_of_valid_input(error, invalid, v
         sequence = tuple(Command(tuple(text.split())) for text in commands.split(" ; "))
         refusal = Outcome(1, "", f"Error response from daemon: {error}\n")
         accepted = [OK] * (2 * len(sequence) + 2)
-        return runner.compared(sequence, [*accepted[:-4], refusal, OK, OK, OK], accepted)
+        return runner.compare_outcomes(sequence, [*accepted[:-4], refusal, OK, OK, OK], accepted)
 
     assert not differences(invalid)
     assert differences(valid)

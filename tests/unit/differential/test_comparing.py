@@ -90,7 +90,7 @@ def test_an_accepted_difference_holds_only_for_its_value(tmp_path: Path) -> None
 
     def bugs(text: str) -> list[str]:
         ours, theirs = [outcome(text)], [outcome('{"a": [], "b": 0}')]
-        changed = accepted.changed(one, ours, tmp_path)
+        changed = accepted.changed_places(one, ours, tmp_path)
         return [bug.place for bug in compare.judge(one.steps, ours, theirs, one.known, changed=changed).bugs]
 
     assert bugs('{"a": ["x"], "b": 1}') == ["1.json/a"]

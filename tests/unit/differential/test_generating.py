@@ -14,9 +14,9 @@ from tests.differential.generator.dockerfiles import read as grammar
 from tests.differential.generator.flags import Flag, flags
 from tests.differential.generator.generate import ASKED, generate
 from tests.differential.generator.requests import Request
-from tests.differential.generator.sequence import Command, quoted
-from tests.differential.generator.snapshot import events, seen, untold
-from tests.differential.generator.values import drawn, read
+from tests.differential.generator.sequence import Command, quote_word
+from tests.differential.generator.snapshot import events, parse_look_output, untold
+from tests.differential.generator.values import candidate_values, read
 from worker.engine.builder.dockerfile.parser import INSTRUCTIONS
 
 
@@ -91,19 +91,19 @@ def test_values_are_words_of_a_shell_and_some_flags_are_never_drawn() -> None:
         "run": {"label": ("a=1", "two words", "")},
         "never": {"help": ("asks",)},
     }
-    assert drawn("run", Flag("detach", "")) == ((), ())
-    assert drawn("run", Flag("rm", "")) == (("",), ())
-    usual, odd = drawn("update", Flag("restart", "string"))
+    assert candidate_values("run", Flag("detach", "")) == ((), ())
+    assert candidate_values("run", Flag("rm", "")) == (("",), ())
+    usual, odd = candidate_values("update", Flag("restart", "string"))
     assert "always" in usual
     assert "nope" in odd
     assert "|" not in usual + odd
-    assert drawn("exec", Flag("user", "string")) == drawn("run", Flag("user", "string"))
-    assert "16m" in drawn("run", Flag("new-limit", "bytes"))[0]
+    assert candidate_values("exec", Flag("user", "string")) == candidate_values("run", Flag("user", "string"))
+    assert "16m" in candidate_values("run", Flag("new-limit", "bytes"))[0]
 
 
 @pytest.mark.parametrize("word", ["plain", "two words", 'a "quoted" word', "back\\slash `tick`", "$HOME $$", "é", ""])
 def test_a_shell_reads_each_word_as_it_is(word: str) -> None:
-    assert subprocess.check_output(["bash", "-c", f"printf %s {quoted(word)}"], text=True) == word
+    assert subprocess.check_output(["bash", "-c", f"printf %s {quote_word(word)}"], text=True) == word
 
 
 def test_names_of_the_run_are_filled_in_and_nothing_else_is() -> None:
@@ -119,17 +119,19 @@ def test_names_of_the_run_are_filled_in_and_nothing_else_is() -> None:
 
 def test_what_a_container_sees_is_reported_by_topic_and_name() -> None:
     text = "== mounts\n/\trw  overlay\n/data\tro\r\n/data\trw\n== links\n"
-    assert seen(text) == {"mounts": {"/": "rw overlay", "/data": ["ro", "rw"]}, "links": {}}
+    assert parse_look_output(text) == {"mounts": {"/": "rw overlay", "/data": ["ro", "rw"]}, "links": {}}
 
 
 def test_the_links_of_other_containers_are_left_out_of_the_hosts_network() -> None:
     text = "== routes\nfe80::/64\tdev eth0\nfe80::/64\tdev vethc5aad01\nfe80::/64\tdev svb6fc75829811 metric 256\n"
-    assert seen(text) == {"routes": {"fe80::/64": "dev eth0"}}
+    assert parse_look_output(text) == {"routes": {"fe80::/64": "dev eth0"}}
 
 
 def test_a_hardware_address_is_compared_where_it_was_asked_for() -> None:
     text = "== links\neth0\tlink/ether 6e:01:02:03:04:05 brd x\neth1\tlink/ether 92:d0:c6:0a:29:33 brd x\n"
-    assert seen(text) == {"links": {"eth0": "link/ether (chosen) brd x", "eth1": "link/ether 92:d0:c6:0a:29:33 brd x"}}
+    assert parse_look_output(text) == {
+        "links": {"eth0": "link/ether (chosen) brd x", "eth1": "link/ether 92:d0:c6:0a:29:33 brd x"}
+    }
 
 
 def test_events_are_reported_by_object_without_their_times() -> None:

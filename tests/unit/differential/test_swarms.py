@@ -6,7 +6,13 @@ from typing import Any
 
 from tests.differential.compare import Difference
 from tests.differential.generator.swarm.__main__ import summary
-from tests.differential.generator.swarm.known_differences.divergences import Snapshot, apart, follows, moved, parted
+from tests.differential.generator.swarm.known_differences.divergences import (
+    Snapshot,
+    apart,
+    changed_services,
+    diverged_services,
+    follows,
+)
 from tests.differential.generator.swarm.known_differences.values import meant
 from tests.differential.generator.swarm.poller import Poller
 from tests.differential.generator.swarm.settling import lingering, restless
@@ -129,7 +135,7 @@ def _swarm(state: str, slots: int, spec: dict[str, Any], previous: dict[str, Any
 def test_a_failure_that_dockerd_notices_later_excuses_the_tasks_of_its_service_alone() -> None:
     old, new = {"Name": "gen1-w1"}, {"Name": "gen1-w1", "Labels": {}}
     before = _swarm("", 3, old)
-    ((name, entry),) = parted((before, _swarm("paused", 1, new)), (before, _swarm("paused", 2, new)))
+    ((name, entry),) = diverged_services((before, _swarm("paused", 1, new)), (before, _swarm("paused", 2, new)))
     for place, excused in (
         ("tasks/gen1-w1.2", True),
         ("sees/gen1-w0.1/dns/tasks.gen1-w1", True),
@@ -138,15 +144,15 @@ def test_a_failure_that_dockerd_notices_later_excuses_the_tasks_of_its_service_a
     ):
         assert follows(Difference(f"end.json/{place}", "1", "2"), name, entry) is excused
     assert not follows(Difference("service update.err", "1", "2"), name, entry)
-    assert not list(parted((before, _swarm("paused", 2, new)), (before, _swarm("paused", 1, new))))
-    assert not list(parted((before, _swarm("completed", 1, new)), (before, _swarm("paused", 2, new))))
+    assert not list(diverged_services((before, _swarm("paused", 2, new)), (before, _swarm("paused", 1, new))))
+    assert not list(diverged_services((before, _swarm("completed", 1, new)), (before, _swarm("paused", 2, new))))
 
 
 def test_resending_a_spec_lets_the_swarms_diverge_only_during_an_update() -> None:
     old, new = {"Name": "gen1-w1"}, {"Name": "gen1-w1", "Labels": {}}
     for state, partings in (("updating", 1), ("completed", 0)):
         before = _swarm(state, 1, new, old)
-        assert len(list(parted((before, before), (before, _swarm("", 1, new, new))))) == partings
+        assert len(list(diverged_services((before, before), (before, _swarm("", 1, new, new))))) == partings
 
 
 def test_a_service_diverges_only_if_its_tasks_differ_for_a_listed_reason() -> None:
@@ -160,9 +166,9 @@ def test_a_service_diverges_only_if_its_tasks_differ_for_a_listed_reason() -> No
 def test_a_command_moves_the_services_that_get_tasks_or_another_spec() -> None:
     old, new = {"Name": "gen1-w1"}, {"Name": "gen1-w1", "Labels": {}}
     before = _swarm("", 1, old)
-    assert not moved((before, before), (before, before))
-    assert moved((before, before), (before, _swarm("", 2, old))) == {"gen1-w1"}
-    assert moved((before, _swarm("", 1, new)), (before, before)) == {"gen1-w1"}
+    assert not changed_services((before, before), (before, before))
+    assert changed_services((before, before), (before, _swarm("", 2, old))) == {"gen1-w1"}
+    assert changed_services((before, _swarm("", 1, new)), (before, before)) == {"gen1-w1"}
 
 
 def _started_first(old: str, new: str, order: str) -> Snapshot:
@@ -175,12 +181,15 @@ def test_an_old_task_may_stay_only_with_start_first_and_beside_a_failure() -> No
     for order, new, partings in (("start-first", "failed", 1), ("stop-first", "failed", 0), ("start-first", "", 0)):
         before = _started_first("running", "", order)
         ours, theirs = (_started_first(old, new, order) for old in ("running", "shutdown"))
-        assert len(list(parted((before, ours), (before, theirs)))) == partings
-        assert not list(parted((before, theirs), (before, ours)))
+        assert len(list(diverged_services((before, ours), (before, theirs)))) == partings
+        assert not list(diverged_services((before, theirs), (before, ours)))
 
 
 def test_only_ports_of_the_mesh_may_change_without_new_tasks() -> None:
     before = _swarm("", 1, {"Name": "gen1-w1"})
     for mode, partings in (("ingress", 1), ("host", 0)):
         spec = {"Name": "gen1-w1", "EndpointSpec": {"Ports": [{"PublishMode": mode}]}}
-        assert len(list(parted((before, _swarm("", 1, spec)), (before, _swarm("completed", 1, spec))))) == partings
+        assert (
+            len(list(diverged_services((before, _swarm("", 1, spec)), (before, _swarm("completed", 1, spec)))))
+            == partings
+        )

@@ -10,7 +10,7 @@ from api.types.objects import Service, Task, TaskState, UpdateStatus
 from api.types.swarm import UpdateConfig
 from manager.labels.canary import check_canary
 from manager.migrations.canaries import migrated
-from tests.support.orchestrator import plan, replaced
+from tests.support.orchestrator import plan, replaced_slots
 from tests.unit.manager import make
 
 BEGUN = 9_000
@@ -36,14 +36,14 @@ def on_trial(service: Service, *, state: TaskState = TaskState.RUNNING, at: floa
 
 def test_an_update_stops_after_the_canary_until_it_is_promoted() -> None:
     service, tasks = updated()
-    assert replaced(plan(service, tasks)) == [1]
+    assert replaced_slots(plan(service, tasks)) == [1]
     held = plan(service, [on_trial(service), *tasks[1:]])
-    assert replaced(held) == []
+    assert replaced_slots(held) == []
     assert held.service is not None
     assert held.service.update_status is not None
     assert held.service.update_status.message.startswith("canary: 1 of 4 tasks are new")
     promoted, _ = updated(shoal_promote="yes")
-    assert replaced(plan(promoted, [on_trial(promoted), *tasks[1:]])) == [2, 3, 4]
+    assert replaced_slots(plan(promoted, [on_trial(promoted), *tasks[1:]])) == [2, 3, 4]
 
 
 def test_an_update_of_no_more_tasks_than_the_canary_completes() -> None:

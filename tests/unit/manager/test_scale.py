@@ -171,7 +171,7 @@ def test_the_kept_load_of_nodes_leads_to_the_same_decisions_as_all_tasks(changes
 async def test_one_more_assignment_costs_the_same_beside_5_and_50_others() -> None:
     async def calls_beside(count: int) -> Counter[str]:
         tasks = [networks.task(f"t{number}", f"10.1.0.{number + 3}") for number in range(count + 1)]
-        store, state = await networks.told(*tasks[1:])
+        store, state = await networks.make_network_state(*tasks[1:])
         orders = AssignmentSet("n1", state, Draining(0.0), store.clock.now_ns)
         orders.complete(store.view(), 0.0)
         store._memory.rows["tasks"].put(tasks[0])

@@ -26,20 +26,20 @@ def resolved(tmp_path: Path) -> NetworkConfig:
     return config
 
 
-def told(mode: str, config: NetworkConfig, **more: object) -> list[str]:
+def resolver_lines(mode: str, config: NetworkConfig, **more: object) -> list[str]:
     return sorted(resolver_text(replace(BOX, mode=mode, **more), config).splitlines())
 
 
 @pytest.mark.parametrize("mode", ["bridge", "none"])
 def test_beside_systemd_resolved_containers_ask_its_real_servers(resolved: NetworkConfig, mode: str) -> None:
-    assert told(mode, resolved) == ["nameserver 192.0.2.5", "nameserver 192.0.2.6", "search real.test"]
+    assert resolver_lines(mode, resolved) == ["nameserver 192.0.2.5", "nameserver 192.0.2.6", "search real.test"]
 
 
 def test_a_container_that_reaches_the_hosts_loopback_uses_that_resolver(resolved: NetworkConfig) -> None:
     """Containers on the host's network, and the embedded server on behalf of all others."""
     assert resolver_text(replace(BOX, mode="host"), resolved) == STUB
     assert upstreams(replace(BOX, embedded_dns=True), resolved) == ("127.0.0.53",)
-    assert told("bridge", resolved, embedded_dns=True) == [
+    assert resolver_lines("bridge", resolved, embedded_dns=True) == [
         "nameserver 127.0.0.11",
         "options edns0 trust-ad ndots:0",
         "search stub.test",
@@ -48,12 +48,12 @@ def test_a_container_that_reaches_the_hosts_loopback_uses_that_resolver(resolved
 
 def test_other_local_resolvers_do_not_imply_systemd_resolved(resolved: NetworkConfig) -> None:
     resolved.resolv_conf.write_text("nameserver 127.0.0.1\n")
-    assert told("bridge", resolved) == ["nameserver 8.8.4.4", "nameserver 8.8.8.8"]
+    assert resolver_lines("bridge", resolved) == ["nameserver 8.8.4.4", "nameserver 8.8.8.8"]
     resolved.resolv_conf.write_text("nameserver 127.0.0.53\nnameserver 192.0.2.9\n")
-    assert told("bridge", resolved) == ["nameserver 192.0.2.9"]
+    assert resolver_lines("bridge", resolved) == ["nameserver 192.0.2.9"]
     resolved.resolv_conf.write_text(STUB)
     resolved.resolved_conf.unlink()
-    assert "nameserver 8.8.8.8" in told("bridge", resolved)
+    assert "nameserver 8.8.8.8" in resolver_lines("bridge", resolved)
 
 
 def test_the_daemons_own_settings_count_on_the_hosts_network_too(tmp_path: Path) -> None:
@@ -63,14 +63,14 @@ def test_the_daemons_own_settings_count_on_the_hosts_network_too(tmp_path: Path)
     config.resolv_conf.write_text(STUB)
     own = ["nameserver 192.0.2.1", "options rotate", "search own.test"]
     for mode in ("host", "bridge", "none"):
-        assert told(mode, config) == own
-    mine = told("host", config, dns=("192.0.2.2",), dns_search=(".",), dns_options=("ndots:3",))
+        assert resolver_lines(mode, config) == own
+    mine = resolver_lines("host", config, dns=("192.0.2.2",), dns_search=(".",), dns_options=("ndots:3",))
     assert mine == ["nameserver 192.0.2.2", "options ndots:3"]
 
 
 def test_stored_values_cannot_inject_lines(resolved: NetworkConfig) -> None:
     """An earlier release took line ends."""
-    assert "nameserver 10.1.1.1" not in told("bridge", resolved, dns_search=("a\nnameserver 10.1.1.1",))
+    assert "nameserver 10.1.1.1" not in resolver_lines("bridge", resolved, dns_search=("a\nnameserver 10.1.1.1",))
 
 
 WAY_OUT = EndpointRecord(id="e", network_id="n", network_name="bridge", address="172.17.0.2", gateway="172.17.0.1")

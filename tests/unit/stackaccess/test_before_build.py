@@ -12,7 +12,7 @@ from api.server.http import Route
 from api.types.stacks import ONE_OFF_LABEL
 from cli.swarm.access import gitexclude
 from cli.swarm.deploy.checks.grants import planned_build
-from tests.unit.stackaccess.world import container, merged, named, spec, world_in
+from tests.unit.stackaccess.world import container, deep_merge, named_spec, spec, world_in
 
 pytestmark = pytest.mark.virtual_time
 CHECK = "/swarm/stacks/shop/grant-check"
@@ -39,8 +39,8 @@ async def test_one_refusal_has_the_grants_of_builds_services_and_networks(tmp_pa
     (tmp_path / "Dockerfile").write_text(DOCKERFILE)
     keys = {"target": "final", "args": {"BASE": "base.test/python"}, "additional_contexts": {"replaced.test/c": "."}}
     body = {
-        "Services": [spec("shop_new", merged(SITE | PORT, container(Image="myblog")))],
-        "Networks": [named("shop_new") | {"Driver": "overlay", "IPAM": {"Config": [{"Subnet": "10.9.0.0/24"}]}}],
+        "Services": [spec("shop_new", deep_merge(SITE | PORT, container(Image="myblog")))],
+        "Networks": [named_spec("shop_new") | {"Driver": "overlay", "IPAM": {"Config": [{"Subnet": "10.9.0.0/24"}]}}],
         "Builds": [build("myblog", context=str(tmp_path), **keys)],
     }
     async with world_in(tmp_path) as world:

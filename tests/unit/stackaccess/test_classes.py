@@ -23,7 +23,7 @@ from daemon.access.stack import routes
 from manager.access.stack import labels
 from manager.access.stack.fields import FIELDS, Fields
 from manager.labels import names
-from tests.unit.stackaccess.world import BLOG_IMAGE, PUBLIC, container, merged, named, spec, world_in
+from tests.unit.stackaccess.world import BLOG_IMAGE, PUBLIC, container, deep_merge, named_spec, spec, world_in
 from worker.engine.builder import scope as builds
 
 pytestmark = pytest.mark.virtual_time
@@ -190,7 +190,7 @@ async def test_each_violation_of_a_service_is_refused_on_every_path(tmp_path):
     changes += [(name, {"Labels": route | {f"shoal.{name}": value}}) for name, value in LABELS.items()]
     async with world_in(tmp_path) as world:
         await world.allow(*GRANTED)
-        harmless = merged(merged({"Labels": route}, mount(**BIND)), task(Networks=[{"Target": "shop_eu_net"}]))
+        harmless = deep_merge(deep_merge({"Labels": route}, mount(**BIND)), task(Networks=[{"Target": "shop_eu_net"}]))
         await world.ok(world.ci, "POST", world.update(), spec(change=harmless))
         view, rollbacks = world.manager.store.view(), 0
         for field, template in changes:
@@ -222,12 +222,12 @@ async def test_each_violation_of_another_object_is_refused_on_every_path(tmp_pat
         for kind, violations in (("networks", NETWORKS), ("secrets", FILES), ("configs", FILES)):
             content = {"Driver": "overlay"} if kind == "networks" else {"Data": "eA=="}
             for change in (change for some in violations.values() for change in some):
-                body = merged(named("shop_new") | content, change)
+                body = deep_merge(named_spec("shop_new") | content, change)
                 await world.refuses("POST", f"/{kind}/create", body)
                 await refuses_in_plan(world, kind, "create", body)
                 if kind != "networks" and "Labels" in change:
                     version = (await world.ok(world.ci, "GET", f"/{kind}/shop_file"))["Version"]["Index"]
-                    body = merged(named("shop_file"), change)
+                    body = deep_merge(named_spec("shop_file"), change)
                     await world.refuses("POST", f"/{kind}/shop_file/update?version={version}", body)
                     await refuses_in_plan(world, kind, "update", body, "shop_file")
 

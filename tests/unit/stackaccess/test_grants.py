@@ -26,7 +26,7 @@ from manager.stacks import history
 from manager.store.transitions import Component
 from tests.support.waiting import eventually
 from tests.unit.stackaccess.test_classes import mount
-from tests.unit.stackaccess.world import BLOG_IMAGE, PUBLIC, container, merged, named, spec, world_in
+from tests.unit.stackaccess.world import BLOG_IMAGE, PUBLIC, container, deep_merge, named_spec, spec, world_in
 from worker.distribution.local import parsed
 
 pytestmark = pytest.mark.virtual_time
@@ -49,7 +49,7 @@ def test_a_grant_of_a_system_path_counts_as_root_access():
 
 async def test_the_printed_command_allows_exactly_what_was_refused(tmp_path):
     async with world_in(tmp_path) as world:
-        wanted = merged(site("shop.example.com"), mount(Type="bind", Source="/srv/a b", ReadOnly=True))
+        wanted = deep_merge(site("shop.example.com"), mount(Type="bind", Source="/srv/a b", ReadOnly=True))
         message = (await world.ci("POST", world.update(), spec(change=wanted)))[2]["message"]
         await world.allow(*shlex.split(message.partition("shoal access allow ci ")[2]))
         await world.ok(world.ci, "POST", world.update(), spec(change=wanted))
@@ -74,11 +74,11 @@ async def test_a_privileged_service_can_only_be_scaled_and_restarted(tmp_path):
         await world.ok(world.admin, "POST", world.update(), privileged)
         assert (await world.gate.needs("shop")).withheld == {"shop_web": ["volume-option:shop_data:device=/etc"]}
         for change in (container(Args=["sh"]), {"Labels": {"a": "b"}}, container(Mounts=[])):
-            await world.refuses("POST", world.update(), merged(privileged, change))
+            await world.refuses("POST", world.update(), deep_merge(privileged, change))
         await world.refuses("POST", "/services/create", spec("shop_new", mount()))
         await world.refuses("DELETE", "/services/shop_web", saying="volume-option:shop_data")
         restarted = {"TaskTemplate": {"ForceUpdate": 1}, "Mode": {"Replicated": {"Replicas": 1}}}
-        await world.ok(world.ci, "POST", world.update(), merged(privileged, restarted))
+        await world.ok(world.ci, "POST", world.update(), deep_merge(privileged, restarted))
 
 
 async def test_an_administrators_login_and_key_stay_theirs(tmp_path):
@@ -118,14 +118,14 @@ async def test_the_offered_grants_give_no_more_than_the_stack_has(tmp_path):
             change=mount(Source="blog_data", ReadOnly=True, VolumeOptions={"NoCopy": True}) | {"Labels": labels}
         )
         await world.ok(world.admin, "POST", world.update(), present)
-        secret = named("shop_password") | {"Data": "eA=="}
+        secret = named_spec("shop_password") | {"Data": "eA=="}
         await world.ok(world.admin, "POST", "/secrets/create", secret | {"Name": "password-000000000000"})
         for grants in (await world.gate.needs("shop")).grants.values():
             await world.allow(*grants)
-        await world.ok(world.ci, "POST", world.update(), merged(present, container(Args=["new"])))
+        await world.ok(world.ci, "POST", world.update(), deep_merge(present, container(Args=["new"])))
         await world.ok(world.ci, "POST", "/secrets/create", secret | {"Name": "password-111111111111"})
         port = {"EndpointSpec": {"Ports": [{"TargetPort": 1, "PublishedPort": 81}]}}
-        wildcard = merged(site("*.example.com") | port, {"Labels": {"shoal.http.tls": "off"}})
+        wildcard = deep_merge(site("*.example.com") | port, {"Labels": {"shoal.http.tls": "off"}})
         await world.ok(world.admin, "POST", world.update("blog_web"), spec("blog_web", wildcard))
         await world.allow("host:*.example.com", "image:a/swarm-cronjob")
         anonymous = {"NoCopy": True, "Labels": {ANONYMOUS_LABEL: "/data"}}
@@ -267,14 +267,14 @@ async def test_no_node_replaces_a_new_pin_by_its_own_build(tmp_path):
 async def test_the_settings_of_a_granted_dns_provider_cannot_be_replaced(tmp_path):
     async with world_in(tmp_path) as world:
         await world.allow("label:shoal.http.tls=dns:shop_dns")
-        await world.refuses("POST", "/secrets/create", named("shop_dns") | {"Data": "eA=="}, saying="DNS provider")
-        await world.ok(world.ci, "POST", "/secrets/create", named("shop_other") | {"Data": "eA=="})
+        await world.refuses("POST", "/secrets/create", named_spec("shop_dns") | {"Data": "eA=="}, saying="DNS provider")
+        await world.ok(world.ci, "POST", "/secrets/create", named_spec("shop_other") | {"Data": "eA=="})
 
 
 async def test_a_pattern_gives_no_wildcard_route(tmp_path):
     async with world_in(tmp_path) as world:
         await world.allow("host:*.example.com")
-        wildcard = spec(change=merged(site("*.example.com"), {"Labels": {"shoal.http.tls": "internal"}}))
+        wildcard = spec(change=deep_merge(site("*.example.com"), {"Labels": {"shoal.http.tls": "internal"}}))
         await world.refuses("POST", world.update(), wildcard, saying="shared-host:*.example.com")
         await world.allow("shared-host:*.example.com")
         await world.ok(world.ci, "POST", world.update(), wildcard)
@@ -291,7 +291,9 @@ async def test_a_revision_gives_no_alias(tmp_path):
         revision = {"Token": "t", "Services": [spec(change=attached("web", "blog_db"))]}
         await world.ok(world.ci, "POST", "/swarm/stacks/shop/revisions", revision)
         await world.refuses("POST", world.update(), spec(change=attached("blog_db")), saying="alias:shop_net:blog_db")
-        await world.ok(world.ci, "POST", world.update(), spec(change=merged(attached("web"), container(Args=["new"]))))
+        await world.ok(
+            world.ci, "POST", world.update(), spec(change=deep_merge(attached("web"), container(Args=["new"])))
+        )
 
 
 async def test_a_privileged_task_of_an_unfinished_update_protects_its_service(tmp_path):
@@ -302,7 +304,7 @@ async def test_a_privileged_task_of_an_unfinished_update_protects_its_service(tm
         await eventually(lambda: [task.status.state for task in view().all(Task)] == [TaskState.RUNNING] * 3)
         await world.ok(world.admin, "POST", world.update(), spec(change=slow))
         await world.refuses("POST", world.update(), spec(change=slow | container(Args=["a"])), saying="capability:ALL")
-        rolling_back = merged(slow, {"UpdateConfig": {"FailureAction": "rollback"}})
+        rolling_back = deep_merge(slow, {"UpdateConfig": {"FailureAction": "rollback"}})
         await world.refuses("POST", world.update(), spec(change=rolling_back), saying="capability:ALL")
 
 
@@ -311,8 +313,8 @@ async def test_a_new_secret_is_no_earlier_version_of_another(tmp_path):
         data = {"Data": "eA=="}
         await world.ok(world.admin, "POST", "/secrets/create", {"Name": "shop_backup.1"} | data)
         for name, grant in (("shop_backup.0", "secret:shop_backup.1"), ("shop_0", "name:shop")):
-            await world.refuses("POST", "/secrets/create", named(name) | data, saying=grant)
-        await world.ok(world.ci, "POST", "/secrets/create", named("shop_file.2") | data)
+            await world.refuses("POST", "/secrets/create", named_spec(name) | data, saying=grant)
+        await world.ok(world.ci, "POST", "/secrets/create", named_spec("shop_file.2") | data)
 
 
 async def test_a_new_secret_does_not_replace_that_of_a_privileged_service(tmp_path):
@@ -321,11 +323,11 @@ async def test_a_new_secret_does_not_replace_that_of_a_privileged_service(tmp_pa
         await world.ok(world.admin, "POST", "/secrets/create", {"Name": "key"} | data)
         privileged = container(CapabilityAdd=["ALL"]) | {"Labels": {"shoal.env.A": "key"}}
         await world.ok(world.admin, "POST", world.update(), spec(change=privileged))
-        await world.refuses("POST", "/secrets/create", named("shop_key") | data, saying="capability:ALL")
+        await world.refuses("POST", "/secrets/create", named_spec("shop_key") | data, saying="capability:ALL")
         await world.ok(world.admin, "POST", "/secrets/create", {"Name": "eu_key"} | data)
         await world.ok(world.admin, "POST", world.update(), spec(change={"Labels": {"shoal.env.A": "eu_key"}}))
         owner = Ownership(world.manager.store.view(), Scope("eu", "shop_eu"))
-        secret = DependencySpec(name="shop_eu_key", labels=named("shop_eu_key")["Labels"], data=b"x")
+        secret = DependencySpec(name="shop_eu_key", labels=named_spec("shop_eu_key")["Labels"], data=b"x")
         with pytest.raises(Forbidden, match="security:files-of=shop_web"):
             check_new_dependency(owner, "secret", secret)
 
@@ -340,7 +342,7 @@ async def test_a_build_key_stays_only_with_its_image(tmp_path):
         keyed = spec(change={"Labels": {BUILD_KEY: "k"}})
         await world.ok(world.admin, "POST", world.update(), keyed)
         for change, key in ((container(Args=["new"]), "k"), (container(Image=f"other/{PUBLIC}"), None)):
-            await world.ok(world.ci, "POST", world.update(), merged(keyed, change))
+            await world.ok(world.ci, "POST", world.update(), deep_merge(keyed, change))
             assert world.manager.store.view().service_named("shop_web").spec.labels.get(BUILD_KEY) == key
 
 
@@ -383,7 +385,7 @@ async def test_a_volume_that_only_its_node_knows_as_foreign_protects_its_service
 
 async def test_a_refusal_confirms_no_guess_of_another_stacks_password(tmp_path):
     async with world_in(tmp_path) as world:
-        guesses = [spec("blog_web", merged(mount(Source="shop_old_data"), container(Env=[f"P={p}"]))) for p in "ab"]
+        guesses = [spec("blog_web", deep_merge(mount(Source="shop_old_data"), container(Env=[f"P={p}"]))) for p in "ab"]
         await world.ok(world.admin, "POST", world.update("blog_web"), guesses[0])
         for guess in guesses:
             await world.refuses("POST", "/services/create", guess, saying="no grant allows the stack blog")
@@ -402,8 +404,10 @@ async def test_a_revision_is_valid_and_has_no_name_that_a_later_secret_could_tak
 async def test_a_network_cannot_fill_the_messages_to_nodes(tmp_path):
     async with world_in(tmp_path) as world:
         large = {"Driver": "overlay", "Labels": {"a": "x" * 300_000}}
-        await world.ok(world.ci, "POST", "/networks/create", merged(named("shop_a"), large))
-        await world.refuses("POST", "/networks/create", merged(named("shop_b"), large), saying="resource:networks")
+        await world.ok(world.ci, "POST", "/networks/create", deep_merge(named_spec("shop_a"), large))
+        await world.refuses(
+            "POST", "/networks/create", deep_merge(named_spec("shop_b"), large), saying="resource:networks"
+        )
 
 
 async def test_a_host_name_that_a_pattern_has_taken_is_not_shared_unnoticed(tmp_path):

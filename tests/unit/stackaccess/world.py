@@ -25,13 +25,13 @@ BLOG_IMAGE = "sha256:" + "b" * 64
 PUBLIC = "public@sha256:" + "a" * 64
 
 
-def merged(base, change):
+def deep_merge(base, change):
     if not (isinstance(base, dict) and isinstance(change, dict)):
         return copy.deepcopy(change)
-    return base | {key: merged(base.get(key), value) for key, value in change.items()}
+    return base | {key: deep_merge(base.get(key), value) for key, value in change.items()}
 
 
-def named(name):
+def named_spec(name):
     return {"Name": name, "Labels": {STACK_LABEL: name.rpartition("_")[0]}}
 
 
@@ -40,7 +40,9 @@ def container(**fields):
 
 
 def spec(name="shop_web", change=None):
-    return merged(named(name) | container(Image=PUBLIC) | {"Mode": {"Replicated": {"Replicas": 0}}}, change or {})
+    return deep_merge(
+        named_spec(name) | container(Image=PUBLIC) | {"Mode": {"Replicated": {"Replicas": 0}}}, change or {}
+    )
 
 
 class Engine:
@@ -126,9 +128,9 @@ async def world_in(directory, more_routes=()):
             )
             for stack, client in (("blog", world.admin), ("shop_eu", world.admin), ("shop", world.ci)):
                 await world.ok(client, "POST", "/services/create", spec(f"{stack}_web", container(Env=[f"P={stack}"])))
-                await world.ok(client, "POST", "/networks/create", named(f"{stack}_net") | {"Driver": "overlay"})
+                await world.ok(client, "POST", "/networks/create", named_spec(f"{stack}_net") | {"Driver": "overlay"})
                 for kind in ("secrets", "configs"):
-                    await world.ok(client, "POST", f"/{kind}/create", named(f"{stack}_file") | {"Data": "eA=="})
+                    await world.ok(client, "POST", f"/{kind}/create", named_spec(f"{stack}_file") | {"Data": "eA=="})
             await world.ok(world.ci, "POST", "/swarm/stacks/shop/lock", {"Token": "t", "Holder": "ci"})
             yield world
         finally:

@@ -7,7 +7,7 @@ import pytest
 from api.types.volumeidentity import OLD_COPY_LABEL, Claim
 from api.types.volumeorders import SetAsideOrder
 from api.types.volumepeers import VolumeInfo
-from tests.support.volume_store import Heard
+from tests.support.volume_store import EventRecorder
 from worker.engine.database.records import Records
 from worker.engine.volumes.model import VolumeRecord
 from worker.engine.volumes.store import VolumeStore
@@ -20,7 +20,7 @@ async def store(tmp_path):
     records = Records(tmp_path / "engine.db")
     await records.open()
     # -1 leaves the owner as it is, which needs no root.
-    store = VolumeStore(records, tmp_path, Heard(), owner=(-1, -1))
+    store = VolumeStore(records, tmp_path, EventRecorder(), owner=(-1, -1))
     await store.start_up()
     yield store
     await store.close()

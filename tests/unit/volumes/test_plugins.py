@@ -15,7 +15,7 @@ from aiohttp import web
 
 from api.errors import Conflict, Internal, InvalidArgument, NotFound
 from api.types.volume import VolumeCreate
-from tests.support.volume_store import Heard
+from tests.support.volume_store import EventRecorder
 from worker.engine.database.records import Records
 from worker.engine.pluginclient.finder import Finder
 from worker.engine.volumes.model import TABLE, VolumeRecord
@@ -28,7 +28,7 @@ class Bench:
     def __init__(self, records: Records, root: Path) -> None:
         self.records, self.root = records, root
         self.sockets, self.specs = root / "sockets", root / "specs"
-        self.store = VolumeStore(records, root, Heard(), plugins=self.finder())
+        self.store = VolumeStore(records, root, EventRecorder(), plugins=self.finder())
 
     def finder(self, appear_s: float = 0.1) -> Finder:
         return Finder((self.sockets,), (self.specs,), appear_s=appear_s)
@@ -147,7 +147,7 @@ async def test_users_outlive_the_daemon_and_a_plugin_that_is_gone(bench: Bench) 
     async with bench.plugin():
         await bench.store.create(VolumeCreate(name="far", driver="little"))
         await bench.store.mount("far", "c1")
-    second = VolumeStore(bench.records, bench.root, Heard(), plugins=bench.finder())
+    second = VolumeStore(bench.records, bench.root, EventRecorder(), plugins=bench.finder())
     await second.start_up()
     assert (await second.inspect("far")).driver == "little"  # no Status: nobody tells
     with pytest.raises(Conflict, match="in use"):
@@ -168,7 +168,7 @@ async def test_what_a_crash_left_mounted_is_unmounted(bench: Bench) -> None:
         while not user.exists():
             await asyncio.sleep(0.01)
         # Here the daemon is killed: the plugin has mounted it, and nobody was told.
-        second = VolumeStore(bench.records, bench.root, Heard(), plugins=bench.finder())
+        second = VolumeStore(bench.records, bench.root, EventRecorder(), plugins=bench.finder())
         await second.start_up()
         await second.reconcile([], [])
         assert not user.exists()
@@ -250,7 +250,7 @@ async def test_a_plugin_that_appears_some_seconds_later_is_waited_for(bench: Ben
     if left != "nothing":
         with sockets.socket(sockets.AF_UNIX) as past:
             past.bind(str(socket))
-    store = VolumeStore(bench.records, bench.root, Heard(), plugins=bench.finder(60))
+    store = VolumeStore(bench.records, bench.root, EventRecorder(), plugins=bench.finder(60))
     await store.start_up()
     async with asyncio.TaskGroup() as group:
         making = group.create_task(store.create(VolumeCreate(name="far", driver="little")))

@@ -11,7 +11,7 @@ import pytest
 
 from api.errors import Conflict, InvalidArgument, NotFound
 from api.types.volume import VolumeCreate, VolumeUsage
-from tests.support.volume_store import Heard
+from tests.support.volume_store import EventRecorder
 from worker.engine.database.records import Put, Records
 from worker.engine.pluginclient.finder import Finder
 from worker.engine.volumes.local import LocalDirectories
@@ -31,7 +31,7 @@ async def records(tmp_path: Path) -> AsyncIterator[Records]:
 
 @pytest.fixture
 async def store(records: Records, tmp_path: Path) -> AsyncIterator[VolumeStore]:
-    store = VolumeStore(records, tmp_path, Heard(), plugins=Finder(appear_s=0))
+    store = VolumeStore(records, tmp_path, EventRecorder(), plugins=Finder(appear_s=0))
     await store.start_up()
     yield store
     await store.close()
@@ -106,12 +106,12 @@ async def test_only_an_unused_volume_can_be_removed(store: VolumeStore) -> None:
 
 
 async def test_records_outlive_the_daemon(records: Records, tmp_path: Path) -> None:
-    first = VolumeStore(records, tmp_path, Heard())
+    first = VolumeStore(records, tmp_path, EventRecorder())
     await first.start_up()
     await first.create(VolumeCreate(name="data", labels={"k": "v"}, driver_opts={"type": "tmpfs", "device": "tmpfs"}))
     await first.hold("data", "c1")
     await first.close()
-    second = VolumeStore(records, tmp_path, Heard())
+    second = VolumeStore(records, tmp_path, EventRecorder())
     await second.start_up()
     assert (await second.inspect("data")).labels == {"k": "v"}
     assert (await second.inspect("data")).options == {"type": "tmpfs", "device": "tmpfs"}
@@ -125,7 +125,7 @@ async def test_start_up_finishes_removals_and_leaves_unknown_data(records: Recor
     (tmp_path / "volumes/empty/_data").mkdir(parents=True)
     (tmp_path / "volumes/unknown/_data/file").mkdir(parents=True)
     (tmp_path / "volumes/half-made").mkdir()
-    store = VolumeStore(records, tmp_path, Heard())
+    store = VolumeStore(records, tmp_path, EventRecorder())
     await store.start_up()
     assert [entry.name for entry in (tmp_path / "volumes").iterdir()] == ["unknown"]
     await store.close()
@@ -133,7 +133,7 @@ async def test_start_up_finishes_removals_and_leaves_unknown_data(records: Recor
 
 async def test_a_volume_set_aside_whose_record_did_not_go_is_whole_again(records: Records, tmp_path: Path) -> None:
     long = "x" * 250
-    store = VolumeStore(records, tmp_path, Heard())
+    store = VolumeStore(records, tmp_path, EventRecorder())
     await store.start_up()
     for name in (long, "gone"):
         await store.create(VolumeCreate(name=name))
@@ -142,7 +142,7 @@ async def test_a_volume_set_aside_whose_record_did_not_go_is_whole_again(records
     local.set_aside(long)  # the daemon is killed here
     await store.remove("gone")
     await store.close()
-    again = VolumeStore(records, tmp_path, Heard())
+    again = VolumeStore(records, tmp_path, EventRecorder())
     await again.start_up()
     assert [entry.name for entry in (tmp_path / "volumes").iterdir()] == [long]
     assert (tmp_path / f"volumes/{long}/_data/file").read_text() == long
@@ -227,7 +227,7 @@ def test_invalid_options_are_refused(options: dict[str, str], text: str) -> None
 
 
 async def test_volume_events(records: Records, tmp_path: Path) -> None:
-    heard = Heard()
+    heard = EventRecorder()
     store = VolumeStore(records, tmp_path, heard)
     await store.start_up()
     await store.create(VolumeCreate(name="data"))
@@ -257,13 +257,13 @@ async def test_reconcile_lets_go_of_what_a_crash_left_held(store: VolumeStore) -
 
 
 async def test_reconcile_unmounts_what_nobody_uses(records: Records, tmp_path: Path) -> None:
-    store = VolumeStore(records, tmp_path, Heard())
+    store = VolumeStore(records, tmp_path, EventRecorder())
     await store.start_up()
     await store.create(VolumeCreate(name="data", driver_opts={"type": "none", "device": str(tmp_path), "o": "bind"}))
     record = VolumeRecord(name="data", options={"type": "none", "device": "/", "o": "bind"}, mounted=("old", "runs"))
     await records.write(Put(TABLE, "data", record))
     await store.close()
-    store = VolumeStore(records, tmp_path, Heard())
+    store = VolumeStore(records, tmp_path, EventRecorder())
     await store.start_up()
     await store.reconcile((), {"runs"})
     with pytest.raises(Conflict, match=r"in use - \[runs\]"):

@@ -34,7 +34,7 @@ def _has_all(command: str, patterns: tuple[str, ...]) -> bool:
     return all(re.search(pattern, f"{command} ") for pattern in patterns)
 
 
-def asked(*patterns: str) -> Condition:
+def command_has(*patterns: str) -> Condition:
     """The command that differed has all these."""
     return Condition(lambda found: found.commands and _has_all(found.commands[-1], patterns))
 
@@ -223,7 +223,7 @@ def _each_port(ports: dict[str, Any]) -> dict[str, list[Any]]:
     return found
 
 
-def reordered(name: str) -> Condition:
+def is_reordered(name: str) -> Condition:
     """The enclosing list with the key `name` has the same items in another order."""
 
     def check(found: Difference) -> bool:

@@ -6,7 +6,7 @@ A refusal is accepted only for the input that its reason names. The same words f
 from __future__ import annotations
 
 from tests.differential.generator.known_differences.conditions import (
-    asked,
+    command_has,
     earlier,
     names_missing_object,
     refused_value_was_asked,
@@ -44,8 +44,8 @@ _BAD_LOG_LIMIT = r"max-file=0|max-size=x"
 _NO_IPC_NAME = r"--ipc container: "
 _DRIVE = r"(-v|--volume) a:/data"
 _EMPTY_GROUP = earlier(r'--group-add[= ] |"GroupAdd": \[""\]')
-_OVER_HOSTS = asked(r":/etc/hosts ")
-_NO_LINK_NAME = asked(r"--link :")
+_OVER_HOSTS = command_has(r":/etc/hosts ")
+_NO_LINK_NAME = command_has(r"--link :")
 
 REFUSALS: tuple[KnownDifference, ...] = (
     KnownDifference(
@@ -53,7 +53,7 @@ REFUSALS: tuple[KnownDifference, ...] = (
         "a container that can't be made leaves no volume",
         r"|\d+ made, 0 left",
         r"\d+ made, \d+ left",
-        when=asked(r"^(run|create|POST /containers/create)"),
+        when=command_has(r"^(run|create|POST /containers/create)"),
         ends=True,
     ),
     KnownDifference(
@@ -84,14 +84,14 @@ REFUSALS: tuple[KnownDifference, ...] = (
         "the text says what is wrong",
         r".*invalid bridge name.*",
         r".*result out of range.*",
-        when=asked(r"bridge\.name=\S{16}"),
+        when=command_has(r"bridge\.name=\S{16}"),
     ),
     KnownDifference(
         r"(run|create|update)\.err",
         "refused on every kernel",
         r".*Range of blkio weight is from 10 to 1000.*",
         rf"{_NOT_YET}|.*Duplicate mount point.*",
-        when=asked(_BAD_WEIGHT),
+        when=command_has(_BAD_WEIGHT),
         ends=True,
     ),
     KnownDifference(
@@ -99,14 +99,14 @@ REFUSALS: tuple[KnownDifference, ...] = (
         "a value that only this engine refuses is told before a missing command, or a name that is missing or taken",
         r".*(Range of blkio weight|max-file cannot be|invalid IPC mode: container:\W|'a:/data' mount path must be).*",
         _NO_OBJECT,
-        when=asked(f"{_BAD_WEIGHT}|{_BAD_LOG_LIMIT}|{_NO_IPC_NAME}|{_DRIVE}"),
+        when=command_has(f"{_BAD_WEIGHT}|{_BAD_LOG_LIMIT}|{_NO_IPC_NAME}|{_DRIVE}"),
     ),
     KnownDifference(
         _CREATE,
         "refused before there is a container; with dockerd its start fails",
         r".*(max-file cannot be less than 1\b|invalid value for max-size: ).*",
         _NOT_YET,
-        when=asked(_BAD_LOG_LIMIT),
+        when=command_has(_BAD_LOG_LIMIT),
         ends=True,
     ),
     KnownDifference(
@@ -121,7 +121,7 @@ REFUSALS: tuple[KnownDifference, ...] = (
         "a name is missing, so there is no container; with dockerd its start fails",
         r".*invalid IPC mode: container:\W.*",
         _NOT_YET,
-        when=asked(rf'{_NO_IPC_NAME}|"IpcMode": "container:"'),
+        when=command_has(rf'{_NO_IPC_NAME}|"IpcMode": "container:"'),
         ends=True,
     ),
     KnownDifference(
@@ -151,14 +151,16 @@ REFUSALS: tuple[KnownDifference, ...] = (
         "dockerd names one of two missing options by chance",
         ".*missing required option.*",
         ".*missing required option.*",
-        when=same_without('"(type|device)"') & asked(r"^(?!.*(type|device)=)"),
+        when=same_without('"(type|device)"') & command_has(r"^(?!.*(type|device)=)"),
     ),
     KnownDifference(
         r"(run|create|update)\.err",
         "refused at once, not by the start",
         r".*Requested (CPUs|memory nodes) are not available.*",
         rf"{_UNNOTICED}|.*Cannot update container .*",
-        when=asked(r'--cpuset-cpus ([2-9]|\d\d)|--cpuset-mems [1-9]|"CpusetCpus": "([2-9]|\d\d)|"CpusetMems": "[1-9]'),
+        when=command_has(
+            r'--cpuset-cpus ([2-9]|\d\d)|--cpuset-mems [1-9]|"CpusetCpus": "([2-9]|\d\d)|"CpusetMems": "[1-9]'
+        ),
         ends=True,
     ),
     KnownDifference(
@@ -166,7 +168,7 @@ REFUSALS: tuple[KnownDifference, ...] = (
         "refused at once, not by the start",
         r".*nvalid tmpfs option.*",
         rf"{_NOT_YET}|.*nvalid tmpfs option.*",
-        when=asked(r'--tmpfs \S+:nope|"Tmpfs": {"[^"]*": "nope"'),
+        when=command_has(r'--tmpfs \S+:nope|"Tmpfs": {"[^"]*": "nope"'),
         ends=True,
     ),
     KnownDifference(
@@ -174,7 +176,7 @@ REFUSALS: tuple[KnownDifference, ...] = (
         "a hostname has 64 bytes at most",
         r".*invalid hostname format.*",
         _UNNOTICED,
-        when=asked(r'(--hostname |"Hostname": ")[^\s"]{65}'),
+        when=command_has(r'(--hostname |"Hostname": ")[^\s"]{65}'),
         ends=True,
     ),
     KnownDifference(
@@ -182,7 +184,7 @@ REFUSALS: tuple[KnownDifference, ...] = (
         "a port has a number from 1 on, and a known protocol",
         r".*Invalid port specification: '(0/\w+|\d+/nope|x?(/tcp)?)'.*",
         rf"{_UNNOTICED}|.*[Ii]nvalid port.*",
-        when=asked(r'--expose (0|\S+/nope)? |(-p|--publish) \S*(:0|/nope) |"(0/tcp|80/nope|x|x/tcp|)": [{\[]'),
+        when=command_has(r'--expose (0|\S+/nope)? |(-p|--publish) \S*(:0|/nope) |"(0/tcp|80/nope|x|x/tcp|)": [{\[]'),
         ends=True,
     ),
     KnownDifference(
@@ -190,7 +192,7 @@ REFUSALS: tuple[KnownDifference, ...] = (
         "a subnet needs room for a container",
         r".*too small for a gateway.*",
         rf"{TAKEN}|.*(failed to allocate|no available).*",
-        when=asked(r"\.\d+/3[12]\b"),
+        when=command_has(r"\.\d+/3[12]\b"),
         ends=True,
     ),
     KnownDifference(
@@ -229,7 +231,7 @@ REFUSALS: tuple[KnownDifference, ...] = (
         "there is no such signal",
         r".*invalid signal: (0|65)\W.*",
         _UNNOTICED,
-        when=asked(r'(signal |Signal": "|signal=)(0|65)\b'),
+        when=command_has(r'(signal |Signal": "|signal=)(0|65)\b'),
         ends=True,
     ),
     KnownDifference(
@@ -237,7 +239,7 @@ REFUSALS: tuple[KnownDifference, ...] = (
         "the docker CLI takes `a:` for a drive of Windows, and such a path can't be",
         r".*'a:/data' mount path must be absolute.*",
         _NOT_YET,
-        when=asked(_DRIVE),
+        when=command_has(_DRIVE),
         ends=True,
     ),
     KnownDifference(
@@ -245,7 +247,7 @@ REFUSALS: tuple[KnownDifference, ...] = (
         "a setting of the host's namespace is refused at once, not by the start",
         r".*sysctl '.*' is not allowed in the host's \w+ namespace.*",
         rf"{_NOT_YET}|.*error looking up volume plugin .*",
-        when=asked(r'(--(network|ipc|uts) |Mode": ")host', "--sysctl|Sysctls"),
+        when=command_has(r'(--(network|ipc|uts) |Mode": ")host', "--sysctl|Sysctls"),
         ends=True,
     ),
     KnownDifference(
@@ -253,7 +255,7 @@ REFUSALS: tuple[KnownDifference, ...] = (
         "an impossible address is told at once, not by the start",
         r".*invalid link-local IP address.*",
         rf"{_UNNOTICED}|.*invalid link local IP address.*",
-        when=asked(r"--link-local-ip (?!169\.254\.|fe80:)"),
+        when=command_has(r"--link-local-ip (?!169\.254\.|fe80:)"),
         ends=True,
     ),
     KnownDifference(
@@ -276,7 +278,7 @@ REFUSALS: tuple[KnownDifference, ...] = (
         "negative shares are refused at once, not by the kernel, nor by the next start",
         r".*invalid CPU shares \(-.*",
         r"\n?|.*the maximum allowed cpu-shares is .*",
-        when=asked(r'(--cpu-shares |"CpuShares": )-'),
+        when=command_has(r'(--cpu-shares |"CpuShares": )-'),
         ends=True,
     ),
     KnownDifference(
@@ -285,7 +287,7 @@ REFUSALS: tuple[KnownDifference, ...] = (
         r".*(always set the Memory limit when using Memoryswap limit|"
         r"Minimum memoryswap limit should be larger than memory limit).*",
         r"\n?|.*memory\.memsw\.limit_in_bytes: invalid argument.*",
-        when=asked(r'(--memory-swap |"MemorySwap": )[1-9]'),
+        when=command_has(r'(--memory-swap |"MemorySwap": )[1-9]'),
         ends=True,
     ),
     KnownDifference(
@@ -293,28 +295,28 @@ REFUSALS: tuple[KnownDifference, ...] = (
         "subnets that overlap are told in the same words, also beside a range of addresses",
         r".*Pool overlaps with other one on this address space\s*",
         r".*(networks have overlapping IPv4|failed to allocate gateway .*: Address already in use)\s*",
-        when=asked("--subnet|Subnet"),
+        when=command_has("--subnet|Subnet"),
     ),
     KnownDifference(
         r"network create\.err",
         "one driver chooses addresses",
         r'.*plugin "null" not found.*',
         r".*Error response from daemon: .*",
-        when=asked(r'--ipam-driver null|"Driver": "null"'),
+        when=command_has(r'--ipam-driver null|"Driver": "null"'),
     ),
     KnownDifference(
         _CREATE,
         "the words of dockerd 28",
         r".*invalid isolation.*",
         r".*Invalid isolation.*",
-        when=asked(r'(--isolation |"Isolation": ")(?!default)\w'),
+        when=command_has(r'(--isolation |"Isolation": ")(?!default)\w'),
     ),
     KnownDifference(
         r"network create\.err",
         "IPv6 addresses are chosen, as with dockerd 28",
         TAKEN,
         r".*non-overlapping IPv6 address pool.*",
-        when=asked(r'--ipv6|"EnableIPv6": true'),
+        when=command_has(r'--ipv6|"EnableIPv6": true'),
         ends=True,
     ),
     KnownDifference(
@@ -336,7 +338,7 @@ REFUSALS: tuple[KnownDifference, ...] = (
         "a limit is taken where there was none",
         TAKEN,
         r".*smaller than already set memoryswap.*",
-        when=asked(r'(-m |--memory |"Memory": )[1-9]'),
+        when=command_has(r'(-m |--memory |"Memory": )[1-9]'),
         ends=True,
     ),
     KnownDifference(
@@ -412,7 +414,7 @@ REFUSALS: tuple[KnownDifference, ...] = (
         "a namespace of a container that is not there is refused at once, not by the start",
         r".*Error response from daemon: No such container: .*",
         _NOT_YET,
-        when=asked(r'(--(pid|ipc) |(Pid|Ipc)Mode": ")container:') & names_missing_object,
+        when=command_has(r'(--(pid|ipc) |(Pid|Ipc)Mode": ")container:') & names_missing_object,
         ends=True,
     ),
     KnownDifference(
@@ -420,7 +422,7 @@ REFUSALS: tuple[KnownDifference, ...] = (
         "a tmpfs hides no volume: what is written there would be lost",
         r".*Duplicate mount point: .*",
         _UNNOTICED,
-        when=asked("[Tt]mpfs", r"(-v|--volume|--mount|--volumes-from) |Binds|Mounts|Volumes")
+        when=command_has("[Tt]mpfs", r"(-v|--volume|--mount|--volumes-from) |Binds|Mounts|Volumes")
         & refused_value_was_asked(r"Duplicate mount point: (/[\w/]*)"),
         ends=True,
     ),
@@ -429,14 +431,14 @@ REFUSALS: tuple[KnownDifference, ...] = (
         "the text says which directory is wrong",
         r".*the working directory '.*' is invalid.*",
         r".*Cwd must be an absolute path.*",
-        when=asked(r'(-w |--workdir |"WorkingDir": ")[^/]'),
+        when=command_has(r'(-w |--workdir |"WorkingDir": ")[^/]'),
     ),
     KnownDifference(
         r"load\.err",
         "the text says what is wrong with the archive",
         r".*invalid (tar header|image archive): .*",
         r".*(invalid tar header|no such file or directory|invalid archive).*",
-        when=asked(r"-i (/etc/passwd|\$DIR/x\.tar)"),
+        when=command_has(r"-i (/etc/passwd|\$DIR/x\.tar)"),
     ),
     KnownDifference(
         r"update\.err",
@@ -451,7 +453,7 @@ REFUSALS: tuple[KnownDifference, ...] = (
         "what the kernel refuses is told",
         r".*writing file `cpu\.rt_period_us`: Invalid argument.*",
         TAKEN,
-        when=asked(r"--cpu-rt-period (-|\d{10})"),
+        when=command_has(r"--cpu-rt-period (-|\d{10})"),
         ends=True,
     ),
     KnownDifference(
@@ -459,7 +461,7 @@ REFUSALS: tuple[KnownDifference, ...] = (
         "a privileged container may name the profile of the engine, too",
         _MADE,
         r".*Decoding seccomp profile failed: invalid character 'b' .*",
-        when=asked("--privileged", "seccomp=builtin"),
+        when=command_has("--privileged", "seccomp=builtin"),
         ends=True,
     ),
     KnownDifference(
@@ -467,7 +469,7 @@ REFUSALS: tuple[KnownDifference, ...] = (
         "a multicast address is refused at once, not by the start",
         r".*invalid MAC address 01:00:5e:00:00:01.*",
         _UNNOTICED,
-        when=asked("01:00:5e:00:00:01"),
+        when=command_has("01:00:5e:00:00:01"),
         ends=True,
     ),
     KnownDifference(
@@ -475,7 +477,7 @@ REFUSALS: tuple[KnownDifference, ...] = (
         "`--volumes-from` leaves out a tmpfs however it was made; dockerd looks for a volume of that name",
         _MADE,
         r".*get: no such volume.*",
-        when=asked("--volumes-from|VolumesFrom") & earlier("[Tt]mpfs"),
+        when=command_has("--volumes-from|VolumesFrom") & earlier("[Tt]mpfs"),
         ends=True,
     ),
     KnownDifference(

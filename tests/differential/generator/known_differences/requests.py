@@ -4,7 +4,7 @@ checks them: its own sequences are not excused by this list."""
 from __future__ import annotations
 
 from tests.differential.generator.known_differences import conditions
-from tests.differential.generator.known_differences.conditions import asked, earlier
+from tests.differential.generator.known_differences.conditions import command_has, earlier
 from tests.differential.generator.known_differences.entry import EXACT, KnownDifference
 from tests.differential.generator.known_differences.refusals import TAKEN
 
@@ -34,7 +34,7 @@ REQUESTED: tuple[KnownDifference, ...] = (
             "refused at once, not by the start",
             f".*{error}.*",
             rf"{TAKEN}|.*(EndpointsConfig is nil|no command|No such image|invalid|config cannot be empty).*",
-            when=asked(request),
+            when=command_has(request),
             ends=True,
         )
         for error, request in _INVALID.items()
@@ -84,7 +84,7 @@ REQUESTED: tuple[KnownDifference, ...] = (
         "a network without settings is joined with the usual ones",
         TAKEN,
         ".*EndpointsConfig is nil.*",
-        when=asked(r'"EndpointsConfig": {"[^"]*": null'),
+        when=command_has(r'"EndpointsConfig": {"[^"]*": null'),
         ends=True,
     ),
     KnownDifference(
@@ -92,7 +92,7 @@ REQUESTED: tuple[KnownDifference, ...] = (
         "a container's hardware address goes to its first network, whichever the network mode names",
         TAKEN,
         ".*unable to migrate container-wide MAC address.*",
-        when=asked('"MacAddress": "[^"]', "EndpointsConfig"),
+        when=command_has('"MacAddress": "[^"]', "EndpointsConfig"),
         ends=True,
     ),
     KnownDifference(
@@ -105,7 +105,7 @@ REQUESTED: tuple[KnownDifference, ...] = (
         "an address of a host after `=`, and a range of ports, are understood as the docker CLI's",
         TAKEN,
         r".*(bad format for add-host: \"h=|invalid port specification: \"\d+-\d+\").*",
-        when=asked(r'"h=|"\d+-\d+/'),
+        when=command_has(r'"h=|"\d+-\d+/'),
         ends=True,
     ),
     KnownDifference(
@@ -128,14 +128,14 @@ REQUESTED: tuple[KnownDifference, ...] = (
         "the text names the field",
         r".*more than one subnet of a kind.*",
         r".*Pool overlaps with other one.*",
-        when=asked('"Subnet".*"Subnet"'),
+        when=command_has('"Subnet".*"Subnet"'),
     ),
     KnownDifference(
         r"network create\.err",
         "there is no such scope",
         r".*invalid Scope .*",
         TAKEN,
-        when=asked('"Scope": "(?!local"|swarm"|")'),
+        when=command_has('"Scope": "(?!local"|swarm"|")'),
         ends=True,
     ),
     KnownDifference(
@@ -143,7 +143,7 @@ REQUESTED: tuple[KnownDifference, ...] = (
         "what has no effect is told",
         r"(.*WARNING: HostConfig\.Cgroup has no effect.*)",
         TAKEN,
-        when=asked('"Cgroup": "[^"]'),
+        when=command_has('"Cgroup": "[^"]'),
         ends=True,
     ),
     KnownDifference(

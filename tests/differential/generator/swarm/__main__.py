@@ -74,7 +74,7 @@ class Search:
 
     def _tell(self, both: Runner, seed: int, sequence: Sequence, new: dict[str, Difference]) -> None:
         def shows(part: Sequence) -> bool:
-            return any(kind(difference) in new for difference in both.once(part, _tag(seed)))
+            return any(kind(difference) in new for difference in both.play_once(part, _tag(seed)))
 
         if self._chosen.cut:
             sequence = cut(sequence, shows)

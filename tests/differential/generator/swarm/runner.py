@@ -53,7 +53,7 @@ _SHOWN = (
 
 
 @dataclass(frozen=True)
-class Played:
+class CommandResult:
     """What a command, or the last look, came to on one swarm."""
 
     outcome: Outcome
@@ -72,9 +72,9 @@ class Runner:
     def play(self, sequence: drawn.Sequence, tag: str) -> list[Difference]:
         """What is not meant, and shows each time. Some things go by chance in both: the CLI sorts a service's networks
         by their identities."""
-        return every_time(lambda: self.once(sequence, tag))
+        return every_time(lambda: self.play_once(sequence, tag))
 
-    def once(self, sequence: drawn.Sequence, tag: str) -> list[Difference]:
+    def play_once(self, sequence: drawn.Sequence, tag: str) -> list[Difference]:
         """As `play`, with what differed by chance."""
         for _ in range(TRIES):
             with ThreadPoolExecutor(2) as pool:
@@ -85,7 +85,7 @@ class Runner:
         told = [" ".join(str(command).splitlines()) for command in sequence]
         return list(_differences([*names, "end"], ours, theirs, told))
 
-    def _run(self, sequence: drawn.Sequence, engine: Engine, tag: str) -> list[Played]:
+    def _run(self, sequence: drawn.Sequence, engine: Engine, tag: str) -> list[CommandResult]:
         directory = engine.scratch / tag
         directory.mkdir(parents=True)
         places = {str(directory): "<dir>", str(engine.socket): "<socket>"}
@@ -96,7 +96,7 @@ class Runner:
         def run(text: str) -> Outcome:
             return run_step(text, directory, environment, places)
 
-        played: list[Played] = []
+        played: list[CommandResult] = []
         now: Snapshot = [], []
         try:
             for command in sequence:
@@ -114,11 +114,11 @@ class Runner:
                 if not _LOOKS & {*command.verb}:
                     _settle(board, tag)
                     now = _stop(board, surveyor, tag)
-                played.append(Played(replace(outcome, out="\n".join(lines)), (before, now)))
+                played.append(CommandResult(replace(outcome, out="\n".join(lines)), (before, now)))
                 if command.verb == ("stack", "rm") and not outcome.code:
                     _leave(surveyor, f"{tag}-k_")
             _stop(board, surveyor, tag)
-            played.append(Played(surveyor.survey(run), (now, now)))
+            played.append(CommandResult(surveyor.survey(run), (now, now)))
         finally:
             if alone(sequence):
                 run("docker node update --availability active m1")
@@ -127,7 +127,9 @@ class Runner:
         return played
 
 
-def _differences(names: list[str], ours: list[Played], theirs: list[Played], told: list[str]) -> Iterator[Difference]:
+def _differences(
+    names: list[str], ours: list[CommandResult], theirs: list[CommandResult], told: list[str]
+) -> Iterator[Difference]:
     """Where a command succeeds on one engine alone, or fails for another reason, what follows differs, too."""
     parted: list[tuple[str, divergences.Consequences]] = []
     for count, (name, left, right) in enumerate(zip(names, ours, theirs, strict=True), 1):
@@ -140,7 +142,7 @@ def _differences(names: list[str], ours: list[Played], theirs: list[Played], tol
         ]
         if found and _shows_what_is_meant(name, *now, sequence):
             continue
-        parted += divergences.parted(left.around, right.around)
+        parted += divergences.diverged_services(left.around, right.around)
         parted += _going_on(left, right, sequence)
         entries = {difference: meant(difference, sequence) for difference in found}
         if any(entry is not None and entry.ends for entry in entries.values()):
@@ -151,10 +153,12 @@ def _differences(names: list[str], ours: list[Played], theirs: list[Played], tol
             return
 
 
-def _going_on(ours: Played, theirs: Played, sequence: str) -> Iterator[tuple[str, divergences.Consequences]]:
+def _going_on(
+    ours: CommandResult, theirs: CommandResult, sequence: str
+) -> Iterator[tuple[str, divergences.Consequences]]:
     """The services that a command has changed while their tasks differed in listed ways."""
     found = _between("end", progress(*ours.around[0]), progress(*theirs.around[0]))
-    for service in divergences.moved(ours.around, theirs.around):
+    for service in divergences.changed_services(ours.around, theirs.around):
         if divergences.apart(service, found, lambda each: meant(each, sequence)):
             yield service, divergences.GOES_ON
 

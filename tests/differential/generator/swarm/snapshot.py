@@ -10,8 +10,8 @@ from urllib.parse import quote
 
 from lab.unixhttp import ask
 from tests.differential.compare import Outcome
-from tests.differential.generator.snapshot import seen
-from tests.differential.generator.swarm.known_differences.values import unlisted
+from tests.differential.generator.snapshot import parse_look_output
+from tests.differential.generator.swarm.known_differences.values import is_unlisted
 from tests.differential.run import Engine
 
 _ADDRESSES = re.compile(r"\b10\.\d+\.\d+\.\d+\b(?: 10\.\d+\.\d+\.\d+\b)*")
@@ -99,7 +99,7 @@ class Surveyor:
         }
         script = f"NAMES='{' '.join(sorted(_dns_names(services, inspected.values())))}'" + _LOOK
         sees = {
-            name: seen(run(f"docker exec {container['Id']} sh -c {_shell(script)}").out)
+            name: parse_look_output(run(f"docker exec {container['Id']} sh -c {_shell(script)}").out)
             for name, container in inspected.items()
             if name.endswith((".1", ".global"))
         }
@@ -144,7 +144,7 @@ def progress(services: list[dict[str, Any]], tasks: list[dict[str, Any]]) -> Out
     names = {service["ID"]: str(service["Spec"]["Name"]) for service in services}
     updates = {names[service["ID"]]: {"update": _service(service)["update"]} for service in services}
     by_place = _by_place(tasks, places(tasks, names))
-    return Outcome(0, json.dumps({"services": updates, "tasks": by_place, "waited": sum(map(unlisted, tasks))}), "")
+    return Outcome(0, json.dumps({"services": updates, "tasks": by_place, "waited": sum(map(is_unlisted, tasks))}), "")
 
 
 def named(text: str, known: dict[str, str]) -> str:
@@ -200,7 +200,7 @@ def _by_place(tasks: Iterable[dict[str, Any]], spots: dict[str, str]) -> dict[st
     found: dict[str, list[dict[str, Any]]] = {}
     for task in tasks:
         status = task["Status"]
-        if unlisted(task):
+        if is_unlisted(task):
             continue
         shown = {key: status.get(key) for key in ("State", "Message", "Err")}
         shown |= {"code": (status.get("ContainerStatus") or {}).get("ExitCode"), "ports": status.get("PortStatus")}

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from random import Random
 from typing import Any
 
-from tests.differential.generator.sequence import Command, quoted
+from tests.differential.generator.sequence import Command, quote_word
 
 MONITOR = "10s"
 """The programs that fail do so at once. A busy dockerd may hear of their start and their end seconds apart, and takes
@@ -86,7 +86,7 @@ class Deploy(Command):
         plain = tuple(flag for flag in self.flags if len(flag) < 3)
         settings = tuple(flag for flag in self.flags if len(flag) == 3)
         command = str(Command(self.verb, plain, ("-c", "-", *self.rest)))
-        return f"printf %s {quoted(json.dumps(document(settings)))} | {command}"
+        return f"printf %s {quote_word(json.dumps(document(settings)))} | {command}"
 
 
 def deploy(random: Random, stack: str, flags: tuple[tuple[str, ...], ...], filled: Callable[[str], str]) -> Deploy:

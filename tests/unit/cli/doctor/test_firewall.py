@@ -22,7 +22,7 @@ def chain(table: str, hook: str = "forward", **more: str) -> dict[str, Any]:
     return {"chain": {"family": "inet", "table": table, "name": hook, "type": "filter", "hook": hook} | more}
 
 
-def told(gate: BaseChain, *, running: bool = True) -> tuple[Level, str]:
+def only_finding(gate: BaseChain, *, running: bool = True) -> tuple[Level, str]:
     (only,) = judge([gate], running=running, wanted=["2377/tcp", "4789/udp"])
     return only.level, only.what
 
@@ -62,22 +62,22 @@ def accepting(*conditions: str) -> Chain:
     ],
 )
 def test_a_firewall_that_drops_all_forwarding_is_named(theirs: Chain, level: Level) -> None:
-    assert told(BaseChain(THEIRS, "forward", theirs))[0] is level
+    assert only_finding(BaseChain(THEIRS, "forward", theirs))[0] is level
 
 
 def test_a_known_firewall_is_no_fault_if_the_daemon_has_added_its_rules() -> None:
     closed, called = Chain(True, ()), Chain(True, (("jump SHOAL-1", 1),))
-    assert told(BaseChain(FOREIGN_CHAINS[0], "forward", called))[0] is Level.OK
-    assert told(BaseChain(FOREIGN_CHAINS[0], "forward", closed), running=False)[0] is Level.OK
-    assert told(BaseChain(FOREIGN_CHAINS[0], "forward", closed))[0] is Level.FAULT
+    assert only_finding(BaseChain(FOREIGN_CHAINS[0], "forward", called))[0] is Level.OK
+    assert only_finding(BaseChain(FOREIGN_CHAINS[0], "forward", closed), running=False)[0] is Level.OK
+    assert only_finding(BaseChain(FOREIGN_CHAINS[0], "forward", closed))[0] is Level.FAULT
 
 
 def test_ports_that_nodes_need_have_to_be_named_where_all_is_refused() -> None:
-    level, what = told(BaseChain(THEIRS, "input", Chain(True, ()), frozenset({22, 80, 443, 2377})))
+    level, what = only_finding(BaseChain(THEIRS, "input", Chain(True, ()), frozenset({22, 80, 443, 2377})))
     assert (level, "4789/udp" in what, "2377" in what) == (Level.WARNING, True, False)
-    assert "cannot be read" in told(BaseChain(THEIRS, "input", Chain(True, ()), None))[1]
-    assert "80/tcp, 443/tcp" in told(BaseChain(THEIRS, "input", Chain(True, ()), frozenset({2377, 4789})))[1]
-    assert told(BaseChain(THEIRS, "input", Chain(False, ()), frozenset()))[0] is Level.OK
+    assert "cannot be read" in only_finding(BaseChain(THEIRS, "input", Chain(True, ()), None))[1]
+    assert "80/tcp, 443/tcp" in only_finding(BaseChain(THEIRS, "input", Chain(True, ()), frozenset({2377, 4789})))[1]
+    assert only_finding(BaseChain(THEIRS, "input", Chain(False, ()), frozenset()))[0] is Level.OK
 
 
 def test_ports_are_read_from_rules_and_sets() -> None:

@@ -23,7 +23,7 @@ from manager.dispatcher.networks import NetworkState
 from manager.dispatcher.wakeups import Wakeups
 from manager.store.addresses import KEPT_COUNT, KEPT_NS, AddressHistory, AddressUse
 from manager.store.transitions import Component
-from tests.support.manager_networks import fill, network, node, service, wanted
+from tests.support.manager_networks import desired_networks, fill, network, node, service
 from tests.support.manager_store import new_store
 
 NODES = ("n1", "n2", "n3")
@@ -158,7 +158,7 @@ async def test_a_full_network_reuses_addresses_and_the_other_nodes_are_told(down
     assert address(await world.start()) == address(tasks[0])
     state = NetworkState()
     state.refresh(world.store.view(), None)
-    told = [wanted(state, world.store, name).networks["net"].stale_addresses for name in ("n1", "n3")]
+    told = [desired_networks(state, world.store, name).networks["net"].stale_addresses for name in ("n1", "n3")]
     assert told == [{"192.168.0.3": [address(tasks[0])]}, {}]
 
 

@@ -45,7 +45,7 @@ from manager.labels.validate import check_labels
 from manager.spec.driveroptions import inner_mtu
 from manager.store.memory import Change
 from manager.store.transitions import Component
-from tests.support.manager_networks import fill, network, node, service, task, told, wanted
+from tests.support.manager_networks import desired_networks, fill, make_network_state, network, node, service, task
 from tests.support.manager_store import new_store
 
 # --- allocation ---------------------------------------------------------------------------------------------------
@@ -273,8 +273,8 @@ async def test_both_network_fields_of_a_service_spec_are_equivalent() -> None:
 
 
 async def test_a_node_receives_only_the_networks_of_its_tasks() -> None:
-    store, truth = await told(task("t", "10.1.0.3"))
-    here, there = wanted(truth, store, "n1"), wanted(truth, store, "n2")
+    store, truth = await make_network_state(task("t", "10.1.0.3"))
+    here, there = desired_networks(truth, store, "n1"), desired_networks(truth, store, "n2")
     assert list(here.networks) == ["net"]
     assert there == NodeNetworks()
     (entry,) = here.services.values()
@@ -294,8 +294,8 @@ async def test_a_node_receives_only_the_networks_of_its_tasks() -> None:
 )
 async def test_nodes_hear_the_host_names_of_tasks(hostname: str, told_name: str) -> None:
     spec = TaskSpec(container_spec=ContainerSpec(hostname=hostname))
-    store, truth = await told(task("t", "10.1.0.3", spec=spec))
-    ((entry,), *_) = [service.tasks for service in wanted(truth, store, "n1").services.values()]
+    store, truth = await make_network_state(task("t", "10.1.0.3", spec=spec))
+    ((entry,), *_) = [service.tasks for service in desired_networks(truth, store, "n1").services.values()]
     assert entry.hostname == told_name
 
 
@@ -316,14 +316,14 @@ async def test_only_running_tasks_that_are_not_being_stopped_get_traffic(
 ) -> None:
     other = task("t", "10.1.0.4", "n2", state, desired_state=desired)
     nodes = (node("n1", "192.168.0.1"), node("n2", "192.168.0.2", node_state))
-    store, truth = await told(task("mine", "10.1.0.3"), other, nodes=nodes)
-    (entry,) = wanted(truth, store, "n1").services.values()
+    store, truth = await make_network_state(task("mine", "10.1.0.3"), other, nodes=nodes)
+    (entry,) = desired_networks(truth, store, "n1").services.values()
     found = {task.id: task.serving for task in entry.tasks}
     assert found == ({"mine": True, "t": serving} if present else {"mine": True})
 
 
 async def test_a_node_change_is_sent_to_others_only_if_it_has_a_gateway_on_a_network_in_use() -> None:
-    store, truth = await told(task("t", "10.1.0.3"))
+    store, truth = await make_network_state(task("t", "10.1.0.3"))
 
     def concerns(old: Node, new: Node) -> bool:
         version = truth.version
@@ -353,7 +353,7 @@ async def test_a_label_moves_tcp_ports_to_the_proxy_and_back() -> None:
         made = with_mesh(**labels)
         await fill(store, made if current is None else msgspec.structs.replace(made, meta=current.meta))
         truth.refresh(store.view(), None)
-        (entry,) = wanted(truth, store, "n1").services.values()
+        (entry,) = desired_networks(truth, store, "n1").services.values()
         found.append(
             ([port.protocol for port in entry.ports], [port.protocol for port in entry.proxied], entry.local_only)
         )
@@ -371,20 +371,20 @@ async def test_a_port_on_chosen_addresses_is_kept_from_nodes_that_would_publish_
     await fill(store, network(ingress=True), front, six, made)
     truth = NetworkState()
     truth.refresh(store.view(), None)
-    (entry,) = wanted(truth, store, "n1").services.values()
+    (entry,) = desired_networks(truth, store, "n1").services.values()
     assert (entry.ports, entry.proxied) == ([], [])
     assert [(port.protocol, port.at, port.proxied) for port in entry.placed] == [
         ("tcp", "node.labels.front", True),
         ("udp", "node.labels.front", False),
     ]
-    (told_front,), (told_six,) = (wanted(truth, store, name).networks.values() for name in ("n1", "n2"))
+    (told_front,), (told_six,) = (desired_networks(truth, store, name).networks.values() for name in ("n1", "n2"))
     assert (told_front.node_labels, told_six.node_labels) == ({"front": "eth1"}, {})
     assert (told_front.mtu, told_six.mtu) == (1450, 1430), "IPv6 between the nodes needs more room"
 
 
 async def test_applying_the_diff_to_the_sent_state_gives_the_desired_state() -> None:
-    store, truth = await told(task("t", "10.1.0.3"))
-    sent = wanted(truth, store, "n1")
+    store, truth = await make_network_state(task("t", "10.1.0.3"))
+    sent = desired_networks(truth, store, "n1")
     assert network_difference(NodeNetworks(), sent) == (
         list(sent.networks.values()),
         [],
@@ -488,7 +488,7 @@ async def test_the_first_message_holds_orders_to_stop_back_too() -> None:
     """As after a change of the leader: the task serves, and was to end when the last one died."""
     ending = task("t", "10.1.0.3", desired_state=TaskState.SHUTDOWN)
     over = task("u", "10.1.0.4", state=TaskState.FAILED, desired_state=TaskState.SHUTDOWN)
-    store, truth = await told(ending, over)
+    store, truth = await make_network_state(ending, over)
     draining = Draining(100.0)
     orders = AssignmentSet("n1", truth, draining, store.clock.now_ns)
     first = orders.complete(store.view(), 100.0)

@@ -16,7 +16,7 @@ from api.types.swarm import Driver, IPAMOptions, IPAMPool, NetworkAttachmentConf
 from manager.allocator.networks import Addresses, allocate_network, attach
 from manager.attachments import Attachments
 from manager.controlapi import networks as control
-from tests.support.manager_networks import fill, network, task, told, wanted
+from tests.support.manager_networks import desired_networks, fill, make_network_state, network, task
 from tests.support.manager_store import new_store
 
 SIX = IPAMPool(subnet="fd00:77::/64")
@@ -95,12 +95,12 @@ async def test_nodes_are_informed_of_both_addresses_of_tasks_and_attachments() -
     pool = IPAMPool(subnet="fd00:77::/64", gateway="fd00:77::1")
     net = msgspec.structs.replace(network(attachable=True), pool6=pool)
     both = [NetworkAttachment(network_id="net", addresses=["10.1.0.3/29", "fd00:77::a01:3/64"])]
-    store, truth = await told(msgspec.structs.replace(task("t", "10.1.0.3"), networks=both), net=net)
+    store, truth = await make_network_state(msgspec.structs.replace(task("t", "10.1.0.3"), networks=both), net=net)
     request = AttachRequest(network="net", container_id="c", name="c")
     peer = Peer(node_id="n2", role="swarm-worker", cluster_id="c", address="ipv4:192.168.0.2:1")
     assert (await Attachments(store).attach(request, peer)).address == "10.1.0.4"
     truth.refresh(store.view(), None)
-    here = wanted(truth, store, "n1")
+    here = desired_networks(truth, store, "n1")
     assert here.networks["net"].pool6 is not None
     assert here.networks["net"].pool6.subnet == "fd00:77::/64"
     places = {place.address: place.address6 for entry in here.services.values() for place in entry.tasks}

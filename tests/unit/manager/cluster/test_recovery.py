@@ -199,11 +199,11 @@ async def test_a_single_manager_changes_its_address_without_help(tmp_path: Path)
         first.addr = free_addr()
         manager = await first.start_manager()
 
-        def told() -> bool:
+        def has_new_address() -> bool:
             node = manager.store.view().get(Node, first.identity.node_id)
             return node is not None and node.manager_status is not None and node.manager_status.addr == first.addr
 
-        await swarm.until(told)
+        await swarm.until(has_new_address)
 
 
 async def test_raft_settings_of_the_swarm_take_effect_while_it_runs(tmp_path: Path) -> None:

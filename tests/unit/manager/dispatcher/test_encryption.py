@@ -11,7 +11,7 @@ from api.types.objects import Encryption, NetworkAttachment, Node, NodeDescripti
 from api.types.swarm import Driver
 from manager.dispatcher.networks import NetworkState
 from manager.store.store import Store
-from tests.support.manager_networks import fill, network, node, task, told, wanted
+from tests.support.manager_networks import desired_networks, fill, make_network_state, network, node, task
 
 ENCRYPTED = Driver(name="overlay", options={"encrypted": ""})
 
@@ -28,11 +28,11 @@ def able(number: int, *keys: int) -> Node:
 async def swarm(*nodes: Node, driver: Driver = ENCRYPTED) -> tuple[Store, NetworkState]:
     """With a task on each of the first two nodes."""
     tasks = [task(f"t{number}", f"10.1.0.{number + 2}", f"n{number}") for number in (1, 2)]
-    return await told(*tasks, nodes=nodes, net=network(driver_configuration=driver))
+    return await make_network_state(*tasks, nodes=nodes, net=network(driver_configuration=driver))
 
 
 def seen(store: Store, truth: NetworkState, node_id: str) -> Overlay:
-    (found,) = wanted(truth, store, node_id).networks.values()
+    (found,) = desired_networks(truth, store, node_id).networks.values()
     return found
 
 
@@ -56,8 +56,8 @@ async def test_nodes_with_an_ingress_gateway_are_encryption_peers_too() -> None:
 
 async def test_a_node_of_an_older_version_is_not_informed_of_the_network() -> None:
     store, truth = await swarm(able(1, 11), node("n2", "192.168.0.2"))
-    assert not wanted(truth, store, "n2").networks
-    assert not wanted(truth, store, "n2").services
+    assert not desired_networks(truth, store, "n2").networks
+    assert not desired_networks(truth, store, "n2").services
     assert seen(store, truth, "n1").keys == []
 
 

@@ -13,7 +13,7 @@ from manager.dispatcher.assignmentset import AssignmentSet
 from manager.dispatcher.draining import Draining
 from manager.dispatcher.liveness import Liveness
 from manager.labels.validate import check_labels
-from tests.support.manager_networks import network, node, service, task, told, wanted
+from tests.support.manager_networks import desired_networks, make_network_state, network, node, service, task
 
 NODES = (node("n1", "192.168.0.1"), node("n2", "192.168.0.2", NodeState.DOWN))
 CLIENT = replace(task("client", "10.1.0.6"), slot=2)
@@ -31,8 +31,10 @@ CLIENT = replace(task("client", "10.1.0.6"), slot=2)
 )
 async def test_a_task_of_a_lost_node_is_offered_until_its_replacement_runs(desired, replacement, node_down) -> None:
     others = [task("new", "10.1.0.4", state=replacement)] if replacement else []
-    store, state = await told(task("old", "10.1.0.3", "n2", desired_state=desired), CLIENT, *others, nodes=NODES)
-    (entry,) = wanted(state, store, "n1").services.values()
+    store, state = await make_network_state(
+        task("old", "10.1.0.3", "n2", desired_state=desired), CLIENT, *others, nodes=NODES
+    )
+    (entry,) = desired_networks(state, store, "n1").services.values()
     old = entry.tasks[0]
     assert (old.node_down, old.serving, old.pending) == (node_down, False, False)
     assert [task.id for task in entry.tasks if task.pending] == ["new"] * (replacement is TaskState.STARTING)
@@ -47,8 +49,10 @@ async def test_the_mtu_follows_the_smallest_reported_path(reported, option, mtu)
         replace(node, description=NodeDescription(data_path_mtu=own)) for node, own in zip(NODES, reported, strict=True)
     )
     options = {"com.docker.network.driver.mtu": option} if option else {}
-    store, state = await told(CLIENT, nodes=nodes, net=network(driver_configuration=Driver(options=options)))
-    assert wanted(state, store, "n1").networks["net"].mtu == mtu
+    store, state = await make_network_state(
+        CLIENT, nodes=nodes, net=network(driver_configuration=Driver(options=options))
+    )
+    assert desired_networks(state, store, "n1").networks["net"].mtu == mtu
 
 
 @pytest.mark.parametrize(("changed_s_ago", "held_s"), [(0, 20), (15, 5), (-3600, 20)])
@@ -56,7 +60,7 @@ async def test_the_stop_delay_counts_from_the_order_also_under_a_new_leader(chan
     stopping = task(
         "t", "10.1.0.3", desired_state=TaskState.SHUTDOWN, meta=Meta(updated_at=(9000 - changed_s_ago) * NS)
     )
-    store, state = await told(replace(stopping, networks=[]))
+    store, state = await make_network_state(replace(stopping, networks=[]))
     store._memory.rows["services"].put(service(**{"shoal.stop-delay": "20s"}))
     orders = AssignmentSet("n1", state, Draining(0.0), lambda: 9000 * NS)
     assert orders.complete(store.view(), 100.0).update_tasks[0].desired_state is TaskState.RUNNING

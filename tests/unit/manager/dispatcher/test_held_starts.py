@@ -9,7 +9,7 @@ from api.types.objects import TaskState
 from api.types.swarm import ContainerSpec, Mount, ReplicatedService, ServiceMode, TaskSpec
 from manager.dispatcher.assignmentset import AssignmentSet
 from manager.dispatcher.draining import HOLD_S, Draining
-from tests.support.manager_networks import service, task, told
+from tests.support.manager_networks import make_network_state, service, task
 
 WITH_DATA = TaskSpec(container_spec=ContainerSpec(image="postgres", mounts=[Mount(source="data", target="/data")]))
 
@@ -20,7 +20,7 @@ def desired(message):
 
 async def assignments(old, new, *, template=WITH_DATA, replicas=1, labels=None):
     """The service of the store mounts the volume. No node acknowledges anything, so the order to stop is held."""
-    store, state = await told(replace(old, spec=template), replace(new, spec=WITH_DATA))
+    store, state = await make_network_state(replace(old, spec=template), replace(new, spec=WITH_DATA))
     stored = service()
     spec = replace(
         stored.spec, task_template=template, mode=ServiceMode(replicated=ReplicatedService(replicas=replicas))

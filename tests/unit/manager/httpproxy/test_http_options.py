@@ -173,12 +173,12 @@ async def test_nodes_get_the_hashes_once_the_secret_exists_and_do_not_store_them
     await nets.fill(store, nets.network(ingress=True), node, service)
     state = NetworkState()
     state.refresh(store.view(), None)
-    assert next(iter(nets.wanted(state, store, "n1").services.values())).http.routes[0].users is None
+    assert next(iter(nets.desired_networks(state, store, "n1").services.values())).http.routes[0].users is None
     assert "secret 'users' not found" in next(proxy_problems(store.view(), {})).why
     async with store.watch(("secrets",)) as watch:
         await nets.fill(store, Secret(id="s1", spec=DependencySpec(name="users", data=BCRYPT.encode())))
         state.refresh(store.view(), (await watch.next()).changes)
-    (entry,) = nets.wanted(state, store, "n1").services.values()
+    (entry,) = nets.desired_networks(state, store, "n1").services.values()
     assert entry.http.routes[0].users.lines == BCRYPT
     assert BCRYPT not in repr(entry) + msgspec.json.encode(entry.without_keys).decode()
     assert "there is no service auth with a route" in next(proxy_problems(store.view(), {})).why

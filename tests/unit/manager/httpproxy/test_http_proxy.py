@@ -254,11 +254,11 @@ async def test_only_nodes_with_a_proxy_get_routes_and_keys() -> None:
     store._memory.rows["tasks"].put(nets.task("t1", "10.1.0.3", "inner", labels=routed(port="8000").labels))
     state = NetworkState()
     state.refresh(store.view(), None)
-    (service,) = nets.wanted(state, store, "edge").services.values()
+    (service,) = nets.desired_networks(state, store, "edge").services.values()
     assert [certificate.pem for certificate in service.http.certificates] == [b"KEY"]
     assert service.http.outdated_backends == {"t1": HttpBackend(port=8000)}
     assert "KEY" not in repr(service)
-    (service,) = nets.wanted(state, store, "inner").services.values()
+    (service,) = nets.desired_networks(state, store, "inner").services.values()
     assert (service.http, service.isolated) == (None, True)
 
 

@@ -17,7 +17,7 @@ from api.types.swarm import EndpointSpec, GlobalService, PortConfig, ServiceMode
 from manager.orchestrator import loop
 from manager.orchestrator.plan import ServicePlan, plan_service
 from manager.orchestrator.slots import Context, is_dirty
-from tests.support.convergence import labelled, service
+from tests.support.convergence import rebalanced_service, service
 from tests.unit.manager import make
 from tests.unit.manager.model import Model
 
@@ -124,7 +124,9 @@ async def test_the_swarm_converges_with_random_users_faults_and_leaders(seed: in
                 name, replicas, image = f"s{rng.randrange(4)}", rng.randrange(7), f"busybox:{rng.randrange(3)}"
                 expected[name] = (replicas, image)
                 order = rng.choice(["stop-first", "start-first"])
-                await model.put_service(labelled(service(name, replicas, image, order), rng.choice(["0", "60"])))
+                await model.put_service(
+                    rebalanced_service(service(name, replicas, image, order), rng.choice(["0", "60"]))
+                )
             case 3 if expected:
                 name = rng.choice(sorted(expected))
                 del expected[name]

@@ -14,7 +14,7 @@ from base.clock import NS
 from manager.dispatcher.statuses import merged
 from manager.orchestrator.plan import plan_removal
 from manager.orchestrator.reaper import reap
-from tests.support.orchestrator import S, plan, replaced, summary
+from tests.support.orchestrator import S, plan, replaced_slots, summary
 from tests.unit.manager import make
 
 # --- replicas ----------------------------------------------------------------------------------------------------
@@ -88,7 +88,7 @@ def test_a_task_that_fails_while_it_waits_is_followed_after_the_delay() -> None:
     assert (early.groups, early.wake_at) == ([], 105 * NS)
     assert len(plan(service, [ended, rejected], now=105).groups[0]) == 2
     mended = make.service(task=make.template("busybox:2"), version=2)
-    assert replaced(plan(mended, [ended, rejected], now=101)) == [1], "a new spec need not wait"
+    assert replaced_slots(plan(mended, [ended, rejected], now=101)) == [1], "a new spec need not wait"
 
 
 def test_the_default_delay_is_five_seconds() -> None:
@@ -292,7 +292,7 @@ def test_two_wanted_tasks_in_a_slot_become_one() -> None:
 def test_a_new_constraint_moves_a_task_from_a_paused_node() -> None:
     service = make.service(task=make.template(constraints=["node.id != n1"]), version=2)
     task = make.task(make.service(), 1, on="n1")
-    assert replaced(plan(service, [task], make.node("n1", availability="pause"), make.node("n2"))) == [1]
+    assert replaced_slots(plan(service, [task], make.node("n1", availability="pause"), make.node("n2"))) == [1]
 
 
 # --- global services ---------------------------------------------------------------------------------------------

@@ -15,7 +15,7 @@ from manager.controlapi.validate import service_spec, swarm_spec
 from manager.labels.definitions import REBALANCE
 from manager.orchestrator import balance
 from manager.orchestrator.rebalancer import preview
-from tests.support.convergence import labelled, service
+from tests.support.convergence import rebalanced_service, service
 from tests.unit.manager import make
 from tests.unit.manager.model import Model
 
@@ -34,7 +34,7 @@ async def uneven(model: Model, moves: str = "60", replicas: int = 6) -> None:
     """Six tasks on two of three nodes; the third has just come back."""
     await model.begin(3)
     await model.set_node("n2", state=NodeState.DOWN)
-    await model.put_service(labelled(service("web", replicas), moves) if moves else service("web", replicas))
+    await model.put_service(rebalanced_service(service("web", replicas), moves) if moves else service("web", replicas))
     await model.settle(12)
     await model.set_node("n2", state=NodeState.READY)
 
@@ -91,15 +91,15 @@ async def test_the_budget_is_kept_by_every_leader() -> None:
 async def test_the_swarms_label_counts_for_all_services_and_a_services_own_goes_before_it() -> None:
     cluster = Cluster(id="c", spec=SwarmSpec(name="default", labels={REBALANCE: "3"}))
     assert balance.budget(service("web", 1), cluster) == 3
-    assert balance.budget(labelled(service("web", 1), "0"), cluster) == 0
-    assert balance.budget(labelled(service("web", 1), "7"), None) == 7
+    assert balance.budget(rebalanced_service(service("web", 1), "0"), cluster) == 0
+    assert balance.budget(rebalanced_service(service("web", 1), "7"), None) == 7
     assert balance.budget(service("web", 1), None) == 0
 
 
 @pytest.mark.parametrize("text", ["", "often", "-1", "1.5", "²", "9999999"])
 def test_a_label_that_is_no_number_is_refused(text: str) -> None:
     with pytest.raises(InvalidArgument, match=REBALANCE):
-        service_spec(labelled(service("web", 1), text).spec)
+        service_spec(rebalanced_service(service("web", 1), text).spec)
     with pytest.raises(InvalidArgument, match=REBALANCE):
         swarm_spec(SwarmSpec(name="default", labels={REBALANCE: text}))
 
@@ -109,7 +109,7 @@ async def test_services_of_one_task_are_spread_by_all_tasks_and_come_to_rest() -
     await model.begin(2)
     await model.set_node("n1", state=NodeState.DOWN)
     for number in range(6):
-        await model.put_service(labelled(service(f"s{number}", 1), "60"))
+        await model.put_service(rebalanced_service(service(f"s{number}", 1), "60"))
     await model.settle(12)
     await model.set_node("n1", state=NodeState.READY)
     await model.settle(60)

@@ -10,7 +10,7 @@ from api.types.swarm import EndpointSpec, PortConfig, RestartPolicy, UpdateConfi
 from base.clock import NS
 from manager.orchestrator.slots import end
 from manager.spec import updatestatus
-from tests.support.orchestrator import S, plan, replaced, summary
+from tests.support.orchestrator import S, plan, replaced_slots, summary
 from tests.unit.manager import make
 
 
@@ -26,7 +26,7 @@ def updated(replicas: int, config: UpdateConfig | None, **more: object) -> tuple
 def test_parallelism_limits_concurrent_replacements(parallelism: int, slots: list[int]) -> None:
     service, tasks = updated(4, UpdateConfig(parallelism=parallelism))
     found = plan(service, tasks)
-    assert replaced(found) == slots
+    assert replaced_slots(found) == slots
     assert found.service is not None
     assert found.service.update_status == UpdateStatus(
         state="updating", started_at=10_000 * NS, message="update in progress"
@@ -49,14 +49,14 @@ def test_the_next_slot_waits_for_the_last_one_and_the_delay() -> None:
     )  # fmt: skip
     early = plan(service, [ended, running, second], now=209)
     assert (early.groups, early.wake_at) == ([], 210 * NS)
-    assert replaced(plan(service, [ended, running, second], now=210)) == [2]
+    assert replaced_slots(plan(service, [ended, running, second], now=210)) == [2]
 
 
 def test_a_slot_that_is_starting_is_updated_first() -> None:
     """A second update comes during the first: no more slots than before may be empty."""
     service, (first, second) = updated(2, UpdateConfig(parallelism=1))
     starting = msgspec.structs.replace(second, status=msgspec.structs.replace(second.status, state=S.STARTING))
-    assert replaced(plan(service, [first, starting])) == [2]
+    assert replaced_slots(plan(service, [first, starting])) == [2]
 
 
 def test_an_update_completes_when_all_run() -> None:
@@ -86,7 +86,7 @@ def test_the_failure_action_decides_whether_an_update_pauses(action: str, state:
     assert status.state == state
     if state == "paused":
         assert failed.id in status.message
-    assert replaced(found) == ([] if state == "paused" else [2])
+    assert replaced_slots(found) == ([] if state == "paused" else [2])
 
 
 def test_an_update_that_goes_on_does_not_wait_for_a_slot_that_keeps_failing() -> None:
@@ -98,8 +98,8 @@ def test_an_update_that_goes_on_does_not_wait_for_a_slot_that_keeps_failing() ->
     )
     failed = make.task(service, 1, state=S.FAILED, desired=S.SHUTDOWN, created=50, at=60)
     held = make.task(service, 1, state=S.READY, desired=S.READY, created=61)
-    assert replaced(plan(service, [ended, failed, held, tasks[1]], now=69)) == []
-    assert replaced(plan(service, [ended, failed, held, tasks[1]], now=70)) == [2]
+    assert replaced_slots(plan(service, [ended, failed, held, tasks[1]], now=69)) == []
+    assert replaced_slots(plan(service, [ended, failed, held, tasks[1]], now=70)) == [2]
 
 
 def test_a_paused_update_stays_so_until_the_spec_changes() -> None:
@@ -115,7 +115,7 @@ def test_a_new_placement_replaces_no_task_that_meets_it() -> None:
     assert summary(found) == [[(tasks[0].id, 1, "running")], [(tasks[1].id, 2, "shutdown"), ("new", 2, "ready")]]
     assert found.groups[0][0].spec == service.spec.task_template, "the new constraints count when the node changes"
     other = make.service(3, task=make.template("busybox:2", constraints=["node.id == n1"]), version=2)
-    assert replaced(plan(other, tasks)) == [1], "another image needs a new task"
+    assert replaced_slots(plan(other, tasks)) == [1], "another image needs a new task"
 
 
 def test_going_back_to_the_old_spec_replaces_nothing() -> None:

@@ -51,7 +51,7 @@ def again(of: Service, failures: int, *, since_s: float, state: TaskState = Task
     )
 
 
-def said(*items: Task, service: Service | None = None) -> list[str]:
+def problem_texts(*items: Task, service: Service | None = None) -> list[str]:
     of = service or make.service()
     return [problem.what.removesuffix(", and is down") for problem in of_service(view(of, *items), of, NOW)]
 
@@ -71,22 +71,22 @@ def said(*items: Task, service: Service | None = None) -> list[str]:
 )
 def test_a_service_that_fails_repeatedly_says_how(err: str, ran_s: float | None, told: str) -> None:
     web = make.service()
-    assert said(ended(web, err, at=NOW_S - 3, ran_s=ran_s), again(web, 14, since_s=1205)) == [told]
+    assert problem_texts(ended(web, err, at=NOW_S - 3, ran_s=ran_s), again(web, 14, since_s=1205)) == [told]
 
 
 def test_a_service_is_reported_as_failing_while_its_next_task_runs_no_longer_than_the_last() -> None:
     web = make.service()
     last = ended(web, "task: non-zero exit (3)", at=NOW_S - 30, ran_s=10)
     young, old = (again(web, 5, since_s=100, state=TaskState.RUNNING, at=NOW_S - age) for age in (8, 29))
-    assert said(last, young) == ["web exits with code 3 after 10 s, 5 times in 100 s"]
-    assert said(last, old) == []
+    assert problem_texts(last, young) == ["web exits with code 3 after 10 s, 5 times in 100 s"]
+    assert problem_texts(last, old) == []
     assert not is_sound(view(web, last, young), web)
 
 
 def test_a_service_is_reported_as_failing_between_two_of_its_tasks() -> None:
     web = make.service()
     ends = changed(again(web, 5, since_s=100, state=TaskState.FAILED, at=NOW_S - 1), exit_code=3, timestamp=NOW)
-    assert said(ends) == ["web exits with code 3 after 1 s, 5 times in 100 s"]
+    assert problem_texts(ends) == ["web exits with code 3 after 1 s, 5 times in 100 s"]
 
 
 def test_a_task_says_how_its_predecessors_ended_where_it_has_no_error_of_its_own() -> None:
@@ -119,7 +119,7 @@ def test_a_task_says_how_its_predecessors_ended_where_it_has_no_error_of_its_own
 def test_a_starting_task_is_a_problem_only_after_its_time_limit(state: TaskState, waited_s: int, bad: bool) -> None:
     web = make.service()
     begun = make.task(web, state=state, created=NOW_S - waited_s, at=NOW_S - waited_s)
-    assert said(begun) == (["web is missing 1 task"] if bad else [])
+    assert problem_texts(begun) == (["web is missing 1 task"] if bad else [])
     assert is_sound(view(web, begun), web) == (state is TaskState.RUNNING)
 
 
@@ -140,7 +140,9 @@ def test_a_paused_update_says_how_far_it_came() -> None:
     assert (found.about, found.what, found.why) == ("updates", "web: update paused at 2 of 2 tasks", status.message)
     assert not is_sound(view(web, *tasks), web)
     assert (
-        said(*tasks, service=msgspec.structs.replace(web, update_status=UpdateStatus(state="updating", started_at=NOW)))
+        problem_texts(
+            *tasks, service=msgspec.structs.replace(web, update_status=UpdateStatus(state="updating", started_at=NOW))
+        )
         == []
     )
 
@@ -180,11 +182,11 @@ def test_a_certificate_that_nobody_renews_is_reported_before_its_end() -> None:
     life_ns = int(x509.load_pem_x509_certificate(pem).not_valid_after_utc.timestamp()) * NS - NOW
     node = make.node("n1", certificate=Certificate(certificate_pem=pem, state="issued"))
 
-    def told(now: int) -> list[str]:
+    def problem_areas(now: int) -> list[str]:
         return [problem.about for problem in judge(view(node), [], Observations("n1"), now)]
 
-    assert told(NOW + life_ns // 2) == []
-    assert told(NOW + life_ns - life_ns // 100) == told(NOW + 2 * life_ns) == ["certificates"]
+    assert problem_areas(NOW + life_ns // 2) == []
+    assert problem_areas(NOW + life_ns - life_ns // 100) == problem_areas(NOW + 2 * life_ns) == ["certificates"]
 
 
 # --- local volumes ---------------------------------------------------------------------------------------------------
@@ -226,14 +228,14 @@ def test_a_task_that_has_moved_twice_names_both_nodes_with_its_data() -> None:
 @pytest.mark.parametrize(("driver", "nodes"), [("local", ("n1", "n1")), ("", ("n1", "n2")), ("ceph", ("n1", "n2"))])
 def test_a_task_that_has_its_data_is_no_problem(driver: str, nodes: tuple[str, ...]) -> None:
     service = make.service(task=make.template(driver=driver))
-    assert said(*slot_history(service, *nodes), service=service) == []
+    assert problem_texts(*slot_history(service, *nodes), service=service) == []
 
 
 def test_the_label_ends_the_report_and_a_move_in_spite_of_it_is_reported_for_an_hour() -> None:
-    assert said(*slot_history(DATABASE, "n1", "n2"), service=labelled(DATABASE, "stay")) == []
+    assert problem_texts(*slot_history(DATABASE, "n1", "n2"), service=labelled(DATABASE, "stay")) == []
     prefer = labelled(DATABASE, "prefer")
-    assert len(said(*slot_history(prefer, "n1", "n2"), service=prefer)) == 1
-    assert said(*slot_history(prefer, "n1", "n2", created_s=NOW_S - 4000), service=prefer) == []
+    assert len(problem_texts(*slot_history(prefer, "n1", "n2"), service=prefer)) == 1
+    assert problem_texts(*slot_history(prefer, "n1", "n2", created_s=NOW_S - 4000), service=prefer) == []
 
 
 def test_start_first_with_a_writable_local_volume_is_a_problem() -> None:

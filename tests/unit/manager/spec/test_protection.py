@@ -155,7 +155,7 @@ def test_a_private_port_stays_private_under_another_number() -> None:
 
 @pytest.mark.parametrize(("address", "isolated"), [("127.0.0.1,::1", True), ("10.0.0.5", False), ("", False)])
 async def test_other_stacks_cannot_reach_a_service_on_loopback(address: str, isolated: bool) -> None:
-    store, _ = await nets.told(net=nets.network(ingress=True))
+    store, _ = await nets.make_network_state(net=nets.network(ingress=True))
     endpoint = Endpoint(
         virtual_ips=[VirtualIP(network_id="net", addr="10.1.0.2/29")],
         ports=[PortConfig(target_port=80, published_port=8080)],
@@ -311,13 +311,13 @@ async def test_a_stored_misspelling_does_not_block_updates() -> None:
 
 
 async def test_a_service_without_a_virtual_ip_keeps_its_route_without_tasks() -> None:
-    store, _ = await nets.told(net=nets.network(ingress=True))
+    store, _ = await nets.make_network_state(net=nets.network(ingress=True))
     await nets.fill(store, Service(id="site", spec=replace(routed({}), name="site"), endpoint=Endpoint()))
     assert [entry.http is not None for entry in entries_of(store.view(), "site").values()] == [True]
 
 
 async def test_routes_that_fit_into_no_message_are_not_sent(monkeypatch) -> None:
-    store, _ = await nets.told(net=nets.network(ingress=True))
+    store, _ = await nets.make_network_state(net=nets.network(ingress=True))
     await nets.fill(store, Service(id="site", spec=replace(routed({}), name="site"), endpoint=Endpoint()))
     monkeypatch.setattr("manager.dispatcher.networks.ROUTES_BYTES_MAX", 10)
     with pytest.raises(InvalidArgument, match="too large"):

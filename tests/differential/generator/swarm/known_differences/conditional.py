@@ -144,10 +144,12 @@ AFTER_COMMANDS: tuple[KnownDifference, ...] = (
     KnownDifference(
         r"end\.json/services/.*/Networks/\d/Aliases/\d",
         _BY_ID,
-        when=of_service(r"--network-add") & conditions.reordered("Networks"),
+        when=of_service(r"--network-add") & conditions.is_reordered("Networks"),
     ),
     KnownDifference(
-        r"end\.json/tasks/.*/networks/\d", _BY_ID, when=of_service(r"--network-add") & conditions.reordered("networks")
+        r"end\.json/tasks/.*/networks/\d",
+        _BY_ID,
+        when=of_service(r"--network-add") & conditions.is_reordered("networks"),
     ),
     KnownDifference(
         r"end\.json/services/.*/update/(State|Message)",

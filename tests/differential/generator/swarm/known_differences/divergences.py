@@ -15,7 +15,7 @@ from typing import Any
 
 from tests.differential import normalize
 from tests.differential.compare import Difference
-from tests.differential.generator.swarm.known_differences.values import unlisted
+from tests.differential.generator.swarm.known_differences.values import is_unlisted
 from tests.differential.generator.swarm.settling import BUSY, Rows
 
 Snapshot = tuple[Rows, Rows]
@@ -140,7 +140,7 @@ def _replaced_by_dockerd_alone(ours: Change, theirs: Change) -> bool:
 
 def _waits_for_nobody(ours: Change, theirs: Change) -> bool:
     def held(tasks: Rows) -> set[int]:
-        return _slots(_wanted(tasks, "ready")) & _slots(filter(unlisted, tasks))
+        return _slots(_wanted(tasks, "ready")) & _slots(filter(is_unlisted, tasks))
 
     return bool(held(theirs.old + theirs.new)) and not held(ours.old + ours.new)
 
@@ -173,7 +173,7 @@ def _bare(value: Any) -> Any:
 
 _STANDING = re.compile(r"end\.json/(tasks/[^/]*(/\d+/(State|wanted))?|services/[^/]*/update/State)")
 GOES_ON = Consequences("a command goes on from tasks that differ on purpose")
-"""For a service that was `apart` before a command `moved` it."""
+"""For a service that was `apart` before a command changed it."""
 DIVERGENCES = (
     Divergence(
         _same_spec_again,
@@ -208,7 +208,9 @@ DIVERGENCES = (
 )
 
 
-def parted(ours: tuple[Snapshot, Snapshot], theirs: tuple[Snapshot, Snapshot]) -> Iterator[tuple[str, Consequences]]:
+def diverged_services(
+    ours: tuple[Snapshot, Snapshot], theirs: tuple[Snapshot, Snapshot]
+) -> Iterator[tuple[str, Consequences]]:
     """The names of services that a command has parted, with the entries. Of each swarm: before and after."""
     others = _changes(*theirs)
     for name, change in _changes(*ours).items():
@@ -219,7 +221,7 @@ def parted(ours: tuple[Snapshot, Snapshot], theirs: tuple[Snapshot, Snapshot]) -
         )
 
 
-def moved(ours: tuple[Snapshot, Snapshot], theirs: tuple[Snapshot, Snapshot]) -> set[str]:
+def changed_services(ours: tuple[Snapshot, Snapshot], theirs: tuple[Snapshot, Snapshot]) -> set[str]:
     """The names of services that a command has given new tasks or another spec, in either swarm."""
     return {
         name for side in (ours, theirs) for name, change in _changes(*side).items() if change.new or change.changed()

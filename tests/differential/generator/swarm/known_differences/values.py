@@ -12,7 +12,13 @@ from typing import Any
 from tests.differential.compare import Difference
 from tests.differential.generator.known_differences import commands as single
 from tests.differential.generator.known_differences import conditions
-from tests.differential.generator.known_differences.conditions import asked, enclosing, on_values, same_without, values
+from tests.differential.generator.known_differences.conditions import (
+    command_has,
+    enclosing,
+    on_values,
+    same_without,
+    values,
+)
 from tests.differential.generator.known_differences.entry import EXACT, Condition, KnownDifference
 from tests.differential.generator.known_differences.refusals import TAKEN
 from tests.differential.generator.swarm.known_differences import conditions as swarm
@@ -33,21 +39,21 @@ KNOWN_DIFFERENCES: tuple[KnownDifference, ...] = (
         "who mistypes a placeholder hears what is wrong with it",
         r".*cannot be expanded: .*",
         r".*expanding \w+ failed: .*",
-        when=asked("{{"),
+        when=command_has("{{"),
     ),
     KnownDifference(
         r"service (create|update)\.err",
         "who mistypes the order of rollbacks hears of rollbacks",
         r".*unrecognized rollback order .*",
         r".*unrecognized update order .*",
-        when=asked("--rollback-order (?!st(op|art)-first)"),
+        when=command_has("--rollback-order (?!st(op|art)-first)"),
     ),
     KnownDifference(
         r"service (create|update)\.err",
         "a place that can't be is refused at once; dockerd's nodes reject each task",
         r".*invalid mount target, must be an absolute path: .*",
         TAKEN,
-        when=asked(r"--mount\S* \S*target=[^/]"),
+        when=command_has(r"--mount\S* \S*target=[^/]"),
         ends=True,
     ),
     KnownDifference(
@@ -55,7 +61,7 @@ KNOWN_DIFFERENCES: tuple[KnownDifference, ...] = (
         "port 0 is refused at once; dockerd's swarm takes it",
         r".*EndpointSpec: TargetPort 0 is not a port number\s*",
         TAKEN,
-        when=asked(r"--publish\S* \S*(:|target=)0\b"),
+        when=command_has(r"--publish\S* \S*(:|target=)0\b"),
         ends=True,
     ),
     KnownDifference(
@@ -164,7 +170,7 @@ KNOWN_DIFFERENCES: tuple[KnownDifference, ...] = (
         "a node stays accepted when its labels change",
         r"\s*m1\s*",
         r"\s*",
-        when=asked("membership=accepted"),
+        when=command_has("membership=accepted"),
     ),
     KnownDifference(
         r"end\.json/services/.*/update/(State|Message)",
@@ -324,7 +330,7 @@ KNOWN_DIFFERENCES: tuple[KnownDifference, ...] = (
         "a number that no kernel takes is refused at once, not task by task",
         r".*OomScoreAdj -?\d+ must be between -1000 and 1000\s*",
         r"\s*",
-        when=asked(r"--oom-score-adj -?(100[1-9]|10[1-9]\d|1[1-9]\d\d|[2-9]\d{3})"),
+        when=command_has(r"--oom-score-adj -?(100[1-9]|10[1-9]\d|1[1-9]\d\d|[2-9]\d{3})"),
         ends=True,
     ),
     KnownDifference(
@@ -339,7 +345,7 @@ KNOWN_DIFFERENCES: tuple[KnownDifference, ...] = (
         "an isolation that there is not is refused; dockerd takes the default in its place",
         r".*ContainerSpec\.Isolation is not supported by this engine\s*",
         r"\s*",
-        when=asked("--isolation (?!default)"),
+        when=command_has("--isolation (?!default)"),
         ends=True,
     ),
     KnownDifference(
@@ -396,7 +402,7 @@ def meant(found: Difference, sequence: str = "") -> KnownDifference | None:
     return next((entry for entry in entries if entry.covers(plain) or entry.covers(stored)), None) or _seen(plain)
 
 
-def unlisted(task: dict[str, Any]) -> bool:
+def is_unlisted(task: dict[str, Any]) -> bool:
     """Whether a task is in dockerd's history alone: it waited for a node, or for room on its node, and its service has
     gone on without it."""
     waited = not task.get("NodeID") or task["Status"]["State"] in ("new", "pending")
