@@ -107,4 +107,5 @@ def test_github_actions_cache_without_a_cache_service(both: dict[str, Cli], name
     nobody = cache({MAIN: READ | WRITE}, "none", port=PORT + 1)
     build(both[name], tmp_path, f"--cache-from={nobody}", f"--cache-to={nobody},ignore-error=true")
     code, said = both[name].run_with_stderr("build", f"--cache-to={nobody}", str(tmp_path))
-    assert (code, "connection refused" in said) == (1, True)
+    assert code == 1
+    assert "connection refused" in said

@@ -74,4 +74,5 @@ def test_shoal_and_buildkit_use_each_others_build_cache(
     made, once, b = again("max")
     assert BELOW[1] in made
     assert BELOW[0] not in made
-    assert (once != first[1], b) == (True, "B")
+    assert once != first[1]
+    assert b == "B"

@@ -246,7 +246,8 @@ def test_changes_of_keys_lose_no_packet(pair: Pair) -> None:
         ended.set()
         asking.join()
     assert len(used) == 5
-    assert (lost, count > 20) == ([], True)
+    assert lost == []
+    assert count > 20
 
 
 def test_without_keys_no_packet_is_sent_and_a_flush_allows_no_plaintext(pair: Pair) -> None:

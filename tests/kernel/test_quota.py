@@ -100,4 +100,5 @@ def test_invalid_sizes(api: Api) -> None:
     for size, expected in (("lots", "invalid size: 'lots'"), ("-1", "invalid size"), ("10k", "at least 1MiB")):
         body = {"Image": "busybox", "Cmd": ["true"], "HostConfig": {"StorageOpt": {"size": size}}}
         refused = api("POST", "/containers/create", body)
-        assert (refused.status, expected in refused.message) == (400, True), refused.message
+        assert refused.status == 400, refused.message
+        assert expected in refused.message, refused.message

@@ -97,10 +97,13 @@ def test_the_overlay_is_encrypted_until_a_peer_is_removed(hosts):
     one.overlay("198.18.0.2")
     two.overlay("198.18.0.1")
     arrived, packets = send(one, two, 60)
-    assert (arrived, len(packets) > len(TEXT), TEXT[:19] in packets) == (True, True, False)
+    assert arrived is True
+    assert len(packets) > len(TEXT)
+    assert TEXT[:19] not in packets
     two.apply()
     arrived, packets = send(one, two, 3)
-    assert (arrived, len(packets) > len(TEXT)) == (False, True)
+    assert arrived is False
+    assert len(packets) > len(TEXT)
     two.call(link.remove)
     assert two.call(index_of, LINK) is None
 
@@ -110,9 +113,11 @@ def test_plain_vxlan_is_neither_accepted_nor_sent(hosts):
     one.overlay("10.0.0.2")
     two.overlay("10.0.0.1")
     arrived, packets = send(one, two, 60)
-    assert (arrived, TEXT in packets) == (True, True)
+    assert arrived is True
+    assert TEXT in packets
     two.apply(one)
     arrived, packets = send(one, two, 3)
-    assert (arrived, TEXT in packets) == (False, True)
+    assert arrived is False
+    assert TEXT in packets
     one.apply(two)
     assert TEXT not in send(one, two, 3)[1]

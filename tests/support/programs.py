@@ -28,7 +28,8 @@ def conda(name: str) -> Path:
 def import_image(api: Api, root: Path, name: str) -> None:
     archive = subprocess.run(["tar", "-c", "--exclude=./usr/share", "-C", root, "."], check=True, capture_output=True)
     response = api("POST", "/images/create", archive.stdout, fromSrc="-", repo=name)
-    assert (response.status, b"error" in response.body) == (200, False), response.body
+    assert response.status == 200, response.body
+    assert b"error" not in response.body, response.body
 
 
 def _cached(name: str, make: Callable[[Path, Path], object]) -> Path:

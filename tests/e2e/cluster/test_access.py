@@ -107,8 +107,10 @@ def test_a_laptop_serves_the_web_ui_with_its_role(lab: Lab) -> None:
         kill $server; wait $server
     """
     done = lab.run(LAPTOP, *ENVIRONMENT, "sh", "-c", script, "-", str(VENV_BIN / "shoal"), timeout_s=DEADLINE_S)
-    assert (done.returncode, "Traceback" in done.stderr) == (0, False), done.stderr
-    assert ('"Reader":true' in done.stdout, "PASSWORD=<hidden>" in done.stdout) == (True, True), done
+    assert done.returncode == 0, done.stderr
+    assert "Traceback" not in done.stderr, done.stderr
+    assert '"Reader":true' in done.stdout, done
+    assert "PASSWORD=<hidden>" in done.stdout, done
 
 
 @pytest.mark.parametrize(
@@ -162,7 +164,8 @@ def test_a_manager_that_is_cut_off_refuses_a_revoked_client_too(lab: Lab) -> Non
         assert b"held-back" not in stream.communicate(timeout=HOLD_S + PROMISED_S)[0]
         until(lambda: access(lab, "revoke", "eve").returncode == 0, what="the revocation")
         refusal = docker(lab, "eve-m3", "ps").stderr
-        assert ("no contact with a leader" in refusal, "access denied" in refusal) == (True, False)
+        assert "no contact with a leader" in refusal
+        assert "access denied" not in refusal
     finally:
         lab.heal()
     until(lambda: docker(lab, "kept-m3", "ps").returncode == 0, what="the manager's return")

@@ -107,7 +107,8 @@ def test_the_identity_survives_forwarding_to_the_leader_and_to_another_node(lab:
 def test_a_reader_is_denied_and_sees_no_values_of_other_nodes(lab: Lab) -> None:
     container = Swarm(lab).running("shop_web")[0]["Status"]["ContainerStatus"]["ContainerID"]
     shown = docker(lab, "m2", BOB, "container", "inspect", container, socket="reader/swarm.sock").stdout
-    assert ("PASSWORD=<hidden>" in shown, PLANTED in shown) == (True, False)
+    assert "PASSWORD=<hidden>" in shown
+    assert PLANTED not in shown
     assert docker(lab, "m2", BOB, "service", "rm", "shop_web", socket="reader/shoal.sock").returncode == 1
     (denied,) = entries(lab, "m3", "--result=denied")
     assert [denied[key] for key in ("User", "Role", "Action", "Object")] == [
@@ -212,4 +213,5 @@ def test_who_scaled_the_service_to_0_is_known_after_the_leader_has_died(lab: Lab
         [str(ANN), host, "service.update", "shop_web", "ok", "Mode.Replicated.Replicas:", before, "->", after]
         for host, before, after in ((dead, "1", "0"), (other, "0", "2"))
     ], done.stdout
-    assert (done.returncode, f"node {dead} did not respond" in done.stderr) == (1, True), done.stderr
+    assert done.returncode == 1, done.stderr
+    assert f"node {dead} did not respond" in done.stderr, done.stderr

@@ -256,11 +256,13 @@ def test_a_backup_of_a_live_manager_becomes_a_swarm_elsewhere(three: Lab) -> Non
     assert label(cli(three), "saved")
     three.run("m2", "sh", "-c", "echo a long enough passphrase > /var/lib/pass")
     made = three.run("m2", str(VENV_BIN / "shoald"), "backup", "--key-file", "/var/lib/pass", "/var/lib/swarm.backup")
-    assert (made.returncode, "verified" in made.stdout) == (0, True), made.stderr
+    assert made.returncode == 0, made.stderr
+    assert "verified" in made.stdout, made.stderr
     refused = three.run(
         "m2", str(VENV_BIN / "shoald"), "restore", "--key-file", "/var/lib/pass", "/var/lib/swarm.backup"
     )
-    assert (refused.returncode, "stop it first" in refused.stderr) == (1, True)
+    assert refused.returncode == 1
+    assert "stop it first" in refused.stderr
 
 
 def test_a_new_cluster_is_forced_after_the_majority_is_lost(three: Lab) -> None:

@@ -179,7 +179,8 @@ def test_no_line_of_the_web_uis_feed_has_a_secret(drill: Drill) -> None:
             return received.decode()
 
     shown = picture(drill.lab.socket("m1").parent / "reader/shoal.sock")
-    assert (excerpts(shown), "failed to mount local volume" in shown) == ([], True)
+    assert excerpts(shown) == []
+    assert "failed to mount local volume" in shown
     assert excerpts(picture(drill.lab.socket("m1")))
 
 

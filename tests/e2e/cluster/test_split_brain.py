@@ -76,7 +76,8 @@ def test_a_backup_restored_beside_the_majority_leaves_it_alone(lab: Lab) -> None
     until(lambda: leader(lab, "m1") in ("m1", "m2"), what="a leader of the majority")
     before = run_everywhere(lab, "m1", "m2", "w1")
     refused = lab.run("m3", SHOALD, "restore", *files)
-    assert (refused.returncode, "still has a leader" in refused.stderr) == (1, True), refused.stderr
+    assert refused.returncode == 1, refused.stderr
+    assert "still has a leader" in refused.stderr, refused.stderr
     assert lab.run("m3", SHOALD, "restore", "--force", *files).returncode == 0
     lab.start("m3")
     assert_majority_survives(lab, before)

@@ -95,7 +95,8 @@ def test_an_out_of_date_version_changes_nothing(swarm_lab: Lab) -> None:
     spec = service["Spec"] | {"Labels": {"changed": "yes"}}
     index = service["Version"]["Index"]
     stale = docker.http("POST", f"/v1.24/services/{service['ID']}/update?version={index - 1}", spec)
-    assert (stale.status, "update out of sequence" in stale.message) == (500, True)
+    assert stale.status == 500
+    assert "update out of sequence" in stale.message
     # The text of a missing version is our own; that it is refused is the document's word.
     assert docker.http("POST", f"/v1.24/services/{service['ID']}/update", spec).status in (400, 500)
     now = docker.http("GET", "/v1.24/services/versioned").value

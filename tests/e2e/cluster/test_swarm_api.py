@@ -108,14 +108,17 @@ def test_swarm_init_and_leave(lab: Lab, one: Docker) -> None:
     assert (node["ID"], node["ManagerStatus"]["Addr"]) == (node_id, f"{FIRST}:2377")
     assert any(listener.endswith(":2377") for listener in listening(lab, "m1"))
     again = init(one)
-    assert (again.status, "already part of a swarm" in again.message) == (406, True)
+    assert again.status == 406
+    assert "already part of a swarm" in again.message
     refused = post(one, "/swarm/leave")
-    assert (refused.status, "last manager" in refused.message) == (500, True)
+    assert refused.status == 500
+    assert "last manager" in refused.message
     assert state(one) == "active"
     left = post(one, "/swarm/leave?force=1")
     assert (left.status, left.body, left.headers["content-length"]) == (200, b"", "0")
     outside = post(one, "/swarm/leave?force=true")
-    assert (outside.status, "not part of a swarm" in outside.message) == (406, True)
+    assert outside.status == 406
+    assert "not part of a swarm" in outside.message
 
 
 @pytest.mark.parametrize(
@@ -177,7 +180,9 @@ def test_the_spec_of_a_swarm_is_changed(one: Docker) -> None:
     version = before["Version"]["Index"]
     for bad in ("nonsense", "SWMTKN-1-" + "0" * 50 + "-" + "a" * 25):
         refused = post(one, f"/swarm/update?version={version}", SPEC | {"JoinTokens": {"Worker": bad}})
-        assert (refused.status, "JoinTokens.Worker" in refused.message, bad in refused.message) == (400, True, False)
+        assert refused.status == 400
+        assert "JoinTokens.Worker" in refused.message
+        assert bad not in refused.message
     body = SPEC | {"Name": "default", "JoinTokens": {"Worker": f"{given}{'a' * 25}", "Manager": f"{given}{'b' * 25}"}}
     stale = post(one, f"/swarm/update?version={version + 1}", body)
     assert (stale.status, stale.message) == (500, "update out of sequence")
@@ -211,7 +216,8 @@ def test_the_spec_of_a_swarm_is_changed(one: Docker) -> None:
 @pytest.mark.promise("swarm.init.b9", "swarm.init.b10", "swarm.init.status.400")
 def test_swarm_init_refuses_invalid_requests(one: Docker, body: dict[str, Any], said: str) -> None:
     answer = init(one, **body)
-    assert (answer.status, said in answer.message) == (400, True), answer.message
+    assert answer.status == 400, answer.message
+    assert said in answer.message, answer.message
     assert state(one) == "inactive"
 
 
@@ -221,7 +227,8 @@ def test_the_protocol_of_an_external_ca_is_checked(one: Docker) -> None:
     version = get(one, "/swarm")["Version"]["Index"]
     body = SPEC | {"CAConfig": {"ExternalCAs": [{"Protocol": "acme", "URL": "https://ca"}]}}
     answer = post(one, f"/swarm/update?version={version}", body)
-    assert (answer.status, "acme" in answer.message) == (400, True)
+    assert answer.status == 400
+    assert "acme" in answer.message
 
 
 @pytest.mark.promise("swarm.init.status.500")
@@ -230,7 +237,8 @@ def test_a_port_that_is_taken_leaves_no_swarm(lab: Lab, one: Docker) -> None:
     try:
         until(lambda: any(listener.endswith(":2399") for listener in listening(lab, "m1")), what="the listener")
         answer = init(one, ListenAddr="0.0.0.0:2399")
-        assert (answer.status, "2399" in answer.message) == (500, True)
+        assert answer.status == 500
+        assert "2399" in answer.message
         assert state(one) == "inactive"
     finally:
         lab.run("m1", "kill", holder)
@@ -257,7 +265,8 @@ def test_a_node_joins(one: Docker, two: Docker, role: str, listen: str, advertis
     done = join(two, tokens(one)[role], ListenAddr=listen, AdvertiseAddr=advertise, RemoteAddrs=remotes)
     assert (done.status, done.body, done.headers["content-length"]) == (200, b"", "0")
     again = join(two, tokens(one)[role])
-    assert (again.status, "already part of a swarm" in again.message) == (406, True)
+    assert again.status == 406
+    assert "already part of a swarm" in again.message
     node = next(node for node in get(one, "/nodes") if "Leader" not in node.get("ManagerStatus", {}))
     assert node["Spec"]["Role"] == role.lower()
     if role == "Manager":
@@ -274,7 +283,9 @@ def test_a_join_that_fails_half_way_leaves_a_record_that_can_be_removed(lab: Lab
     try:
         until(lambda: any(listener.endswith(":2399") for listener in listening(lab, "m2")), what="the listener")
         failed = join(two, tokens(one)["Manager"], ListenAddr="0.0.0.0:2399")
-        assert (failed.status, "2399" in failed.message, state(two)) == (500, True, "inactive")
+        assert failed.status == 500
+        assert "2399" in failed.message
+        assert state(two) == "inactive"
     finally:
         lab.run("m2", "kill", holder)
     for node in get(one, "/nodes"):  # the certificate was issued; the node never came
@@ -316,7 +327,8 @@ def test_a_node_is_changed(one: Docker, two: Docker) -> None:
     assert shown["Spec"] == {key: value for key, value in body.items() if key != "Annotations"}
     for field, value in (("Role", "king"), ("Availability", "asleep"), ("Labels", [])):
         bad = post(one, path + str(shown["Version"]["Index"]), body | {field: value})
-        assert (bad.status, field in bad.message) == (400, True), bad.message
+        assert bad.status == 400, bad.message
+        assert field in bad.message, bad.message
 
 
 def test_nodes_notice_their_own_demotion_and_removal(one: Docker, two: Docker) -> None:
@@ -371,7 +383,8 @@ def test_without_a_majority_requests_fail_until_a_new_cluster_is_forced(lab: Lab
         with ThreadPoolExecutor(len(reads)) as pool:  # each waits for a leader as long as an election may take
             for asked in (reads, writes):  # the leader has stepped down before the writes
                 for lost in pool.map(ask, asked):
-                    assert (lost.status, "does not have a leader" in lost.message) == (500, True), lost.message
+                    assert lost.status == 500, lost.message
+                    assert "does not have a leader" in lost.message, lost.message
         answer = init(one, ForceNewCluster=True)
         assert (answer.status, answer.value) == (200, first["ID"])
         after = get(one, "/swarm")

@@ -91,7 +91,8 @@ def _found(manager: sdk.DockerClient, address: str) -> None:
     before = manager.api.inspect_swarm()["JoinTokens"]
     manager.swarm.update(rotate_worker_token=True)
     after = manager.api.inspect_swarm()["JoinTokens"]
-    assert (before["Worker"] != after["Worker"], before["Manager"]) == (True, after["Manager"])
+    assert before["Worker"] != after["Worker"]
+    assert before["Manager"] == after["Manager"]
 
 
 def _joined(manager: sdk.DockerClient, worker: sdk.DockerClient, addresses: dict[str, str]) -> None:

@@ -112,9 +112,11 @@ def test_error_for_join_with_a_malformed_token(docker: Docker, token: str) -> No
 @pytest.mark.promise("general.unsupported-version.b1")
 def test_error_for_versions_out_of_range(docker: Docker) -> None:
     new = docker.http("GET", "/v1.99/version")
-    assert (new.status, "client version 1.99 is too new" in new.message) == (400, True)
+    assert new.status == 400
+    assert "client version 1.99 is too new" in new.message
     old = docker.http("GET", "/v1.2/version")
-    assert (old.status, "client version 1.2 is too old" in old.message) == (400, True)
+    assert old.status == 400
+    assert "client version 1.2 is too old" in old.message
 
 
 def test_error_for_port_in_use(single: Lab, docker: Docker) -> None:

@@ -134,7 +134,8 @@ def test_the_fluentd_log_driver_delivers_lines(single: Lab, docker: Docker, tmp_
         counted(receiver, "log", 150)
         first = next(found for found in receiver.received() if found["log"] == "begin")
         assert (first["tag"], first["container_name"], first["source"]) == ("flow", "/flow", "stdout")
-        assert (first["COLOR"], abs(first["time"] - time.time()) < 60) == ("red", True)
+        assert first["COLOR"] == "red"
+        assert abs(first["time"] - time.time()) < 60
 
 
 def test_a_receiver_that_is_not_there_keeps_a_container_from_starting(docker: Docker) -> None:

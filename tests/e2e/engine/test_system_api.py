@@ -140,7 +140,8 @@ def test_request_bodies_with_content_length_and_chunked_encoding(single: Lab) ->
 def test_the_steps_of_docker_run_as_api_requests(docker: Docker) -> None:
     """The steps that the document gives for `docker run`, as a client makes them."""
     missing = docker.http("POST", "/v1.24/containers/create", {"Image": "nosuch:1", "Cmd": ["true"]})
-    assert (missing.status, "No such image: nosuch:1" in missing.message) == (404, True)
+    assert missing.status == 404
+    assert "No such image: nosuch:1" in missing.message
     command = ["sh", "-c", "echo from-the-start; echo err >&2; sleep 1; echo later"]
     made = docker.http("POST", "/v1.24/containers/create", {"Image": "busybox", "Cmd": command})
     assert made.status == 201

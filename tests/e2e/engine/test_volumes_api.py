@@ -179,7 +179,8 @@ def test_a_local_volume(docker: Docker) -> None:
         answer = docker.http(method, f"/v1.24/volumes/{made['Name']}")
         assert (answer.status, answer.message) == (404, f"get {made['Name']}: no such volume")
     wrong = docker.http("POST", "/v1.24/volumes/create", {"Name": "data", "Labels": ["a"]})
-    assert (wrong.status, "Labels" in wrong.message) == (400, True)
+    assert wrong.status == 400
+    assert "Labels" in wrong.message
 
 
 @pytest.mark.promise(

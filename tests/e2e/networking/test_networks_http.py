@@ -185,7 +185,8 @@ def test_defaults_and_refusals_of_create(docker: Docker) -> None:
     assert second.value["Id"] != first
     assert create(docker, Name="plain", CheckDuplicate=True).status == 409
     ambiguous = docker.http("GET", "/v1.24/networks/plain")
-    assert (ambiguous.status, "ambiguous" in ambiguous.message) == (400, True)
+    assert ambiguous.status == 400
+    assert "ambiguous" in ambiguous.message
     for body in ({}, {"Name": ""}, {"Name": " "}, {"Name": 5}, {"Name": "x", "IPAM": "y"}):
         assert create(docker, **body).status == 400, body
     for name in ("bridge", "host", "none"):

@@ -178,7 +178,8 @@ def test_wireguard_is_enabled_again_if_a_firewall_drops_plain_vxlan(lab):
     nft(lab, "w1", f"table inet provider {{ chain input {{ {rule} }}; }}")
     try:
         refusal = wireguard(lab, "off", status=1)
-        assert ("WireGuard is on again" in refusal, "UDP port 4789" in refusal) == (True, True)
+        assert "WireGuard is on again" in refusal
+        assert "UDP port 4789" in refusal
         wait_served(lab, "m1")
     finally:
         nft(lab, "w1", "delete table inet provider")

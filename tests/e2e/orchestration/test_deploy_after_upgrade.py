@@ -113,7 +113,8 @@ def check_a_changed_service_keeps_data_and_failover(api: Api, project: Project) 
     assert [mount["Source"] for mount in spec["TaskTemplate"]["ContainerSpec"]["Mounts"]] == [volume]
     assert spec["Labels"]["shoal.volumes"] == "prefer"
     (new,) = api.ok("GET", "/tasks", filters='{"service": ["s_worker"], "desired-state": ["running"]}')
-    assert (new["ID"] != task["ID"], new["NodeID"]) == (True, task["NodeID"])
+    assert new["ID"] != task["ID"]
+    assert new["NodeID"] == task["NodeID"]
     before = state(api)
     project.deploy("s")
     assert state(api) == before

@@ -487,7 +487,9 @@ def test_endpoints_and_networks(one: Swarm, by: str) -> None:
     assert endpoint["Spec"] == {"Mode": "vip", "Ports": shown}
     tcp, udp = endpoint["Ports"]
     assert (tcp["Protocol"], tcp["TargetPort"], tcp["PublishedPort"]) == ("tcp", 80, 8088)
-    assert (udp["Protocol"], udp["TargetPort"], 30_000 <= udp["PublishedPort"] <= 32_767) == ("udp", 53, True)
+    assert udp["Protocol"] == "udp"
+    assert udp["TargetPort"] == 53
+    assert 30_000 <= udp["PublishedPort"] <= 32_767
     virtual = {vip["NetworkID"]: vip["Addr"] for vip in endpoint["VirtualIPs"]}
     assert network in virtual
     address, _, prefix = virtual[network].partition("/")

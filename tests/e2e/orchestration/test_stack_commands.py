@@ -82,7 +82,8 @@ def shop(tmp_path_factory):
 def test_commands_default_to_the_stack_of_the_current_directory(shop):
     assert shop.shoal("ls").splitlines()[1].split()[:3] == ["shop", "3", "2/2"]
     assert [line.split()[:3] for line in shop.shoal("ps", "db").splitlines()[1:]] == [["shop_db.1", "w1", "running"]]
-    assert ("shop_web" in shop.shoal("ps"), "other" in shop.shoal("ps")) == (True, False)
+    assert "shop_web" in shop.shoal("ps")
+    assert "other" not in shop.shoal("ps")
     assert "other" in shop.shoal("ps", directory="/")
     assert "other" in shop.shoal("status"), "a program gets all services, in every directory"
     assert "other" in shop.shoal("status", "--all")
@@ -104,7 +105,8 @@ def test_scale_and_restart_keep_the_build_of_a_rollback_and_run_no_job(shop):
     (first,) = shop.containers("shop_web")
     shop.shoal("scale", "web=3")
     scaled = shop.containers("shop_web")
-    assert (len(scaled), first in scaled) == (3, True)
+    assert len(scaled) == 3
+    assert first in scaled
     shop.shoal("scale", "web=2")
     assert len(shop.containers("shop_web")) == 2
     jobs = shop.shoal("ps", "migrate", "--all", "--json")

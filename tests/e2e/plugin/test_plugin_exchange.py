@@ -44,7 +44,8 @@ def shoald(dockerd: Lab) -> Iterator[Docker]:
 def make(docker: Docker, name: str) -> None:
     assert docker.http("POST", f"/v1.24/plugins/create?name={name}", archive(Mounts=BINDS), **TAR).status == 204
     pushed = docker.http("POST", f"/v1.24/plugins/{name}/push")
-    assert (pushed.status, b"errorDetail" in pushed.body) == (200, False), pushed.body
+    assert pushed.status == 200, pushed.body
+    assert b"errorDetail" not in pushed.body, pushed.body
 
 
 def use(docker: Docker, name: str) -> None:
@@ -65,7 +66,8 @@ def test_plugins_are_exchanged_with_dockerd_in_both_directions(dockerd: Lab, sho
     granted = theirs.http("GET", f"/v1.40/plugins/privileges?remote={name}")
     kind = {"Content_Type": "application/json"}
     pulled = theirs.http("POST", f"/v1.40/plugins/pull?remote={name}&name={name}", granted.body, **kind)
-    assert (pulled.status, b"errorDetail" in pulled.body) == (200, False), pulled.body
+    assert pulled.status == 200, pulled.body
+    assert b"errorDetail" not in pulled.body, pulled.body
     theirs.ok("pull", "-q", "busybox")
     use(theirs, name)
     use(shoald, name)

@@ -263,7 +263,8 @@ def test_plugins_that_cannot_be_enabled(
 ) -> None:
     create(docker, NAME, **config)
     answer = docker.http("POST", f"/v1.24/plugins/{NAME}/enable")
-    assert (answer.status, text in answer.message) == (status, True), answer.body
+    assert answer.status == status, answer.body
+    assert text in answer.message, answer.body
     assert inspect(docker)["Active"] is False
     plugins.check(single, docker)
 

@@ -111,7 +111,8 @@ def test_disk_usage_at_api_1_55(api: Api) -> None:
     assert usage["ContainerUsage"] == {"TotalCount": 1, "TotalSize": 1000, "Reclaimable": 1000}
     assert (usage["ImageUsage"]["ActiveCount"], usage["ImageUsage"]["TotalSize"]) == (1, usage["LayersSize"])
     verbose = api.ok("GET", "/system/df", verbose=1, type="container")
-    assert (verbose["ContainerUsage"]["Items"], "ImageUsage" in verbose) == (verbose["Containers"], False)
+    assert verbose["ContainerUsage"]["Items"] == verbose["Containers"]
+    assert "ImageUsage" not in verbose
 
 
 @pytest.mark.promise("1.52/networks.inspect.response.Status")

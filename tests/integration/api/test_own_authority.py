@@ -114,7 +114,8 @@ def test_a_subject_that_nearly_names_the_role_gets_a_warning(site: Site) -> None
     assert b"shoal.client.role=reader" in site.docker("eve", "info").stdout
     assert "administrator's" not in site.warnings()
     info = site.docker("slip", "info")
-    assert (b"shoal.client.role=admin" in info.stdout, b"needs OU=shoal:reader" in info.stderr) == (True, True)
+    assert b"shoal.client.role=admin" in info.stdout
+    assert b"needs OU=shoal:reader" in info.stderr
     assert any("shoal-reader" in text for text in site.api.ok("GET", "/debug/pending-settings"))
 
 

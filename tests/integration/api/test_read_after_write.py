@@ -98,7 +98,8 @@ def test_what_the_engine_mounts_is_not_replaced(api: Api) -> None:
     container = api.run()
     before = api.exec(container, "cat", "/etc/hosts")[1]
     refused = api("PUT", f"/containers/{container}/archive", archive("hosts"), path="/etc")
-    assert (refused.status, "device or resource busy" in refused.message) == (400, True)
+    assert refused.status == 400
+    assert "device or resource busy" in refused.message
     assert api("PUT", f"/containers/{container}/archive", archive("other"), path="/etc").status == 200
     assert api.exec(container, "cat", "/etc/hosts") == (0, before)
 

@@ -222,7 +222,8 @@ def test_the_docker_cli_works_for_the_group_and_nobody_else(site: Site) -> None:
         assert text in done.stdout, (command, done.stdout)
     for command in ("exec it env", "cp it:/etc/passwd -", "service scale it=0", "run busybox true", "top it e"):
         done = site.docker(*command.split())
-        assert (done.returncode != 0, "the reader role does not allow" in done.stderr) == (True, True), done
+        assert done.returncode != 0, done
+        assert "the reader role does not allow" in done.stderr, done
     assert "permission denied" in site.docker("ps", gid=65534).stderr
 
 
@@ -230,7 +231,9 @@ def test_shoal_works_and_so_does_the_swarm_wide_socket(site: Site) -> None:
     for command in ("status", "status it", "logs it", "history it", "http show", "volume ls"):
         words = [sys.executable, "-m", "cli", "-H", f"unix://{site.reader.path}", *command.split()]
         done = subprocess.run(words, capture_output=True, text=True, env=base_environment(), timeout=DEADLINE_S)
-        assert ("denied" in done.stderr, bool(done.stdout), site.leaks(done.stdout)) == (False, True, []), done
+        assert "denied" not in done.stderr, done
+        assert done.stdout, done
+        assert site.leaks(done.stdout) == [], done
     wide = Api(site.sockets / "swarm.sock", version=NEWEST)
     listed = wide.ok("GET", "/containers/json")
     assert all("shoal.node" in container["Labels"] for container in listed)
@@ -251,7 +254,8 @@ async def test_the_web_ui_shows_a_reader_the_swarm_without_values(site: Site, ho
                 await tab.run(f"location.hash = '#/{page}'")
                 await tab.until_text(text)
                 body = await tab.run("document.body.innerText")
-                assert (site.leaks(body), "denied" in body) == ([], False), body
+                assert site.leaks(body) == [], body
+                assert "denied" not in body, body
 
 
 def test_the_output_of_shoal_run_is_only_for_administrators(site: Site) -> None:
@@ -285,7 +289,8 @@ def test_a_container_that_mounts_the_directory_is_a_reader(site: Site) -> None:
     host["Binds"] += ["/lib64:/lib64:ro"] if Path("/lib64").exists() else []
     script = "/docker node ls; /docker kill it"
     output = site.admin.output("sh", "-c", script, host=host, Env=["DOCKER_HOST=unix:///run/shoal/shoal.sock"])
-    assert ("Leader" in output, "the reader role does not allow" in output) == (True, True), output
+    assert "Leader" in output, output
+    assert "the reader role does not allow" in output, output
     assert site.admin.ok("GET", "/audit", action="container.kill")["Entries"][-1]["Via"] == "container"
 
 

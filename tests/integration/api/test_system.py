@@ -63,10 +63,8 @@ def test_response_of_the_info_endpoint(api: Api) -> None:
     assert info["ContainerdCommit"].keys() == info["InitCommit"].keys() == {"ID", "Expected"}
     assert {"json-file", "local", "syslog"} <= set(info["Plugins"]["Log"])
     assert isinstance(info["Warnings"], list)
-    assert (info["CgroupVersion"] in ("1", "2"), info["OSVersion"]) == (
-        True,
-        platform.freedesktop_os_release().get("VERSION_ID", ""),
-    )
+    assert info["CgroupVersion"] in ("1", "2")
+    assert info["OSVersion"] == platform.freedesktop_os_release().get("VERSION_ID", "")
     gone = {"ClusterStore", "ClusterAdvertise", "SystemStatus", "KernelMemory"}
     assert not gone & info.keys()
     assert gone <= older.keys()

@@ -119,6 +119,8 @@ def test_shoal_uses_the_certificates_of_a_context(remote: Remote) -> None:
     until(lambda: b"1/1" in remote.shoal("status").stdout or None, what="the task")
     data = os.urandom(3_000_000)
     done = remote.shoal("exec", "app", "--", "cat", data=data)
-    assert (done.returncode, done.stdout == data) == (0, True), done.stderr
+    assert done.returncode == 0, done.stderr
+    assert done.stdout == data, done.stderr
     refused = remote.shoal("status", certified=False)
-    assert (refused.returncode, b"cannot reach the daemon" in refused.stderr) == (1, True), refused
+    assert refused.returncode == 1, refused
+    assert b"cannot reach the daemon" in refused.stderr, refused

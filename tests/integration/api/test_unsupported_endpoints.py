@@ -18,4 +18,5 @@ pytestmark = [pytest.mark.root, pytest.mark.api_version("1.44")]
 )
 def test_an_unsupported_endpoint_is_refused_by_name(api: Api, method: str, path: str, words: str) -> None:
     answer = api(method, path)
-    assert (answer.status, words in answer.message) == (501, True), answer.message
+    assert answer.status == 501, answer.message
+    assert words in answer.message, answer.message

@@ -59,7 +59,8 @@ def test_an_interface_has_the_requested_name_and_settings(newest: Api) -> None:
         connected = newest.run("")
         body = {"Container": connected, "EndpointConfig": {"DriverOpts": {f"{ENDPOINT}.ifname": name}}}
         refused = newest("POST", "/networks/own/connect", body)
-        assert (refused.status, words in refused.message) == (409, True)
+        assert refused.status == 409
+        assert words in refused.message
     missing = newest.create("", host={"NetworkMode": "own"}, NetworkingConfig={
         "EndpointsConfig": {"own": {"DriverOpts": {f"{ENDPOINT}.sysctls": "net.ipv4.conf.IFNAME.nosuch=1"}}}
     })  # fmt: skip
@@ -138,7 +139,8 @@ def test_options_of_a_tmpfs(newest: Api) -> None:
     assert newest.output("sh", "-c", run, host=wish(["noexec"])) == "not\n"
     for options, words in ((["size", "1m"], "invalid option: size"), ([], "invalid option array length")):
         refused = newest("POST", "/containers/create", {"Image": "busybox", "HostConfig": wish(options)})
-        assert (refused.status, words in refused.message) == (400, True)
+        assert refused.status == 400
+        assert words in refused.message
 
 
 def test_a_health_check_runs_in_the_shell_that_was_named(newest: Api) -> None:
@@ -170,7 +172,8 @@ def test_an_image_as_a_mount(newest: Api) -> None:
     container = newest.create("", host=image_at("mounted", "etc"))
     assert b"root:x:0:0" in newest("GET", f"/containers/{container}/archive", path="/m/passwd").body
     refused = newest("DELETE", "/images/mounted")
-    assert (refused.status, container[:12] in refused.message) == (409, True)
+    assert refused.status == 409
+    assert container[:12] in refused.message
     newest.ok("DELETE", f"/containers/{container}")
     newest.ok("DELETE", "/images/mounted")
     for api, source, status, words in (
@@ -179,7 +182,8 @@ def test_an_image_as_a_mount(newest: Api) -> None:
         (newest.at("1.47"), "busybox", 400, 'Mount type "Image" needs API v1.48 or newer'),
     ):
         answer = api("POST", "/containers/create", {"Image": "busybox", "HostConfig": image_at(source)})
-        assert (answer.status, words in answer.message) == (status, True)
+        assert answer.status == status
+        assert words in answer.message
 
 
 @pytest.mark.promise("1.48/containers.create.body.NetworkingConfig.EndpointsConfig.<network>.GwPriority")
@@ -206,7 +210,8 @@ def test_what_is_reported_since_1_48(newest: Api) -> None:
     mount = {"Type": "volume", "Source": "some", "Target": "/x"}
     body = {"Image": "busybox", "HostConfig": {"VolumeDriver": "local", "Mounts": [mount]}}
     told = [newest.at(version).ok("POST", "/containers/create", body)["Warnings"] for version in (NEWEST, "1.47")]
-    assert ("volume-driver configuration is ignored" in told[0][0], told[1]) == (True, [])
+    assert "volume-driver configuration is ignored" in told[0][0]
+    assert told[1] == []
     assert newest.ok("GET", "/networks/bridge")["EnableIPv4"] is True
     assert "EnableIPv4" not in newest.at("1.47").ok("GET", "/networks/bridge")
 
@@ -231,7 +236,8 @@ def test_the_container_list_has_annotations(newest: Api) -> None:
 )  # fmt: skip
 def test_response_of_the_info_endpoint(newest: Api) -> None:
     info, older = newest.ok("GET", "/info"), newest.at("1.48").ok("GET", "/info")
-    assert (info["FirewallBackend"], "FirewallBackend" in older) == ({"Driver": "nftables"}, False)
+    assert info["FirewallBackend"] == {"Driver": "nftables"}
+    assert "FirewallBackend" not in older
     assert {name for name in older if name not in info} == {"BridgeNfIptables", "BridgeNfIp6tables"}
     assert [response["RuncCommit"].keys() for response in (info, older)] == [{"ID"}, {"ID", "Expected"}]
     gone = {"AllowNondistributableArtifactsCIDRs", "AllowNondistributableArtifactsHostnames"}
@@ -262,7 +268,8 @@ def test_a_network_without_ipv4(newest: Api) -> None:
     for binding in ({"HostIp": "127.0.0.1"}, {"HostIp": "0.0.0.0"}):
         host = {"NetworkMode": "six", "PortBindings": {"80/tcp": [binding]}}
         refused = newest("POST", f"/containers/{newest.create('', host=host)}/start")
-        assert (refused.status, "needs a network with IPv4" in refused.message) == (501, True)
+        assert refused.status == 501
+        assert "needs a network with IPv4" in refused.message
     wish = {"Name": "old", "EnableIPv4": False, "EnableIPv6": True}
     newest.at("1.47").ok("POST", "/networks/create", wish)
     assert newest.ok("GET", "/networks/old")["EnableIPv4"] is True

@@ -172,7 +172,8 @@ def test_the_records_of_the_cache(images: Api) -> None:
     assert (run["Size"], run["Shared"], run["InUse"], run["Type"]) == (6, True, True, "regular")
     assert (used["Parents"], used["Size"], used["InUse"], loose["InUse"]) == ([run["ID"]], 0, True, False)
     old = {record["ID"]: record for record in images.at("1.41").ok("GET", "/system/df")["BuildCache"]}
-    assert (old[used["ID"]]["Parent"], "Parents" in old[used["ID"]]) == (run["ID"], False)
+    assert old[used["ID"]]["Parent"] == run["ID"]
+    assert "Parents" not in old[used["ID"]]
 
     def pruned(**filters: list[str]) -> set[str]:
         return set(images.ok("POST", "/build/prune", all=1, filters=filters)["CachesDeleted"] or ())

@@ -75,7 +75,8 @@ def test_a_build_is_reproducible(images: Api, docker: Cli, home: Path) -> None:
     assert 1_000_000 not in {step["Created"] for step in history[-base:]}
     assert docker(*build).strip() == first
     code, stderr = docker.run_with_stderr("build", "--build-arg=SOURCE_DATE_EPOCH=noon", str(home / "c"))
-    assert (code, "invalid SOURCE_DATE_EPOCH: 'noon'" in stderr) == (1, True)
+    assert code == 1
+    assert "invalid SOURCE_DATE_EPOCH: 'noon'" in stderr
 
 
 def test_build_for_several_platforms(images: Api, docker: Cli, home: Path) -> None:
@@ -215,7 +216,8 @@ def test_contexts_on_the_web(images: Api, docker: Cli) -> None:
     address = images.inspect(server)["NetworkSettings"]["Networks"]["bridge"]["IPAddress"]
     for page, words in (("context.tar", "of the web"), ("alone", " alone\n")):
         code, stderr = docker.run_with_stderr("build", "--progress=plain", "--no-cache", f"http://{address}/{page}")
-        assert (code, words in stderr) == (0, True), stderr
+        assert code == 0, stderr
+        assert words in stderr, stderr
 
 
 @pytest.mark.parametrize("how", [signal.SIGINT, signal.SIGKILL])
@@ -298,7 +300,8 @@ def test_buildx_connections_are_hijacked(images: Api) -> None:
     for api in (images, images.at("1.40"), images.at("")):
         for path, head in (("/session", session), ("/grpc", UPGRADE)):
             with api.hijack("POST", path, head=head) as taken:
-                assert (taken.status, b"\r\nUpgrade: h2c\r\n" in taken.head) == (101, True)
+                assert taken.status == 101
+                assert b"\r\nUpgrade: h2c\r\n" in taken.head
                 # HTTP/2: a client begins with its preface, a server with its settings.
                 assert taken.read(4) == b"PRI " if path == "/session" else taken.read(9)[3] == 4
     assert "no upgrade proto in request" in images("POST", "/session").message
@@ -323,9 +326,11 @@ def test_a_cli_without_buildx(images: Api, home: Path) -> None:
     docker("build", "-o", str(home / "out"), "--target=one", str(home / "c"))
     assert (home / "out/c/file").read_text() == "content\n"
     code, stderr = docker.run_with_stderr("build", "-", stdin=b"FROM busybox\nRUN exit 7\n")
-    assert (code, "exit code: 7" in stderr) == (1, True), stderr
+    assert code == 1, stderr
+    assert "exit code: 7" in stderr, stderr
     code, stderr = docker.run_with_stderr("build", "-", stdin=files({"Dockerfile": b"FROM busybox"}))
-    assert (code, "needs buildx" in stderr) == (1, True), stderr
+    assert code == 1, stderr
+    assert "needs buildx" in stderr, stderr
 
 
 def test_neighbours_of_a_build_see_nothing_of_its_steps(images: Api, docker: Cli, home: Path) -> None:
@@ -388,7 +393,8 @@ def test_steps_have_the_same_host_name_in_each_build(docker: Cli, home: Path, ne
 def test_an_impossible_host_name_of_steps_is_refused(docker: Cli, home: Path) -> None:
     (home / "c/Dockerfile").write_text("FROM busybox\nRUN true\n")
     code, stderr = docker.run_with_stderr("build", "--build-arg=BUILDKIT_SANDBOX_HOSTNAME=a:b", str(home / "c"))
-    assert (code, "BUILDKIT_SANDBOX_HOSTNAME: 'a:b' is not a valid host name" in stderr) == (1, True), stderr
+    assert code == 1, stderr
+    assert "BUILDKIT_SANDBOX_HOSTNAME: 'a:b' is not a valid host name" in stderr, stderr
 
 
 def test_a_policy_is_refused_and_not_ignored(docker: Cli, home: Path) -> None:

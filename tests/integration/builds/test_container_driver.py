@@ -41,7 +41,8 @@ def test_a_build_in_a_container_is_loaded(tmp_path: Path) -> None:
         code, stderr = docker.run_with_stderr(
             "buildx", "build", "--builder=own", "--load", "-t", "app", str(tmp_path / "app")
         )
-        assert (code, "importing to docker" in stderr) == (0, True), stderr
+        assert code == 0, stderr
+        assert "importing to docker" in stderr, stderr
         assert api.output("cat", "/f", Image="app") == "x\n"
         host = api.at("1.44").inspect("buildx_buildkit_own0")["HostConfig"]
         assert (host["Privileged"], host["Init"], host["Mounts"][0]["Target"]) == (True, True, "/var/lib/buildkit")

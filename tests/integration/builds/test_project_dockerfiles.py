@@ -212,7 +212,8 @@ def test_project_build_with_targets(builds: Builds) -> None:
     builds.edit("targets/calc.py", "sum(", "1 + sum(")
     directory = str(builds.home / "projects/targets")
     code, said = builds.docker.run_with_stderr("build", "--progress=plain", "--target=test", directory)
-    assert (code, "AssertionError: 4 != 3" in said) == (1, True), said
+    assert code == 1, said
+    assert "AssertionError: 4 != 3" in said, said
 
 
 def test_project_build_with_a_private_index(builds: Builds) -> None:

@@ -55,7 +55,8 @@ async def test_aiodocker_manages_containers(client: aiodocker.Docker) -> None:
     with await box.get_archive("/tmp/put") as tar:
         assert tar.extractfile("put").read() == b"12345"  # type: ignore[union-attr]
     readings = [reading async for reading in _first(box.stats(stream=True), 2)]
-    assert (readings[0]["name"], readings[0]["read"] < readings[1]["read"]) == ("/box", True)
+    assert readings[0]["name"] == "/box"
+    assert readings[0]["read"] < readings[1]["read"]
     assert "sleep 1000" in str((await box.top())["Processes"])
     await box.pause()
     assert (await box.show())["State"]["Paused"]

@@ -114,7 +114,8 @@ def test_docker_py_inspects_a_container(client: Any) -> None:
     once, flow = box.stats(stream=False), box.stats(decode=True)
     first, second = next(flow), next(flow)
     assert once["precpu_stats"]["system_cpu_usage"] < once["cpu_stats"]["system_cpu_usage"]
-    assert (first["name"], first["read"] < second["read"]) == ("/box", True)
+    assert first["name"] == "/box"
+    assert first["read"] < second["read"]
     flow.close()
     assert box.stats(stream=False, one_shot=True)["memory_stats"]["usage"] > 0
     assert box.top(ps_args="-o pid,args")["Titles"][0] == "PID"

@@ -142,7 +142,8 @@ def test_copying_an_archive_into_a_container(api: Api, running: bool) -> None:
     deep = packed(plain=None)
     for one in (flat, deep):
         refused = api("PUT", path, one, path="/d", noOverwriteDirNonDir="1")
-        assert (refused.status, "cannot overwrite" in refused.message) == (400, True)
+        assert refused.status == 400
+        assert "cannot overwrite" in refused.message
     assert api("PUT", path, flat, path="/d", noOverwriteDirNonDir="false").status == 200
     assert names(api("GET", path, path="/d/new")) == ["new"]
     refused = api("PUT", path, data, path="/ro")

@@ -85,7 +85,8 @@ def test_container_prune(api: Api) -> None:
     assert api.ok("POST", "/containers/prune", filters={"until": ["1h"]})["ContainersDeleted"] is None
     assert api.ok("POST", "/containers/prune", filters={"label": ["absent"]})["ContainersDeleted"] is None
     report = api.ok("POST", "/containers/prune", filters={"label!": ["keep"]})
-    assert (report["ContainersDeleted"], report["SpaceReclaimed"] >= 100_000) == ([ended], True)
+    assert report["ContainersDeleted"] == [ended]
+    assert report["SpaceReclaimed"] >= 100_000
     assert api("POST", "/containers/prune", filters={"odd": ["1"]}).status == 400
     api.ok("POST", "/containers/prune")
     assert [item["Id"] for item in api.ok("GET", "/containers/json", all=1)] == [runs]
@@ -108,7 +109,8 @@ def test_a_terminal_has_its_size_from_the_start(api: Api) -> None:
                   {"Cmd": shown, "Tty": True, "AttachStdout": True, **size})["Id"]  # fmt: skip
     assert b"5 6" in api("POST", f"/exec/{made}/start", {"Tty": True, "ConsoleSize": [5, 6]}).body
     odd = api("POST", f"/containers/{container}/exec", {"Cmd": ["true"], "ConsoleSize": [1]})
-    assert (odd.status, "ConsoleSize" in odd.message) == (400, True)
+    assert odd.status == 400
+    assert "ConsoleSize" in odd.message
 
 
 def test_read_only_applies_to_mounted_files_and_directories(api: Api, tmp_path: Path) -> None:
@@ -140,7 +142,8 @@ def test_create_with_a_platform(api: Api) -> None:
 
     assert create(api, "linux").status == 201
     refused = create(api, "linux/s390x")
-    assert (refused.status, "does not match the specified platform" in refused.message) == (404, True)
+    assert refused.status == 404
+    assert "does not match the specified platform" in refused.message
     assert create(api, "a b").status == 400
     assert create(api.at("1.40"), "linux/s390x").status == 201
 
@@ -227,7 +230,9 @@ def test_endpoint_settings_replace_a_network_mode_that_they_do_not_include(api: 
 def test_an_older_client_sees_what_it_knows(api: Api) -> None:
     container = api.create("", host={"NanoCpus": 100_000_000, "Annotations": {"a": "b"}})
     new, old = api.inspect(container)["HostConfig"], api.at("1.24").inspect(container)["HostConfig"]
-    assert (new["NanoCpus"], new["Annotations"], "/proc/keys" in new["MaskedPaths"]) == (100_000_000, {"a": "b"}, True)
+    assert new["NanoCpus"] == 100_000_000
+    assert new["Annotations"] == {"a": "b"}
+    assert "/proc/keys" in new["MaskedPaths"]
     assert not {"NanoCpus", "Annotations", "MaskedPaths", "CgroupnsMode", "Mounts"} & old.keys()
     assert "KernelMemory" in old
     assert "KernelMemory" not in new

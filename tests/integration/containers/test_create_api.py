@@ -371,7 +371,8 @@ def test_create_options_for_the_network(api: Api) -> None:
     wish = {"IPAMConfig": {"IPv4Address": "10.77.0.33"}, "Aliases": ["nick"], "Links": ["server:boss"]}
     api.run("fixed", host={"NetworkMode": "blue"}, NetworkingConfig={"EndpointsConfig": {"blue": wish}})
     found = api.inspect("fixed")["NetworkSettings"]["Networks"]["blue"]
-    assert (found["IPAddress"], "nick" in found["Aliases"]) == ("10.77.0.33", True)
+    assert found["IPAddress"] == "10.77.0.33"
+    assert "nick" in found["Aliases"]
     assert api.exec("server", "ping", "-c1", "-W2", "nick")[0] == 0
     assert api.exec("fixed", "ping", "-c1", "-W2", "boss")[0] == 0
     assert api.exec("server", "ping", "-c1", "-W2", "boss")[0] != 0
@@ -389,7 +390,8 @@ def test_create_options_for_ports(api: Api) -> None:
     assert api.inspect(one)["NetworkSettings"]["Ports"]["80/tcp"][0] == {"HostIp": "0.0.0.0", "HostPort": "8080"}
     taken = api.create("", host={"PortBindings": {"80/tcp": [{"HostPort": "8080"}]}})
     refused = api("POST", f"/containers/{taken}/start")
-    assert (refused.status, "port is already allocated" in refused.message) == (500, True)
+    assert refused.status == 500
+    assert "port is already allocated" in refused.message
     wrong = {"PortBindings": {"80/tcp": [{"HostPort": 80}]}}
     assert api("POST", "/containers/create", {"Image": "busybox", "HostConfig": wrong}).status == 400
 
@@ -439,7 +441,8 @@ def test_create_options_for_restarts_logs_and_stdin(api: Api) -> None:
     assert "does not support reading" in refused.body.decode()
     for kind in ("awslogs", "etwlogs", "odd"):
         refused = api("POST", "/containers/create", {"Image": "busybox", "HostConfig": {"LogConfig": {"Type": kind}}})
-        assert (refused.status, kind in refused.message) == (400, True)
+        assert refused.status == 400
+        assert kind in refused.message
 
     once = api.create("", "sh", "-c", "cat; echo end", OpenStdin=True, StdinOnce=True, AttachStdin=True)
     with api.hijack("POST", f"/containers/{once}/attach", stream=1, stdin=1, stdout=1) as stream:
@@ -511,5 +514,6 @@ def test_an_exit_during_a_health_check_is_not_a_failed_check(api: Api) -> None:
 def test_exec_names_the_missing_directory_and_not_the_command_in_it(api: Api) -> None:
     container = api.run("no-workdir")
     code, output = api.exec(container, "./run", WorkingDir="/missing")
-    assert (code, 'chdir to cwd ("/missing")' in output) == (127, True), output
+    assert code == 127, output
+    assert 'chdir to cwd ("/missing")' in output, output
     assert 'exec: "./run"' in api.exec(container, "./run", WorkingDir="/etc")[1]

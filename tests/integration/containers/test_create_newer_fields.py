@@ -75,7 +75,9 @@ def test_invalid_typed_mounts_are_refused(api: Api, tmp_path: Path) -> None:
     container = api.create("", host={"Mounts": [{"Type": "bind", "Source": str(late), "Target": "/x"}]})
     late.rmdir()
     answer = api("POST", f"/containers/{container}/start")
-    assert (answer.status, "does not exist" in answer.value["message"], late.exists()) == (400, True, False)
+    assert answer.status == 400
+    assert "does not exist" in answer.value["message"]
+    assert not late.exists()
 
 
 def test_cpu_time_masks_and_devices(api: Api) -> None:

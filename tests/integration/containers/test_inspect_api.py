@@ -65,7 +65,9 @@ def test_fields_of_a_container_list_entry(api: Api) -> None:
         assert port == {"IP": address, "PrivatePort": 80, "PublicPort": 8081, "Type": "tcp"}
     (mount,) = item["Mounts"]
     assert (mount["Name"], mount["Destination"], mount["Driver"]) == ("data", "/data", "local")
-    assert (mount["Mode"], mount["RW"], mount["Source"].endswith("/data/_data")) == ("ro", False, True)
+    assert mount["Mode"] == "ro"
+    assert mount["RW"] is False
+    assert mount["Source"].endswith("/data/_data")
     assert mount["Propagation"] == ""
     (endpoint,) = item["NetworkSettings"]["Networks"].values()
     assert endpoint == inspected["NetworkSettings"]["Networks"]["bridge"]
@@ -206,7 +208,8 @@ def test_container_logs_endpoint(api: Api) -> None:
     assert logs(stdout=1, details=1) == b" out1\n out2\n"
     wrong = api.create("wrong", host={"LogConfig": {"Type": "json-file", "Config": {"tag": "{{.Nope}}"}}})
     refused = api("POST", f"/containers/{wrong}/start")
-    assert (refused.status, "failed to initialize logging driver: template: log-tag" in refused.message) == (500, True)
+    assert refused.status == 500
+    assert "failed to initialize logging driver: template: log-tag" in refused.message
 
 
 @pytest.mark.promise(

@@ -35,7 +35,8 @@ UPGRADE = "Connection: Upgrade\r\nUpgrade: tcp\r\n"
 )
 def test_container_attach_endpoint(api: Api) -> None:
     missing = api("POST", "/containers/create", {"Image": "no-such-image"})
-    assert (missing.status, "No such image" in missing.message) == (404, True)
+    assert missing.status == 404
+    assert "No such image" in missing.message
     api.run("one", *ECHO, OpenStdin=True)
     ready(api, "one", b"problem")
     path = "/containers/one/attach"

@@ -115,7 +115,8 @@ def test_mounting_a_volume_subpath(newest: Api) -> None:
     ):
         container = newest.create("", host=part_of("parts", subpath))
         answer = newest("POST", f"/containers/{container}/start")
-        assert (answer.status, words in answer.message) == (status, True)
+        assert answer.status == status
+        assert words in answer.message
         assert newest.inspect(container)["State"]["ExitCode"] == 128
     for volume, subpath, words in (
         ("parts", "/sub", "subpath must be a relative path within the volume"),
@@ -124,7 +125,8 @@ def test_mounting_a_volume_subpath(newest: Api) -> None:
         ("", "sub", "must not set Subpath when using anonymous volumes"),
     ):
         refused = newest("POST", "/containers/create", {"Image": "busybox", "HostConfig": part_of(volume, subpath)})
-        assert (refused.status, words in refused.message) == (400, True)
+        assert refused.status == 400
+        assert words in refused.message
     older = newest.at("1.44")
     refused = older("POST", "/containers/create", {"Image": "busybox", "HostConfig": part_of("parts", "sub")})
     assert (refused.status, refused.message) == (400, "VolumeOptions.Subpath needs API v1.45 or newer")
@@ -137,7 +139,8 @@ def test_a_volume_subpath_is_filled_from_the_image_and_can_be_copied_from(newest
     assert "busybox" in newest.output("ls", "/bin", host=wish)
     container = newest.create("", host=part_of("parts", "full"))
     archive = newest("GET", f"/containers/{container}/archive", path="/x").body
-    assert (b"x/f/" in archive, b"empty" in archive) == (True, False)
+    assert b"x/f/" in archive
+    assert b"empty" not in archive
     places = Path(newest.ok("GET", "/info")["DockerRootDir"]).parent / "run/subpaths"
     assert list(places.iterdir()) == []
 

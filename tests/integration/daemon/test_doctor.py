@@ -72,7 +72,9 @@ def test_settings_that_keep_the_daemon_from_starting_are_reported(api: Api, tmp_
     file = tmp_path / "daemon.json"
     file.write_text('{"wonder": 1}')
     status, found = doctor(api, "--config-file", str(file))
-    assert (status, list(found), "wonder" in found["settings"][0]) == (1, ["settings"], True)
+    assert status == 1
+    assert list(found) == ["settings"]
+    assert "wonder" in found["settings"][0]
 
 
 def test_a_hanging_daemon_is_distinguished_from_a_missing_one(api: Api) -> None:

@@ -197,9 +197,11 @@ def test_a_user_namespace_comes_and_goes_and_nothing_mixes(machine: Machine) -> 
 
     use({})
     names = machine.run("docker", "ps", "-a", "--format", "{{.Names}}").split()
-    assert ("plain" in names, "mapped" in names) == (True, False)
+    assert "plain" in names
+    assert "mapped" not in names
     names = machine.run("docker", "volume", "ls", "-q").split()
-    assert ("of-plain" in names, "of-mapped" in names) == (True, False)
+    assert "of-plain" in names
+    assert "of-mapped" not in names
     assert machine.ask("pgrep", "-U", "100000").returncode == 1, "the other's containers have ended"
     use({"userns-remap": "default"})
     assert machine.run("docker", "start", "mapped") == "mapped\n"

@@ -63,7 +63,8 @@ def test_a_published_port_answers_a_link_local_client(api: Api) -> None:
 
 def test_unusual_settings_are_reported_by_the_api(api: Api) -> None:
     info = api.ok("GET", "/info")
-    assert (info["CDISpecDirs"], "name=seccomp,profile=unconfined" in info["SecurityOptions"]) == ([], True)
+    assert info["CDISpecDirs"] == []
+    assert "name=seccomp,profile=unconfined" in info["SecurityOptions"]
     container = api.run(host={"NetworkMode": "host"})
     shown = api.inspect(container)
     assert shown["HostConfig"]["Runtime"] == "mine"

@@ -117,7 +117,8 @@ def test_validation_warns_of_what_starts_and_fails_later(
 ) -> None:
     assert main(["--validate", *flags(tmp_path, {key: value})]) == 0
     warning, result = capsys.readouterr().out.splitlines()
-    assert (f": {key}: " in warning, result) == (True, "configuration OK")
+    assert f": {key}: " in warning
+    assert result == "configuration OK"
 
 
 def test_an_unknown_log_driver_may_be_an_installed_plugin(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:

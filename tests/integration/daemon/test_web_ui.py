@@ -421,7 +421,8 @@ def test_with_tlsverify_the_web_ui_is_for_those_with_a_certificate(tmp_path: Pat
         known = ["--cert", str(tmp_path / "cert.pem"), "--key", str(tmp_path / "key.pem")]
         assert "<title>Shoal</title>" in subprocess.run([*enter, *ask, *known], capture_output=True, text=True).stdout
         refused = subprocess.run([*enter, *ask], capture_output=True, text=True)
-        assert (refused.returncode != 0, refused.stdout) == (True, "")
+        assert refused.returncode != 0
+        assert refused.stdout == ""
         assert "certificate required" in refused.stderr
 
 

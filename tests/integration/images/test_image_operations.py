@@ -36,7 +36,8 @@ def test_image_prune(images: Api) -> None:
     assert images.ok("POST", "/images/prune", filters={"label": ["absent"]})["ImagesDeleted"] is None
     began = time.time()
     report = images.ok("POST", "/images/prune", filters={"label!": ["keep"]})
-    assert ({"Deleted": loose} in report["ImagesDeleted"], report["SpaceReclaimed"]) == (True, 5000)
+    assert {"Deleted": loose} in report["ImagesDeleted"]
+    assert report["SpaceReclaimed"] == 5000
     assert {kept, named, used} < listed(images).keys()
     report = images.ok("POST", "/images/prune", filters={"dangling": {"false": True}, "label!": ["keep"]})
     assert {"Untagged": "named:latest"} in report["ImagesDeleted"]
@@ -108,7 +109,10 @@ def test_image_inspect(images: Api) -> None:
     archive = tar(**{"c.json": json.dumps(config).encode(), "manifest.json": json.dumps(manifest).encode()})
     image = json.loads(images("POST", "/images/load", archive).body.splitlines()[-1])["stream"].split()[-1]
     found = images.ok("GET", f"/images/{image}/json")
-    assert (found["Variant"], found["OsVersion"], "Created" in found, "VirtualSize" in found) == ("v3", "6.1", 0, 0)
+    assert found["Variant"] == "v3"
+    assert found["OsVersion"] == "6.1"
+    assert ("Created" in found) == 0
+    assert ("VirtualSize" in found) == 0
     assert found["Metadata"] == {"LastTagTime": "0001-01-01T00:00:00Z"}
     images.ok("POST", f"/images/{image}/tag", repo="tagged")
     assert images.ok("GET", f"/images/{image}/json")["Metadata"]["LastTagTime"][:2] == "20"

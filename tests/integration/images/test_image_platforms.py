@@ -48,10 +48,12 @@ def test_an_image_of_another_platform_is_not_taken_for_the_wanted_one(
     path, _, more = path.partition("?")
     query: dict[str, Any] = dict([more.split("=")]) if more else {}
     refused = newest(method, path, **query, **{name: ELSEWHERE})
-    assert (refused.status, "does not match the specified platform (linux/s390x)" in refused.message) == (404, True)
+    assert refused.status == 404
+    assert "does not match the specified platform (linux/s390x)" in refused.message
     for odd, words in (("linux/amd64", "failed to parse platform"), ('{"os": "linux"}', "both OS and Architecture")):
         refused = newest(method, path, **query, **{name: odd})
-        assert (refused.status, words in refused.message) == (400, True)
+        assert refused.status == 400
+        assert words in refused.message
     assert newest.ok("GET", f"/images/{NOBODY}/json")["RepoTags"] == [f"{NOBODY}:latest", "busybox:latest"]
     assert newest(method, path, **query, **{name: HERE}).status == 200
     newest.ok("POST", "/images/busybox/tag", repo=NOBODY)
@@ -83,7 +85,8 @@ def test_the_list_tells_how_many_containers_use_an_image(newest: Api) -> None:
     newest.create("two")
     for version, number in (("1.46", -1), ("1.50", -1), (NEWEST, 2)):
         (image,) = newest.at(version).ok("GET", "/images/json", filters={"reference": ["busybox"]}, manifests=1)
-        assert (image["Containers"], "Manifests" in image) == (number, version != "1.46")
+        assert image["Containers"] == number
+        assert ("Manifests" in image) == (version != "1.46")
     (manifest,) = image["Manifests"]
     assert len(manifest["ImageData"]["Containers"]) == 2
     assert newest.ok("GET", "/images/busybox/json", manifests=1)["Manifests"] == [manifest]

@@ -345,7 +345,8 @@ class TestPushAndImport:
     )
     async def test_an_invalid_address_is_a_client_error(self, client: Client, source: str) -> None:
         status, body = await client.ask("POST", "/images/create", params={"fromSrc": source})
-        assert (status, "fromSrc" in body["message"]) == (400, True)
+        assert status == 400
+        assert "fromSrc" in body["message"]
 
     @pytest.mark.promise(
         "images.push.status.200", "images.push.response.status", "images.push.b3",

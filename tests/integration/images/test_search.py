@@ -117,7 +117,9 @@ async def test_no_search_result_is_automated_at_current_api_versions(
     for value, number in ((["true"], 0), (["false"], 3), ([], 3)):
         filters = {"is-automated": value} if value else {}
         status, found = await search(f"term={index}/sshd&filters={quote(json.dumps(filters))}")
-        assert (status, len(found), any(one["is_automated"] for one in found)) == (200, number, False)
+        assert status == 200
+        assert len(found) == number
+        assert not any(one["is_automated"] for one in found)
     assert (await search(f"term={index}/sshd&filters={quote(json.dumps({'is-automated': ['odd']}))}"))[0] == 400
 
 

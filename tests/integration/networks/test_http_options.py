@@ -107,7 +107,9 @@ def test_each_request_is_logged_once_with_its_task_and_reason(run: Run) -> None:
         ]
         assert "handshake" in entries[7].reason
         assert {entry.client for entry in entries} == {"127.0.0.1"}
-        assert (entries[0].host, entries[0].user_agent, entries[0].sent_bytes > 0) == ("shop.test", 'café\t"1"', True)
+        assert entries[0].host == "shop.test"
+        assert entries[0].user_agent == 'café\t"1"'
+        assert entries[0].sent_bytes > 0
         assert [entry.path for entry in await logged(node, 1, service_ids=["empty"])] == ["/"]
 
     run(test)
@@ -403,12 +405,16 @@ def test_headers_redirect_prefix_and_compression(run: Run) -> None:
             head = await node.curl(f"{URL}/text?size=500000", "-D-", "-o/dev/null", *request)
             assert f"strict-transport-security: {hsts}\r\n" in head
             assert f"content-security-policy: {csp}\r\n" in head
-            assert ("server:" in head, "content-encoding" in head, head[-3:]) == (False, False, "200")
+            assert "server:" not in head
+            assert "content-encoding" not in head
+            assert head[-3:] == "200"
             assert f"location: {URL}/a?b\r\n" in (moved := await node.curl("https://www.shop.test/a?b", "-i", *request))
-            assert (hsts in moved, moved[-3:]) == (True, "308")
+            assert hsts in moved
+            assert moved[-3:] == "308"
             for path, compressed in (("/text?", True), ("/text?type=text/event-stream&", False), ("/api/text?", False)):
                 output = await node.curl(f"{URL}{path}size=200000", "-i", "--compressed", *request)
-                assert ("content-encoding: gzip" in output, output.count("z" * 1000)) == (compressed, 200)
+                assert ("content-encoding: gzip" in output) == compressed
+                assert output.count("z" * 1000) == 200
             for path, target, prefix in (
                 ("/api", "/", "/api"),
                 ("/api?a", "/?a", "/api"),

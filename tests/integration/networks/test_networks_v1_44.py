@@ -84,7 +84,8 @@ def test_names_and_hardware_addresses(v1_44: Api) -> None:
     assert "deprecated" in old["Warnings"][0]
     other = {"MacAddress": "02:00:00:00:00:01"}
     refused = v1_44("POST", "/containers/create", body | wish | other)
-    assert (refused.status, "must match" in refused.message) == (400, True)
+    assert refused.status == 400
+    assert "must match" in refused.message
 
 
 def test_the_hardware_address_of_a_container_adds_no_network(v1_44: Api) -> None:
@@ -100,7 +101,8 @@ def test_the_hardware_address_of_a_container_adds_no_network(v1_44: Api) -> None
         v1_44.ok("DELETE", f"/containers/{container}", force=1)
     other = {"NetworkingConfig": {"EndpointsConfig": {"inner": {"MacAddress": "02:00:00:00:00:01"}}}}
     refused = v1_44("POST", "/containers/create", body | other)
-    assert (refused.status, "must match" in refused.message) == (400, True)
+    assert refused.status == 400
+    assert "must match" in refused.message
 
 
 @pytest.mark.promise("1.30/networks.create.body.ConfigFrom", "1.30/networks.create.body.ConfigOnly")
@@ -122,7 +124,8 @@ def test_config_only_networks(v1_44: Api) -> None:
     container = v1_44.run("", host={"NetworkMode": "own"})
     assert v1_44.inspect(container)["NetworkSettings"]["Networks"]["own"]["Gateway"] == "10.91.0.9"
     in_use = v1_44("DELETE", "/networks/settings")
-    assert (in_use.status, "is in use" in in_use.message) == (403, True)
+    assert in_use.status == 403
+    assert "is in use" in in_use.message
     assert v1_44("POST", "/networks/create", {"Name": "a", "ConfigFrom": {"Network": "own"}}).status == 404
 
 

@@ -148,7 +148,8 @@ def test_a_plugin_that_does_not_listen_in_time(api: Api) -> None:
     create(api, "acme/mute", Entrypoint=["/usr/bin/sleep", "99"])
     began = time.monotonic()
     refused = api("POST", "/plugins/acme/mute/enable", timeout=1)
-    assert (refused.status, "does not listen on vols.sock after 1 s" in refused.message) == (500, True)
+    assert refused.status == 500
+    assert "does not listen on vols.sock after 1 s" in refused.message
     assert time.monotonic() - began < 20
     assert api("POST", "/plugins/acme/mute/enable", timeout=-1).status == 400
     assert names(api, enabled=["true"]) == []
@@ -171,7 +172,8 @@ def test_granted_privileges_must_match_the_requested_ones_exactly(api: Api) -> N
     other = [{**asked[0], "Value": ["none"]}, *asked[1:]]
     for granted in (None, [], asked[1:], asked[:-1], [*asked, more], [*asked, asked[0]], [more, *asked[1:]], other):
         refused = pull(granted)
-        assert (refused.status, "incorrect privileges" in refused.message) == (400, True), granted
+        assert refused.status == 400, granted
+        assert "incorrect privileges" in refused.message, granted
         assert api.ok("GET", "/plugins") == []
     assert "not granted: network [host]" in pull(asked[1:]).message
 
@@ -203,7 +205,8 @@ def test_an_upgrade_keeps_settings_and_data(api: Api) -> None:
         return api("POST", f"/plugins/{name}/upgrade", granted, remote=f"{NAME}:2")
 
     running = upgrade(asked)
-    assert (running.status, "must be disabled before upgrading" in running.message) == (409, True)
+    assert running.status == 409
+    assert "must be disabled before upgrading" in running.message
     assert api("POST", "/plugins/mine/disable", force=1).status == 200
     before = api.ok("GET", "/plugins/mine/json")
     assert upgrade(asked[1:]).status == 400
@@ -213,7 +216,8 @@ def test_an_upgrade_keeps_settings_and_data(api: Api) -> None:
     written = api.path.parent / "lib/plugins/installed" / before["Id"] / "upper/of-the-first"
     written.write_text("")
     done = upgrade(asked)
-    assert (done.status, b"errorDetail" in done.body) == (200, False)
+    assert done.status == 200
+    assert b"errorDetail" not in done.body
     after = api.ok("GET", "/plugins/mine/json")
     assert (after["Id"], after["Name"], after["Settings"]) == (before["Id"], before["Name"], before["Settings"])
     assert (after["Config"]["Description"], after["PluginReference"]) == ("the second", f"{NAME}:2")
@@ -256,13 +260,15 @@ def test_a_log_driver_plugin(api: Api, tmp_path: Path) -> None:
     cli = Cli(api, tmp_path)
     assert api("POST", "/plugins/create", archive(LOG_PROGRAM, Interface=LOG_DRIVER), name="acme/logs").status == 204
     refused = cli.run_with_stderr("run", "--log-driver", "acme/logs", "busybox", "true")
-    assert (refused[0], "plugin acme/logs:latest is disabled" in refused[1]) == (125, True)
+    assert refused[0] == 125
+    assert "plugin acme/logs:latest is disabled" in refused[1]
     cli("plugin", "enable", "acme/logs")
     home = api.path.parent / "lib/plugins/installed" / api.ok("GET", "/plugins/acme/logs/json")["Id"]
 
     refused = cli.run_with_stderr("run", "--log-driver", "acme/logs", "--log-opt", "refuse=1", "busybox", "true")
     words = "failed to initialize logging driver: error creating logger: refuse is no option of mine"
-    assert (refused[0], words in refused[1]) == (125, True)
+    assert refused[0] == 125
+    assert words in refused[1]
     cli(
         "run",
         "-d",
@@ -280,7 +286,8 @@ def test_a_log_driver_plugin(api: Api, tmp_path: Path) -> None:
     assert sorted(lines.read_text().splitlines()) == ["/talks stderr b", "/talks stdout a"]
     assert cli("logs", "talks") == "a\n"
     in_use = cli.run_with_stderr("plugin", "disable", "acme/logs")
-    assert (in_use[0], "in use by containers - [talks]" in in_use[1]) == (1, True)
+    assert in_use[0] == 1
+    assert "in use by containers - [talks]" in in_use[1]
     cli("rm", "-f", "talks")
     assert "StopLogging" in (home / "propagated-mount/calls.log").read_text().splitlines()[-1]
     assert list((home / "logging").iterdir()) == []

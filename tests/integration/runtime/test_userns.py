@@ -99,7 +99,8 @@ def test_what_needs_the_hosts_namespace_is_refused_without_it(api: Api) -> None:
     ):
         body = {"Image": "busybox", "HostConfig": wish}
         answer = api("POST", "/containers/create", body)
-        assert (answer.status, words in answer.value["message"]) == (400, True)
+        assert answer.status == 400
+        assert words in answer.value["message"]
         assert "4294967295" in api.output("cat", "/proc/self/uid_map", host={**wish, "UsernsMode": "host"})
 
 

@@ -44,7 +44,8 @@ def test_the_constraints_of_the_last_release_become_a_location_without_a_restart
     assert "node.id==" in json.dumps(api.ok("GET", "/services/old_web")["Spec"])
     project.deploy("old")
     spec = api.ok("GET", "/services/old_web")["Spec"]
-    assert (spec["Labels"][LOCATION_LABEL], "node.id==" in json.dumps(spec)) == ("old_data", False)
+    assert spec["Labels"][LOCATION_LABEL] == "old_data"
+    assert "node.id==" not in json.dumps(spec)
     assert "nothing would change" in project.deploy("--dry-run", "old")
     project.command("rollback", "old", "1")
     assert containers(project, "old_") == before

@@ -46,7 +46,8 @@ def test_a_login_service_stays_while_a_canary_waits(api, project):
         assert "s_auth: is not removed yet" in project.deploy("s", "--prune")
     assert names(api) == ["s_app", "s_auth"]
     status, warning = project.docker.run_with_stderr("service", "scale", "--detach", "s_app=2")
-    assert (status, "waits until you run shoal promote s_app" in warning) == (0, True)
+    assert status == 0
+    assert "waits until you run shoal promote s_app" in warning
     project.command("promote", "s_app")
     until(
         lambda: api.ok("GET", "/services/s_app")["UpdateStatus"]["State"] == "completed",

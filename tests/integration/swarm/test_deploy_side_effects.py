@@ -142,7 +142,8 @@ def test_the_secret_of_a_kept_revision_can_be_removed(api: Api, project: Project
     project.write({"key": "new"})
     project.deploy("s")
     status, error = project.docker.run_with_stderr("secret", "rm", old)
-    assert (status, "run shoal history --clear s" in error) == (1, True)
+    assert status == 1
+    assert "run shoal history --clear s" in error
     if way_out == "stack rm":
         project.docker("stack", "rm", "s")
     else:
@@ -199,14 +200,18 @@ def test_labels_follow_the_secrets_of_their_own_stack(api: Api, project: Project
     for users in (SHA512, f"{SHA512}\n{BCRYPT}"):
         project.write({"users": users})
         project.deploy("shop")
-    assert (option("shop", "basic-auth") != first, wanted(api)) == (True, tasks)
+    assert option("shop", "basic-auth") != first
+    assert wanted(api) == tasks
     status, error = project.docker.run_with_stderr("secret", "rm", first.removeprefix("secret:"))
-    assert (status, "is needed to roll back the stack shop" in error) == (1, True)
+    assert status == 1
+    assert "is needed to roll back the stack shop" in error
     newest = option("shop", "basic-auth")
     assert "keeps the present passwords of shop_admins" in project.command("rollback", "shop", "1")
     assert option("shop", "basic-auth") == newest
     status, warning = project.docker.run_with_stderr("service", "rollback", "-d", "shop_app")
-    assert (status, "keeps its present passwords" in warning, option("shop", "basic-auth")) == (0, True, newest)
+    assert status == 0
+    assert "keeps its present passwords" in warning
+    assert option("shop", "basic-auth") == newest
 
     project.replace("compose.yaml", "secret:admins", "secret:shop_admins")
     assert "For this stack's own, write secret:admins" in project.deploy("staging", status=1)
@@ -237,7 +242,8 @@ def test_a_warning_does_not_replace_the_last_line_of_a_plan(project: Project) ->
     project.write({"stack.yaml": text})
     project.docker("stack", "deploy", "-c", str(project.directory / "stack.yaml"), "s")
     lines = project.shoald("plan", "-c", "stack.yaml", "s").stdout.decode().splitlines()
-    assert (lines[0].startswith("warning: "), lines[-1]) == (True, "nothing would change")
+    assert lines[0].startswith("warning: ")
+    assert lines[-1] == "nothing would change"
 
 
 def test_a_subnet_that_overlaps_the_gateway_bridge_is_refused(api: Api, project: Project) -> None:
@@ -248,7 +254,8 @@ def test_a_subnet_that_overlaps_the_gateway_bridge_is_refused(api: Api, project:
     assert "overlaps this node's docker_gwbridge" in project.deploy("t", status=1)
     project.docker("network", "create", "-d", "overlay", "--attachable", f"--subnet={subnet}", "same")
     status, error = project.docker.run_with_stderr("run", "--rm", "--network=same", "busybox", "true")
-    assert (status != 0, f"of network same overlaps {subnet}" in error) == (True, True)
+    assert status != 0
+    assert f"of network same overlaps {subnet}" in error
 
 
 def test_a_shoal_label_under_labels_replaces_no_task(api: Api, project: Project) -> None:
@@ -270,7 +277,8 @@ def test_a_shoal_label_under_labels_replaces_no_task(api: Api, project: Project)
     project.deploy("s")
     assert labels() == ("10.1.0.0/16", "10.1.0.0/16")
     status, error = project.docker.run_with_stderr("service", "update", "-d", "--label-rm", name, "s_app")
-    assert (status, "also pass --container-label-rm" in error) == (1, True)
+    assert status == 1
+    assert "also pass --container-label-rm" in error
     project.write({"compose.yaml": site.replace("sleep 1d", "sleep 2d")})
     project.deploy("s")
     assert labels() == (None, None)
@@ -314,4 +322,5 @@ def test_the_plan_names_the_late_health_check_of_an_image_and_a_protection_that_
     project.deploy("shop")
     project.docker("service", "update", "--detach", "--label-add", "shoal.http.allow=10.0.0.0/8", "shop_app")
     second = project.deploy("shop")
-    assert ("no connections" in second, "shop.test loses its present allow protection" in second) == (False, True)
+    assert "no connections" not in second
+    assert "shop.test loses its present allow protection" in second

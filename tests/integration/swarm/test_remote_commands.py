@@ -118,7 +118,8 @@ def test_exec_passes_input_output_and_status(laptop):
     done = laptop.run(
         "exec", "shop_db", "-e", "N=3", "--", "sh", "-c", "cat; echo e >&2; exit $N", stdin=data, status=3
     )
-    assert (done.stdout == data, done.stderr) == (True, f"target: {HOST}\ne\n".encode())
+    assert done.stdout == data
+    assert done.stderr == f"target: {HOST}\ne\n".encode()
     assert b"shop_db, shop_web" in laptop.run("exec", "shop", status=125).stderr
 
 

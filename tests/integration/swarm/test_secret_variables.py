@@ -133,7 +133,9 @@ def test_invalid_secret_variables_are_refused(
     if data is not None:
         secret(api, "bad", data)
     answer = api("POST", "/services/create", service("bad", {f"shoal.env.{name}": "bad"}, **container))
-    assert (answer.status, message in answer.value["message"], PLANTED in answer.value["message"]) == (400, True, False)
+    assert answer.status == 400
+    assert message in answer.value["message"]
+    assert PLANTED not in answer.value["message"]
 
 
 def test_a_compose_file_is_deployed_changed_and_rolled_back(api: Api, tmp_path: Path) -> None:

@@ -93,7 +93,8 @@ def test_unsupported_secret_options_are_refused_by_name(api: Api) -> None:
     api.ok("POST", "/swarm/init", {"ListenAddr": "127.0.0.1", "AdvertiseAddr": "127.0.0.1"})
     answer = api("POST", "/secrets/create", body("key", Driver={"Name": "vault"}))
     api.ok("POST", "/swarm/leave", force=1)
-    assert (answer.status, "Driver" in answer.message) == (501, True)
+    assert answer.status == 501
+    assert "Driver" in answer.message
 
 
 def using(secret: str, configs: dict[str, str]) -> dict[str, Any]:

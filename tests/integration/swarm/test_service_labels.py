@@ -56,7 +56,8 @@ def test_a_prune_keeps_the_container_of_a_task_that_is_about_to_start(api: Api) 
     ]
     exited, created = (task["Status"]["ContainerStatus"]["ContainerID"] for task in found)
     deleted = api.ok("POST", "/containers/prune")["ContainersDeleted"]
-    assert (exited in deleted, created in deleted) == (True, False)
+    assert exited in deleted
+    assert created not in deleted
     api.ok("DELETE", "/services/delayed")
     until(lambda: api("GET", f"/containers/{created}/json").status == 404, what="its removal")
 

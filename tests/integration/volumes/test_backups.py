@@ -188,7 +188,8 @@ async def test_a_stale_lock_is_named_postpones_retention_and_blocks_no_restore(n
     ((await volume(node)) / "file").write_text("data")
     lock(location, template[1], exclusive=False)
     made = await node.backups.run(order(location, keep={"last": 1}))
-    assert (made.error, "PID 4711 on dead-host" in made.notice) == ("", True)
+    assert made.error == ""
+    assert "PID 4711 on dead-host" in made.notice
     lock(location, template[1], exclusive=True)
     await restore(node, location, made.snapshot)
     shown = asyncio.Queue()

@@ -355,7 +355,8 @@ async def test_a_global_service_and_one_at_scale_0_wait_for_their_data(sites, lo
     await old.control.create_service(service_spec("files", 0, mounts=[uploads]))
     await old.set(location)
     blocked = (await new.restore(location)).blocked
-    assert ("pgdata" in blocked["pg"], uploads.source in blocked["files"]) == (True, True)
+    assert "pgdata" in blocked["pg"]
+    assert uploads.source in blocked["files"]
     assert "shoal site restore" in await new.waits("pg")
 
 

@@ -80,7 +80,9 @@ def test_reported_fields_of_a_volume(api: Api) -> None:
     make(api, "ram", DriverOpts=options, Labels={"tier": "gold"})
     anonymous = make(api)
     ram = api.ok("GET", "/volumes/ram")
-    assert (ram["Options"], ram["Labels"], "UsageData" in ram) == (options, {"tier": "gold"}, False)
+    assert ram["Options"] == options
+    assert ram["Labels"] == {"tier": "gold"}
+    assert "UsageData" not in ram
     assert ram["CreatedAt"].startswith(time.strftime("%Y-%m-%dT", time.gmtime()))
     for wanted, names in (("tier", ["ram"]), ("tier=gold", ["ram"]), ("tier=x", []), (ANONYMOUS, [anonymous])):
         listed = api.ok("GET", "/volumes", filters={"label": [wanted]})["Volumes"]
@@ -106,7 +108,8 @@ def test_volumes_of_a_cluster_are_refused_by_name(api: Api) -> None:
     assert (refused.status, refused.message) == (501, "ClusterVolumeSpec is not supported by this engine")
     assert api.at("1.41")("POST", "/volumes/create", body).status == 201  # to older clients it means nothing
     update = api("PUT", "/volumes/far", {"Spec": {"Availability": "drain"}}, version=1)
-    assert (update.status, "cluster volumes are not supported" in update.message) == (501, True)
+    assert update.status == 501
+    assert "cluster volumes are not supported" in update.message
 
 
 def test_the_docker_cli_manages_volumes(api: Api, tmp_path: Path) -> None:

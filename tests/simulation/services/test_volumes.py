@@ -61,7 +61,8 @@ def test_services_that_share_a_volume_start_on_one_node_and_move_together(swarm)
     swarm.drain(home)
     swarm.wait(15)
     (new,) = {*swarm.nodes(), *swarm.nodes("worker")}
-    assert (new != home, len(swarm.nodes("worker"))) == (True, 2)
+    assert new != home
+    assert len(swarm.nodes("worker")) == 2
 
 
 def test_a_failed_move_tries_another_node_and_then_waits_with_the_reasons(swarm):

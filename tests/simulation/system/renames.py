@@ -320,7 +320,8 @@ async def a_worker_with_the_same_volume_does_not_replace_a_site(user):
     await _deploy(user, web, worker)
     world.project, user.deployed = Project((replace(web, name="site"), replace(worker, name="mailer"))), None
     command = await world.shoal("deploy", "--prune", "--service", "mailer")
-    assert (command.status, "web" in await _specs(world)) == (1, True), command.output
+    assert command.status == 1, command.output
+    assert "web" in await _specs(world), command.output
 
 
 def main(name):

@@ -286,7 +286,8 @@ async def a_database_that_was_started_by_hand(user):
     # The way back needs both services.
     user.world.project = user.world.project.with_changed(second, replicas=1)
     command = await user.world.shoal("deploy", "--service", "second")
-    assert (command.status, "Also pass --service first" in command.output) == (1, True), command.output
+    assert command.status == 1, command.output
+    assert "Also pass --service first" in command.output, command.output
     await _succeed(user, "deploy", "--service", "second", "--service", "first")
     assert (_builds(user, first), _builds(user, second)) == ([], [1])
 

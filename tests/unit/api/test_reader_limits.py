@@ -89,7 +89,8 @@ async def test_an_unlisted_route_is_denied_and_a_stream_is_no_document(server: S
     assert b" 403 " in await server.get("/unlisted")
     assert b" 200 " in await server.get("/unlisted", Role.ADMIN)
     refused = await server.get("/nodes")
-    assert (b" 500 " in refused, refused.endswith(b'{"message":"<hidden>"}\n')) == (True, True)
+    assert b" 500 " in refused
+    assert refused.endswith(b'{"message":"<hidden>"}\n')
 
 
 async def test_connections_are_limited_for_readers_only(server: Server, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -145,7 +145,8 @@ def test_all_that_clients_may_ask_for_is_accounted_for() -> None:
 def test_a_parameter_and_a_field_that_nobody_reads_are_found() -> None:
     route = served()["POST /containers/create"]
     reach = Reach(route.handler)
-    assert ("name" in reach.texts, "nobody-reads-this" in reach.texts) == (True, False)
+    assert "name" in reach.texts
+    assert "nobody-reads-this" not in reach.texts
     (body,) = (body for body in reach.bodies if body.__name__ == "CreateBody")
     kind = shapes.type_info(body)
     assert knows(kind, ["HostConfig", "Mounts", "BindOptions", "Propagation"])

@@ -185,7 +185,8 @@ def test_nested_responses_are_converted_to_older_api_versions() -> None:
 
 def test_a_path_without_a_version_gets_the_newest_and_keeps_the_oldest() -> None:
     shown = msgspec.json.encode(versions.turned_down(Inner(), None))
-    assert ("gone" in shown.decode(), "new" in shown.decode()) == (True, versions.NEWEST >= (1, 30))
+    assert "gone" in shown.decode()
+    assert ("new" in shown.decode()) == (versions.NEWEST >= (1, 30))
 
 
 def test_what_no_version_changed_is_not_touched() -> None:

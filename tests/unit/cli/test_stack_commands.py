@@ -30,7 +30,8 @@ def test_exec_says_how_to_pass_a_command_with_options(capsys):
     with pytest.raises(SystemExit):
         main(["exec", "db", "ls", "-l"])
     error = capsys.readouterr().err
-    assert ("unrecognized arguments: -l\n" in error, "Put -- before" in error) == (True, True)
+    assert "unrecognized arguments: -l\n" in error
+    assert "Put -- before" in error
 
 
 def test_only_the_volumes_that_a_stack_has_created_and_uses_alone_go_with_it():

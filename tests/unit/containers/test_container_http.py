@@ -37,7 +37,8 @@ async def test_create_statuses(client: Client, bench: Bench) -> None:
     assert (await client("POST", "/containers/create", CREATE | {"Image": "nope"}))[0] == 404
     assert (await client("POST", "/containers/create", CREATE, name="a b"))[0] == 400
     status, error = await client("POST", "/containers/create", CREATE | {"HostConfig": {"Memory": "much"}})
-    assert (status, "HostConfig.Memory" in error["message"]) == (400, True)
+    assert status == 400
+    assert "HostConfig.Memory" in error["message"]
     assert (await client("POST", "/containers/create"))[0] == 400
 
 
@@ -172,7 +173,8 @@ async def test_a_start_brings_no_settings(client: Client, bench: Bench) -> None:
     """Nobody would act upon them."""
     await bench.create("web")
     status, error = await client("POST", "/containers/web/start", {"Binds": ["/data:/data"]})
-    assert (status, "non-empty request body" in error["message"]) == (400, True)
+    assert status == 400
+    assert "non-empty request body" in error["message"]
     assert (await client("POST", "/containers/web/start", {"Binds": None}))[0] == 204
 
 
@@ -327,7 +329,8 @@ async def test_the_exec_endpoint(client: Client, bench: Bench) -> None:
 async def test_an_exec_of_an_unknown_user_is_not_made(client: Client, bench: Bench) -> None:
     container_id = await bench.run()
     status, answer = await client("POST", f"/containers/{container_id}/exec", {"Cmd": ["id"], "User": "nosuch"})
-    assert (status, "unable to find user nosuch" in answer["message"]) == (400, True)
+    assert status == 400
+    assert "unable to find user nosuch" in answer["message"]
     assert (await bench.containers.inspect(container_id)).exec_ids is None
 
 

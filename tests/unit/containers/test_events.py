@@ -41,7 +41,9 @@ async def test_the_shape_of_a_message() -> None:
     for message in (image, container, network):
         assert message["timeNano"] // NS == message["time"]
         assert set(message["Actor"]) == {"ID", "Attributes"}
-    assert (image["status"], image["id"], "from" in image) == ("pull", "busybox:latest", False)
+    assert image["status"] == "pull"
+    assert image["id"] == "busybox:latest"
+    assert "from" not in image
     assert (container["status"], container["id"], container["from"]) == ("create", "c1" * 32, "busybox:latest")
     assert (container["Type"], container["Action"]) == ("container", "create")
     assert container["Actor"] == {"ID": "c1" * 32, "Attributes": ATTRIBUTES}

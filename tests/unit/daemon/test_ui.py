@@ -186,7 +186,8 @@ async def test_requests_without_a_session_are_refused(world: World) -> None:
     assert (await world.ask("GET", "/feed"))[0] == 401
     assert (await world.ask("GET", "/terminal/containers/x", headers={"Origin": world.url}))[0] == 401
     status, told = await world.ask("POST", "/session", json={"Key": "guess"})
-    assert (status, "has expired or was already used" in told["message"]) == (403, True)
+    assert status == 403
+    assert "has expired or was already used" in told["message"]
 
 
 async def test_a_session_reads_and_changes(world: World, caplog: pytest.LogCaptureFixture) -> None:

@@ -43,7 +43,9 @@ def status_after(seconds, task, closed, health="", status=None):
 def test_a_program_that_has_started_and_keeps_refusing_fails_its_check(closed, health, text):
     assert status_after(20, NEW_VERSION, closed, health).port_check is PortCheck.CLOSED
     status = status_after(40, NEW_VERSION, closed, health)
-    assert (status.state, status.port_check, text in status.err) == (TaskState.STARTING, PortCheck.FAILED, True)
+    assert status.state == TaskState.STARTING
+    assert status.port_check == PortCheck.FAILED
+    assert text in status.err
     assert description(status.err) == status.err, "alerts and readers get all of it"
 
 

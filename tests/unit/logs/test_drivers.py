@@ -328,7 +328,8 @@ async def test_syslog_over_tls(tmp_path: Path) -> None:
 
     message = await send(syslog_tls_ca_cert=str(tmp_path / "ca"), syslog_format="rfc5424")
     length, _, rest = message.partition(b" ")
-    assert (int(length), rest.endswith(b" hello world\n")) == (len(rest), True)
+    assert int(length) == len(rest)
+    assert rest.endswith(b" hello world\n")
     assert (await send(syslog_tls_skip_verify="")).startswith(b"<30>")
     with pytest.raises(OSError, match="certificate verify failed"):
         await send()

@@ -71,7 +71,8 @@ async def test_the_last_lines_are_found_over_chunks_and_files_and_followed_on(tm
     for tail in (0, 1, 5_000, 29_999, 30_000, 99_999):
         assert await read(path, tail=tail) == list(range(max(0, 30_000 - tail), 30_000))
     sizes = [len(some) async for some in read_logs(path, Selection(tail=20_000), pace=8_192)]
-    assert (sum(sizes), max(sizes) < 200) == (20_000, True), "never many at a time"
+    assert sum(sizes) == 20_000, "never many at a time"
+    assert max(sizes) < 200, "never many at a time"
     ended = asyncio.Event()
     lines = lines_of(path, Follow(ended), tail=2)
     assert [int((await anext(lines)).data) for _ in range(2)] == [29_998, 29_999]

@@ -131,7 +131,8 @@ async def test_node_endpoints(world: World) -> None:
 @pytest.mark.promise("nodes.remove.b1", "nodes.remove.status.200", "nodes.remove.query.force")
 async def test_node_removal(world: World) -> None:
     status, _, body = await world.manager("DELETE", "/nodes/w1")
-    assert (status, "is not down" in body["message"]) == (400, True)
+    assert status == 400
+    assert "is not down" in body["message"]
     status, headers, body = await world.manager("DELETE", "/nodes/w1?force=1")
     assert (status, headers["Content-Length"], body) == (200, "0", None)
     assert (await world.manager("GET", "/nodes/w1"))[0] == 404
@@ -171,7 +172,8 @@ async def test_a_node_that_is_no_manager_answers_406(world: World) -> None:
         ("GET", "/tasks"), ("GET", "/tasks/x"),
     ]:  # fmt: skip
         status, _, body = await world.worker(method, path, {} if method == "POST" else None)
-        assert (status, "This node is not a swarm manager" in body["message"]) == (406, True), path
+        assert status == 406, path
+        assert "This node is not a swarm manager" in body["message"], path
 
 
 @pytest.mark.promise(*fields("services.list"), *fields("services.inspect"), "services.list.status.200",
@@ -235,7 +237,8 @@ async def test_refused_services(world: World) -> None:
         ({"Name": "a", "TaskTemplate": {"ContainerSpec": {"Image": 5}}}, 400, "$.TaskTemplate.ContainerSpec.Image"),
     ]:
         found, _, body = await world.manager("POST", "/services/create", SPEC | change)
-        assert (found, words in body["message"]) == (status, True), body
+        assert found == status, body
+        assert words in body["message"], body
     for raw in (b"{", b"", b"[]"):
         assert (await world.manager("POST", "/services/create", raw))[0] == 400
     assert [service["Spec"]["Name"] for service in (await world.manager("GET", "/services"))[2]] == ["web"]

@@ -175,7 +175,8 @@ async def test_a_body_that_is_not_json_is_refused(world: World) -> None:
         async with world.client.post(
             f"http://x/{path}", data=b'{"Privileged": true}', headers={"Content-Type": "text/plain"}
         ) as answer:
-            assert (answer.status, "Content-Type" in await answer.text()) == (400, True)
+            assert answer.status == 400
+            assert "Content-Type" in await answer.text()
 
 
 async def test_a_lost_node_ends_the_stream(world: World) -> None:
@@ -191,4 +192,5 @@ async def test_a_node_that_does_not_connect_back_is_named(world: World, monkeypa
     monkeypatch.setattr(tunnels, "CALLED_S", 0.2)
     monkeypatch.setattr("worker.agent.tunnels.TunnelClient.heard", lambda *_: None)
     status, told = await world.get("top")
-    assert (status, "node w1 did not connect back" in told["message"]) == (503, True)
+    assert status == 503
+    assert "node w1 did not connect back" in told["message"]

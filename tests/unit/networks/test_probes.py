@@ -145,7 +145,8 @@ def test_the_path_mtu_is_the_largest_size_with_a_reply(mtu: int, found: int, mos
             sent += 1
             if size <= mtu:
                 measured.replied(THERE, size, second)
-    assert (measured.smallest([THERE]), sent <= most_probes) == (found, True)
+    assert measured.smallest([THERE]) == found
+    assert sent <= most_probes
     measured.keep([THERE, THIRD])
     assert measured.smallest([THERE, THIRD]) == 0, "one path is not measured yet"
     assert measured.smallest([THERE]) == found

@@ -80,7 +80,8 @@ async def test_a_subnet_behind_a_route_is_refused_in_every_phase(host, phase, ne
         await wireguard.apply(replace(PLAN, phase=phase))
         assert network in wireguard.report.error
         assert description(wireguard.report.error) == wireguard.report.error
-    assert (host.address, "ip daddr" in host.rules) == (None, False)
+    assert host.address is None
+    assert "ip daddr" not in host.rules
 
 
 @pytest.mark.parametrize(
@@ -140,7 +141,8 @@ async def test_a_subnet_that_has_worked_keeps_working_until_the_host_gets_anothe
         await wireguard.apply(replace(PLAN, address="172.20.0.5/16"))
         assert "172.16.0.0/12" in wireguard.report.error
     async with host.booted() as wireguard:
-        assert (host.address, "ip daddr" in host.rules) == (None, False)
+        assert host.address is None
+        assert "ip daddr" not in host.rules
 
 
 async def test_a_subnet_that_has_worked_keeps_working_after_the_removal_of_a_damaged_plan(host):

@@ -222,7 +222,8 @@ def test_a_learner_that_missed_its_removal_asks_and_is_informed() -> None:
     net.tick(4, 20)
     net.settle()
     assert net.raft(4).removed
-    assert (net.raft(1).leading is not None, net.raft(1).term) == (True, 2)
+    assert net.raft(1).leading is not None
+    assert net.raft(1).term == 2
 
 
 def test_a_leader_without_a_majority_steps_down() -> None:

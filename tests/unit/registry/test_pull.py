@@ -463,7 +463,8 @@ class TestPlatforms:
         newer = two_layers()
         registry.add("app", "v1", newer)
         assert await registries.pull(name) == newer.id
-        assert (name in index.platforms, index.references[name]) == (False, newer.id)
+        assert name not in index.platforms
+        assert index.references[name] == newer.id
 
     async def test_an_image_for_a_build_takes_no_name(
         self, host: Host, registries: Registries, registry: RegistryServer, images: dict[str, str]

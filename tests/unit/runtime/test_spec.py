@@ -74,7 +74,8 @@ def test_a_user_namespace_omits_what_its_root_may_not_do() -> None:
     assert built["linux"]["uidMappings"] == [{"containerID": 0, "hostID": 100000, "size": 65536}]
     assert built["linux"]["gidMappings"] == [{"containerID": 0, "hostID": 200000, "size": 10}]
     assert "/dev/mqueue" not in {mount["destination"] for mount in built["mounts"]}
-    assert (built["domainname"], "sysctl" in built["linux"]) == ("here", False)
+    assert built["domainname"] == "here"
+    assert "sysctl" not in built["linux"]
     plain = build(ipc_ns="host", domainname="here")
     assert mount_at(plain, "/dev/mqueue")
     assert plain["linux"]["sysctl"] == {"kernel.domainname": "here"}
@@ -90,7 +91,8 @@ async def test_crun_is_not_given_the_host_id_of_the_remapped_root(tmp_path: Path
         runtime = Crun(str(program), tmp_path)
         await runtime.version()
         linux = runtime.suited(built)["linux"]
-        assert ("uidMappings" in linux, "gidMappings" in linux) == (told, told)
+        assert ("uidMappings" in linux) == told
+        assert ("gidMappings" in linux) == told
         assert linux["namespaces"] == built["linux"]["namespaces"]
 
 

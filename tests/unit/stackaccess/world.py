@@ -92,7 +92,8 @@ class World:
     async def refuses(self, method, path, body=None, *, saying="access denied"):
         before = self.stored()
         status, _, response = await self.ci(method, path, body)
-        assert (status, method == "HEAD" or saying in str(response)) == (403, True), (method, path, body, response)
+        assert status == 403, (method, path, body, response)
+        assert method == "HEAD" or saying in str(response), (method, path, body, response)
         assert self.stored() == before
 
     async def ok(self, client, method, path, body=None, **headers):

@@ -56,11 +56,9 @@ def test_no_request_reaches_a_one_off_task() -> None:
     assert sorted(spec.labels) == ["com.docker.compose.oneoff", "shoal.run.privileged"]
     assert (spec.endpoint_spec, spec.task_template.networks[0].aliases) == (None, [])
     made = spec.task_template.container_spec
-    assert (made.command, made.args, made.env, "proxy" in made.labels) == (
-        ["entry"],
-        ["migrate"],
-        ["A=1", "B=3"],
-        False,
-    )
+    assert made.command == ["entry"]
+    assert made.args == ["migrate"]
+    assert made.env == ["A=1", "B=3"]
+    assert "proxy" not in made.labels
     made = one_off(service, Overrides(entrypoint="", args=["sh", "-x"]), "abc123", "").task_template.container_spec
     assert (made.command, made.args) == (["sh"], ["-x"])

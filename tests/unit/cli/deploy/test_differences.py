@@ -154,7 +154,8 @@ def test_a_command_without_a_restart_policy_may_be_meant_to_run_once() -> None:
 
 def test_the_temporary_directory_is_no_data() -> None:
     (service,) = stack_of({"a": {"volumes": [bind("/tmp", read_only=False)]}})[0].services
-    assert (service.directories, "shoal.volumes" in service.spec.labels) == ([], False)
+    assert service.directories == []
+    assert "shoal.volumes" not in service.spec.labels
 
 
 def test_configuration_without_ro_is_copied_on_request() -> None:

@@ -74,7 +74,9 @@ def test_a_known_firewall_is_no_fault_if_the_daemon_has_added_its_rules() -> Non
 
 def test_ports_that_nodes_need_have_to_be_named_where_all_is_refused() -> None:
     level, what = only_finding(BaseChain(THEIRS, "input", Chain(True, ()), frozenset({22, 80, 443, 2377})))
-    assert (level, "4789/udp" in what, "2377" in what) == (Level.WARNING, True, False)
+    assert level == Level.WARNING
+    assert "4789/udp" in what
+    assert "2377" not in what
     assert "cannot be read" in only_finding(BaseChain(THEIRS, "input", Chain(True, ()), None))[1]
     assert "80/tcp, 443/tcp" in only_finding(BaseChain(THEIRS, "input", Chain(True, ()), frozenset({2377, 4789})))[1]
     assert only_finding(BaseChain(THEIRS, "input", Chain(False, ()), frozenset()))[0] is Level.OK

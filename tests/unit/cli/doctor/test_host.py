@@ -76,7 +76,9 @@ def test_a_healthy_host_has_no_findings() -> None:
 )
 def test_each_fault_is_reported_with_its_hint(host: HostFacts, level: Level, what: str, hint: str) -> None:
     (only,) = bad(host)
-    assert (only.level, what in only.what, hint in only.hint) == (level, True, True), only
+    assert only.level == level, only
+    assert what in only.what, only
+    assert hint in only.hint, only
 
 
 def test_a_large_disk_may_be_nearly_full() -> None:

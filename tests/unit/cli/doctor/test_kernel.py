@@ -48,13 +48,16 @@ def test_a_kernel_with_all_features_gets_one_line() -> None:
 
 def test_a_kernel_with_unknown_configuration_is_no_fault() -> None:
     (only,) = judge(kernel(None), in_swarm=True, encrypted=False)
-    assert (only.level, "cannot determine" in only.what) == (Level.OK, True)
+    assert only.level == Level.OK
+    assert "cannot determine" in only.what
 
 
 @pytest.mark.parametrize(("in_swarm", "level"), [(True, Level.FAULT), (False, Level.WARNING)])
 def test_what_only_swarms_need_is_no_fault_without_one(in_swarm: bool, level: Level) -> None:
     (only,) = judge(kernel(BUILT_IN | {"VXLAN": "n"}), in_swarm=in_swarm, encrypted=False)
-    assert (only.level, "VXLAN" in only.what, "CONFIG_VXLAN" in only.hint) == (level, True, True)
+    assert only.level == level
+    assert "VXLAN" in only.what
+    assert "CONFIG_VXLAN" in only.hint
 
 
 def test_esp_is_asked_for_with_encrypted_networks_only() -> None:
@@ -70,7 +73,8 @@ def test_modules_that_went_with_an_upgrade_call_for_a_reboot() -> None:
 
 def test_a_kernel_without_seccomp_is_a_fault() -> None:
     (only,) = judge(kernel(BUILT_IN, seccomp=False), in_swarm=False, encrypted=False)
-    assert (only.level, "seccomp" in only.what) == (Level.FAULT, True)
+    assert only.level == Level.FAULT
+    assert "seccomp" in only.what
 
 
 def test_listings_are_read() -> None:

@@ -143,13 +143,15 @@ def test_a_busy_host_does_not_call_its_managers_slow(here: str) -> None:
 )
 def test_swarm_faults_are_reported(facts: SwarmFacts, level: Level, what: str) -> None:
     (only,) = bad(facts)
-    assert (only.level, what in only.what) == (level, True), only
+    assert only.level == level, only
+    assert what in only.what, only
 
 
 def test_a_lost_majority_is_reported_besides_those_that_are_lost() -> None:
     found = bad(replace(WELL, reached=managers(0.001, None, None)))
     assert [finding.level for finding in found] == [Level.FAULT] * 3
-    assert ("lost its quorum" in found[-1].what, "2 of 3 are needed" in found[-1].hint) == (True, True)
+    assert "lost its quorum" in found[-1].what
+    assert "2 of 3 are needed" in found[-1].hint
     assert "force-new-cluster" not in found[-1].hint
     assert "force-new-cluster" in bad(replace(WELL, reached=managers(0.001, None)))[-1].hint
 
@@ -165,4 +167,5 @@ def test_a_new_cluster_is_not_suggested_while_most_managers_answer() -> None:
 
 def test_a_log_that_was_set_aside_is_reported_outside_a_swarm_too() -> None:
     (found,) = bad(replace(WELL, swarm=SwarmInfo(), logs_set_aside=["/data/raft.db.unused-1"]))
-    assert (found.level, found.hint.endswith("rm /data/raft.db.unused-1*")) == (Level.WARNING, True)
+    assert found.level == Level.WARNING
+    assert found.hint.endswith("rm /data/raft.db.unused-1*")

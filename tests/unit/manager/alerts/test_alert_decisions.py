@@ -265,7 +265,9 @@ def test_user_text_is_not_interpreted_as_markup() -> None:
 
     to = Destination(type="smtp", url="", sender="a@example.com", recipients=["b@example.com"])
     mail = email.message_from_bytes(formats.email(to, message).as_bytes(), policy=email.policy.default)
-    assert (mail["Bcc"], "\n" in mail["Subject"], mail.get_content_type()) == (None, False, "text/plain")
+    assert mail["Bcc"] is None
+    assert "\n" not in mail["Subject"]
+    assert mail.get_content_type() == "text/plain"
     assert '"ü"  Bcc: other@example.com' in mail.get_content()
 
 

@@ -298,7 +298,8 @@ def test_a_new_cluster_is_advised_only_if_no_others_can_have_a_quorum(unreachabl
 
 def test_a_new_cluster_is_not_advised_before_the_others_were_asked():
     (problem,) = after(20, *MANAGERS, observations=Observations(""))
-    assert (problem.key, "--force-new-cluster" in problem.hint) == ("no-leader", False)
+    assert problem.key == "no-leader"
+    assert "--force-new-cluster" not in problem.hint
 
 
 def test_a_removed_manager_says_so_and_reports_no_fault():

@@ -241,7 +241,8 @@ def test_the_label_ends_the_report_and_a_move_in_spite_of_it_is_reported_for_an_
 def test_start_first_with_a_writable_local_volume_is_a_problem() -> None:
     service = make.service(task=make.template(driver="local"), update=UpdateConfig(order="start-first"))
     (found,) = of_service(view(service), service, NOW)
-    assert (found.about, "--update-order stop-first" in found.hint) == ("volumes", True)
+    assert found.about == "volumes"
+    assert "--update-order stop-first" in found.hint
     assert not is_sound(view(service), service)
 
 
