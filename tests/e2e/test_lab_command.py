@@ -73,7 +73,7 @@ def test_lab_hosts_are_isolated_from_each_other() -> None:
     assert script("exec", "w1", "--", "cat", "/var/lib/mark").code != 0
 
 
-def test_partition_and_heal() -> None:
+def test_the_lab_command_partitions_and_heals_the_network() -> None:
     assert reaches("m1", "w1")
     ok("partition", "m1", "/", "w1")
     assert not reaches("m1", "w1")

@@ -69,7 +69,7 @@ def assert_as_before(before: Snapshot) -> None:
         raise AssertionError(f"{error}; left: {left_over(before)}") from None
 
 
-def test_down_leaves_nothing() -> None:
+def test_lab_down_leaves_nothing_behind() -> None:
     before = snapshot()
     lab = Lab(f"{RUN}-gone")
     try:
@@ -89,7 +89,7 @@ def test_down_leaves_nothing() -> None:
     assert not disk_dir(lab.name).exists()
 
 
-def test_down_works_without_the_state_file() -> None:
+def test_lab_down_works_without_the_state_file() -> None:
     """As after a crash of `lab up` at a bad moment."""
     before = snapshot()
     lab = Lab(f"{RUN}-crash")

@@ -182,7 +182,7 @@ def make_box(directory: Path) -> Path:
     reason="needs libvirt: apt-get install vagrant-libvirt libvirt-daemon libvirt-clients dnsmasq-base qemu-system-x86 "
     "qemu-utils",
 )
-def test_the_libvirt_provider(tmp_path: Path) -> None:
+def test_vagrant_works_with_the_libvirt_provider(tmp_path: Path) -> None:
     """One machine: each takes minutes under emulation."""
     box = make_box(tmp_path)
     with libvirtd(tmp_path / "libvirt") as enter:

@@ -96,7 +96,7 @@ def test_removal_frees_the_project_and_spares_that_of_the_data_root(api: Api, di
     assert projectquota.get_limit(disk, administrators) == 100 * MIB
 
 
-def test_invalid_sizes(api: Api) -> None:
+def test_invalid_sizes_are_refused(api: Api) -> None:
     for size, expected in (("lots", "invalid size: 'lots'"), ("-1", "invalid size"), ("10k", "at least 1MiB")):
         body = {"Image": "busybox", "Cmd": ["true"], "HostConfig": {"StorageOpt": {"size": size}}}
         refused = api("POST", "/containers/create", body)

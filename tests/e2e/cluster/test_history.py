@@ -182,7 +182,7 @@ def test_the_history_survives_a_restart_of_all_managers(lab: Lab) -> None:
     assert "no entries about a service or stack named sho" in shoal(lab, "timeline", "sho").stderr
 
 
-async def test_the_web_ui_tells_when_a_removed_service_first_crashed_and_what_it_printed(lab: Lab, tab: Tab) -> None:
+async def test_the_web_ui_shows_the_first_crash_and_output_of_a_removed_service(lab: Lab, tab: Tab) -> None:
     await tab.resize(PHONE, 800)
     await tab.click("nav a", "History")
     await tab.click("table a", "shop_worker")

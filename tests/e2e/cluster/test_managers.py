@@ -51,7 +51,7 @@ def test_a_history_under_faults_is_linearizable(three: Lab) -> None:
     cli(three).ok("service", "rm", "one", "two")
 
 
-def test_a_paused_leader_is_replaced_and_told_so_when_it_wakes(three: Lab) -> None:
+def test_a_paused_leader_is_replaced_and_learns_that_when_it_resumes(three: Lab) -> None:
     first = leader(three, "m1")
     assert first is not None
     others = [name for name in MANAGERS if name != first]
@@ -252,7 +252,7 @@ def test_the_root_ca_is_rotated_while_a_worker_is_off_and_the_leader_dies(three:
     assert label(cli(three, first), "after it")
 
 
-def test_a_backup_of_a_live_manager_becomes_a_swarm_elsewhere(three: Lab) -> None:
+def test_a_backup_of_a_live_manager_is_restored_on_another_host(three: Lab) -> None:
     assert label(cli(three), "saved")
     three.run("m2", "sh", "-c", "echo a long enough passphrase > /var/lib/pass")
     made = three.run("m2", str(VENV_BIN / "shoald"), "backup", "--key-file", "/var/lib/pass", "/var/lib/swarm.backup")

@@ -183,7 +183,7 @@ def test_a_firewall_on_the_link_and_a_wrong_address_leave_nothing_half_done(lab,
 
 
 @pytest.mark.timeout(600)
-def test_neither_a_subnet_nor_a_closed_port_cuts_anybody_off(lab, laptop):
+def test_neither_a_subnet_conflict_nor_a_closed_port_disconnects_a_host(lab, laptop):
     m1, w1 = (f"root@{lab.host(name).address}" for name in ("m1", "w1"))
 
     def add(*words, status=0):

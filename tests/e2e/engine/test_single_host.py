@@ -169,7 +169,7 @@ def test_the_built_in_image_is_there_without_a_registry(docker: Docker) -> None:
 
 
 @pytest.mark.promise("networks.list.b1")
-def test_networks_and_names(single: Lab, docker: Docker) -> None:
+def test_containers_resolve_names_on_their_networks(single: Lab, docker: Docker) -> None:
     rows = {row["Name"]: row["Driver"] for row in docker.rows("network", "ls")}
     assert {"bridge": "bridge", "host": "host", "none": "null"}.items() <= rows.items()
     docker.ok("run", "-d", "--name", "net", "--hostname", "h1", "busybox", "sleep", "1000")

@@ -98,7 +98,7 @@ def _listens(path: Path) -> bool:
     "volumes.remove.b1",
     "volumes.remove.status.500",
 )
-def test_a_volume_of_a_plugin(single: Lab, docker: Docker, tmp_path: Path) -> None:
+def test_lifecycle_of_a_volume_of_a_plugin(single: Lab, docker: Docker, tmp_path: Path) -> None:
     body = {"Name": "far", "Driver": "little", "DriverOpts": {"speed": "high"}, "Labels": {"tier": "gold"}}
     with plugin(single, tmp_path) as root:
         made = docker.http("POST", "/v1.24/volumes/create", body)
@@ -158,7 +158,7 @@ def test_a_volume_of_a_plugin(single: Lab, docker: Docker, tmp_path: Path) -> No
     "volumes.remove.status.404",
     "volumes.remove.status.409",
 )
-def test_a_local_volume(docker: Docker) -> None:
+def test_lifecycle_of_a_local_volume(docker: Docker) -> None:
     made = docker.http("POST", "/v1.24/volumes/create", {}).value
     assert len(made["Name"]) == 64
     assert made["Driver"] == "local"

@@ -309,7 +309,7 @@ def _repository(bare: Path, work: Path) -> None:
     publish(bare)
 
 
-def test_hostile_contexts(docker: Docker, tmp_path: Path) -> None:
+def test_hostile_build_contexts_do_no_harm(docker: Docker, tmp_path: Path) -> None:
     def archive(*members: tuple[str, bytes, str]) -> bytes:
         buffer = io.BytesIO()
         with tarfile.open(fileobj=buffer, mode="w") as tar:

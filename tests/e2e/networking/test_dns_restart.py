@@ -33,7 +33,9 @@ def web(single: Lab, docker: Docker) -> Iterator[int]:
     docker.ok("network", "rm", "named")
 
 
-def test_no_lookup_fails_while_the_daemon_is_stopped_killed_and_started(single: Lab, docker: Docker, web: int) -> None:
+def test_no_dns_lookup_fails_while_the_daemon_is_stopped_killed_and_started(
+    single: Lab, docker: Docker, web: int
+) -> None:
     with Load(single, "m1", ("web", 80), rate=100, inside=web) as load:
         for end in (single.stop, single.kill):
             before = dns_processes(single)

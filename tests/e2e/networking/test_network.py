@@ -135,7 +135,7 @@ def _wait_given_up(lab: Lab, host: str, port: int) -> None:
     until(lambda: lab.run(host, *look).returncode == 0, what=f"{host} to give port {port} up")
 
 
-def test_a_dead_node_leaves_every_table(swarm_lab: Lab, net: str) -> None:
+def test_a_dead_node_is_removed_from_all_load_balancer_tables(swarm_lab: Lab, net: str) -> None:
     web(swarm_lab, "web", "--network", net, replicas=5)
     inside = clients(swarm_lab, net)
     swarm_lab.power_off("w2")

@@ -138,7 +138,7 @@ def cross(lab: Lab, host: str, addresses: set[str]) -> list[str]:
     return done.stdout.splitlines()
 
 
-def test_a_flapping_link(served: Lab) -> None:
+def test_networks_recover_from_a_flapping_link(served: Lab) -> None:
     """Down for a tenth of a second, up for a fifth; a hundred times in the long form."""
     for _ in range(rounds(6, 100)):
         for state, seconds in (("down", 0.1), ("up", 0.2)):

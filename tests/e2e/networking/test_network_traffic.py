@@ -144,7 +144,7 @@ def shortened(lab: Lab, host: str) -> Iterator[None]:
         lab.run(host, "sh", "-ec", back, "sh", *before.stdout.split())
 
 
-def test_churn_leaves_nothing(swarm_lab: Lab) -> None:
+def test_service_churn_leaves_no_network_state_behind(swarm_lab: Lab) -> None:
     """Tasks that end as soon as they run, on three networks, two of them with little more room than tasks: one address
     that is not given back, and it fills up."""
     seconds = rounds(5, 600)

@@ -228,7 +228,7 @@ def test_an_internal_network_has_no_outside_access(single: Lab, docker: Docker) 
     "networks.disconnect.body.Container",
     "networks.disconnect.body.Force",
 )
-def test_connect_and_disconnect(docker: Docker) -> None:
+def test_a_container_is_connected_to_a_network_and_disconnected(docker: Docker) -> None:
     create(docker, Name="blue", IPAM={"Config": [{"Subnet": "172.31.0.0/24"}]})
     identity = docker.ok("run", "-d", "--name", "one", "busybox", "sleep", "99")
     settings = {"IPAMConfig": {"IPv4Address": "172.31.0.77"}, "Aliases": ["uno"]}

@@ -158,7 +158,7 @@ def running(lab: Lab) -> Counter[tuple[str, str]]:
     return found
 
 
-def test_random_users_and_faults_leave_what_was_asked_for(swarm_lab: Lab) -> None:
+def test_the_swarm_converges_after_random_commands_and_faults(swarm_lab: Lab) -> None:
     print(f"seed {SEED}")
     users = Users(swarm_lab, SEED)
     for number in range(rounds(1, 200)):

@@ -221,7 +221,7 @@ def restarting(name: str, command: str, **policy: Any) -> Json:
                      *named("TaskTemplate.RestartPolicy", *(f"TaskTemplate.RestartPolicy.{field}" for field in
                             ("Condition", "Delay", "MaxAttempts", "Window"))))  # fmt: skip
 @pytest.mark.parametrize("by", ["create", "update"])
-def test_restart_policies(one: Swarm, by: str) -> None:
+def test_service_restart_policies_apply(one: Swarm, by: str) -> None:
     tenth = NS // 10
     specs = [
         restarting("never", "exit 1", Condition="none"),
@@ -262,7 +262,7 @@ def test_restart_policies(one: Swarm, by: str) -> None:
 @pytest.mark.promise(*named("UpdateConfig", "UpdateConfig.Parallelism", "UpdateConfig.Delay"),
                      "services.create.body.UpdateConfig.FailureAction", "services.create.b16", "services.create.b17",
                      "services.update.b17")  # fmt: skip
-def test_updates(one: Swarm) -> None:
+def test_service_update_settings_apply(one: Swarm) -> None:
     def changed(name: str, value: str, *args: str, **config: Any) -> Json:
         return spec(
             name, *args, container={"Env": [f"A={value}"]}, Mode={"Replicated": {"Replicas": 3}}, UpdateConfig=config
@@ -460,7 +460,7 @@ LABELLED = {
     *promises("tasks.list", {f"[].{path}": ANY for path in ATTACHED}),
 )  # fmt: skip
 @pytest.mark.parametrize("by", ["create", "update"])
-def test_endpoints_and_networks(one: Swarm, by: str) -> None:
+def test_service_endpoints_and_networks(one: Swarm, by: str) -> None:
     answer = one.call("POST", "/networks/create", LABELLED[by] | {"Name": f"over-{by}"})
     assert answer.status == 201, answer.body
     network, other = answer.value["Id"], f"other-{by}"

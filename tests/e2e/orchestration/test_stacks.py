@@ -60,7 +60,9 @@ def modern_docker(swarm_lab: Lab) -> Iterator[ModernDocker]:
     ),
     "1.41/services.create.body.TaskTemplate.Resources.Limits.Pids",
 )
-def test_a_container_has_all_that_its_stack_says(modern_docker: ModernDocker, swarm_lab: Lab, tmp_path: Path) -> None:
+def test_a_container_gets_all_settings_of_its_stack_file(
+    modern_docker: ModernDocker, swarm_lab: Lab, tmp_path: Path
+) -> None:
     (tmp_path / "stack.yaml").write_text(WHOLE)
     modern_docker.ok("stack", "deploy", "-c", str(tmp_path / "stack.yaml"), "shop")
     task = Swarm(swarm_lab, "m2").running("shop_web", 2)[0]

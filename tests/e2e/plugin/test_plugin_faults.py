@@ -60,7 +60,7 @@ def test_a_plugin_that_dies_is_started_again(single: Lab, docker: Docker) -> Non
         assert inspect(docker)["Active"] is True
 
 
-def test_a_monitor_that_dies_takes_its_plugin_with_it_once(single: Lab, docker: Docker) -> None:
+def test_a_plugin_is_restarted_once_when_its_monitor_dies(single: Lab, docker: Docker) -> None:
     with installed_plugin(docker):
         before = process(single, docker)
         monitor = int(single.run("m1", "cat", f"/run/shoal/p/m/{inspect(docker)['Id'][:12]}/monitor.pid").stdout)

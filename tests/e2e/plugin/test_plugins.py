@@ -207,7 +207,7 @@ def test_invalid_plugin_requests_are_refused(docker: Docker) -> None:
 
 
 @pytest.mark.promise("plugins.pull.b4")
-def test_a_registry_with_a_password(single: Lab, docker: Docker) -> None:
+def test_plugins_from_a_registry_with_a_password(single: Lab, docker: Docker) -> None:
     with basic_registry(single, "m1", "SHOAL-SECRET-s3cret") as registry:
         name = f"{registry}/acme/vols"
         auth = base64.urlsafe_b64encode(

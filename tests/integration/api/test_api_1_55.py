@@ -116,7 +116,7 @@ def test_disk_usage_at_api_1_55(api: Api) -> None:
 
 
 @pytest.mark.promise("1.52/networks.inspect.response.Status")
-def test_addresses_of_a_bridge(api: Api) -> None:
+def test_addresses_of_a_bridge_at_api_1_55(api: Api) -> None:
     pool = {"Subnet": "10.7.0.0/24", "IPRange": "10.7.0.16/28", "Gateway": "10.7.0.1"}
     api.ok("POST", "/networks/create", {"Name": "counted", "IPAM": {"Config": [pool]}})
     api.run(host={"NetworkMode": "counted"})
@@ -144,7 +144,7 @@ def test_limits_of_devices_change(api: Api) -> None:
 
 
 @pytest.mark.promise("1.52/images.get-one.query.platform.several", "1.55/images.attestations.get")
-def test_platforms_and_attestations(images: Api, tmp_path: Path) -> None:
+def test_platforms_and_attestations_at_api_1_55(images: Api, tmp_path: Path) -> None:
     api = images.at("1.55")
     (tmp_path / "c").mkdir()
     (tmp_path / "c/Dockerfile").write_text("FROM scratch\nARG TARGETARCH\nCOPY Dockerfile /$TARGETARCH\n")

@@ -39,7 +39,7 @@ def test_wait_returns_when_the_container_exits_whatever_happens_next(api: Api) -
     assert api.inspect(container)["State"]["Running"]
 
 
-def test_top_never_shows_the_runtime(api: Api) -> None:
+def test_top_does_not_list_the_runtimes_process(api: Api) -> None:
     for _ in range(ROUNDS):
         container = api.run("", "sleep", "100")
         processes = api.ok("GET", f"/containers/{container}/top")["Processes"]
@@ -94,7 +94,7 @@ def test_files_are_copied_where_the_container_will_find_them(api: Api) -> None:
     assert api("GET", f"/containers/{container}/logs", stdout=1).body.endswith(b"copied\n")
 
 
-def test_what_the_engine_mounts_is_not_replaced(api: Api) -> None:
+def test_a_copy_does_not_replace_files_that_the_engine_mounts(api: Api) -> None:
     container = api.run()
     before = api.exec(container, "cat", "/etc/hosts")[1]
     refused = api("PUT", f"/containers/{container}/archive", archive("hosts"), path="/etc")

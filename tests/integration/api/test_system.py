@@ -25,7 +25,7 @@ def read_events(api: Api, since: float, **filters: list[str]) -> list[dict[str, 
 
 
 @pytest.mark.promise("1.25/general.version-prefix", "1.25/general.headers.Api-Version", "1.28/general.headers.OSType")
-def test_paths_and_headers(api: Api) -> None:
+def test_api_paths_and_response_headers(api: Api) -> None:
     assert "CDISpecDirs" in api.at("").ok("GET", "/info")  # as the newest version has it
     for version in ("1.44", "1.24", ""):
         for path in ("/version", "/nosuch"):
@@ -128,7 +128,7 @@ def test_response_of_the_events_endpoint(api: Api) -> None:
 
 
 @pytest.mark.promise("1.39/misc.auth.status.401")
-def test_a_wrong_password(api: Api) -> None:
+def test_login_with_a_wrong_password(api: Api) -> None:
     page = "mkdir -p /w/v2 && echo {} >/w/v2/index.html && echo /:user:secret >/conf"
     serve = f"{page} && exec httpd -f -p 127.0.0.1:5099 -h /w -c /conf"
     api.run("", "sh", "-c", serve, host={"NetworkMode": "host"})

@@ -72,7 +72,7 @@ def test_version_2_leaves_no_container(images: Api, command: str, query: dict[st
     assert {image["Containers"] for image in images.ok("GET", "/system/df", type="image")["Images"]} == {0}
 
 
-def test_run_without_words_runs_the_images_own_command(images: Api) -> None:
+def test_an_empty_run_instruction_runs_the_images_command(images: Api) -> None:
     said = build_messages(images, "FROM busybox", 'ENTRYPOINT ["expr", "40"]', 'CMD ["+", "2"]', "RUN []")
     assert {"stream": "42\n"} in said
 

@@ -92,7 +92,7 @@ def test_health_checks_and_triggers_are_part_of_the_step(api: Api, before: str, 
     assert CACHED not in build(api, f"FROM busybox\n{after}\nENV A=1\n", nocache=0)
 
 
-def test_a_saved_image_names_only_the_image_one_step_below_it(api: Api) -> None:
+def test_a_saved_image_names_only_its_direct_parent(api: Api) -> None:
     """dockerd refuses an archive that names any other as a parent."""
     build(api, "FROM busybox\nENV A=1\n", t="one")
     build(api, "FROM busybox\nENV A=1\nENV B=2\n", t="two")

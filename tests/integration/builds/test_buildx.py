@@ -253,7 +253,7 @@ def test_concurrent_builds(images: Api, docker: Cli, home: Path) -> None:
     assert {tag for image in images.ok("GET", "/images/json") for tag in image["RepoTags"]} >= {"bake:x", "bake:y"}
 
 
-def test_what_steps_ask_the_client_for(images: Api, docker: Cli, home: Path) -> None:
+def test_build_steps_request_resources_from_the_client(images: Api, docker: Cli, home: Path) -> None:
     (home / "word").write_text("very secret")
     (home / "more").mkdir()
     (home / "more/file").write_text("of another directory\n")
@@ -333,7 +333,7 @@ def test_a_cli_without_buildx(images: Api, home: Path) -> None:
     assert "needs buildx" in stderr, stderr
 
 
-def test_neighbours_of_a_build_see_nothing_of_its_steps(images: Api, docker: Cli, home: Path) -> None:
+def test_other_containers_cannot_see_build_steps(images: Api, docker: Cli, home: Path) -> None:
     """A script that clears its host's containers must not end a build."""
     (home / "c/Dockerfile").write_text("FROM busybox\nRUN sleep 1000\n")
     began = time.time_ns()

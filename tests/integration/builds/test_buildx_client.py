@@ -270,7 +270,7 @@ async def test_build_outputs(buildx: Buildx, images: ImageService) -> None:
     assert set(images.store.index.references) == {"docker.io/library/one:latest", "docker.io/library/two:2"}
 
 
-async def test_a_directory_of_images(buildx: Buildx) -> None:
+async def test_a_build_uses_an_oci_layout_directory(buildx: Buildx) -> None:
     """`tar=false` makes an OCI layout, in which the same images lie as in the archive."""
     await buildx("build", PLATFORMS, "-o", "type=oci,tar=false,dest=both", "-t", "some/name:3", ".")
     await buildx("build", "-o", "type=oci,tar=false,dest=one", ".")
@@ -290,7 +290,7 @@ async def test_a_directory_of_images(buildx: Buildx) -> None:
             assert len(blob(directory, part["digest"])) == part["size"]
 
 
-async def test_a_push(buildx: Buildx, images: ImageService) -> None:
+async def test_a_build_pushes_its_image(buildx: Buildx, images: ImageService) -> None:
     async with RegistryServer() as registry:
         registry.password = "secret"
         name = f"{registry.host}/app:1"

@@ -79,7 +79,7 @@ def serving_git(api, served):
     return serving(api, GIT_PORT, "git", "daemon", *options, directory=served)
 
 
-def test_the_git_protocol(api, served):
+def test_build_context_over_the_git_protocol(api, served):
     with serving_git(api, served):
         assert build_file(api, "git://localhost/app.git") == "from the server"
 

@@ -183,7 +183,7 @@ done
 
 
 @pytest.mark.timeout(600 + CALLS // 5)
-def test_a_container_that_swaps_links_never_shows_the_host(api: Api, tmp_path: Path) -> None:
+def test_a_container_that_swaps_symlinks_cannot_expose_host_files(api: Api, tmp_path: Path) -> None:
     """What lies on the host at the link's target is neither read nor written, nor told of."""
     outside = "outside of all containers"
     (tmp_path / "secret").write_text(outside)

@@ -227,7 +227,7 @@ def test_endpoint_settings_replace_a_network_mode_that_they_do_not_include(api: 
     assert api.inspect(alone)["NetworkSettings"]["Networks"] == {}
 
 
-def test_an_older_client_sees_what_it_knows(api: Api) -> None:
+def test_an_older_client_sees_only_the_fields_of_its_api_version(api: Api) -> None:
     container = api.create("", host={"NanoCpus": 100_000_000, "Annotations": {"a": "b"}})
     new, old = api.inspect(container)["HostConfig"], api.at("1.24").inspect(container)["HostConfig"]
     assert new["NanoCpus"] == 100_000_000

@@ -54,7 +54,7 @@ def test_what_is_read_only_below_a_read_only_bind(api: Api, tree: Path) -> None:
     assert seen(api.at("1.43"), tree, readonly=True)[:2] == ["refused", "written"]
 
 
-def test_what_the_host_forbids_on_a_source_stays_forbidden(api: Api, tmp_path: Path) -> None:
+def test_restrictions_of_a_host_mount_stay_in_force_in_a_bind(api: Api, tmp_path: Path) -> None:
     """Also for a volume whose options forbid it."""
     options = {"type": "none", "device": str(tmp_path), "o": "bind,ro,noexec"}
     api.ok("POST", "/volumes/create", {"Name": "limited", "DriverOpts": options})

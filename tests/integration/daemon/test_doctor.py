@@ -61,7 +61,7 @@ def test_the_doctor_names_the_owner_of_a_port_and_a_blocking_firewall(api: Api) 
     assert found["firewall"][0].startswith("fault: inet strict, chain f, drops forwarded packets")
 
 
-def test_a_firewall_that_the_daemon_has_a_way_through_is_no_fault(api: Api) -> None:
+def test_a_firewall_that_admits_the_daemons_traffic_is_no_fault(api: Api) -> None:
     nft(api, "add table ip filter; add chain ip filter FORWARD { type filter hook forward priority 0; policy drop; }")
     deadline = time.monotonic() + DEADLINE_S
     while (found := doctor(api)) != (0, {}):  # it takes a second to make the way

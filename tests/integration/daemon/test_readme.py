@@ -38,7 +38,7 @@ def answers(machine: Machine) -> str:
 
 
 @pytest.mark.timeout(5400)
-def test_from_nothing_to_a_swarm_of_two_machines_and_back(tmp_path: Path) -> None:
+def test_the_readme_installs_a_swarm_of_two_machines_and_removes_it(tmp_path: Path) -> None:
     """One machine of each release. The second one installs Shoal as a package that it has built, and is the manager:
     only Debian 13 has Compose 2."""
     (run,) = blocks("Run it")

@@ -73,7 +73,7 @@ async def broken(tmp_path: Path) -> AsyncIterator[Client]:
         ("POST", "/commit?container=a"),
     ],
 )  # fmt: skip
-async def test_server_errors(broken: Client, method: str, path: str) -> None:
+async def test_image_endpoints_report_server_errors(broken: Client, method: str, path: str) -> None:
     status, body = await broken.ask(method, path)
     assert status == 500
     assert "Input/output error" in body["message"]
@@ -88,7 +88,7 @@ def header(**login: str) -> dict[str, str]:
     "images.create.response.progressDetail", "images.push.response.progress", "images.push.response.progressDetail",
     "images.push.response.progressDetail.current",
 )  # fmt: skip
-async def test_log_ins_may_have_an_address(client: Client, registry: RegistryServer) -> None:
+async def test_a_login_may_name_its_registry_address(client: Client, registry: RegistryServer) -> None:
     registry.password = "secret"
     registry.add("app", "v1", two_layers())
     login = header(username="user", password="secret", email="jdoe@acme.com")

@@ -62,7 +62,7 @@ class TestPull:
 
     @pytest.mark.promise("images.create.b4", "images.create.b7")
     @pytest.mark.parametrize("query", ["", "?fromImage=a&fromSrc=-", "?fromImage=A", "?fromImage=a&tag=b%20c"])
-    async def test_bad_requests(self, client: Client, query: str) -> None:
+    async def test_invalid_pull_requests_are_refused(self, client: Client, query: str) -> None:
         status, body = await client.ask("POST", f"/images/create{query}")
         assert status == 400, body
 

@@ -161,7 +161,7 @@ def test_the_log_has_the_requests_during_a_restart_of_the_daemon_and_can_be_turn
     run(test)
 
 
-def test_basic_authentication(run: Run) -> None:
+def test_route_with_basic_authentication(run: Run) -> None:
     async def test(node: Node) -> None:
         other = {"route.bob.path": "/bob", "route.bob.basic-auth": "secret:only-bob"}
         await shop(node, {"basic-auth": "secret:users"} | other)
@@ -244,7 +244,7 @@ def test_new_rules_apply_to_open_connections_and_if_no_process_starts(
     run(test)
 
 
-def test_allowed_subnets(run: Run) -> None:
+def test_route_with_allowed_subnets(run: Run) -> None:
     forged = ("-HX-Forwarded-For: 192.0.2.1", "-HX-Real-IP: 192.0.2.1")
 
     async def test(node: Node) -> None:
@@ -330,7 +330,7 @@ def test_a_prefix_that_a_wildcard_protects_is_not_reached_through_an_exact_name(
     run(test)
 
 
-def test_forward_authentication(run: Run) -> None:
+def test_route_with_forward_authentication(run: Run) -> None:
     asked: list[web.BaseRequest] = []
 
     async def authenticate(request: web.BaseRequest) -> web.Response:
@@ -428,7 +428,7 @@ def test_headers_redirect_prefix_and_compression(run: Run) -> None:
     run(test)
 
 
-def test_maintenance_page(run: Run) -> None:
+def test_route_with_maintenance_page(run: Run) -> None:
     async def test(node: Node) -> None:
         await shop(node, {"maintenance": "true"})
         assert "Down for maintenance" in await node.curl(URL)

@@ -184,7 +184,7 @@ def test_containers_of_two_hosts_reach_each_other_by_ipv6(two_hosts: tuple[list[
 
 
 @pytest.mark.parametrize(("version", "family"), [(0, socket.AF_INET), (1, socket.AF_INET6)])
-async def test_a_stale_node_opens_no_connection_to_a_reused_address(
+async def test_a_node_with_stale_state_opens_no_connection_to_a_reused_address(
     two_hosts: tuple[list[Path], list[Path]], version: int, family: socket.AddressFamily
 ) -> None:
     overlays, containers = two_hosts

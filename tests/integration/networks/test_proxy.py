@@ -185,7 +185,7 @@ async def test_a_proxy_that_died_without_a_daemon_is_cleaned_up(bench: Bench) ->
     assert list(bench.directory.iterdir()) == []
 
 
-async def test_a_table_that_is_not_as_it_should_be_is_noticed(bench: Bench) -> None:
+async def test_a_modified_nftables_table_is_noticed(bench: Bench) -> None:
     server = bench.server("127.0.0.2")
     await bench.serve("127.0.0.2")
     (link,) = bench.relays._links.values()
@@ -239,7 +239,7 @@ async def test_the_next_daemon_adopts_the_proxy_or_lets_it_exit(bench: Bench, mo
     assert bench.pid != first
 
 
-async def test_without_descriptors_it_waits_and_does_not_spin(bench: Bench) -> None:
+async def test_a_proxy_without_file_descriptors_waits_and_does_not_spin(bench: Bench) -> None:
     server = bench.server("127.0.0.2")
     await bench.serve("127.0.0.2")
     bench.pair(server)

@@ -408,7 +408,7 @@ async def test_a_paused_container_stands_still_and_can_be_killed(bench: Bench) -
 
 @pytest.mark.timed  # after the exit, the monitor keeps the output of the stalled attacher for only 10 s
 @pytest.mark.parametrize("size", [8_000_000, *([30_000_000] if os.environ.get("SHOAL_LONG") else [])])
-async def test_several_attachers_see_the_same_and_a_stalled_one_holds_nobody(bench: Bench, size: int) -> None:
+async def test_attached_clients_get_the_same_output_and_a_stalled_one_blocks_none(bench: Bench, size: int) -> None:
     cid, process = await bench.create(["sh", "-c", f"yes {'0123456789' * 200} | head -c {size}; echo done"])
     stalled = socket.socket(socket.AF_UNIX)
     stalled.connect(str(bench.directory / "run/m" / cid[:12] / "sock"))

@@ -47,11 +47,11 @@ def test_nobody_can_write_to_the_sealed_copy() -> None:
 
 
 @pytest.mark.parametrize("program", ["no-such-program", "/proc/none/crun"])
-def test_what_cannot_be_copied_is_used_as_it_is(program: str) -> None:
+def test_a_runtime_that_cannot_be_copied_is_used_in_place(program: str) -> None:
     assert memfd.copy(program) == program
 
 
-def test_a_script_is_used_as_it_is(tmp_path: Path) -> None:
+def test_a_runtime_that_is_a_script_is_used_in_place(tmp_path: Path) -> None:
     script = tmp_path / "runtime"
     script.write_text("#!/bin/sh\n")
     script.chmod(0o755)
@@ -76,7 +76,7 @@ async def test_without_a_cgroup_to_write_to_nothing_happens(tmp_path: Path) -> N
     grace.close()
 
 
-def test_its_own_cgroup_is_found_in_either_version(tmp_path: Path) -> None:
+def test_the_daemon_finds_its_cgroup_with_v1_and_v2(tmp_path: Path) -> None:
     membership = tmp_path / "cgroup"
     membership.write_text("5:cpu,cpuacct:/a\n0::/b\n")
     unified = tmp_path / "b/cgroup.procs"

@@ -92,7 +92,7 @@ WAYS: dict[str, Callable[[Api, bytes], int]] = {
 
 
 @pytest.mark.parametrize("way", WAYS)
-def test_hostile_archives(api: Api, outside: Outside, way: str) -> None:
+def test_hostile_archives_do_no_harm(api: Api, outside: Outside, way: str) -> None:
     api.run("box")
     for name, make in HOSTILE.items():
         status = WAYS[way](api, make(outside))  # type: ignore[arg-type]

@@ -49,7 +49,7 @@ def secrets(programs, tmp_path, monkeypatch):
         ("admins", '\ninclude: ["${B:-base.yaml}"]'),
     ],
 )
-def test_variables_may_be_anywhere(secrets, name, line):
+def test_compose_variables_work_in_any_field(secrets, name, line):
     assert secrets({"compose.yaml": FILE % (name, line), ".env": "USERS=./new"}) == {"admins": "new"}
 
 

@@ -321,7 +321,7 @@ async def test_a_bind_mount_is_backed_up_and_restored_into_a_volume(node, locati
         await node.backups.run(order(location, volumes=[], binds={name: str(tmp_path)}))
 
 
-async def test_a_node_runs_two_backups_at_a_time_and_one_that_has_its_turn(node, location):
+async def test_a_node_runs_two_backups_at_once_plus_one_that_holds_the_repository(node, location):
     await volume(node)
     ready, turn = asyncio.Queue(), asyncio.Event()
 

@@ -116,7 +116,7 @@ def shape(body: type[msgspec.Struct]) -> shapes.Type:
     return shapes.type_info(body)
 
 
-def test_all_that_clients_may_ask_for_is_accounted_for() -> None:
+def test_every_request_parameter_and_field_is_accounted_for() -> None:
     """After a raise of `NEWEST`, this names what the new version brought and nobody reads yet."""
     passed_over = yaml.safe_load((DATA / "passed_over.yaml").read_text())
     missing = []

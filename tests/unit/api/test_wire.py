@@ -189,6 +189,6 @@ def test_a_path_without_a_version_gets_the_newest_and_keeps_the_oldest() -> None
     assert ("new" in shown.decode()) == (versions.NEWEST >= (1, 30))
 
 
-def test_what_no_version_changed_is_not_touched() -> None:
+def test_fields_that_no_api_version_changed_are_not_converted() -> None:
     same = [msgspec.defstruct("Plain", ["a"])(1)]
     assert versions.turned_down(same, (1, 24)) == same

@@ -7,7 +7,7 @@ import pytest
 from base.histogram import DurationHistogram
 
 
-def test_a_duration_counts_below_the_next_bound() -> None:
+def test_a_duration_is_counted_in_the_next_larger_bucket() -> None:
     durations = DurationHistogram((0.1, 1.0))
     for seconds in (0.05, 0.1, 0.5, 7.0):
         durations.observe(seconds)

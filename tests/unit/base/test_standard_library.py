@@ -15,7 +15,7 @@ SAYING_SO = [
 ]
 
 
-def test_modules_that_promise_it_need_the_standard_library_alone() -> None:
+def test_modules_that_claim_so_import_only_the_standard_library() -> None:
     assert len(SAYING_SO) > 8
     names = [".".join(path.relative_to(ROOT).with_suffix("").parts) for path in SAYING_SO]
     program = f"import sys; sys.path.append({str(ROOT)!r})\nfor name in {names}: __import__(name)"

@@ -49,7 +49,7 @@ async def test_a_background_task_ends_with_its_with_block() -> None:
     assert ended == ["cancelled"]
 
 
-async def test_draining_waits_for_what_comes_meanwhile_and_closing_cancels() -> None:
+async def test_draining_waits_for_new_tasks_and_closing_cancels_them() -> None:
     owner = TaskOwner("test")
     done: list[str] = []
 

@@ -154,7 +154,7 @@ def test_a_health_check_after_a_tab() -> None:
     assert after("HEALTHCHECK CMD\tcurl\t-f x")[0]["Healthcheck"]["Test"] == ["CMD-SHELL", "curl\t-f x"]
 
 
-def test_a_health_check_keeps_what_it_does_not_say() -> None:
+def test_a_health_check_inherits_the_fields_that_it_omits() -> None:
     config, _ = after("HEALTHCHECK --interval=5s --retries=2 CMD a\nHEALTHCHECK --interval=7s CMD b")
     assert config["Healthcheck"] == {"Test": ["CMD-SHELL", "b"], "Interval": 7_000_000_000, "Retries": 2}
 
@@ -238,7 +238,7 @@ def test_dockerignore_patterns_exclude_paths(lines: list[str], left_out: list[st
     assert [path for path in kept if ignored(path)] == []
 
 
-def test_patterns_of_names() -> None:
+def test_file_name_patterns_match() -> None:
     assert component_matcher("f*.[ch]")("foo.c")
     assert not component_matcher("f*")("d/f")
     assert component_matcher(r"\*")("*")

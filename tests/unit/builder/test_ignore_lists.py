@@ -18,7 +18,7 @@ def test_patterns_are_clean_and_seen_from_the_context() -> None:
 
 
 @pytest.mark.parametrize(("path", "may"), [("a", False), ("a*", True), ("a?", True), ("[a]", True), (r"a\*", False)])
-def test_what_may_match_nothing(path: str, may: bool) -> None:
+def test_which_patterns_may_match_no_file(path: str, may: bool) -> None:
     assert may_match_nothing(path) is may
 
 

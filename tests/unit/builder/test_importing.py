@@ -60,6 +60,6 @@ async def test_an_empty_import_gives_an_image_without_files(host: Host) -> None:
     ("change", "told"), [("RUN x", "RUN is not a valid change"), ("EXPOSE x", "containerPort"),
                          ("LABEL a=1 b", "can't find = in")],
 )  # fmt: skip
-def test_bad_changes(change: str, told: str) -> None:
+def test_bad_changes_are_refused(change: str, told: str) -> None:
     with pytest.raises(InvalidArgument, match=told):
         apply_changes({}, [change])

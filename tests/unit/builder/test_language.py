@@ -45,7 +45,7 @@ def test_triggers_keep_their_heredocs() -> None:
     assert (trigger.documents, trigger.line) == (found.documents, 7)
 
 
-def test_the_line_to_blame_is_known() -> None:
+def test_an_error_names_its_dockerfile_line() -> None:
     with pytest.raises(BadLine) as caught:
         parse("FROM a\n\nCOPY x")
     assert caught.value.line == 3

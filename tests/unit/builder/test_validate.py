@@ -55,7 +55,7 @@ def test_a_named_context_hides_a_stage() -> None:
     assert warning_texts("COPY --from=two a b", "FROM b AS two", named="two") == []
 
 
-def test_misspelt_words() -> None:
+def test_misspelled_dockerfile_words_are_reported() -> None:
     assert nearest("PTH", ["A", "PATH"]) == "PATH"
     assert nearest("X", ["B", "A"]) == "B"
     assert (nearest("HOME", ["PATH"]), nearest("A", ["B", "A"]), nearest("A", [])) == ("", "", "")

@@ -138,7 +138,7 @@ async def test_an_unknown_method_fails(connection: Connection) -> None:
             await call.receive()
 
 
-async def test_a_call_can_be_left_and_the_connection_goes_on(connection: Connection) -> None:
+async def test_cancelling_a_call_keeps_the_connection_open(connection: Connection) -> None:
     for _ in range(20):
         async with asyncio.timeout(DEADLINE_S), connection.call("/t/hang", BytesMessage) as call:
             assert (await call.receive())[0].data == b"begun"

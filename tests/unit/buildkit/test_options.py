@@ -35,7 +35,7 @@ def test_which_syntax_is_built_in(syntax: str, known: bool) -> None:
     assert built_in(syntax) is known
 
 
-def test_where_files_come_from() -> None:
+def test_sources_of_context_and_dockerfile_are_parsed() -> None:
     def locations(**options: str) -> tuple[str, str]:
         found = read(FRONTEND, options, {}).locations
         return found["context"], found["dockerfile"]
@@ -119,7 +119,7 @@ def test_invalid_build_options_are_refused(options: dict[str, str], kind: type[S
         (BuildRequest(build_args={"BUILDKIT_SYNTAX": "some/frontend"}), NotSupported),
     ],
 )
-def test_refusals_of_a_query(request_: BuildRequest, kind: type[ShoalError]) -> None:
+def test_invalid_build_queries_are_refused(request_: BuildRequest, kind: type[ShoalError]) -> None:
     """`POST /build` with `version=2` brings wishes as values, not as options."""
     with pytest.raises(kind):
         check(request_)

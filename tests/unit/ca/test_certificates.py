@@ -85,7 +85,7 @@ def test_the_derivation_is_pinned() -> None:
 
 
 @pytest.mark.parametrize("role", ["worker", "manager"])
-def test_a_leaf_says_who_it_is_and_can_sign_nothing(role: str) -> None:
+def test_a_leaf_certificate_names_its_node_and_cannot_sign(role: str) -> None:
     leaf = x509.load_pem_x509_certificate(node(role=role))
     names = leaf.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
     assert names.get_values_for_type(x509.DNSName) == ["node1", f"swarm-{role}"]

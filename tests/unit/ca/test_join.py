@@ -208,7 +208,7 @@ async def test_a_node_that_was_off_when_its_certificate_expired_comes_back(role:
             await renew(addr, identity, CLOCK.now_ns())
 
 
-async def test_a_certificate_for_renewal_opens_nothing_else() -> None:
+async def test_a_renewal_certificate_allows_only_renewal() -> None:
     manager = Manager()
 
     async def forward(message: object, peer: object) -> ForwardResponse:

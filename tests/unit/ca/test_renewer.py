@@ -131,7 +131,7 @@ async def test_refusals_are_retried(monkeypatch: pytest.MonkeyPatch) -> None:
     assert node.asked == 3
 
 
-async def test_any_manager_that_is_there_will_do() -> None:
+async def test_renewal_uses_any_reachable_manager() -> None:
     manager = Manager()
     async with manager.serving() as addr:
         identity = await join(addr, manager.cluster().join_tokens.worker, CLOCK)

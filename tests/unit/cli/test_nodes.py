@@ -81,7 +81,7 @@ def test_a_node_is_needed_while_the_majority_needs_its_member(serving, is_needed
     assert bool(state.find_replaceable_members(state.node("m1"))) is is_replaceable
 
 
-def test_the_leader_is_last():
+def test_the_leader_is_processed_last():
     state = swarm(node("m1", leader=True), node("m2"), node("w1"))
     assert [name_of(member) for member in state.in_order([])] == ["w1", "m2", "m1"]
 
@@ -116,7 +116,7 @@ def test_a_drain_names_the_services_that_it_interrupts():
     assert [warning.split()[0] for warning in state.drain_warnings(state.node("w1"))] == ["web"]
 
 
-def test_only_what_has_become_worse_stops_the_command():
+def test_only_a_new_problem_stops_the_command():
     before = swarm(node("m1"), node("w1"), node("w2", up=False), web=(["m1", "w1"], None), broken=([], None))
     after = swarm(node("m1"), node("w1", up=False), node("w2", up=False), web=(["m1"], None), broken=([], None))
     assert list(before.regressions(before)) == []

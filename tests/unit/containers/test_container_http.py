@@ -30,7 +30,7 @@ CREATE = {"Image": "busybox", "Cmd": ["true"]}
     "containers.create.query.name",
     "containers.create.response.Id",
 )
-async def test_create_statuses(client: Client, bench: Bench) -> None:
+async def test_status_codes_of_container_create(client: Client, bench: Bench) -> None:
     status, answer = await client("POST", "/containers/create", CREATE, name="web")
     assert (status, answer["Warnings"], len(answer["Id"])) == (201, [], 64)
     assert (await client("POST", "/containers/create", CREATE, name="web"))[0] == 409
@@ -169,7 +169,7 @@ async def test_inspect_has_every_field_of_the_document(client: Client, bench: Be
     assert (await client("GET", "/containers/gone/json"))[0] == 404
 
 
-async def test_a_start_brings_no_settings(client: Client, bench: Bench) -> None:
+async def test_a_start_request_cannot_carry_settings(client: Client, bench: Bench) -> None:
     """Nobody would act upon them."""
     await bench.create("web")
     status, error = await client("POST", "/containers/web/start", {"Binds": ["/data:/data"]})

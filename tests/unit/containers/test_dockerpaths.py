@@ -34,7 +34,7 @@ async def test_leftover_files_do_not_count_as_an_installed_dockerd(docker_socket
         assert await engine.of(str(docker_socket)) is None
 
 
-async def test_directories_of_dockerd(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_dockerds_directories_map_to_shoals(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(dockerpaths, "DATA", str(tmp_path / "docker"))
     monkeypatch.setattr(dockerpaths, "VOLUMES", str(tmp_path / "docker/volumes"))
     engine = DockerPaths(None, tmp_path / "shoal")

@@ -34,7 +34,7 @@ def publish_all(bus: EventBus) -> None:
 
 
 @pytest.mark.promise("misc.events.b19", "misc.events.b20", "misc.events.b21", "misc.events.b22")
-async def test_the_shape_of_a_message() -> None:
+async def test_fields_of_an_event_message() -> None:
     bus = EventBus(FakeClock())
     publish_all(bus)
     image, container, _, network, *_ = await drain(bus.subscribe(since_ns=0))

@@ -58,7 +58,7 @@ def test_cgroups_are_found_for_both_versions(tmp_path: Path) -> None:
     assert (unified.version, unified.directory("memory")) == (2, tmp_path / "shoal/x")
 
 
-def test_interface_counters() -> None:
+def test_interface_counters_are_parsed() -> None:
     text = "head\nhead\n    lo: 1 1 0 0 0 0 0 0 1 1 0 0 0 0 0 0\n  eth0: 10 2 3 4 0 0 0 0 50 6 7 8 0 0 0 0\n"
     assert stats.parse_net_dev(text) == {
         "eth0": {

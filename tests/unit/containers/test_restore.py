@@ -124,7 +124,7 @@ async def lose_record(bench: Bench, container_id: str) -> None:
     await records._pool.run(database.write, records._writer.db, [(TABLE, container_id, None)], 0, synced=False)
 
 
-async def test_what_no_record_names_is_left_alone(bench: Bench) -> None:
+async def test_objects_without_a_record_are_left_alone(bench: Bench) -> None:
     """Its record may be lost. Only the mark of an abandoned directory proves that nobody counts on it."""
     runs, stopped = await bench.run("runs"), await bench.create("stopped")
     await bench.containers.close()

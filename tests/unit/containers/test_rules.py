@@ -72,12 +72,12 @@ def merged(image: dict[str, Any] | None = None, **fields: Any) -> ContainerConfi
 
 
 @pytest.mark.parametrize("name", ["web", "/web", "a.b-c_d", "9lives"])
-def test_good_names(name: str) -> None:
+def test_valid_container_names_are_accepted(name: str) -> None:
     assert check_name(name) == name.removeprefix("/")
 
 
 @pytest.mark.parametrize("name", ["", "/", "-x", "a b", "a/b", "é1", "x" * 256])
-def test_bad_names(name: str) -> None:
+def test_bad_names_are_refused(name: str) -> None:
     with pytest.raises(InvalidArgument, match="Invalid container name"):
         check_name(name)
 
@@ -93,7 +93,7 @@ def test_signals_are_parsed(text: str | int, number: int) -> None:
 
 
 @pytest.mark.parametrize("text", ["", "0", "65", "SIGNOPE", "-9"])
-def test_bad_signals(text: str) -> None:
+def test_bad_signals_are_refused(text: str) -> None:
     with pytest.raises(InvalidArgument, match="invalid signal"):
         parse_signal(text)
 
@@ -152,7 +152,7 @@ def test_healthcheck_times() -> None:
 
 @pytest.mark.promise("containers.create.b6")
 @pytest.mark.parametrize("name", ["x" * 65, "a\nb"])
-def test_bad_hostnames(name: str) -> None:
+def test_bad_hostnames_are_refused(name: str) -> None:
     with pytest.raises(InvalidArgument, match="invalid hostname format"):
         merged(hostname=name)
 
@@ -173,7 +173,7 @@ def test_hostnames_that_the_kernel_takes(name: str) -> None:
         ({"volumes": {"rel": {}}}, "must be absolute"),
     ],
 )
-def test_bad_configurations(fields: dict[str, Any], text: str) -> None:
+def test_bad_configurations_are_refused(fields: dict[str, Any], text: str) -> None:
     with pytest.raises(InvalidArgument, match=text):
         merged(**fields)
 
@@ -231,7 +231,7 @@ def test_settings_without_effect_get_a_warning() -> None:
     assert (host.cgroup, warnings) == ("container:x", ["HostConfig.Cgroup has no effect. Use CgroupParent."])
 
 
-def test_a_capability_may_stand_alone() -> None:
+def test_a_single_capability_need_not_be_in_a_list() -> None:
     """As dockerd takes it; some programs send no list."""
     host, _ = normalise(decode(b'{"CapAdd": "NET_ADMIN", "CapDrop": "CHOWN"}', HostConfig), {0})
     assert (host.cap_add, host.cap_drop) == (["NET_ADMIN"], ["CHOWN"])
@@ -363,7 +363,7 @@ def test_binds_are_parsed(text: str, bind: Bind) -> None:
         *("/a:/b:cached,delegated", "/b:ro"),
     ],
 )
-def test_bad_binds(text: str) -> None:
+def test_bad_binds_are_refused(text: str) -> None:
     with pytest.raises(InvalidArgument):
         parse_bind(text)
 
@@ -393,7 +393,7 @@ def again(name: str, **facts: Any) -> RestartDecision | None:
     return after_exit(RestartPolicy(name=name, maximum_retry_count=facts.pop("most", 0)), **(defaults | facts))
 
 
-def test_restart_decisions() -> None:
+def test_the_restart_policy_decides_on_a_restart() -> None:
     assert again("no") is None
     assert again("") is None
     assert again("always", exit_code=0) is not None
@@ -429,7 +429,7 @@ def test_policies_at_the_daemons_start() -> None:
     assert not starts("no", exit_code=1)
 
 
-def test_every_state_can_come_to_an_end() -> None:
+def test_every_container_state_can_reach_a_final_one() -> None:
     assert set(TRANSITIONS) == set(Status)
     for state in Status:
         reached, before = {state}, set[Status]()

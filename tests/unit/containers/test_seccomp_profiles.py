@@ -42,7 +42,7 @@ def converted(host: Host, **profile: Any) -> Any:
         ({"includes": {}, "excludes": None}, AMD64, True),
     ],
 )
-def test_conditions_of_rules(conditions: dict[str, Any], host: Host, applies: bool) -> None:
+def test_conditions_select_seccomp_rules(conditions: dict[str, Any], host: Host, applies: bool) -> None:
     rule = {"names": ["mount"], "action": "SCMP_ACT_ALLOW"}
     assert converted(host, syscalls=[rule | conditions])["syscalls"] == ([rule] if applies else [])
 

@@ -98,7 +98,7 @@ def test_a_runtime_is_named_as_for_containerd(tmp_path: Path) -> None:
     assert load(tmp_path, {"runtimes": {"youki": shim}}).runtimes == {"youki": ("/usr/bin/youki",)}
 
 
-def test_a_file_that_dockerd_takes_is_taken(tmp_path: Path) -> None:
+def test_a_settings_file_that_dockerd_accepts_is_accepted(tmp_path: Path) -> None:
     file = {"log-level": "", "log-format": "json", "host-gateway-ips": ["10.0.0.1", "fd00::1"], "ipv6": True}
     found = load(tmp_path, file | {"runtimes": {"runc": {"path": "runc"}}, "default-runtime": "runc"})
     assert (found.log_level, found.log_format, found.runtimes) == ("info", "json", {})

@@ -25,7 +25,7 @@ def config(tmp_path: Path, settings: dict[str, Any]) -> Config:
     return load(["--config-file", str(tmp_path / "daemon.json")])
 
 
-def test_image_settings(tmp_path: Path) -> None:
+def test_image_gc_settings_are_parsed(tmp_path: Path) -> None:
     found = config(tmp_path, {"image-gc": False, "image-gc-max-age": "2h", "image-gc-threshold": 70})
     assert found.image_policy == ImagePolicy(enabled=False, max_age_ns=7200 * NS, threshold_percent=70)
 
@@ -50,7 +50,7 @@ def test_an_invalid_image_setting_is_refused(tmp_path: Path, key: str, value: An
         ),
     ],
 )
-def test_builder_gc(tmp_path: Path, gc: dict[str, Any], rules: tuple[CacheRule, ...]) -> None:
+def test_builder_gc_settings_are_parsed(tmp_path: Path, gc: dict[str, Any], rules: tuple[CacheRule, ...]) -> None:
     found = config(tmp_path, {"builder": {"gc": gc}})
     assert (found.builder_gc, found.without_effect) == (rules, ())
 

@@ -56,7 +56,7 @@ def score(*mounts, reserved=0, explicit=0, has_route=False):
     return oom_score_of(TaskSpec(container_spec=container, resources=resources), 1 << 30, has_route=has_route)
 
 
-def test_the_order_of_victims():
+def test_the_order_of_oom_victims():
     data = Mount(type="volume", source="data", target="/data")
     assert BUILD_STEP > score() > score(reserved=1 << 26) > score(data, has_route=True) > score(data) == 0
     assert score(Mount(type="bind", source="/srv/db", target="/data")) == 0

@@ -24,7 +24,7 @@ def test_messages_reach_the_manager_and_no_child_inherits_its_socket(
         assert listener.recv(100) == b"READY=1"
 
 
-def test_a_name_with_an_at_is_abstract(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_socket_name_with_an_at_sign_is_abstract(monkeypatch: pytest.MonkeyPatch) -> None:
     name = f"shoal-test-{os.getpid()}"
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as listener:
         listener.bind(f"\0{name}")

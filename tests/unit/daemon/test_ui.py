@@ -36,7 +36,7 @@ class Clock:
         return self.now
 
 
-def test_a_key_opens_one_session() -> None:
+def test_a_login_key_opens_one_session() -> None:
     clock = Clock()
     sessions = Sessions(clock)
     secret = sessions.open(sessions.new_key("ann"), "here:1")
@@ -49,7 +49,7 @@ def test_a_key_opens_one_session() -> None:
 
 
 @pytest.mark.parametrize("case", ["used", "old", "wrong"])
-def test_other_keys_open_nothing(case: str) -> None:
+def test_invalid_login_keys_open_no_session(case: str) -> None:
     clock = Clock()
     sessions = Sessions(clock)
     key = sessions.new_key("ann")

@@ -117,7 +117,7 @@ async def test_a_database_that_is_damaged_while_it_is_open_is_rebuilt_at_once(tm
 
 
 @pytest.mark.parametrize("clean", [True, False])
-async def test_an_older_database_does_not_bring_back_the_past(tmp_path: Path, clean: bool) -> None:
+async def test_an_older_database_does_not_restore_outdated_records(tmp_path: Path, clean: bool) -> None:
     """Whether the daemon ended well or was killed: SQLite's log may lie beside the older file."""
     await fill(tmp_path)
     yesterday = (tmp_path / "engine.db").read_bytes()
@@ -265,7 +265,7 @@ def test_a_file_says_in_plain_json_what_the_record_has(tmp_path: Path) -> None:
     assert (tmp_path / "things/one.json").stat().st_mode & 0o777 == 0o600
 
 
-def test_only_damage_counts_as_damage(tmp_path: Path) -> None:
+def test_only_corruption_errors_count_as_damage(tmp_path: Path) -> None:
     """A full or forbidden disk is no reason to make a database again."""
     with pytest.raises(sqlite3.Error) as caught:
         database.connect(tmp_path / "nowhere/engine.db")

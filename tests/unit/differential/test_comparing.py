@@ -58,7 +58,7 @@ def test_values_that_vary_between_runs_are_ignored(left: str, right: str) -> Non
         ('{"a": {"b": "x"}}', '{"a": {"b": "y"}}', "1.json/a/b"),
     ],
 )
-def test_what_a_user_could_tell_is_a_difference(left: str, right: str, place: str) -> None:
+def test_a_difference_that_users_can_observe_is_reported(left: str, right: str, place: str) -> None:
     assert compare.differences(1, outcome(left), outcome(right))[0].place == place
 
 
@@ -152,7 +152,7 @@ def test_there_are_scenarios_enough() -> None:
     assert scenario.everywhere()
 
 
-def test_json_is_only_what_is_json_as_a_whole() -> None:
+def test_output_counts_as_json_only_if_all_of_it_parses() -> None:
     assert normalize.parse("[oops] text") is None
     assert normalize.parse('{"a": 1}\n\n{"a": 2}\n') == [{"a": 1}, {"a": 2}]
     assert normalize.parse("5") is None

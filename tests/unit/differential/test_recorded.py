@@ -38,7 +38,7 @@ def test_a_new_scenario_changes_the_tags_of_others_and_not_their_records() -> No
     assert known[0].out == "local   y018v\n"
 
 
-def test_a_record_is_of_its_commands_alone() -> None:
+def test_a_recording_depends_only_on_its_commands() -> None:
     recorded.save("1.44", {LIST.id: OUTCOMES}, [LIST])
     changed = Scenario(LIST.name, LIST.group, LIST.tag, (Step("docker volume ls -q"), LIST.steps[1]))
     assert recorded.load("1.44", [changed]) == {}

@@ -22,7 +22,7 @@ class Containers:
         return self._all
 
 
-async def test_a_users_container_of_a_tasks_image_is_no_stray() -> None:
+async def test_a_users_container_with_a_tasks_image_is_not_removed() -> None:
     """`docker commit` keeps the labels of a task's container."""
     unused = cast(Any, None)
     containers = cast(Any, Containers(("web.1.t1", "t1"), ("web.2.t2", "t2"), ("quiet_pike", "t3")))

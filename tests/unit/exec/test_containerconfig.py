@@ -46,7 +46,7 @@ def mounts(*items: Mount) -> CreateBody:
     return body(ContainerSpec(image="busybox", mounts=list(items)))
 
 
-def test_a_spec_of_nothing_but_an_image_leaves_all_else_to_it() -> None:
+def test_a_spec_with_only_an_image_uses_the_images_defaults() -> None:
     made = body(ContainerSpec(image="busybox"))
     assert made.image == "busybox"
     assert (made.cmd, made.entrypoint, made.env, made.volumes, made.host_config.binds) == (None,) * 5
@@ -79,7 +79,7 @@ def test_labels_say_whose_container_it_is_and_cannot_be_forged() -> None:
     }
 
 
-def test_limits_and_reservations() -> None:
+def test_limits_and_reservations_reach_the_container() -> None:
     resources = ResourceRequirements(
         limits=Resources(nano_cpus=1_500_000_000, memory_bytes=64 << 20), reservations=Resources(memory_bytes=32 << 20)
     )
@@ -97,7 +97,7 @@ def test_limits_and_reservations() -> None:
     assert body(ContainerSpec(image="i"), resources=tiny).host_config.cpu_quota == 1_000
 
 
-def test_the_log_driver() -> None:
+def test_the_log_driver_reaches_the_container() -> None:
     log = body(ContainerSpec(image="i"), log_driver=Driver(name="json-file", options={"max-size": "1m"}))
     assert (log.host_config.log_config.type, log.host_config.log_config.config) == ("json-file", {"max-size": "1m"})
     log = body(ContainerSpec(image="i"), log_driver=Driver(options={"max-size": "1m"}))

@@ -173,7 +173,7 @@ class TestTag:
 
     @pytest.mark.promise("images.tag.status.400", "images.tag.b2")
     @pytest.mark.parametrize(("repository", "tag"), [("Upper", ""), ("app", "bad tag"), ("", "x"), ("sha256", "")])
-    async def test_bad_names(self, store: ImageStore, repository: str, tag: str) -> None:
+    async def test_bad_names_are_refused(self, store: ImageStore, repository: str, tag: str) -> None:
         await put(store, two_layers(), "app")
         with pytest.raises(InvalidArgument):
             await store.tag("app", repository, tag)
@@ -402,7 +402,7 @@ async def test_a_blob_that_is_there_stays_where_it_is(host: Host, store: ImageSt
     assert list((host.root / "blobs/tmp").iterdir()) == []
 
 
-async def test_layers_that_nobody_has_are_known(store: ImageStore) -> None:
+async def test_unreferenced_layers_are_identified(store: ImageStore) -> None:
     """The index counts what it would take long to look for: after all changes it has to be right."""
     index = store.index
 

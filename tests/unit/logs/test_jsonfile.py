@@ -73,7 +73,9 @@ def test_bytes_that_are_no_text_do_not_stop_the_log(tmp_path: Path) -> None:
 
 
 @given(st.lists(st.binary(max_size=60), max_size=20))
-def test_whatever_is_written_comes_back(tmp_path_factory: pytest.TempPathFactory, pieces: list[bytes]) -> None:
+def test_any_logged_output_is_read_back_unchanged(
+    tmp_path_factory: pytest.TempPathFactory, pieces: list[bytes]
+) -> None:
     path = tmp_path_factory.mktemp("log") / "log"
     log = JsonFileLog(str(path))
     for piece in pieces:

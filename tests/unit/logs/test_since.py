@@ -34,12 +34,12 @@ def read_from(path, second, end=None):
 
 
 @pytest.mark.parametrize("second", [-5, 0, 1, 249, 250, 251, 499, 500, 501, 1000, 1300, 1499, 2000])
-def test_no_line_from_that_time_on_is_skipped(log, second):
+def test_no_line_after_the_since_time_is_skipped(log, second):
     wanted = [n // 2 for n in range(3 * PER_FILE) if n // 2 >= second]
     assert [line_time for line_time in read_from(log, second) if line_time >= second] == wanted
 
 
-def test_little_is_read_before_that_time(log):
+def test_little_of_the_log_before_the_since_time_is_read(log):
     assert sum(line_time < 1100 for line_time in read_from(log, 1100)) < 20
 
 

@@ -138,7 +138,7 @@ def test_a_service_scales_up_within_seconds_and_down_after_minutes() -> None:
     assert [at for at, _ in shrunk] == [300, 605, 910]
 
 
-def test_a_short_peak_and_a_short_rest_change_nothing() -> None:
+def test_a_short_peak_or_lull_does_not_scale_the_service() -> None:
     assert run([1.2, 1.2, 2.0, 2.0, 1.2] * 100, first=2).counts == []
     assert run(([0.1] * 50 + [4.2]) * 10, first=7).counts == []
 

@@ -69,7 +69,7 @@ async def test_leaders_whose_clocks_differ_by_seconds_correct_nothing(store):
     assert store.view().get(Task, "first") == task
 
 
-def test_deadlines_keep_their_distance():
+def test_deadlines_keep_their_remaining_time_after_a_clock_correction():
     wrong = MIDNIGHT + 30 * MINUTE
     node = Node(id="n", meta=Meta(updated_at=wrong), away_until=wrong + 5 * MINUTE)
     task = Task(id="t", eviction=Eviction(cause=EvictionCause.DRAIN, since=wrong, deadline=wrong + MINUTE))

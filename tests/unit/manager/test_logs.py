@@ -131,7 +131,7 @@ async def test_a_log_follower_gets_new_tasks_and_leaves_nothing_behind(tmp_path:
 
 
 @pytest.mark.parametrize("tail", [-1, 0])
-async def test_a_node_that_comes_back_goes_on_where_it_was(tmp_path: Path, tail: int) -> None:
+async def test_logs_resume_at_their_position_after_a_node_returns(tmp_path: Path, tail: int) -> None:
     async with Swarm(tmp_path) as swarm:
         worker = await swarm.add_worker("w1")
         await swarm.first.control().create_service(service_spec(replicas=2))

@@ -189,7 +189,7 @@ async def test_a_stream_ends_with_its_manager(tmp_path: Path) -> None:
             await anext(overview_watch.read())
 
 
-async def test_a_reader_who_falls_behind_begins_again(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_slow_reader_gets_the_full_state_again(monkeypatch: pytest.MonkeyPatch) -> None:
     reader = watch._Reader()
     monkeypatch.setattr(watch, "BEHIND_BYTES", 10)
     reader.begun = True

@@ -106,7 +106,7 @@ def test_progress_of_a_task_does_not_change_the_plan(before: TaskState, after: T
     placed=some.lists(some.tuples(some.sampled_from(["n1", "n2", "n3"]), some.booleans()), max_size=12),
     wanted=some.integers(0, 12),
 )
-def test_scaling_down_takes_one_after_the_other_by_the_same_rule(placed: list[tuple[str, bool]], wanted: int) -> None:
+def test_scaling_down_removes_each_task_by_the_same_rule(placed: list[tuple[str, bool]], wanted: int) -> None:
     """The plan makes one heap of it; this is the rule, taken word by word."""
     service = make.service(wanted)
     tasks = [

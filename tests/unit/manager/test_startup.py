@@ -62,7 +62,7 @@ def make_crashed(service, seconds_ago):
     ("labels", "outage_s", "waits"),
     [(DEPENDS_ON_CACHE, 50, True), (DEPENDS_ON_CACHE, 70, False), (AFTER_CACHE, 7000, True)],
 )
-def test_only_a_label_by_hand_waits_beyond_the_first_minute(labels, outage_s, waits):
+def test_only_an_explicit_after_label_waits_beyond_the_first_minute(labels, outage_s, waits):
     web, cache = make_service("web", labels), make_service("cache")
     view = view_of(web, cache, make_crashed(cache, outage_s))
     assert (find_wait(view, make_pending(web), NOW) is not None) == waits

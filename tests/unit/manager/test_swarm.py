@@ -22,7 +22,7 @@ pytestmark = pytest.mark.virtual_time
 replace = msgspec.structs.replace
 
 
-async def test_a_service_through_any_manager_and_a_dead_leader(tmp_path: Path) -> None:
+async def test_any_manager_serves_requests_also_after_the_leader_dies(tmp_path: Path) -> None:
     async with Swarm(tmp_path) as swarm:
         first, second, third = swarm.first, await swarm.add_manager("m2"), await swarm.add_manager("m3")
         nodes = await third.control().list_nodes({})

@@ -144,7 +144,7 @@ async def test_an_attempt_does_not_fail_with_the_error_of_the_one_before(leader_
     assert await swarm.report("m1") is Phase.USED
 
 
-async def test_a_node_that_cannot_remove_its_earlier_link_does_not_keep_it_on():
+async def test_a_node_that_cannot_remove_its_old_link_does_not_keep_wireguard_on():
     swarm = await failed_attempt()
     assert await swarm.settle() is Phase.OFF
     await swarm.switch(ON)

@@ -165,7 +165,7 @@ async def test_an_attachment_is_released_when_no_sandbox_uses_it() -> None:
     await swarm.attachments.close()
 
 
-async def test_a_network_of_the_nodes_own_is_made_and_goes_with_its_last_container() -> None:
+async def test_a_node_local_network_is_created_and_removed_with_its_last_container() -> None:
     swarm = Swarm()
     swarm.made = NetworkSpec(name="lan", of_nodes=True)
     wish = EndpointSettings(aliases=["db"])

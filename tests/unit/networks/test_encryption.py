@@ -183,7 +183,7 @@ def test_a_key_is_replaced_when_it_is_time_and_the_old_one_stays_for_what_is_on_
     assert State(THERE, 1) not in host.states
 
 
-def test_a_state_that_is_gone_is_never_made_again() -> None:
+def test_a_removed_ipsec_state_is_never_recreated() -> None:
     host = Host()
     host.follow(THERE, THIRD)
     host.states.remove(State(THERE, 1))
@@ -193,7 +193,7 @@ def test_a_state_that_is_gone_is_never_made_again() -> None:
     assert (found.unreachable, host.sends(), found.turned) == ([], {THERE: 2, THIRD: 2}, False)
 
 
-def test_a_peer_that_comes_back_finds_its_state() -> None:
+def test_a_returning_peer_reuses_its_ipsec_state() -> None:
     host = Host()
     host.follow(THERE, THIRD)
     host.follow(THERE)

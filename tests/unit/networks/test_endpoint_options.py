@@ -34,7 +34,7 @@ def test_other_settings_are_refused(text: str) -> None:
         sysctls({OPTION_SYSCTLS: text}, "eth0")
 
 
-def test_names_of_links() -> None:
+def test_interface_names_are_validated() -> None:
     assert (interface({OPTION_INTERFACE: "web0"}), interface({})) == ("web0", "")
     for name in ("a/b", "..", "x" * 16, "a b"):
         with pytest.raises(InvalidArgument, match=OPTION_INTERFACE):

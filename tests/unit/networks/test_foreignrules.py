@@ -87,7 +87,7 @@ def test_two_daemons_do_not_compete_for_the_first_rule() -> None:
     assert commands(FIREWALLD, late, (), "SHOAL-1", now, rules).endswith("handle 10 jump SHOAL-1")
 
 
-def test_which_bridges_lead_to_others_containers() -> None:
+def test_bridges_of_other_engines_are_recognized() -> None:
     links = [
         LinkSeen(1, "docker0", "bridge", 0),
         LinkSeen(2, "veth1", "veth", 1),

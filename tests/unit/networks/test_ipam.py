@@ -118,11 +118,11 @@ def test_the_allocator_agrees_with_a_set_as_its_model(steps: list[int | None]) -
                 subnet.allocate()
 
 
-def test_mac_of_an_address() -> None:
+def test_a_mac_address_is_derived_from_an_ip_address() -> None:
     assert mac_of(IPv4Address("172.17.0.2")) == "02:42:ac:11:00:02"
 
 
-def test_routes_of_proc() -> None:
+def test_routes_of_proc_are_parsed() -> None:
     text = (
         "Iface\tDestination\tGateway \tFlags\tRefCnt\tUse\tMetric\tMask\t\tMTU\tWindow\tIRTT\n"
         "eth0\t00000000\t010200C0\t0003\t0\t0\t0\t00000000\t0\t0\t0\n"

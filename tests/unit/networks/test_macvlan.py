@@ -50,5 +50,5 @@ def test_invalid_parents_are_refused(options: dict[str, str], kind: type[Excepti
         parent_of(options, ID, {"eth0", "eth1", "enp0s31f60000"}, [OTHER])
 
 
-def test_the_numbers_of_modes() -> None:
+def test_macvlan_modes_map_to_kernel_numbers() -> None:
     assert (macvlan.mode({}), macvlan.mode({"macvlan_mode": "private"})) == (4, 1)

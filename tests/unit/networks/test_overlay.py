@@ -82,7 +82,7 @@ def test_a_known_name_without_tasks_is_an_empty_answer() -> None:
     assert names.lookup("net", "tasks.web") == []
 
 
-def test_an_increment_changes_what_it_names_and_nothing_else() -> None:
+def test_an_incremental_update_changes_only_the_named_objects() -> None:
     held = state(service(task(3)), service(task(6), name="db", vip="10.1.0.9"))
     effect = held.apply(OverlayChange(index=6, update_services=[service(task(3), task(4, THERE))]))
     assert effect.touched == {"net"}
@@ -102,7 +102,7 @@ def test_a_task_that_serves_no_more_has_not_ended_yet() -> None:
     assert (ended_tasks(gone, ["net"]), ended_tasks(gone, ["other"])) == ({"10.1.0.4"}, set())
 
 
-def test_what_a_complete_message_leaves_out_is_gone() -> None:
+def test_objects_missing_from_a_complete_message_are_removed() -> None:
     held = state(service(task(3)), networks=(overlay(), overlay("two")))
     effect = held.apply(OverlayChange(index=9, complete=True, update=[overlay("two")]))
     assert set(effect.removed) == {"net"}

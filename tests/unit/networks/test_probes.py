@@ -101,7 +101,7 @@ def test_the_first_backend_of_a_node_does_not_wait_for_its_recovery() -> None:
     assert network.until("0", RESPONDS) < 3 * TICK_S
 
 
-def test_only_a_reply_ends_a_verdict() -> None:
+def test_only_a_reply_marks_an_unreachable_node_as_reachable() -> None:
     network = Network(1)
     network.run(1)
     network.round_trip = lambda _: None

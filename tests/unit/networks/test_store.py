@@ -149,7 +149,7 @@ def test_a_network_is_found_by_name_id_and_prefix(catalog: NetworkStore) -> None
 
 
 @pytest.mark.promise("networks.remove.b2")
-def test_removal_is_refused(catalog: NetworkStore) -> None:
+def test_network_removal_is_refused(catalog: NetworkStore) -> None:
     for name in ("bridge", "host", "none"):
         with pytest.raises(Forbidden, match=f"{name} is a pre-defined network and cannot be removed"):
             catalog.check_removal(catalog.resolve(name), in_use=False)

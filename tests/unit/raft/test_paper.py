@@ -296,7 +296,7 @@ def test_conflict_hints_skip_whole_terms() -> None:
     assert rounds <= 6
 
 
-def test_entries_that_were_kept_back_go_together_and_say_what_is_committed() -> None:
+def test_delayed_entries_are_batched_with_the_commit_index() -> None:
     """§10.2.1: batching. A commit is no reason for a message of its own."""
     net = Net(1, 2, 3)
     net.elect(1)

@@ -23,7 +23,7 @@ from worker.engine.registry.config import Endpoint, RegistryConfig
         ("https://registry.example", "https://cdn.registry.example", False),
     ],
 )
-def test_same_origin(first, second, same):
+def test_urls_are_compared_by_origin(first, second, same):
     assert same_origin(URL(first), URL(second)) is same
 
 

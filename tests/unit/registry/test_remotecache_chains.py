@@ -7,7 +7,7 @@ from worker.engine.remotecache.chains import Key, Link, Record, Records, Result,
 OLD, NEW = Result(1, "2021-01-01T00:00:00Z"), Result(2, "2022-01-01T00:00:00Z")
 
 
-def test_either_key_is_enough() -> None:
+def test_either_cache_key_gives_a_hit() -> None:
     origin, content, other = (Key(f"sha256:{name}") for name in ("origin", "content", "other"))
     cache = Records(written({Key("sha256:step", [[Link(origin, "paths"), Link(content)], [Link(other)]]): NEW}))
 

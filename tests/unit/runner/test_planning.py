@@ -68,7 +68,7 @@ def test_each_day_has_other_seeds():
     assert {job.command for job in first}.isdisjoint(job.command for job in second)
 
 
-def test_a_job_keeps_its_share_and_a_new_one_goes_to_the_lightest():
+def test_a_job_keeps_its_ci_share_and_a_new_job_goes_to_the_smallest_share():
     known = {f"job {share}": share for share in SHARES}
     weights = dict.fromkeys(known, 10) | {"job 1": 1000, "job 4": 1, "new": 5}
     assert replace(FIRST_DAY, shares=known | {"removed": 2}).with_jobs(weights).shares == known | {"new": 4}

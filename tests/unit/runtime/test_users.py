@@ -55,7 +55,7 @@ def test_bad_users_are_named(wish: str, text: str) -> None:
         resolve(wish, PASSWD, GROUP)
 
 
-def test_an_image_without_files_still_has_numbers() -> None:
+def test_numeric_users_resolve_without_a_passwd_file() -> None:
     assert resolve("1000:1000", "", "").user == User(1000, 1000, (1000,))
     assert resolve("", "", "").user == User(0, 0, (0,))
 

@@ -217,7 +217,7 @@ async def test_each_violation_of_a_service_is_refused_on_every_path(tmp_path):
         assert rollbacks > len(changes) / 2
 
 
-async def test_each_violation_of_another_object_is_refused_on_every_path(tmp_path):
+async def test_each_scope_violation_of_a_non_service_object_is_refused_on_every_route(tmp_path):
     async with world_in(tmp_path) as world:
         for kind, violations in (("networks", NETWORKS), ("secrets", FILES), ("configs", FILES)):
             content = {"Driver": "overlay"} if kind == "networks" else {"Data": "eA=="}

@@ -142,7 +142,7 @@ async def test_the_offered_grants_give_no_more_than_the_stack_has(tmp_path):
             await world.refuses("POST", world.update(), spec(change=change), saying=grant)
 
 
-async def test_names_of_images(tmp_path):
+async def test_image_names_that_a_stack_certificate_may_use(tmp_path):
     async with world_in(tmp_path) as world:
         images = world.gate.images("ci")
         await world.allow("image:blog-web")

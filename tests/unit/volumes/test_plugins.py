@@ -225,7 +225,7 @@ async def _refused(store: VolumeStore, name: str) -> str:
     return caught.value.message
 
 
-async def test_spec_files(bench: Bench) -> None:
+async def test_plugins_are_found_through_spec_files(bench: Bench) -> None:
     elsewhere = bench.root / "elsewhere.sock"
     (bench.specs / "one.spec").write_text(f"unix://{elsewhere}\n")
     (bench.specs / "two.json").write_text(json.dumps({"Name": "two", "Addr": f"unix://{elsewhere}"}))

@@ -244,7 +244,7 @@ async def test_volume_events(records: Records, tmp_path: Path) -> None:
     ]
 
 
-async def test_reconcile_lets_go_of_what_a_crash_left_held(store: VolumeStore) -> None:
+async def test_reconcile_releases_volumes_that_a_crash_left_in_use(store: VolumeStore) -> None:
     await store.create(VolumeCreate(name="data"))
     anonymous = [(await store.ensure("", "", {}, {})).name for _ in range(3)]
     for name, holder in (("data", "gone"), ("data", "there"), (anonymous[0], "gone"), (anonymous[1], "there")):
@@ -284,7 +284,7 @@ async def test_anonymous_volumes_of_an_earlier_engine_are_reported_by_their_reco
     assert (await store.prune({})).volumes_deleted == ["a1"]
 
 
-async def test_sizes_and_users(store: VolumeStore, tmp_path: Path) -> None:
+async def test_volumes_report_their_size_and_reference_count(store: VolumeStore, tmp_path: Path) -> None:
     for name in ("full", "bare"):
         await store.create(VolumeCreate(name=name))
     await store.create(VolumeCreate(name="elsewhere", driver_opts={"type": "tmpfs", "device": "tmpfs"}))

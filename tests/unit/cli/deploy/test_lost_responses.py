@@ -88,7 +88,7 @@ def scale(target: Target, replicas: int) -> None:
     change(target, "s_web", mode=ServiceMode(replicated=ReplicatedService(replicas=replicas)))
 
 
-async def test_each_change_is_made_once(tmp_path: Path) -> None:
+async def test_a_lost_response_does_not_repeat_a_change(tmp_path: Path) -> None:
     def run() -> None:
         for version in ("one", "two"):
             job = replace(spec_of("s_job", version), mode=ServiceMode(replicated_job=ReplicatedJob()))

@@ -137,7 +137,7 @@ def bind(source: str, *, read_only: bool) -> dict[str, Any]:
     return {"type": "bind", "source": source, "target": f"/t{source}", "read_only": read_only, "bind": {}}
 
 
-def test_paths_of_the_project() -> None:
+def test_mounts_of_project_paths_are_translated() -> None:
     copied = [bind("/p/public", read_only=True), bind("/p/private", read_only=True), bind("/etc", read_only=False)]
     stack, findings = stack_of({"a": {"volumes": copied}}, is_manager=False)
     assert [(file.kind, file.spec.data) for file in stack.files] == [("config", b"a"), ("secret", b"b")]

@@ -144,7 +144,7 @@ def test_an_incomplete_object_is_imported_again(engine: Engine, source: DataRoot
 
 
 @pytest.mark.parametrize("error", [Conflict("in use"), KeyboardInterrupt()])
-def test_nothing_half_made_stays(engine: Engine, source: DataRoot, error: Exception) -> None:
+def test_a_failed_import_leaves_no_incomplete_object(engine: Engine, source: DataRoot, error: Exception) -> None:
     engine.refused["/containers/id0/rename"] = error
     if isinstance(error, Conflict):
         (left,) = carried(engine, source).failed

@@ -62,7 +62,7 @@ def test_damage_is_reported(tmp_path: Path, harm: str) -> None:
         archive_of(tmp_path)
 
 
-def test_layers_are_named_by_what_is_below_them() -> None:
+def test_layer_ids_depend_on_their_parent_layers() -> None:
     """The second by the digest of both names."""
     first, second = (f"sha256:{letter * 64}" for letter in "ab")
     assert chain_ids([first, second]) == [

@@ -72,7 +72,7 @@ def test_a_known_firewall_is_no_fault_if_the_daemon_has_added_its_rules() -> Non
     assert only_finding(BaseChain(FOREIGN_CHAINS[0], "forward", closed))[0] is Level.FAULT
 
 
-def test_ports_that_nodes_need_have_to_be_named_where_all_is_refused() -> None:
+def test_a_default_deny_firewall_must_allow_the_swarms_ports() -> None:
     level, what = only_finding(BaseChain(THEIRS, "input", Chain(True, ()), frozenset({22, 80, 443, 2377})))
     assert level == Level.WARNING
     assert "4789/udp" in what

@@ -95,7 +95,7 @@ def test_the_only_manager_keeps_its_quorum_without_its_advertised_address() -> N
     assert "has its advertised address" in str(found)
 
 
-def test_a_host_without_a_swarm_is_well() -> None:
+def test_a_host_without_a_swarm_is_healthy() -> None:
     assert bad(replace(WELL, swarm=SwarmInfo(), reached=[], nodes=[])) == []
 
 
@@ -156,7 +156,7 @@ def test_a_lost_majority_is_reported_besides_those_that_are_lost() -> None:
     assert "force-new-cluster" in bad(replace(WELL, reached=managers(0.001, None)))[-1].hint
 
 
-def test_managers_are_judged_by_trying_them_alone() -> None:
+def test_managers_are_judged_only_by_direct_probes() -> None:
     assert bad(replace(WELL, problems=[problem("managers", "Manager m2 is unreachable")])) == []
 
 

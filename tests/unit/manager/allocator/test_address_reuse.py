@@ -138,7 +138,7 @@ async def test_a_virtual_ip_is_reserved_like_the_address_of_a_task() -> None:
         assert not endpoint.virtual_ips[0].addr.startswith("10.1.0.2/")
 
 
-async def test_a_full_network_waits_for_an_acknowledgement() -> None:
+async def test_a_full_network_reuses_an_address_only_after_nodes_acknowledge_its_release() -> None:
     world, _ = await emptied()
     assert (await world.start()).status.err == (
         "no available IPv4 addresses on network net: waiting for node n3 to acknowledge the removal of addresses"

@@ -50,7 +50,7 @@ def test_an_exhausted_port_range_is_reported() -> None:
     assert allocate(published(PortConfig(target_port=80)), taken) == Exhausted("tcp")
 
 
-def test_an_endpoint_fulfils_its_spec_or_not() -> None:
+def test_whether_an_endpoint_satisfies_its_spec() -> None:
     port = PortConfig(target_port=80)
     service = published(port)
     endpoint = allocate(service, set())

@@ -114,7 +114,7 @@ def test_a_service_keeps_its_virtual_address_and_has_none_in_dnsrr_mode() -> Non
     assert round_robin.virtual_ips == []
 
 
-def test_a_task_is_on_every_network_or_on_none() -> None:
+def test_a_task_gets_addresses_on_all_its_networks_or_on_none() -> None:
     small = Addresses([network(), network("full", "10.2.0.0/30")], [], [], [])
     assert small.take("full") == "10.2.0.2/30"
     wanted = {name: NetworkAttachmentConfig(target=name) for name in ("net", "full")}
@@ -219,7 +219,7 @@ def test_invalid_networks_are_refused(spec: NetworkSpec, kind: type[errors.Shoal
         control.network_spec(spec)
 
 
-async def test_names_pools_and_use_are_checked_against_the_swarm() -> None:
+async def test_network_names_pools_and_usage_are_checked_against_the_swarm() -> None:
     store, _ = new_store()
     await fill(store, network(), service())
     view = store.view()

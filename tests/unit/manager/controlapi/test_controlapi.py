@@ -355,7 +355,7 @@ async def test_node_removal() -> None:
 
 
 @pytest.mark.promise("swarm.update.b3", "swarm.update.b4")
-async def test_tokens_rotate_one_by_one() -> None:
+async def test_join_tokens_rotate_independently() -> None:
     store, writes, _ = await api()
 
     async def rotate(**which: bool) -> JoinTokens:

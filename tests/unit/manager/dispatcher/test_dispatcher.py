@@ -74,7 +74,7 @@ def test_tasks_without_a_node_are_not_sent_and_ended_ones_are() -> None:
     assert list(wanted([waiting, over])) == [over.id]
 
 
-def test_three_missed_heartbeats_are_too_many() -> None:
+def test_three_missed_heartbeats_mark_a_node_as_down() -> None:
     liveness = Liveness()
     liveness.heard("a", now=100, period_s=5)
     assert liveness.overdue(["a", "new"], 114.9, 5) == []

@@ -394,7 +394,7 @@ def test_a_task_that_may_run_is_never_forgotten() -> None:
     assert {task.id for task in reap([stopping, going, make.task(service, 1)], {}, 1)} == {stopping.id, going.id}
 
 
-def test_the_newest_and_the_attempts_that_count_stay() -> None:
+def test_history_keeps_the_newest_task_and_counted_restart_attempts() -> None:
     service = make.service(task=make.template(restart=RestartPolicy(max_attempts=8)))
     tasks = history(service, 9)
     assert reap(tasks, {}, 0) == []

@@ -104,7 +104,7 @@ def test_a_label_that_is_no_number_is_refused(text: str) -> None:
         swarm_spec(SwarmSpec(name="default", labels={REBALANCE: text}))
 
 
-async def test_services_of_one_task_are_spread_by_all_tasks_and_come_to_rest() -> None:
+async def test_single_task_services_are_balanced_by_total_load_and_then_stop_moving() -> None:
     model = Model()
     await model.begin(2)
     await model.set_node("n1", state=NodeState.DOWN)

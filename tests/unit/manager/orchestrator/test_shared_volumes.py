@@ -37,7 +37,7 @@ def service(mount, update=None):
         (Mount(type="tmpfs", target="/t"), Mount(type="tmpfs", target="/t"), False),
     ],
 )
-def test_shared_mounts(first, second, shared):
+def test_which_mounts_count_as_shared_data(first, second, shared):
     assert (shared_mount([first], [second]) is not None) is shared
     assert (shared_mount([second], [first]) is not None) is shared
 

@@ -165,7 +165,7 @@ def test_start_first_is_over_when_the_old_task_stops() -> None:
     assert late.service.update_status.state == "completed"
 
 
-def test_start_first_never_stops_what_serves_for_one_that_fails() -> None:
+def test_start_first_never_stops_a_serving_task_for_a_failing_one() -> None:
     status = UpdateStatus(state="updating", started_at=1 * NS)
     service, (old,) = updated(1, START_FIRST, update_status=status)
     failed = make.task(service, 1, state=S.FAILED, created=20_000, at=20_001)

@@ -179,7 +179,7 @@ def test_a_second_hang_is_sent_while_requests_of_the_first_one_wait():
 
 
 @pytest.mark.parametrize("every_s", [5, 20, 60])
-def test_pings_do_not_end_a_hang(every_s):
+def test_successful_monitor_requests_do_not_resolve_a_hang(every_s):
     site = Site()
     site.run(1200, PING, Client(every_s, NEVER))
     assert site.mailbox.open

@@ -39,14 +39,14 @@ def test_an_empty_section_replaces_no_task() -> None:
     assert is_dirty(task, make.service(task=replace(EMPTY, force_update=1), version=2))
 
 
-def test_what_the_docker_cli_rewrites_makes_the_same_tasks() -> None:
+def test_a_spec_that_the_docker_cli_rewrites_replaces_no_task() -> None:
     mounts = [Mount(source="b", target="/b"), Mount(source="a", target="/a")]
     stored = TaskSpec(container_spec=ContainerSpec(image="shop-web", mounts=mounts, env=["B=1", "A=1"]))
     sent = ContainerSpec(image="docker.io/library/shop-web:latest", mounts=mounts[::-1], env=["A=1", "B=1"])
     assert specs_equal(stored, TaskSpec(container_spec=sent))
 
 
-def test_other_images_and_values_make_other_tasks() -> None:
+def test_a_changed_image_or_value_replaces_the_tasks() -> None:
     def template(**container) -> TaskSpec:
         return TaskSpec(container_spec=ContainerSpec(**container))
 

@@ -157,7 +157,7 @@ async def test_watch_gives_up_after_its_time() -> None:
         assert (await watch.next(0.01)).changes == ()
 
 
-async def test_a_component_moves_only_its_own_transitions() -> None:
+async def test_a_component_may_make_only_its_own_task_state_transitions() -> None:
     store, _ = new_store()
     with pytest.raises(AssertionError, match="may not create"):
         await put(store, Task(id="t"), by=Component.SCHEDULER)
