@@ -179,8 +179,8 @@ class ActionsService:
         start, end = int(asked[1]), int(asked[2] or len(content) - 1)
         if start >= len(content):
             raise _of_store(416, "InvalidRange")
-        told = {**_TOLD, "Content-Range": f"bytes {start}-{end}/{len(content)}"}
-        return web.Response(status=206, body=content[start : end + 1], headers=told)
+        response_headers = {**_TOLD, "Content-Range": f"bytes {start}-{end}/{len(content)}"}
+        return web.Response(status=206, body=content[start : end + 1], headers=response_headers)
 
     def _signed(self, request: web.Request, name: str, rights: str) -> str:
         """An address for one content, with a signature that holds an encoded `/`, `+` or `=` as Azure's do."""

@@ -136,12 +136,12 @@ class Tab:
                 self._note(message)
 
     def _note(self, message: dict[str, Any]) -> None:
-        told = message.get("params", {})
+        event_params = message.get("params", {})
         if message.get("method") == "Runtime.exceptionThrown":
-            details = told["exceptionDetails"]
+            details = event_params["exceptionDetails"]
             self.complaints.append(details.get("exception", {}).get("description", details["text"]))
-        elif message.get("method") == "Log.entryAdded" and told["entry"]["level"] == "error":
-            self.complaints.append(f"{told['entry']['text']} {told['entry'].get('url', '')}")
+        elif message.get("method") == "Log.entryAdded" and event_params["entry"]["level"] == "error":
+            self.complaints.append(f"{event_params['entry']['text']} {event_params['entry'].get('url', '')}")
         # Chromium breaks off requests when links and addresses of its host change, as they do around containers.
         self.complaints = [complaint for complaint in self.complaints if "ERR_NETWORK_CHANGED" not in complaint]
 

@@ -56,8 +56,8 @@ def unexpected(request: pytest.FixtureRequest) -> Iterator[None]:
     yield
     labs = {id(funcarg): funcarg for funcarg in (request.node.funcargs or {}).values() if isinstance(funcarg, Lab)}
     written = [line for lab in labs.values() for line in _new_lines(lab)]
-    told = [f"{host}: {line}" for host, lines in written for line in lines if SECRETS.search(line)]
-    assert not told, "an engine wrote a secret into its log:\n" + "\n".join(told)
+    leaks = [f"{host}: {line}" for host, lines in written for line in lines if SECRETS.search(line)]
+    assert not leaks, "an engine wrote a secret into its log:\n" + "\n".join(leaks)
     found = [text for host, lines in written for text in _tracebacks(host, lines)]
     assert not found, "an engine met the unexpected:\n" + "\n".join(found)
 

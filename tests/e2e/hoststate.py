@@ -107,7 +107,7 @@ def differences(lab: Lab, docker: Docker) -> list[str]:
         (setting, binding) for setting in settings for ports in setting["Ports"].values() for binding in ports or ()
     ]
     six = [(bind_address, int(binding["HostPort"])) for bind_address, binding in bindings if binding["HostIp"] == "::"]
-    said: dict[str, Any] = {
+    reported: dict[str, Any] = {
         "mounts": [
             *(f"{DATA}/containers/{key}/merged" for key in running),
             *(f"{RUN}/netns/{n}" for n in real["netns"]),
@@ -130,7 +130,7 @@ def differences(lab: Lab, docker: Docker) -> list[str]:
         "relayed ports": [port for _, port in six],
         "processes": [container["State"]["Pid"] for container in running.values()],
     }
-    found = [f"{what}: said {sorted(s)}, real {real[what]}" for what, s in said.items() if sorted(s) != real[what]]
+    found = [f"{what}: said {sorted(s)}, real {real[what]}" for what, s in reported.items() if sorted(s) != real[what]]
     for what, count in (("netns", len(running)), ("links", len(endpoints))):
         if len(real[what]) != count:
             found.append(f"{what}: said {count}, real {real[what]}")

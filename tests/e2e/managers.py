@@ -60,9 +60,9 @@ def until_settled(lab: Lab, count: int, via: str = "m1", reachable: int = 3, *, 
     try:
         until(lambda: is_settled(lab, count, via, reachable), timeout_s=timeout_s, what="a sound swarm")
     except LabError as error:
-        told = {name: cli(lab, name).run("node", "ls") for name in MANAGERS}
+        node_lists = {name: cli(lab, name).run("node", "ls") for name in MANAGERS}
         raise AssertionError(
-            "\n".join([str(error), *(f"{setting}: {words}" for setting, words in told.items())])
+            "\n".join([str(error), *(f"{setting}: {words}" for setting, words in node_lists.items())])
         ) from error
 
 

@@ -49,9 +49,9 @@ def make(api: Api, name: str, files: dict[str, Path], *, base: str = "busybox", 
 
 def libraries(*programs: Path) -> dict[str, Path]:
     """What the programs link to, all where the C library lies: its loader looks there without being told."""
-    said = subprocess.run(["ldd", *programs], capture_output=True, text=True).stdout
-    found = {name: Path(path) for name, path in re.findall(r"(\S+) => (/\S+)", said)}
-    loaders = {path: Path(path) for path in re.findall(r"^\s+(/\S+) \(", said, re.MULTILINE)}
+    ldd_output = subprocess.run(["ldd", *programs], capture_output=True, text=True).stdout
+    found = {name: Path(path) for name, path in re.findall(r"(\S+) => (/\S+)", ldd_output)}
+    loaders = {path: Path(path) for path in re.findall(r"^\s+(/\S+) \(", ldd_output, re.MULTILINE)}
     home = found["libc.so.6"].parent
     return {str(home / name): path for name, path in found.items()} | loaders
 

@@ -131,8 +131,8 @@ class User:
     def check(self) -> None:
         """What was answered is so still; what was not becomes known."""
         for fact, value in self.now().items():
-            said = getattr(self, fact)
-            assert said in (UNKNOWN, value), f"{self.name}: {fact} was answered as {said}, and is {value}"
+            reported = getattr(self, fact)
+            assert reported in (UNKNOWN, value), f"{self.name}: {fact} was answered as {reported}, and is {value}"
             setattr(self, fact, value)
 
 

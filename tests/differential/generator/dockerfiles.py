@@ -123,12 +123,12 @@ def build(engine: Engine, tag: str, lines: Sequence[str], flags: Sequence[str], 
         run_step(CONTEXT, directory, environment, places)
         (directory / "c/Dockerfile").write_text("\n".join(lines) + "\n")
         done = run_step(command.format(shlex.join(flags)), directory, environment, places)
-        told = done.err if classic else (directory / "kit.err").read_text()
+        error_output = done.err if classic else (directory / "kit.err").read_text()
         run_step(f"docker rmi -f {tag}", directory, environment, places)
     finally:
         shutil.rmtree(directory, ignore_errors=True)
-    reason = told if classic and not done.out else "\n".join(re.findall(r"^ERROR: (.*)", told, re.M))
-    advice = re.findall(r"^(?:\x1b\[0m)? - (\w+: .*)", told, re.M)
+    reason = error_output if classic and not done.out else "\n".join(re.findall(r"^ERROR: (.*)", error_output, re.M))
+    advice = re.findall(r"^(?:\x1b\[0m)? - (\w+: .*)", error_output, re.M)
     return BuildResult(json.loads(done.out) if done.out else None, reason, sorted(advice))
 
 
@@ -178,8 +178,10 @@ def main(argv: list[str]) -> int:
                 theirs, ours = (attempt.result() for attempt in tries)
                 if found := list(unequal(theirs, ours, words=chosen.words)):
                     differed.append(seed)
-                    told = [f"  {place}\n    dockerd: {left}\n    shoald:  {right}" for place, left, right in found]
-                    print(f"\n=== seed {seed} {shlex.join(flags)}", *lines, *told, sep="\n", flush=True)
+                    report_lines = [
+                        f"  {place}\n    dockerd: {left}\n    shoald:  {right}" for place, left, right in found
+                    ]
+                    print(f"\n=== seed {seed} {shlex.join(flags)}", *lines, *report_lines, sep="\n", flush=True)
 
         with ThreadPoolExecutor(2) as players:
             list(players.map(play, (f"{TAG}a", f"{TAG}b")))

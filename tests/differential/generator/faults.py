@@ -131,10 +131,10 @@ def compare(group: Group, engines: tuple[Engine, Engine]) -> Iterator[str]:
     for pair in combinations(group.faults, 2):
         if set(group.faults[pair[0]]) & set(group.faults[pair[1]]):
             continue
-        told = [_refusal_message(group, engine, *pair) for engine in engines]
-        named = [{fault for fault in pair if alone[fault][at] == text} or {text} for at, text in enumerate(told)]
+        messages = [_refusal_message(group, engine, *pair) for engine in engines]
+        named = [{fault for fault in pair if alone[fault][at] == text} or {text} for at, text in enumerate(messages)]
         if not named[0] & named[1]:
-            yield f"{' and '.join(pair)}\n  dockerd: {told[0] or 'taken'}\n  shoald:  {told[1] or 'taken'}"
+            yield f"{' and '.join(pair)}\n  dockerd: {messages[0] or 'taken'}\n  shoald:  {messages[1] or 'taken'}"
 
 
 def _refusal_message(group: Group, engine: Engine, *faults: str) -> str:

@@ -222,8 +222,8 @@ def _asked(engine: Engine, method: str, path: str, body: str) -> Outcome:
     if not isinstance(made, dict) or "create" not in path:
         return Outcome(answer.status, text, "")
     warnings = made.pop("Warnings", None)
-    told = "".join(f"WARNING: {warning}\n" for warning in warnings) if isinstance(warnings, list) else ""
-    return Outcome(answer.status, json.dumps(made), told)
+    warning_text = "".join(f"WARNING: {warning}\n" for warning in warnings) if isinstance(warnings, list) else ""
+    return Outcome(answer.status, json.dumps(made), warning_text)
 
 
 def _sorted_words(line: str) -> str:

@@ -63,7 +63,7 @@ def structure_outcome(outcome: Outcome) -> Outcome:
 
 def events(found: list[dict[str, Any]]) -> dict[str, list[str]]:
     """Events by object and action; the time between them is of one run only."""
-    told: dict[str, list[str]] = {}
+    by_key: dict[str, list[str]] = {}
     made = {event["Actor"]["ID"] for event in found if event["Action"] == "create"}
     for event in found:
         if event["Type"] == "container" and event["Action"] == "destroy" and event["Actor"]["ID"] not in made:
@@ -71,13 +71,14 @@ def events(found: list[dict[str, Any]]) -> dict[str, list[str]]:
         attributes = event["Actor"].get("Attributes") or {}
         name = _NAMELESS.sub("(unnamed)", attributes.get("name") or event["Actor"]["ID"])
         shown = " ".join(f"{key}={value}" for key, value in sorted(attributes.items()) if key not in _OF_ONE_RUN)
-        same = told.setdefault(f"{event['Type']} {name} {event['Action']}", [])
+        same = by_key.setdefault(f"{event['Type']} {name} {event['Action']}", [])
         # A stop without a timeout sends SIGKILL, too: whether the program has ended before is chance.
         if not (same and event["Action"] == "kill" and attributes.get("signal") == "9"):
             same.append(shown)
     # Unnamed volumes are mounted as an engine's map happens to be walked.
     return {
-        name: sorted(actions, key=normalize.text) if "(unnamed)" in name else actions for name, actions in told.items()
+        name: sorted(actions, key=normalize.text) if "(unnamed)" in name else actions
+        for name, actions in by_key.items()
     }
 
 
@@ -106,8 +107,8 @@ class Surveyor:
         if made.status != 201:
             return f"== refused\n{made.value['message']}"
         frames = self._ask("POST", f"/exec/{made.value['Id']}/start", {"Detach": False}).body
-        told = b"".join(payload for _, payload in Deframer().receive_data(frames)).decode(errors="backslashreplace")
-        return f"== refused\nruntime\t{told}" if told.startswith("OCI runtime") else told
+        log_text = b"".join(payload for _, payload in Deframer().receive_data(frames)).decode(errors="backslashreplace")
+        return f"== refused\nruntime\t{log_text}" if log_text.startswith("OCI runtime") else log_text
 
     def survey(self, since: float) -> Outcome:
         """All objects, what running containers see, and the events since then."""
@@ -117,12 +118,12 @@ class Surveyor:
         containers = {
             name: _in_small_letters(container) for name, container in inspected.items() if container != {"status": 404}
         }
-        told = self._events(
+        event_rows = self._events(
             since, [container["Id"] for container in containers.values() if container["State"]["Status"] == "exited"]
         )
         rows = self.get("/containers/json?all=1")  # for a moment after its end, dockerd lists a container as running
         found = {
-            "events": events(told),
+            "events": events(event_rows),
             "rows": {row["Names"][0]: row | {"Ports": sorted(row["Ports"], key=_port)} for row in rows},
             "containers": containers,
             "networks": {
@@ -153,9 +154,9 @@ class Surveyor:
 
     def made_in_vain(self, since: float) -> Outcome:
         """After a creation that failed: what became of volumes that were made since then, if no container was."""
-        told = Counter((event["Type"], event["Action"]) for event in self._json_lines(since))
-        made = 0 if told["container", "create"] else told["volume", "create"]
-        return Outcome(0, f"{made} made, {made - told['volume', 'destroy']} left" if made else "", "")
+        event_counts = Counter((event["Type"], event["Action"]) for event in self._json_lines(since))
+        made = 0 if event_counts["container", "create"] else event_counts["volume", "create"]
+        return Outcome(0, f"{made} made, {made - event_counts['volume', 'destroy']} left" if made else "", "")
 
     def counts_removed(self) -> bool:
         """Whether the engine counts a container that it no longer lists."""

@@ -52,13 +52,13 @@ def lines(
     `kinds`: numbers and texts of the body are only told apart, and lists are told by their first item. `vary`: so is
     what these paths lead to. `heads`: with the headers that every response has.
     """
-    told = {"status": str(answer.status)}
+    fields = {"status": str(answer.status)}
     for name, text in sorted(answer.headers.items()):
         if name == "x-docker-container-path-stat":
-            told |= _values(json.loads(base64.b64decode(text)), f"header {name}: ", names, kinds, vary)
+            fields |= _values(json.loads(base64.b64decode(text)), f"header {name}: ", names, kinds, vary)
         elif name not in (*_OF_HTTP, *_ADDED) and (heads or name not in _OF_EVERY_ANSWER):
-            told[f"header {name}"] = json.dumps(names.plain(text))
-    return told | _values(_content(answer), "", names, kinds, vary)
+            fields[f"header {name}"] = json.dumps(names.plain(text))
+    return fields | _values(_content(answer), "", names, kinds, vary)
 
 
 def _content(answer: Answer) -> Any:

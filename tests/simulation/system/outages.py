@@ -148,11 +148,11 @@ class Monitor:
         about = [message for message in self._world.receivers.hook.messages if re.search(outage.words, message.news)]
         during = [message for message in about if message.time_s >= outage.began_s and not message.is_resolution]
         still_open = [message for message in about[-1:] if not message.is_resolution]
-        told = during or still_open
+        reported = during or still_open
         if receiver.type == "webhook":
-            return bool(told)
-        if told:
-            since_s = min(outage.began_s, told[0].time_s - LOOK_S)
+            return bool(reported)
+        if reported:
+            since_s = min(outage.began_s, reported[0].time_s - LOOK_S)
         else:
             # The webhook may be down. An earlier message to the chat counts only if it left this fault open.
             named = [message for message in receiver.messages if re.search(outage.words, message.news)]

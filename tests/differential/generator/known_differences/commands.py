@@ -436,8 +436,8 @@ def _without_warnings(found: Difference) -> Difference:
     """Without the warnings that both engines give, and without all warnings beside a refusal: they explain nothing."""
     ours, theirs = (value.splitlines(keepends=True) for value in (found.shoald, found.dockerd))
     refused = "Error response from daemon" in found.shoald + found.dockerd
-    said = {*ours, *theirs} if refused else {*ours} & {*theirs}
-    warnings = {line for line in said if line.startswith("WARNING: ")}
+    messages = {*ours, *theirs} if refused else {*ours} & {*theirs}
+    warnings = {line for line in messages if line.startswith("WARNING: ")}
     return replace(
         found,
         shoald="".join(line for line in ours if line not in warnings),

@@ -82,8 +82,8 @@ class Runner:
             if _ACCIDENT not in theirs[-1].outcome.out:
                 break
         names = [" ".join(command.verb[:2]) for command in sequence]
-        told = [" ".join(str(command).splitlines()) for command in sequence]
-        return list(_differences([*names, "end"], ours, theirs, told))
+        command_lines = [" ".join(str(command).splitlines()) for command in sequence]
+        return list(_differences([*names, "end"], ours, theirs, command_lines))
 
     def _run(self, sequence: drawn.Sequence, engine: Engine, tag: str) -> list[CommandResult]:
         directory = engine.scratch / tag
