@@ -59,7 +59,7 @@ class Limit(NamedTuple):
 
 SECTIONS: dict[str, list[Limit]] = {
     "Deployments": [
-        Limit("a rollout, and each wait before it (`--timeout`)", "cli.swarm.deploy.deployment.TIMEOUT_S", seconds),
+        Limit("a rollout, and each wait before it (`--timeout`)", "cli.swarm.deploy.options.TIMEOUT_S", seconds),
         Limit("the wait for a node with room for a task", "cli.swarm.deploy.apply.rollout.UNSCHEDULABLE_S", seconds),
         Limit("failures of one replica that fail a new service", "cli.swarm.deploy.apply.progress.FAILURES_MAX", count),
         Limit(

@@ -1,8 +1,12 @@
 """`shoal deploy`: from a Compose file to a running stack (docs/reference/deployments.md).
 
-`translate` turns the output of `docker compose` into specs, and `checks` refuses or warns about them. For a rollback,
-`plan/revert.py` makes the specs from a revision instead.
+`command.py` runs the phases under the lock of `lock.py`. The first four are in `phases.py`, and the last two in
+`deployment.py`:
 
-`deployment.py` has the steps from there on, under the lock of `lock.py`: `plan` compares the specs with the swarm, and
-`apply` makes the changes, follows them, and decides whether the deployment has succeeded.
+1. Read: `translate` turns the output of `docker compose` into specs.
+2. Check: `checks` refuses what would fail or do harm.
+3. Build: `translate/builds.py` builds the images.
+4. Plan: `plan/planner.py` compares the specs with the swarm. A rollback begins here, with the specs of a revision.
+5. Apply: `apply/executor.py` makes the changes and follows the rollout.
+6. Verdict: `apply/sitecheck.py` tries the stack's addresses. After a failure, `apply/recovery.py` restores services.
 """

@@ -14,11 +14,13 @@ from cli import output
 from cli.parser import STACK, Parser
 from cli.swarm.common import project
 from cli.swarm.common.connection import connect
-from cli.swarm.deploy.deployment import Deployment, add_arguments, manager_info
+from cli.swarm.deploy.deployment import Deployment
 from cli.swarm.deploy.lock import history_of, locked
+from cli.swarm.deploy.options import add_arguments, manager_info
 from cli.swarm.deploy.plan import passwords
 from cli.swarm.deploy.plan.dataplan import parse
 from cli.swarm.deploy.plan.revert import scaled_since, stopped_by_hand, target_of, updated_by_hand, without_canaries
+from cli.swarm.deploy.swarm import services_of
 
 
 def main(words: Sequence[str]) -> str:
@@ -51,22 +53,23 @@ def main(words: Sequence[str]) -> str:
                 f"revision {target.number}: {target.result}, {output.moment(target.time)} {target.user}".rstrip()
             )
             deployment = Deployment(client, given.name, lock, given)
-            deployment.rollback_to = target.number
+            planner = deployment.planner
+            planner.rollback_to = target.number
             recorded = [spec for revision in reversed(history.revisions) for spec in revision.services]
             specs = target.services
             if given.revision is None:
                 specs, notes = without_canaries(given.name, history, target)
-                deployment.notes += notes
+                planner.notes += notes
             else:
-                deployment.notes += [f"{name}: was only a canary in that revision" for name in target.unpromoted]
+                planner.notes += [f"{name}: was only a canary in that revision" for name in target.unpromoted]
             specs, notes = passwords.with_present_files(specs, history.present, _sources(client, given.name), recorded)
-            deployment.notes += notes
+            planner.notes += notes
             if given.revision is None:
-                deployment.notes += updated_by_hand(given.name, history, target)
+                planner.notes += updated_by_hand(given.name, history, target)
             keep_count = scaled_since(history, target)
             if given.revision is None:  # the end of maintenance must not be undone with the release that followed it
                 keep_count |= stopped_by_hand(history, target)
-            changes = deployment.plan_return(specs, keep_count)
+            changes = planner.plan_return(specs, services_of(client, given.name), keep_count)
             return deployment.carry_out(changes, RevisionBody(commit=target.commit))
 
 

@@ -12,8 +12,8 @@ from api.types.readiness import Listener, NodeListeners
 from api.types.swarm import PortConfig, ServiceSpec
 from cli.swarm.common.retry import retried
 from cli.swarm.deploy.checks.differences import uses_host_network
-from cli.swarm.deploy.deployment import refusal
 from cli.swarm.deploy.model import Stack
+from cli.swarm.deploy.refusals import refusal
 from cli.swarm.deploy.swarm import Deployed, services_of
 
 NODES_MAX = 3

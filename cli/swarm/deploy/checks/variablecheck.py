@@ -11,8 +11,8 @@ from cli.swarm.common.compose import Project
 from cli.swarm.common.envfiles import read_names
 from cli.swarm.deploy.checks import unset, variables
 from cli.swarm.deploy.checks.variables import ALLOW_UNSET, Comparison, Sources
-from cli.swarm.deploy.deployment import refusal
 from cli.swarm.deploy.model import Stack, service_name
+from cli.swarm.deploy.refusals import refusal
 from cli.swarm.deploy.swarm import Deployed, Json
 
 

@@ -1,0 +1,47 @@
+"""The options that `shoal deploy` and `shoal rollback` share."""
+
+from __future__ import annotations
+
+import argparse
+from typing import Final
+
+from api.client.client import Client
+from api.errors import InvalidArgument, NotInSwarm
+from api.types.system import SystemInfo
+from cli.parser import Parser
+from cli.swarm.deploy.apply.verdict import ALLOW_BROKEN
+from cli.swarm.deploy.plan import dataplan
+
+TIMEOUT_S: Final = 600
+
+
+def add_arguments(parser: Parser) -> None:
+    add = parser.add_argument
+    add("--dry-run", action="store_true", help="show the plan, but leave the stack unchanged")
+    add("--show-values", action="store_true", help="also print the values of variables and arguments in the plan")
+    add("--with-registry-auth", action="store_true", help="store your registry logins in the swarm, for nodes to pull")
+    dataplan.add_arguments(parser)
+    add(ALLOW_BROKEN, action="store_true", help="do not fail if a URL or port that worked gives an error or is closed")
+    add("--ignore-majority", action="store_true", help="update members of a replicated service, however few serve")
+    add("-y", "--yes", action="store_true", help="do not ask before a host name or port that works is taken away")
+    add("-d", "--detach", action="store_true", help="do not wait, except before a service takes over data")
+    add(
+        "--timeout",
+        type=int,
+        default=TIMEOUT_S,
+        metavar="SECONDS",
+        help=f"time limit for the rollout, and for each wait before it (default {TIMEOUT_S})",
+    )
+    parser.add_target()
+
+
+def manager_info(client: Client, given: argparse.Namespace) -> SystemInfo:
+    """Also checks the arguments."""
+    if given.timeout <= 0:
+        raise InvalidArgument(f"invalid --timeout {given.timeout}: it must be at least 1 second")
+    info = client.get("/info", SystemInfo)
+    if not info.swarm.control_available or info.swarm.cluster is None:
+        raise NotInSwarm(
+            f"cannot deploy: {client.target.name} is not a swarm manager. Run docker swarm init, or use a manager"
+        )
+    return info

@@ -1,0 +1,264 @@
+"""The phases of `shoal deploy` from the Compose file to the plan: read, check, build and plan."""
+
+from __future__ import annotations
+
+import argparse
+import socket
+from collections.abc import Collection, Mapping, Sequence
+from contextlib import AbstractContextManager
+from functools import cache, partial
+
+from api.client.client import Client
+from api.rules import accesscontrol
+from api.types.network import Network
+from api.types.stacks import SetVariable, StackHistory
+from api.types.swarm import ServiceSpec
+from api.types.swarm_views import NodeView
+from api.types.system import SystemInfo
+from cli import output
+from cli.swarm.common.compose import Project, references_in
+from cli.swarm.deploy import selection
+from cli.swarm.deploy.checks import differences, grants, hostnetworks, usedports
+from cli.swarm.deploy.checks.variablecheck import check_variables
+from cli.swarm.deploy.lock import history_of
+from cli.swarm.deploy.model import IMAGE_ID, Stack, StackService, Workstation, service_name
+from cli.swarm.deploy.plan import counts, pruning
+from cli.swarm.deploy.plan.changes import Changes
+from cli.swarm.deploy.plan.planner import Planner
+from cli.swarm.deploy.refusals import refusal
+from cli.swarm.deploy.swarm import Deployed, Json, services_of
+from cli.swarm.deploy.translate import earlierdefaults, images, references
+from cli.swarm.deploy.translate.builds import built
+from cli.swarm.deploy.translate.copies import copy_of
+from cli.swarm.deploy.translate.lookups import ImageLookups
+from cli.swarm.deploy.translate.mounts import NOT_ON_NODES
+from cli.swarm.deploy.translate.stack import translate
+from cli.swarm.deploy.translate.versions import versioning_of
+
+RESTARTED = (
+    'is restarted whenever it exits, unlike under Compose. Set restart: always, or restart: "no" if it should run once'
+)
+PROJECT_PATHS = (
+    "For the project's paths, deploy on the manager, or use named volumes or absolute paths of the nodes. "
+    "Configuration below 500 KiB is copied if it has :ro, or with --copy-project-mounts"
+)
+NOT_BUILT = (
+    "keeps its image, because --no-build builds nothing. To deploy changed sources, or what a dry run has shown, "
+    "leave out --no-build"
+)
+
+
+class FilePhases:
+    """Each phase adds its warnings to the planner, which prints them together before the plan."""
+
+    def __init__(
+        self,
+        client: Client,
+        info: SystemInfo,
+        project: Project,
+        config: Json,
+        planner: Planner,
+        given: argparse.Namespace,
+    ) -> None:
+        self._client = client
+        self._info = info
+        self._project = project
+        self._config = config
+        self._planner = planner
+        self._given = given
+
+    def read(self, name: str) -> Stack:
+        """Translates the selected services of the file into specs."""
+        workstation = _describe_workstation(self._client, self._project, self._info, name, self._given)
+        return _translate_selected(name, self._config, workstation, self._planner.standing_notes, self._given)
+
+    def check(self, stack: Stack, history: StackHistory) -> list[SetVariable] | None:
+        """Refuses missing variables, missing grants and used ports before a build takes time. Returns the variables
+        to store with the deployment."""
+        current = services_of(self._client, stack.name)
+        variables, notes = check_variables(
+            self._project, self._config, stack, current, history.variables, self._given.allow_unset
+        )
+        self._planner.notes += notes
+        grants.require(self._client, self._info, stack, self._entries_to_build(stack), self._given.build_arg)
+        self._planner.notes += usedports.check(self._client, stack, is_allowed=self._given.allow_used_ports)
+        return variables
+
+    def build(self, stack: Stack) -> AbstractContextManager[dict[str, str]]:
+        """Builds the images. Their private names, which the context manager returns, last as long as its block."""
+        flags = []
+        if self._given.pull:
+            flags.append("--pull")
+        if self._given.no_cache:
+            flags.append("--no-cache")
+        flags += [f"--build-arg={argument}" for argument in self._given.build_arg]
+        entries = self._entries_to_build(stack)
+        return built(self._client, self._project, stack.name, entries, flags, dry_run=self._given.dry_run)
+
+    def plan(self, stack: Stack, history: StackHistory, builds: Mapping[str, str]) -> Changes:
+        """Compares the specs with the swarm, and prints the plan."""
+        current = services_of(self._client, stack.name)  # again, because a build may take minutes
+        self._complete_specs(stack, current, builds)
+        absent = current.keys() - {service_name(stack.name, key) for key in self._config["services"]}
+        orphans = _find_orphans(self._project, stack.name, absent)
+        self._planner.standing_notes += [
+            f"{orphan}: is not in the file; --prune removes it" for orphan in orphans if not self._given.prune
+        ]
+        removals = pruning.order(stack, current, orphans if self._given.prune else [], detach=self._given.detach)
+        self._planner.notes += removals.notes
+        self._planner.notes += counts.inherit(stack, current, [*removals.first, *removals.last])
+        self._planner.known_warnings = set(history.warnings) if current else set()
+        if not current:
+            output.note(differences.GENERAL)
+        if stack.unselected:  # their warnings are not found again
+            self._planner.warnings = sorted(self._planner.known_warnings)
+        return self._planner.plan(stack, current, removals.first, removals.last, orphans=orphans)
+
+    def _complete_specs(self, stack: Stack, current: Mapping[str, Deployed], builds: Mapping[str, str]) -> None:
+        """Adds what depends on the images, the running services and the nodes."""
+        entries = self._selected_entries(stack)
+        self._planner.standing_notes += _check_references(self._client, stack.name, entries, self._config, current)
+        lookups = images.look_up(self._client, stack, current, builds, pull=self._given.pull)
+        last_specs = cache(partial(_last_specs, self._client, stack.name))
+        for service in stack.services:
+            before = current.get(service.spec.name)
+            self._planner.standing_notes.append(images.pin(lookups, service, before, builds, pull=self._given.pull))
+            self._planner.standing_notes += earlierdefaults.file_modes(service, before)
+            earlierdefaults.selinux_options(service, before)
+            with earlierdefaults.container_labels(service, before):
+                self._planner.standing_notes += earlierdefaults.volumes(lookups, service, before, last_specs)
+                is_fresh = self._given.pull or self._given.no_cache or self._given.no_build or service.builds_afresh
+                self._planner.notes.append(images.keep_equal_build(self._client, service, before, is_fresh=is_fresh))
+            self._warn_about_service(service, before)
+        self._planner.notes += _fit_to_nodes(lookups, stack, current, self._info.swarm.node_id)
+
+    def _warn_about_service(self, service: StackService, before: Deployed | None) -> None:
+        if before is not None:
+            lost = accesscontrol.lost_protections(before.spec, service.spec)
+            self._planner.notes += [f"{service.spec.name}: {text}" for text in lost]
+        if service.may_be_one_shot and before is None:
+            self._planner.notes.append(f"{service.spec.name}: {RESTARTED}")
+        if self._given.no_build and service.build and before and _build_of(before.spec) == _build_of(service.spec):
+            self._planner.notes.append(f"{service.spec.name}: {NOT_BUILT}")
+
+    def _selected_entries(self, stack: Stack) -> Json:
+        """Returns the file's entries for the services that are deployed."""
+        names = {service.spec.name for service in stack.services}
+        return {key: entry for key, entry in self._config["services"].items() if service_name(stack.name, key) in names}
+
+    def _entries_to_build(self, stack: Stack) -> Json:
+        return {} if self._given.no_build else self._selected_entries(stack)
+
+
+def _build_of(spec: ServiceSpec) -> str:
+    return spec.task_template.container_spec.labels.get(IMAGE_ID, "")
+
+
+def _fit_to_nodes(lookups: ImageLookups, stack: Stack, current: Mapping[str, Deployed], this_node: str) -> list[str]:
+    """Changes the specs, and returns warnings. Raises InvalidArgument for a subnet that would cut tasks off."""
+    client = lookups.client
+    refusals, notes = hostnetworks.check_subnets(stack, client.get("/networks", list[Network]))
+    if refusals:
+        raise refusal("", refusals)
+    nodes = client.get("/nodes", list[NodeView])
+    stack.nodes = nodes
+    stack.this_node = this_node
+    availability = {node.id: node.spec["Availability"] for node in nodes}
+    hostnetworks.constrain_to_manager(client, stack, current, this_node, availability)
+    return [*notes, *differences.notes(stack, current, len(nodes), images.health_checks(lookups, stack, current))]
+
+
+def _check_references(
+    client: Client, stack: str, services: Collection[str], config: Json, current: Mapping[str, Deployed]
+) -> list[str]:
+    """A copy of a stack must not use the original's passwords. Returns warnings for the services that already do."""
+    refused, notes = [], []
+    for key, found in references_in(config).items():
+        if key not in services:
+            continue
+        name = service_name(stack, key)
+        for reference in found:
+            other, own = references.of_other_stack(stack, reference, config)
+            if not other or not services_of(client, other):
+                continue
+            text = (
+                f"{name}: label {reference.label} names a {reference.kind} of the stack {other}. "
+                f"For this stack's own, write {reference.value_with(own)}"
+            )
+            value = reference.value_with(reference.name)
+            if (
+                name in current and current[name].spec.labels.get(reference.label) == value
+            ) or reference.kind == "service":
+                notes.append(text)
+            else:
+                refused.append(text)
+    if refused:
+        raise refusal("", refused, "To share a secret or config, declare it as external")
+    return notes
+
+
+def _last_specs(client: Client, stack: str) -> dict[str, ServiceSpec]:
+    """By name, also of services that have been removed."""
+    revisions = history_of(client, stack).revisions
+    return {
+        spec.name: spec
+        for revision in sorted(revisions, key=lambda revision: revision.number)
+        for spec in revision.services
+    }
+
+
+def _find_orphans(project: Project, stack: str, others: set[str]) -> list[str]:
+    """A service of a profile that is not enabled is still in the file."""
+    return sorted(others - {service_name(stack, key) for key in project.all_services()}) if others else []
+
+
+def _describe_workstation(
+    client: Client, project: Project, info: SystemInfo, stack: str, given: argparse.Namespace
+) -> Workstation:
+    assert info.swarm.cluster is not None
+    is_here = client.target.is_local and info.name == socket.gethostname()  # a socket can be forwarded
+    is_manager = is_here and not given.no_project_mounts
+    specs = (service.spec for service in services_of(client, stack).values())
+    mounts = (mount for spec in specs for mount in spec.task_template.container_spec.mounts)
+    return Workstation(
+        read=project.read,
+        variable=project.variable,
+        is_project_path=project.is_project_path,
+        copy_of=copy_of,
+        is_manager=is_manager,
+        copies_writable=given.copy_project_mounts,
+        bound=frozenset(mount.source for mount in mounts if mount.type == "bind" and is_manager),
+        salt=info.swarm.cluster.id.encode(),
+        versioning=versioning_of(client, stack),
+    )
+
+
+def _translate_selected(
+    name: str, config: Json, workstation: Workstation, notes: list[str], given: argparse.Namespace
+) -> Stack:
+    """The selected services. Adds to `notes`."""
+    stack, findings = translate(name, config, workstation)
+    named = {service_name(name, key) for key in given.services or config["services"]}
+    for service in stack.services:
+        service.force = given.force_recreate and service.spec.name in named
+    chosen = named if given.no_deps else selection.with_dependencies(stack, named)
+    for key in config["services"]:
+        if service_name(name, key) not in chosen:
+            findings.forget(f"services.{key}")
+    if findings.data_loss:
+        entries = findings.data_loss + ([] if given.ignore_unsupported else findings.unsupported)
+        advice = "Change the file. --ignore-unsupported does not drop a writable mount, because its data would be lost"
+        raise refusal(", because a swarm cannot apply these keys", entries, _with_path_advice(entries, advice))
+    if findings.unsupported and not given.ignore_unsupported:
+        advice = "Change the file, or deploy without them: --ignore-unsupported"
+        advice = _with_path_advice(findings.unsupported, advice)
+        raise refusal(", because a swarm cannot apply these keys", findings.unsupported, advice)
+    notes += [*findings.notes, *(f"{finding} (ignored)" for finding in findings.unsupported)]
+    stack.is_awaited = not given.detach
+    stack.allows_unknown_labels = given.allow_unknown_labels
+    stack.unselected = [service.spec for service in stack.services if service.spec.name not in chosen]
+    return selection.only(stack, chosen)
+
+
+def _with_path_advice(entries: Sequence[str], advice: str) -> str:
+    return f"{advice}. {PROJECT_PATHS}" if any(NOT_ON_NODES in entry for entry in entries) else advice

@@ -1,0 +1,269 @@
+"""Makes and prints the plan of a deployment, a rollback, or the restore after a failure."""
+
+from __future__ import annotations
+
+import argparse
+from collections.abc import Collection, Mapping, Sequence
+
+from api.client.client import Client
+from api.types.dataplan import DataPlan, DataRequest, DataService, RefusalCode
+from api.types.labels import CANARY
+from api.types.stacks import Result
+from api.types.swarm import PinnedImage, ServiceSpec
+from api.types.swarm_views import TaskView
+from api.types.volumelocations import Location
+from api.types.volumeviews import Images
+from cli import output
+from cli.swarm.common.services import tasks_of
+from cli.swarm.deploy.lock import history_of
+from cli.swarm.deploy.model import IMAGE_ID, Stack, StackService
+from cli.swarm.deploy.notes import digest, grouped
+from cli.swarm.deploy.plan import dataplan, plantext, replacement, withdrawals
+from cli.swarm.deploy.plan.changes import Changes
+from cli.swarm.deploy.plan.revert import Present, Revert, with_present_protection
+from cli.swarm.deploy.plan.withdrawals import Withdrawal
+from cli.swarm.deploy.refusals import refusal
+from cli.swarm.deploy.swarm import Deployed
+from cli.swarm.deploy.translate import images
+
+
+class Planner:
+    """Plans the changes of one stack, and collects the warnings that are printed with the plan."""
+
+    def __init__(self, client: Client, name: str, given: argparse.Namespace) -> None:
+        self._client = client
+        self._name = name
+        self._given = given
+        self.rollback_to = 0
+        """The revision to which it returns."""
+        self.data_request = DataRequest()
+        self.notes: list[str] = []
+        """About what this deployment does. Printed together with the next ones, before the plan."""
+        self.standing_notes: list[str] = []
+        """About the file or the swarm. Their cause lasts, so they are not repeated."""
+        self.known_warnings: set[str] | None = None
+        """The digests of those of the last deployment. None: no file is deployed."""
+        self.warnings: list[str] | None = None
+        """The digests to store with this one."""
+        self.withdrawals: list[Withdrawal] = []
+        self.locations: list[Location] = []
+        """Those to which the services of the last plan refer."""
+        self.successions: dict[str, replacement.Succession] = {}
+        """By name, the services that the last plan removes to make way for others."""
+
+    def plan(
+        self,
+        stack: Stack,
+        current: Mapping[str, Deployed],
+        removed: Sequence[str],
+        removed_last: Sequence[str] = (),
+        *,
+        orphans: Sequence[str] = (),
+        is_restore: bool = False,
+    ) -> Changes:
+        """Places the services, and prints the plan. Raises ShoalError if any part of it cannot be carried out.
+
+        `removed`: the services that may be removed before the rollout. `orphans`: the present services that are not in
+        the file, whether they are removed or not. `is_restore`: it undoes a deployment that has just failed.
+        """
+        try:
+            data = self._plan_data(
+                stack, sorted({*orphans, *removed, *removed_last}), [*removed, *removed_last], is_restore=is_restore
+            )
+            heirs = dataplan.heirs(data, stack)
+            first, last = self._order_removals(stack, current, heirs, removed, removed_last, is_restore=is_restore)
+            self._refuse_data(data, stack, dataplan.order_handovers(data, stack, current))
+            changes, refusals = self._checked_changes(stack, current, first, last)
+            if refusals:
+                early = replacement.refused_together(stack, current, [name for name in last if name in removed])
+                if early:
+                    self.successions |= early
+                    last = [name for name in last if name not in early]
+                    changes, refusals = self._checked_changes(stack, current, [*first, *early], last)
+            if changes.lines:
+                changes.lines += [line for service in stack.services for line in service.plan_lines]
+                changes.lines += plantext.merge_node_lines(data.lines)
+            for service in stack.services:
+                changes.taken_over[service.spec.name] = set(data.gained.get(service.spec.name, ()))
+                changes.givers[service.spec.name] = dataplan.givers(data, stack, service.spec.name)
+            if not is_restore:
+                present = {name: service.spec for name, service in current.items()}
+                self.withdrawals = withdrawals.find(present, changes.changed_specs(), changes.removed_names)
+                changes.lines += [withdrawal.plan_line for withdrawal in self.withdrawals]
+                self._require_successor_images(current)
+                self._note_outages(stack, current, set(orphans) - set(changes.removed_names))
+                self.notes += replacement.skipped_canaries(stack, current, sorted(changes.removed_names))
+            self.standing_notes += changes.notes
+        finally:
+            self._warn()
+        for line in changes.lines:
+            output.say(line)
+        if refusals:
+            raise refusal("", refusals)
+        return changes
+
+    def _warn(self) -> None:
+        standing, known = list(filter(None, self.standing_notes)), self.known_warnings
+        if known is not None:
+            self.warnings = sorted({*(self.warnings or ()), *map(digest, standing)})
+        output.warn(*grouped([*(note for note in standing if digest(note) not in (known or ())), *self.notes]))
+        self.notes, self.standing_notes, self.known_warnings = [], [], None
+
+    def _plan_data(self, stack: Stack, leaving: list[str], removed: list[str], *, is_restore: bool) -> DataPlan:
+        """Asks the managers, and puts their placement into the specs."""
+        self.data_request = DataRequest(
+            services=[
+                DataService(spec=found.spec, project_paths=found.project_paths, external_volumes=found.external_volumes)
+                for found in stack.services
+            ],
+            unselected=stack.unselected,
+            leaving=leaving,
+            removed=removed,
+            rollback_to=self.rollback_to,
+            is_restore=is_restore,
+            allow_empty=self._given.allow_empty_volumes,
+            allow_empty_volumes=self._given.empty_volumes,
+        )
+        data = dataplan.ask(self._client, stack, self.data_request)
+        if self._given.return_to_data:
+            self.data_request = dataplan.with_returns(self.data_request, data, self._given.return_to_data)
+            data = dataplan.ask(self._client, stack, self.data_request)
+        self.data_request.allow_empty_volumes = [*self.data_request.allow_empty_volumes, *data.harmless]
+        dataplan.apply_placements(data, stack)
+        self.locations = data.locations
+        self.notes += [text for text in data.warnings if text not in data.standing]
+        self.standing_notes += data.standing
+        return data
+
+    def _order_removals(
+        self,
+        stack: Stack,
+        current: Mapping[str, Deployed],
+        heirs: Mapping[str, list[StackService]],
+        removed: Sequence[str],
+        removed_last: Sequence[str],
+        *,
+        is_restore: bool,
+    ) -> tuple[list[str], list[str]]:
+        """The services to remove before the rollout, and after it."""
+        names = [*removed, *removed_last]
+        candidates = [name for name in names if name in removed or name in heirs or is_restore]
+        self.successions = replacement.successions(stack, current, candidates, heirs)
+        first = set(self.successions)
+        for name in removed:
+            spec = current[name].spec
+            is_unused = replacement.is_periodic_or_job(spec) or replacement.has_lost_its_routes(spec, stack, current)
+            is_replaced = bool(replacement.on_routes_of(spec, stack))
+            # With --detach, nobody is left to remove it later.
+            if is_unused or not replacement.keeps_serving(spec, stack) or is_restore or self._given.detach:
+                first.add(name)
+            if self._given.detach and is_replaced and not is_unused and name not in self.successions:
+                self.notes.append(f"{name}: is removed at once because of --detach. Expect an outage")
+        return [name for name in names if name in first], [name for name in names if name not in first]
+
+    def _checked_changes(
+        self, stack: Stack, current: Mapping[str, Deployed], first: Sequence[str], last: Sequence[str]
+    ) -> tuple[Changes, list[str]]:
+        """Also returns what the managers would refuse."""
+        changes = Changes(self._client, stack, current, first, last)
+        for name in last:
+            if labels := replacement.outranking_labels(current[name].spec, stack, current):
+                changes.priorities[name] = labels
+        return changes, changes.check(show_values=self._given.show_values)
+
+    def _note_outages(self, stack: Stack, current: Mapping[str, Deployed], staying: Collection[str]) -> None:
+        """`staying`: the services that are not in the file, and are not removed."""
+        for name, (reason, successors) in self.successions.items():
+            listed = ", ".join(service.spec.name for service in successors)
+            self.notes.append(f"{name}: is removed before {listed} can start, because {reason}. Expect an outage")
+        for name in sorted(staying):
+            if outranked := replacement.outranked(current[name].spec, stack):
+                self.notes.append(f"{name}: has a higher priority, and gets the requests of {', '.join(outranked)}")
+
+    def _require_successor_images(self, current: Mapping[str, Deployed]) -> None:
+        """A service is removed before its successor exists, so its node cannot get the new image beforehand."""
+        reasons = []
+        for name, (_, successors) in self.successions.items():
+            present = current[name].spec.task_template.container_spec.image
+            for service in successors:
+                container = service.spec.task_template.container_spec
+                if service.build or IMAGE_ID in container.labels or container.image == present:
+                    continue
+                if reason := images.why_unavailable(self._client, container.image):
+                    reasons.append(
+                        f"{service.spec.name}: replaces {name}, but no node can get {container.image}: {reason}"
+                    )
+        if reasons:
+            raise refusal("", reasons, "Check the image's name. If its registry needs a login, run docker login")
+
+    def _refuse_data(self, data: DataPlan, stack: Stack, cycles: Sequence[str]) -> None:
+        by_code = {code: [found for found in data.refusals if found.code is code] for code in RefusalCode}
+        if writers := [*(found.text for found in by_code[RefusalCode.SECOND_WRITER]), *cycles]:
+            raise refusal(", because data would get a second writer", writers)
+        if by_code[RefusalCode.NO_NODE]:
+            raise refusal("", [found.text for found in by_code[RefusalCode.NO_NODE]])
+        risks = [f"{service.spec.name}: {text}" for service in stack.services for text in service.risks]
+        if self._given.allow_empty_volumes:
+            self.notes += [f"{risk} (ignored)" for risk in risks]
+        elif risks or data.refusals:
+            advice = dataplan.advice(data.refusals, has_other_risks=bool(risks))
+            texts = [*(found.text for found in data.refusals), *risks]
+            raise refusal(", because these services might start without their data", texts, advice)
+
+    def plan_return(
+        self,
+        specs: Sequence[ServiceSpec],
+        current: Mapping[str, Deployed],
+        scaled: Collection[str],
+        exempt: Collection[str] = (),
+        *,
+        is_restore: bool = False,
+    ) -> Changes:
+        """Plans the return to earlier specs of the whole stack.
+
+        `scaled`: see `revert.Present`. `exempt`: the services that keep their present specs.
+        """
+        tasks = {name: tasks_of(self._client, service.id) for name, service in current.items()}
+        states = {name: [task.status.state for task in found] for name, found in tasks.items()}
+        history = history_of(self._client, self._name)
+        present = Present(
+            specs={spec.name: spec for spec in history.present},
+            running={name for name, task_states in states.items() if "running" in task_states},
+            down={name for name, found in tasks.items() if _is_down(found)},
+            completed={name for name, task_states in states.items() if task_states[-1:] == ["complete"]},
+            scaled=scaled,
+            changing={name for name, service in current.items() if _is_changing(service) and not is_restore},
+            deployed=[revision.services for revision in history.revisions if revision.result == Result.SUCCEEDED],
+        )
+        specs = [spec for spec in specs if spec.name not in exempt]
+        specs += [spec for name, spec in present.specs.items() if name in exempt]
+        if is_restore:
+            specs = with_present_protection(specs, present.specs)
+        revert = Revert(self._name, specs, present)
+        self.notes += revert.notes
+        self._require_builds(revert.new_builds)
+        return self.plan(revert.stack, current, revert.removed_first, revert.removed_last, is_restore=is_restore)
+
+    def _require_builds(self, builds: Mapping[str, PinnedImage]) -> None:
+        """`builds`: by service. No registry has them, so a task would be stopped for one that cannot start."""
+        if not builds:
+            return
+        body = Images(images=sorted({image for build in builds.values() for image in build.images}))
+        missing = set(self._client.post("/swarm/missing-images", Images, body).images)
+        gone = [
+            f"{name}: no node that is up has its image {build.id}"
+            for name, build in builds.items()
+            if missing >= set(build.images)
+        ]
+        if gone:
+            raise refusal("", gone, "Deploy that version from the Compose file, which builds the image again")
+
+
+def _is_changing(service: Deployed) -> bool:
+    """A canary that waits counts as an update too, but a rollback that includes its service would promote it."""
+    return service.update_state in ("updating", "rollback_started") and CANARY not in service.spec.labels
+
+
+def _is_down(tasks: Sequence[TaskView]) -> bool:
+    states = [task.status.state for task in tasks if task.desired_state in ("ready", "running")]
+    return bool(states) and "running" not in states

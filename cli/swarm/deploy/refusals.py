@@ -1,0 +1,14 @@
+"""The error for a deployment that is refused before it changes anything."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from api.errors import InvalidArgument
+from cli import output
+from cli.swarm.deploy.notes import grouped
+
+
+def refusal(reason: str, entries: Iterable[str], advice: str = "") -> InvalidArgument:
+    lines = [f"nothing was deployed{reason}:", *(f"  {entry}" for entry in grouped(entries)), advice]
+    return InvalidArgument("\n".join(map(output.printable, filter(None, lines))))
