@@ -14,7 +14,16 @@ from cli import output
 
 COMMIT = "799f7482"
 PACKAGE = "release_0_4_0"
-PATHS = ("cli/swarm/deploy", "api/wire", "api/types/mountsharing.py")
+PATHS = (
+    "cli/swarm/deploy",
+    "cli/swarm/common",
+    "cli/output.py",
+    "cli/parser.py",
+    "cli/progress.py",
+    "api/wire",
+    "base/text.py",
+    "api/types/mountsharing.py",
+)
 """The rest of that client is the same as today's, as far as a deployment needs it."""
 
 
@@ -53,7 +62,7 @@ def _unpack(directory):
     subprocess.run(["tar", "-x", "-C", str(tree)], input=archive.stdout, check=True)
     for path in tree.rglob("*.py"):
         text = path.read_text()
-        for module in ("cli.swarm.deploy", "api.wire", "api.types.mountsharing"):
+        for module in ("cli", "api.wire", "base.text", "api.types.mountsharing"):
             text = text.replace(f"from {module}", f"from {PACKAGE}.{module}")
         path.write_text(text)
     sys.path.append(str(directory))
