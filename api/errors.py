@@ -12,13 +12,13 @@ KIND_HEADER = "Shoal-Error"
 class ShoalError(Exception):
     """Base of all error kinds.
 
-    `once`: the text for clients of API 1.24, if Docker's words have changed since.
+    `legacy_message`: the text for clients of API 1.24, if Docker's words have changed since.
     """
 
-    def __init__(self, message: str, *, once: str = "") -> None:
+    def __init__(self, message: str, *, legacy_message: str = "") -> None:
         super().__init__(message)
         self._message = message
-        self.once = once
+        self.legacy_message = legacy_message
 
     @property
     def message(self) -> str:

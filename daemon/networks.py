@@ -84,7 +84,7 @@ class Networks:
             if body.driver == OVERLAY:
                 raise Forbidden(error.message) from None
             text = "cannot create a swarm scoped network when swarm is not active"
-            raise Forbidden(text, once=error.message) from None
+            raise Forbidden(text, legacy_message=error.message) from None
 
     async def inspect(self, ref: str, *, scope: str = "", verbose: bool = False) -> Network:
         """Raises NotFound. Managers know the members of a swarm's network on other nodes. They also have the networks
@@ -116,7 +116,7 @@ class Networks:
         if network.scope == "swarm" and not network.attachable:
             raise Forbidden(
                 f"Could not attach to network {network.name}: network {network.name} not manually attachable",
-                once=f"operation not supported for swarm scoped networks: {network.name}",
+                legacy_message=f"operation not supported for swarm scoped networks: {network.name}",
             )
         return network.name
 

@@ -34,4 +34,4 @@ def status_of(error: BaseException, version: Version) -> int:
 
 def words_of(error: errors.ShoalError, version: Version) -> str:
     """The text for the client."""
-    return error.once if error.once and version < (1, 25) else error.message
+    return error.legacy_message if error.legacy_message and version < (1, 25) else error.message

@@ -81,7 +81,7 @@ def decode_json(request: web.Request, data: bytes, kind: type[T]) -> T:
         raise InvalidArgument(f"invalid request body: {error}") from None
     except msgspec.DecodeError as error:
         reason = "unexpected content after JSON" if "trailing characters" in str(error) else error
-        raise InvalidArgument(f"invalid JSON: {reason}", once=f"invalid JSON: {error}") from None
+        raise InvalidArgument(f"invalid JSON: {reason}", legacy_message=f"invalid JSON: {error}") from None
     except RecursionError:
         raise InvalidArgument("invalid JSON: it is nested too deeply") from None
     for key in unknown:
@@ -99,7 +99,7 @@ async def body_of(request: web.Request) -> bytes:
     if kind and kind.partition(";")[0].strip().lower() != "application/json" and data.strip() not in (b"", b"null"):
         raise InvalidArgument(
             f"unsupported Content-Type header ({kind}): must be 'application/json'",
-            once=f"Content-Type specified ({kind}) must be 'application/json'",
+            legacy_message=f"Content-Type specified ({kind}) must be 'application/json'",
         )
     return data
 

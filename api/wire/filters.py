@@ -23,7 +23,7 @@ def parse(text: str, allowed: Collection[str] | None = None) -> Filters:
     try:
         raw = _decode(text)
     except msgspec.MsgspecError as error:
-        raise InvalidArgument("invalid filter", once=f"invalid filters: {error}") from None
+        raise InvalidArgument("invalid filter", legacy_message=f"invalid filters: {error}") from None
     found: Filters = {}
     for name, values in (raw or {}).items():
         if allowed is not None and name not in allowed:
@@ -34,12 +34,12 @@ def parse(text: str, allowed: Collection[str] | None = None) -> Filters:
 
 def unknown(name: str) -> InvalidArgument:
     """The error for an unknown filter."""
-    return InvalidArgument(f"invalid filter '{name}'", once=f"Invalid filter '{name}'")
+    return InvalidArgument(f"invalid filter '{name}'", legacy_message=f"Invalid filter '{name}'")
 
 
 def invalid(name: str, value: str) -> InvalidArgument:
     """The error for an impossible value of a filter."""
-    return InvalidArgument(f"invalid filter '{name}={value}'", once=f"Invalid filter '{name}={value}'")
+    return InvalidArgument(f"invalid filter '{name}={value}'", legacy_message=f"Invalid filter '{name}={value}'")
 
 
 def boolean_filter(filters: Mapping[str, Sequence[str]], name: str) -> bool | None:

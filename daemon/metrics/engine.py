@@ -150,7 +150,7 @@ class Metrics:
         async def one(ref: str) -> dict[str, Any] | None:
             async with limit:
                 try:
-                    async for reading in await self._engine.containers.stats(ref, stream=False, once=True):
+                    async for reading in await self._engine.containers.stats(ref, stream=False, one_shot=True):
                         return reading
                 except ShoalError:
                     pass  # the container has just ended

@@ -278,4 +278,4 @@ def _neither(field: str, why: str) -> InvalidArgument:
         "ListenAddr": "listen address must be an IP address or network interface (with optional port number)",
         "AdvertiseAddr": _ADVERTISED,
     }
-    return InvalidArgument(words.get(field, f"{field}: {why}"), once=f"{field}: {why}")
+    return InvalidArgument(words.get(field, f"{field}: {why}"), legacy_message=f"{field}: {why}")

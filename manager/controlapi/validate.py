@@ -367,7 +367,7 @@ def _port(field: str, value: int, *, at_least: int) -> None:
 
 
 def _unrecognized(what: str, word: str) -> InvalidArgument:
-    return InvalidArgument(f"unrecognized {what} {word}", once=f'unrecognized {what}: "{word}"')
+    return InvalidArgument(f"unrecognized {what} {word}", legacy_message=f'unrecognized {what}: "{word}"')
 
 
 def _update_config(kind: str, config: UpdateConfig | None) -> None:

@@ -233,10 +233,10 @@ def routes(backend: Containers) -> list[Route]:
 
     async def stats(request: web.Request) -> web.StreamResponse:
         stream_on = flag(request, "stream", True)
-        once = version_of(request) >= (1, 41) and flag(request, "one-shot")
-        if once and stream_on:
+        one_shot = version_of(request) >= (1, 41) and flag(request, "one-shot")
+        if one_shot and stream_on:
             raise InvalidArgument("cannot have stream=true and one-shot=true")
-        documents = await backend.stats(_name(request), stream=stream_on, once=once)
+        documents = await backend.stats(_name(request), stream=stream_on, one_shot=one_shot)
         stream = await json_stream(request)
         with contextlib.suppress(ConnectionResetError):
             async for document in documents:

@@ -129,7 +129,7 @@ def routes(backend: ClusterBackend, images: ImagePinner) -> list[Route]:
             raise InvalidArgument(f"unrecognized rollback option {roll_back}")
         if login_from not in ("", "spec", "previous-spec"):
             raise InvalidArgument(
-                "unsupported registryAuthFrom value", once=f"unsupported registryAuthFrom value: {login_from}"
+                "unsupported registryAuthFrom value", legacy_message=f"unsupported registryAuthFrom value: {login_from}"
             )
         spec = await read_json(request, ServiceSpec)
         back, auth = roll_back == "previous", _auth(request)

@@ -394,7 +394,7 @@ async def test_joining_a_container_that_does_not_run(bench: Bench) -> None:
     joined = await bench.create("joined", host={"network_mode": "container:other"})
     with pytest.raises(Conflict, match="a non running container: container other is created") as raised:
         await bench.containers.start(joined)
-    assert raised.value.once == f"cannot join network of a non running container: {other}"
+    assert raised.value.legacy_message == f"cannot join network of a non running container: {other}"
     await bench.containers.start("other")
     await bench.containers.start(joined)
     assert str(bench.networks.attached[joined].join) == "/proc/1001/ns/net"

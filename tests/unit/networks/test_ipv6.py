@@ -173,7 +173,7 @@ def test_a_network_without_ipv6_has_no_such_addresses(catalog: NetworkStore) -> 
     for settings in (wish(ipv6_address="fd00::2"), wish(link_local_ips=["fe80::2"])):
         with pytest.raises(InvalidArgument) as refused:
             addresses.requested(made, settings, catalog)
-        assert refused.value.once.endswith("network six has no IPv6")
+        assert refused.value.legacy_message.endswith("network six has no IPv6")
 
 
 def test_all_that_is_wrong_is_reported_at_once(catalog: NetworkStore) -> None:
@@ -187,7 +187,7 @@ def test_all_that_is_wrong_is_reported_at_once(catalog: NetworkStore) -> None:
         "* no configured subnet or ip-range contain the IP address bad",
         "* no configured subnet or ip-range contain the IP address fd01::2",
     ]
-    assert refused.value.once == "invalid IPv4Address 'bad': not an IPv4 address"
+    assert refused.value.legacy_message == "invalid IPv4Address 'bad': not an IPv4 address"
 
 
 def test_of_two_addresses_none_is_kept_when_one_is_taken(catalog: NetworkStore) -> None:

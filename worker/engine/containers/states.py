@@ -40,4 +40,6 @@ def may_follow(before: Status, after: Status) -> bool:
 
 
 def not_running(container_id: str) -> Conflict:
-    return Conflict(f"container {container_id} is not running", once=f"Container {container_id} is not running")
+    return Conflict(
+        f"container {container_id} is not running", legacy_message=f"Container {container_id} is not running"
+    )

@@ -136,7 +136,9 @@ def parse(text: str) -> Reference:
         old = "invalid reference format" + (
             ": repository name must be lowercase" if _PATH.fullmatch(path.lower()) else ""
         )
-        raise InvalidArgument(f"invalid reference format: repository name ({path}) must be lowercase", once=old)
+        raise InvalidArgument(
+            f"invalid reference format: repository name ({path}) must be lowercase", legacy_message=old
+        )
     if not _PATH.fullmatch(path):
         raise InvalidArgument("invalid reference format")
     if not _DOMAIN.fullmatch(domain):

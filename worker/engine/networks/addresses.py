@@ -29,8 +29,8 @@ class AddressRequest(msgspec.Struct, frozen=True):
 class AddressError(NamedTuple):
     """What is wrong with a requested address, in Docker's words."""
 
-    now: str
-    once: str
+    message: str
+    legacy_message: str
     """The text for clients of API 1.24."""
 
 
@@ -70,7 +70,7 @@ def _read(ipam: EndpointIPAMConfig, record: NetworkRecord | None) -> tuple[Addre
         try:
             link_local.append(_link_local(record, text))
         except InvalidArgument as error:
-            wrong.append(AddressError(error.message, error.once))
+            wrong.append(AddressError(error.message, error.legacy_message))
     return AddressRequest(address, address6, tuple(link_local)), wrong
 
 
@@ -98,8 +98,8 @@ def _outside(
 def _refuse(wrong: list[AddressError]) -> None:
     if wrong:
         mark = "* " if len(wrong) > 1 else ""
-        lines = [f"{mark}{each.now}" for each in wrong]
-        raise InvalidArgument("\n".join(["invalid endpoint settings:", *lines]), once=wrong[0].once)
+        lines = [f"{mark}{each.message}" for each in wrong]
+        raise InvalidArgument("\n".join(["invalid endpoint settings:", *lines]), legacy_message=wrong[0].legacy_message)
 
 
 _NO_SUBNET = "user specified IP address is supported only when connecting to networks with user configured subnets"
@@ -126,7 +126,7 @@ def _link_local(record: NetworkRecord | None, text: str) -> str:
         if record is None or address.version == 4 or record.ipv6 or not record.joinable:
             return str(address)
         wrong += f": network {record.name} has no IPv6"
-    raise InvalidArgument(f"invalid link-local {wrong}", once=f"invalid link local {wrong}")
+    raise InvalidArgument(f"invalid link-local {wrong}", legacy_message=f"invalid link local {wrong}")
 
 
 def check_mac(text: str) -> str:
@@ -150,7 +150,7 @@ def allocate(
         if subnet is not None and address is not None:
             subnet.release(address)
         if isinstance(error, Unavailable):  # a container may have several networks
-            raise Unavailable(f"{error.message}: {record.name} ({record.id})", once=error.message) from None
+            raise Unavailable(f"{error.message}: {record.name} ({record.id})", legacy_message=error.message) from None
         raise
 
 

@@ -25,7 +25,7 @@ def matcher(
         if value not in ("true", "1", "false", "0"):
             raise InvalidArgument(
                 'invalid value for filter \'dangling\', must be "true" (or "1"), or "false" (or "0")',
-                once=f"invalid filter 'dangling=[{value}]'",
+                legacy_message=f"invalid filter 'dangling=[{value}]'",
             )
     for value in filters.get("type", ()):
         if value not in ("custom", "builtin"):

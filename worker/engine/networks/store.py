@@ -210,7 +210,8 @@ class NetworkStore:
             raise Forbidden(
                 f"error while removing network: network {record.name} has active endpoints"
                 + (f" ({named})" if named else ""),
-                once=f"error while removing network: network {record.name} id {record.id} has active endpoints",
+                legacy_message=f"error while removing network: network {record.name} id {record.id} "
+                "has active endpoints",
             )
 
 
@@ -225,7 +226,7 @@ _UNSERVED = (
 def _check_driver(body: NetworkCreate, driver: str) -> None:
     if driver not in ("bridge", "host", "null", macvlan.DRIVER):
         absent = f'plugin "{driver}" not found'
-        raise NotFound(absent, once=f"could not find plugin {driver} in v1 plugin registry: {absent}")
+        raise NotFound(absent, legacy_message=f"could not find plugin {driver} in v1 plugin registry: {absent}")
     if body.ingress:
         raise Forbidden("Ingress network can only be global scope network")
 

@@ -21,8 +21,8 @@ from worker.engine.networks.model import PoolRecord
 
 
 def _overlap() -> Forbidden:
-    once = "Pool overlaps with other one on this address space"
-    return Forbidden(f"invalid pool request: {once}", once=once)
+    legacy_message = "Pool overlaps with other one on this address space"
+    return Forbidden(f"invalid pool request: {legacy_message}", legacy_message=legacy_message)
 
 
 def split(ipam: IPAM) -> tuple[IPAMConfig, IPAMConfig]:

@@ -43,7 +43,7 @@ def _config_of(network: str) -> Iterator[None]:
         yield
     except InvalidArgument as error:
         where = f"invalid config for network {network}: "
-        raise InvalidArgument(f"{where}{error.message}", once=error.once or error.message) from None
+        raise InvalidArgument(f"{where}{error.message}", legacy_message=error.legacy_message or error.message) from None
 
 
 def check_settings(settings: EndpointSettings) -> None:
@@ -52,7 +52,7 @@ def check_settings(settings: EndpointSettings) -> None:
         try:
             addresses.check_mac(settings.mac_address)
         except InvalidArgument as error:
-            raise InvalidArgument(f"invalid MAC address {settings.mac_address}", once=error.message) from None
+            raise InvalidArgument(f"invalid MAC address {settings.mac_address}", legacy_message=error.message) from None
     check_lines("Aliases", settings.aliases or ())
     check_lines("Links", settings.links or ())
     for link in settings.links or ():

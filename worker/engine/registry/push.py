@@ -88,7 +88,7 @@ class Pusher:
             others = any(
                 references.parse(key).repository == reference.repository for key in self._store.index.references
             )
-            raise NotFound(f"tag does not exist: {reference.familiar()}" if others else absent, once=absent)
+            raise NotFound(f"tag does not exist: {reference.familiar()}" if others else absent, legacy_message=absent)
 
         record = self._store.index.reference(str(reference))
         behind = await self._store.statements.behind(record)

@@ -54,7 +54,9 @@ def _parse_bool(filters: Mapping[str, Sequence[str]], name: str) -> bool | None:
     found: bool | None = None
     for value in filters.get(name, ()):
         if value.lower() not in ("true", "false", "1", "0"):
-            raise InvalidArgument(f"invalid filter '{name}=[{value}]'", once=f"Invalid filter '{name}={value}'")
+            raise InvalidArgument(
+                f"invalid filter '{name}=[{value}]'", legacy_message=f"Invalid filter '{name}={value}'"
+            )
         found = value.lower() in ("true", "1")
     return found
 
@@ -74,7 +76,7 @@ async def search(
         raise InvalidArgument("term is missing: nothing to search for")
     if not 1 <= limit <= LIMIT_MAX:
         words = f"{limit} is outside the range of [1, {LIMIT_MAX}]"
-        raise InvalidArgument(f"limit {words}", once=f"Limit {words}")
+        raise InvalidArgument(f"limit {words}", legacy_message=f"Limit {words}")
     stars, automated, official = check_filters(filters)
     host, slash, rest = term.partition("/")
     domain = host if slash and ("." in host or ":" in host or host == "localhost") else DEFAULT_DOMAIN

@@ -77,7 +77,7 @@ def _looking_up(kind: str, name: str, file: str) -> Iterator[None]:
         yield
     except InvalidArgument as error:
         words = f'failed to look up {kind} "{name}" in container: no matching entries in {file} file'
-        raise InvalidArgument(words, once=error.message) from None
+        raise InvalidArgument(words, legacy_message=error.message) from None
 
 
 def _find_account(name: str, accounts: Sequence[_Account]) -> _Account:

@@ -22,11 +22,11 @@ _YES_OR_NO = frozenset({"keep-git-dir", "link", "parents", "unpack"})
 
 
 class BadFlag(ValueError):
-    """`once`: the message for API 1.24, if it differs."""
+    """`legacy_message`: the message for API 1.24, if it differs."""
 
-    def __init__(self, message: str, once: str = "") -> None:
+    def __init__(self, message: str, legacy_message: str = "") -> None:
         super().__init__(message)
-        self.once = once
+        self.legacy_message = legacy_message
 
 
 class Flags(msgspec.Struct):

@@ -40,4 +40,4 @@ def apply_changes(config: Config, changes: Sequence[str]) -> Config:
 
 def _no_change(name: str) -> InvalidArgument:
     words = "is not a valid change command"
-    return InvalidArgument(f"{name} {words}", once=f"{name.lower()} {words}")
+    return InvalidArgument(f"{name} {words}", legacy_message=f"{name.lower()} {words}")

@@ -84,8 +84,8 @@ class Line(msgspec.Struct, frozen=True):
 class BadLine(InvalidArgument):
     """Something is wrong with a line of the Dockerfile, counted from 1."""
 
-    def __init__(self, message: str, line: int, last: int = 0, *, once: str = "") -> None:
-        super().__init__(message, once=once)
+    def __init__(self, message: str, line: int, last: int = 0, *, legacy_message: str = "") -> None:
+        super().__init__(message, legacy_message=legacy_message)
         self.line = line
         self.last = max(last, line)
 
@@ -234,10 +234,12 @@ def _parse_instruction(line: Line, escape: str) -> Instruction:
     return instruction
 
 
-def bad_line(line: int, why: str, once: str = "") -> BadLine:
-    """An error about a line. `once`: the message for API 1.24, if it differs."""
+def bad_line(line: int, why: str, legacy_message: str = "") -> BadLine:
+    """An error about a line. `legacy_message`: the message for API 1.24, if it differs."""
     return BadLine(
-        f"dockerfile parse error on line {line}: {why}", line, once=f"dockerfile parse error line {line}: {once or why}"
+        f"dockerfile parse error on line {line}: {why}",
+        line,
+        legacy_message=f"dockerfile parse error line {line}: {legacy_message or why}",
     )
 
 
@@ -263,7 +265,7 @@ def _flags(name: str, rest: str, line: int, escape: str) -> tuple[Flags, str]:
         try:
             flags.add(name, word, escape)
         except BadFlag as error:
-            raise bad_line(line, str(error), error.once) from None
+            raise bad_line(line, str(error), error.legacy_message) from None
     return flags, ""
 
 

@@ -86,7 +86,7 @@ def plan(dockerfile: Dockerfile, target: str, labels: Mapping[str, str]) -> Plan
         if last is None:
             raise InvalidArgument(
                 f'target stage "{target}" could not be found',
-                once=f"failed to reach build target {target} in Dockerfile",
+                legacy_message=f"failed to reach build target {target} in Dockerfile",
             )
         stages = stages[: last.index + 1]
     last = stages[-1]

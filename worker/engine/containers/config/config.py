@@ -66,7 +66,7 @@ def merge_config(body: CreateBody, image: Mapping[str, Any]) -> ContainerConfig:
 def check_command(config: ContainerConfig) -> None:
     """Raises InvalidArgument if neither the request nor the image has a command."""
     if not command_line(config):
-        raise InvalidArgument("no command specified", once="No command specified")
+        raise InvalidArgument("no command specified", legacy_message="No command specified")
 
 
 def check_own(config: ContainerConfig) -> None:

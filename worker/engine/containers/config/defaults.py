@@ -64,7 +64,9 @@ class Defaults(msgspec.Struct, frozen=True):
             return name
         if name == self.program:  # from a client that creates a container like one that it has inspected
             return ""
-        raise InvalidArgument(f"unknown or invalid runtime name: {name}", once=f"Unknown runtime specified {name}")
+        raise InvalidArgument(
+            f"unknown or invalid runtime name: {name}", legacy_message=f"Unknown runtime specified {name}"
+        )
 
     def _security(self, host: HostConfig) -> list[str]:
         requested = host.security_opt or []

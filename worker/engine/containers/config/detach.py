@@ -24,7 +24,9 @@ def _key(word: str, text: str) -> int:
         return ord(control) - ord("a") + 1
     if control in _CONTROLS:
         return _CONTROLS[control]
-    raise InvalidArgument(f"Invalid escape keys ({text}) provided", once=f"Invalid detach keys ({text}) provided")
+    raise InvalidArgument(
+        f"Invalid escape keys ({text}) provided", legacy_message=f"Invalid detach keys ({text}) provided"
+    )
 
 
 class DetachScanner:

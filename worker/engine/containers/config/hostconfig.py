@@ -124,7 +124,7 @@ def check_isolation(host: HostConfig) -> None:
     if host.isolation not in ("", "default"):
         raise InvalidArgument(
             f"invalid isolation ({host.isolation}): linux only supports 'default'",
-            once=f"Invalid isolation: \"{host.isolation}\" - linux only supports 'default'",
+            legacy_message=f"Invalid isolation: \"{host.isolation}\" - linux only supports 'default'",
         )
 
 
@@ -185,7 +185,7 @@ def _nano_cpus(limits: Resources, online_cpus: Collection[int]) -> None:
     for name, value in (("CPU Period", limits.cpu_period), ("CPU Quota", limits.cpu_quota)):
         if value > 0 and limits.nano_cpus > 0:  # a quota of -1 is none
             clash = f"Conflicting options: Nano CPUs and {name} cannot both be set"
-            raise InvalidArgument(clash, once=f"{clash}.")
+            raise InvalidArgument(clash, legacy_message=f"{clash}.")
     count = len(online_cpus)
     if not 0 < limits.nano_cpus <= count * NANO:
         raise InvalidArgument(f"Range of CPUs is from 0.01 to {count}.00, as there are only {count} CPUs available")

@@ -14,14 +14,14 @@ def check_policy(policy: RestartPolicy) -> None:
         raise InvalidArgument(
             f"invalid restart policy: unknown policy '{policy.name}'; "
             "use one of 'no', 'always', 'on-failure', or 'unless-stopped'",
-            once=f"invalid restart policy '{policy.name}'",
+            legacy_message=f"invalid restart policy '{policy.name}'",
         )
     if policy.name != "on-failure" and policy.maximum_retry_count != 0:
         negative = " and cannot be negative" if policy.maximum_retry_count < 0 else ""
         raise InvalidArgument(
             f"invalid restart policy: maximum retry count can only be used with 'on-failure'{negative}",
-            once=f"maximum retry count cannot be used with restart policy '{policy.name or 'no'}'",
+            legacy_message=f"maximum retry count cannot be used with restart policy '{policy.name or 'no'}'",
         )
     if policy.maximum_retry_count < 0:
         negative = "maximum retry count cannot be negative"
-        raise InvalidArgument(f"invalid restart policy: {negative}", once=negative)
+        raise InvalidArgument(f"invalid restart policy: {negative}", legacy_message=negative)

@@ -21,5 +21,5 @@ def parse_signal(text: str | int) -> int:
     if number is None:
         number = _NUMBERS.get(word.removeprefix("SIG"))
     if number is None or not 0 < number <= signal.SIGRTMAX:
-        raise InvalidArgument(f"invalid signal: {text}", once=f"Invalid signal: {text}")
+        raise InvalidArgument(f"invalid signal: {text}", legacy_message=f"Invalid signal: {text}")
     return number

@@ -37,19 +37,22 @@ def check_filters(filters: Mapping[str, Sequence[str]]) -> None:
             known = "created, running, paused, restarting, removing, exited, dead"  # in dockerd's order
             wrong = invalid("status", value)
             raise InvalidArgument(
-                f"{wrong.message}: invalid value for state ({value}): must be one of {known}", once=wrong.once
+                f"{wrong.message}: invalid value for state ({value}): must be one of {known}",
+                legacy_message=wrong.legacy_message,
             )
     for value in filters.get("exited", ()):
         if not value.lstrip("-").isdecimal():
             wrong = invalid("exited", value)
-            raise InvalidArgument(f'{wrong.message}: strconv.Atoi: parsing "{value}": invalid syntax', once=wrong.once)
+            raise InvalidArgument(
+                f'{wrong.message}: strconv.Atoi: parsing "{value}": invalid syntax', legacy_message=wrong.legacy_message
+            )
     for value in filters.get("isolation", ()):
         if value not in ("default", "process", "hyperv"):
             raise invalid("isolation", value)
     for value in filters.get("health", ()):
         if value not in HEALTHS:
             raise InvalidArgument(
-                f"unrecognized filter value for health: {value}", once=f"Invalid filter 'health={value}'"
+                f"unrecognized filter value for health: {value}", legacy_message=f"Invalid filter 'health={value}'"
             )
     boolean_filter(filters, "is-task")
     for name in ("publish", "expose"):

@@ -39,16 +39,16 @@ class Stats:
     def __init__(self, deps: Deps) -> None:
         self._deps = deps
 
-    async def read(self, ref: str, *, stream: bool, once: bool = False) -> AsyncIterator[dict[str, Any]]:
+    async def read(self, ref: str, *, stream: bool, one_shot: bool = False) -> AsyncIterator[dict[str, Any]]:
         """A single document, or a document each second until the removal of the container. A stopped container has
         empty numbers."""
         container = self._deps.store.get(ref)
-        return self._documents(container, stream=stream, once=once)
+        return self._documents(container, stream=stream, one_shot=one_shot)
 
-    async def _documents(self, container: Container, *, stream: bool, once: bool) -> AsyncIterator[dict[str, Any]]:
+    async def _documents(self, container: Container, *, stream: bool, one_shot: bool) -> AsyncIterator[dict[str, Any]]:
         document = await self._one(container)
         if not stream:
-            if container.running and not once:
+            if container.running and not one_shot:
                 # A single answer carries a rate, too: the first reading becomes its precpu_stats.
                 await asyncio.sleep(PERIOD_S)
                 document = await self._one(container, document)

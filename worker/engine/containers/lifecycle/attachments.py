@@ -72,7 +72,7 @@ class Attachments:
             await self._deps.networks.check(requested)
         except InvalidArgument as error:
             words = error.message.removeprefix(f"invalid config for network {network}: ")
-            raise InvalidArgument(words, once=error.once) from None
+            raise InvalidArgument(words, legacy_message=error.legacy_message) from None
 
     async def disconnect(self, ref: str, network: str, *, force: bool = False) -> None:
         """A stopped container can also leave a network that is gone. Raises NotFound if it is not on the network."""
@@ -83,7 +83,7 @@ class Attachments:
                 await self._deps.networks.disconnect(record.id, network, force=force)
             elif network not in networks_of(record, None):
                 where = f"container {record.id} is not connected to"
-                raise NotFound(f"{where} the network {network}", once=f"{where} network {network}")
+                raise NotFound(f"{where} the network {network}", legacy_message=f"{where} network {network}")
             await self._keep(container, {name for name in networks_of(record, None) if name != network})
 
     async def take_up(self, container: Container) -> None:

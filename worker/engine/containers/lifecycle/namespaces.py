@@ -119,8 +119,8 @@ async def _target(deps: Deps, record: ContainerRecord, name: str, alias: str) ->
     if not other.running:
         raise _not_running(other.record.name, record, alias)
     if "bridge" not in networks_of(other.record, sandbox):
-        once = f"Cannot link to /{other.record.name}, as it does not belong to the default network"
-        raise Conflict(f"container {other.id} not attached to default bridge network", once=once)
+        legacy_message = f"Cannot link to /{other.record.name}, as it does not belong to the default network"
+        raise Conflict(f"container {other.id} not attached to default bridge network", legacy_message=legacy_message)
     endpoint = sandbox.endpoints.get("bridge") if sandbox is not None else None
     config = other.record.config
     ports = [*(config.exposed_ports or {}), *(other.record.host_config.port_bindings or {})]
@@ -147,17 +147,19 @@ def namespace(deps: Deps, mode: str, kind: str) -> str:
     except NotFound as error:
         if kind != "net":
             raise
-        raise NotFound(f"joining network namespace of container: {error.message}", once=error.message) from None
+        raise NotFound(
+            f"joining network namespace of container: {error.message}", legacy_message=error.message
+        ) from None
     if kind == "net":
         if not other.running:
             raise Conflict(
                 f"cannot join network namespace of a non running container: container {other.record.name} is "
                 f"{other.record.status.value}",
-                once=f"cannot join network of a non running container: {other.id}",
+                legacy_message=f"cannot join network of a non running container: {other.id}",
             )
     elif not other.running:
         why = f"container {other.id} is not running"
-        raise Conflict(f"failed to join {kind.upper()} namespace: {why}", once=_ONCE[kind].format(other.id))
+        raise Conflict(f"failed to join {kind.upper()} namespace: {why}", legacy_message=_ONCE[kind].format(other.id))
     elif kind == "ipc" and other.record.host_config.ipc_mode in ("none", "private"):
         raise Conflict(
             f"failed to join IPC namespace: container {other.id}: non-shareable IPC (hint: use IpcMode:shareable "

@@ -74,7 +74,9 @@ class Lifecycle:
             try:
                 parse_signal(signal or SIGTERM)
             except InvalidArgument as error:
-                raise InvalidArgument(f"cannot stop container: {ref}: {error.message}", once=error.once) from None
+                raise InvalidArgument(
+                    f"cannot stop container: {ref}: {error.message}", legacy_message=error.legacy_message
+                ) from None
             await self._stop(container, timeout_s, signal)
         self._deps.events.publish("container", "stop", container.id, container.attributes())
 
@@ -147,14 +149,18 @@ class Lifecycle:
                 try:
                     parse_signal(signal or SIGTERM)
                 except InvalidArgument as error:
-                    raise InvalidArgument(f"Cannot restart container {ref}: {error.message}", once=error.once) from None
+                    raise InvalidArgument(
+                        f"Cannot restart container {ref}: {error.message}", legacy_message=error.legacy_message
+                    ) from None
                 await self._stop(container, timeout_s, signal)
                 self._deps.events.publish("container", "stop", container.id, container.attributes())
             try:
                 await self._start_afresh(container)
             except ShoalError as error:
                 where = f"Cannot restart container {ref}: "
-                raise type(error)(where + error.message, once=error.once and where + error.once) from error
+                raise type(error)(
+                    where + error.message, legacy_message=error.legacy_message and where + error.legacy_message
+                ) from error
         self._deps.events.publish("container", "restart", container.id, container.attributes())
 
     async def kill(self, ref: str, signal: str = "") -> None:
@@ -164,9 +170,11 @@ class Lifecycle:
             number = parse_signal(signal or SIGKILL)
         except InvalidArgument as error:
             if not signal.isdecimal() or not signal.strip("0"):
-                raise InvalidArgument(f"{_KILLING}{ref}: {error.message}", once=error.once) from None
+                raise InvalidArgument(
+                    f"{_KILLING}{ref}: {error.message}", legacy_message=error.legacy_message
+                ) from None
             unsupported = f"linux daemon does not support signal {signal}"
-            raise _not_killed(ref, InvalidArgument(f"the {unsupported}", once=f"The {unsupported}")) from None
+            raise _not_killed(ref, InvalidArgument(f"the {unsupported}", legacy_message=f"The {unsupported}")) from None
         try:
             container = self._deps.store.get(ref)
         except NotFound as error:
@@ -273,8 +281,8 @@ class Lifecycle:
 
 def _not_killed(ref: str, error: ShoalError) -> ShoalError:
     """The error, with the words for the failed kill before it."""
-    once = f"Cannot kill container: {ref}: {error.once or error.message}"
-    return type(error)(f"{_KILLING}{ref}: {error.message}", once=once)
+    legacy_message = f"Cannot kill container: {ref}: {error.legacy_message or error.message}"
+    return type(error)(f"{_KILLING}{ref}: {error.message}", legacy_message=legacy_message)
 
 
 async def _at_once(code: int) -> int:

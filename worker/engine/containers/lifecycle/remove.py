@@ -125,12 +125,13 @@ class Remover:
             return
         state = container.record.status.value
         if container.record.status is Status.PAUSED:
-            way, once = " and must be unpaused first", "Unpause and then stop the container before"
+            way, legacy_advice = " and must be unpaused first", "Unpause and then stop the container before"
         else:
-            way, once = ": stop the container before removing or force remove", "Stop the container before"
+            way, legacy_advice = ": stop the container before removing or force remove", "Stop the container before"
         raise Conflict(
             f'cannot remove container "{ref}": container is {state}{way}',
-            once=f"You cannot remove a {state} container {container.id}. {once} attempting removal or force remove",
+            legacy_message=f"You cannot remove a {state} container {container.id}. "
+            f"{legacy_advice} attempting removal or force remove",
         )
 
     async def _remove(self, container: Container, *, volumes: bool) -> None:

@@ -106,7 +106,9 @@ def log_config(
         try:
             find_plugin(kind)
         except NotFound as error:
-            raise InvalidArgument(error.message, once=f"logger: no log driver named '{kind}' is registered") from None
+            raise InvalidArgument(
+                error.message, legacy_message=f"logger: no log driver named '{kind}' is registered"
+            ) from None
     if kind != "none":
         _general(options)
     if kind in _OWN:
@@ -114,9 +116,9 @@ def log_config(
         for name in own:
             if name not in _OWN[kind]:
                 quoted = f'"{name}"' if kind == "gelf" else f"'{name}'"
-                once = f"unknown log opt {quoted} for {kind} log driver"
-                now = f"unknown log opt {quoted} for log driver {kind}" if kind == "local" else once
-                raise InvalidArgument(now, once=once)
+                legacy_message = f"unknown log opt {quoted} for {kind} log driver"
+                message = f"unknown log opt {quoted} for log driver {kind}" if kind == "local" else legacy_message
+                raise InvalidArgument(message, legacy_message=legacy_message)
         if kind in _CHECKS:
             _CHECKS[kind](own)
     return LogConfig(type=kind, config=options)
