@@ -80,7 +80,10 @@ def _candidates(before: Sequence[str], typed: str) -> Iterator[str]:
     if action is None and typed.startswith("-"):
         yield from (flag for flag in parser._option_string_actions if flag.startswith("--"))
         return
-    action = action or next(iter([option for option in parser._actions if not option.option_strings][position:]), None)
+    # Unless the word is the value of a flag, it is the next positional argument.
+    positionals = [argument for argument in parser._actions if not argument.option_strings]
+    if action is None and position < len(positionals):
+        action = positionals[position]
     if action is not None:
         yield from map(str, action.choices or ())
         if kinds := {SERVICE, STACK, NODE} & set(str(action.metavar).split("|")):

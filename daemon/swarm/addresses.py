@@ -26,7 +26,7 @@ log = logging.getLogger(__name__)
 SWARM_PORT = 2377
 DEFAULT_LISTEN = f"0.0.0.0:{SWARM_PORT}"
 IF_INET6 = Path("/proc/net/if_inet6")
-_PASSING = 0x01 | 0x08 | 0x20 | 0x40
+_UNUSABLE_FLAGS = 0x01 | 0x08 | 0x20 | 0x40
 """Flags of addresses that are temporary, in use elsewhere, deprecated or not checked yet."""
 _ADVERTISED = "advertise address must be a non-zero IP address or network interface (with optional port number)"
 
@@ -41,19 +41,19 @@ class Interfaces(dict[str, str]):
     bridges: frozenset[str] = frozenset()
     ipv6: Mapping[str, tuple[str, ...]] = {}
     """Interface name -> its IPv6 addresses that other hosts can use."""
-    six_first = False
+    prefers_ipv6 = False
     """An IPv6 address is chosen where there is one: the managers have such addresses."""
 
     def address(self, name: str) -> str:
         """What an interface's name stands for; empty if there is no such interface, or it has no address."""
-        four, six = self.get(name, ""), next(iter(self.ipv6.get(name, ())), "")
-        return (six or four) if self.six_first else (four or six)
+        ipv4, ipv6 = self.get(name, ""), next(iter(self.ipv6.get(name, ())), "")
+        return (ipv6 or ipv4) if self.prefers_ipv6 else (ipv4 or ipv6)
 
     def towards(self, remotes: Sequence[str]) -> Interfaces:
         """For a node that joins through these managers."""
         made = Interfaces(self)
         made.bridges, made.ipv6 = self.bridges, self.ipv6
-        made.six_first = bool(remotes) and all(":" in host_of(remote) for remote in remotes)
+        made.prefers_ipv6 = bool(remotes) and all(":" in host_of(remote) for remote in remotes)
         return made
 
     def has(self, address: str) -> bool:
@@ -64,8 +64,8 @@ class Interfaces(dict[str, str]):
         """The interfaces that may be chosen for a user who names none. A bridge is a candidate only on a host whose
         addresses are all on bridges, and never if it was made for containers. IPv6 addresses count on a host without
         IPv4."""
-        four, six = self._real(self), self._real({name: found[0] for name, found in self.ipv6.items()})
-        real = (six or four) if self.six_first else (four or six)
+        ipv4, ipv6 = self._real(self), self._real({name: found[0] for name, found in self.ipv6.items()})
+        real = (ipv6 or ipv4) if self.prefers_ipv6 else (ipv4 or ipv6)
         return {name: address for name, address in real.items() if name not in self.bridges} or real
 
     def _real(self, known: Mapping[str, str]) -> dict[str, str]:
@@ -93,7 +93,7 @@ def _ipv6(text: str) -> dict[str, tuple[str, ...]]:
     found: dict[str, tuple[str, ...]] = {}
     for line in text.splitlines():
         digits, _, _, scope, flags, name = line.split()
-        if int(scope, 16) == 0 and not int(flags, 16) & _PASSING:
+        if int(scope, 16) == 0 and not int(flags, 16) & _UNUSABLE_FLAGS:
             found[name] = (*found.get(name, ()), str(ipaddress.IPv6Address(bytes.fromhex(digits))))
     return found
 

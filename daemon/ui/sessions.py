@@ -67,9 +67,11 @@ class Sessions:
 
     def open(self, key: str, host: str) -> str:
         """Open a session with an unused key and return the session's secret. Raises Forbidden."""
-        user, made, grant = self._keys.pop(key, ("", -KEY_S, UNRESTRICTED))
+        if key not in self._keys:
+            raise Forbidden(USED_UP)
+        user, created_at, grant = self._keys.pop(key)
         now = self._now()
-        if now - made >= KEY_S:
+        if now - created_at >= KEY_S:
             raise Forbidden(USED_UP)
         self._sessions = {each: session for each, session in self._sessions.items() if now - session.seen < IDLE_S}
         while len(self._sessions) >= SESSIONS_MAX:

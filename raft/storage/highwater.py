@@ -26,7 +26,7 @@ class HighWaterMark(NamedTuple):
 
     raft_id: int
     writes: int
-    """So many transactions the log has had."""
+    """The number of transactions that were written to the log."""
     term: int
     commit: int
 
@@ -50,7 +50,8 @@ class HighWaterFile:
         return HighWaterMark(*_FIELDS.unpack(fields))
 
     def write(self, mark: HighWaterMark) -> None:
-        """A failing write of the mark is no reason to refuse the log's transaction: then less is noticed."""
+        """Ignores errors, so that the log's transaction still succeeds. The mark then lags behind, and a rollback of
+        the log to a point after the mark is not detected."""
         fields = _FIELDS.pack(*mark)
         with suppress(OSError):
             if self._file is None:

@@ -86,12 +86,27 @@ def _find_in_value(marked: str, deployed: str, running: str) -> Iterator[str]:
     running `pg://u:x@db` has something between them, and the deployed `pg://u:@db` has not."""
     parts = _MARK.split(marked)
     for index in range(1, len(parts), 2):
-        before = re.search(r"(?:\w+(?=\n\Z)|\w+\Z|[^\n]\Z)", parts[index - 1])
-        after = re.match(r"\w+|[^\n]", parts[index + 1])
-        left = "^" if before is None else re.escape(before[0]) + ("\n" if parts[index - 1].endswith("\n") else "")
-        right = re.escape(after[0]) if after else "$"
-        empty, filled = (re.compile(left + between + right, re.MULTILINE) for between in ("", ".+"))
+        left = _left_context_pattern(parts[index - 1])
+        right = _right_context_pattern(parts[index + 1])
+        empty = re.compile(left + right, re.MULTILINE)
+        filled = re.compile(left + ".+" + right, re.MULTILINE)
         # A default may fill the deployed value, although another use of the variable has none.
         has_default = deployed.split() != _MARK.sub("", marked).split() and not empty.search(deployed)
         if not has_default and not empty.search(running) and filled.search(running):
             yield parts[index]
+
+
+def _left_context_pattern(text_before: str) -> str:
+    """Matches the last word or other character before a variable: `:` for `pg://u:`. If the variable begins an argument
+    of a command, that is the last word of the previous argument, with the line break between them."""
+    context = re.search(r"(?:\w+(?=\n\Z)|\w+\Z|[^\n]\Z)", text_before)
+    if context is None:
+        return "^"
+    line_break = "\n" if text_before.endswith("\n") else ""
+    return re.escape(context[0]) + line_break
+
+
+def _right_context_pattern(text_after: str) -> str:
+    """Matches the first word or other character after a variable: `@` for `@db`."""
+    context = re.match(r"\w+|[^\n]", text_after)
+    return re.escape(context[0]) if context else "$"
