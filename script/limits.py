@@ -65,22 +65,32 @@ SECTIONS: dict[str, list[Limit]] = {
         Limit(
             "the time that a new task is watched (`update_config.monitor`)", "api.types.swarm.MONITOR_NS", nanoseconds
         ),
-        Limit("what an early health check adds to that time", "manager.spec.updatestatus.EARLY_MAX_NS", nanoseconds),
         Limit(
-            "a program's 5xx after the rollout, at a URL that worked", "cli.swarm.deploy.apply.verdict.ERROR_S", seconds
+            "the longest extension of that time for a task that passed an early health check",
+            "manager.spec.updatestatus.EARLY_MAX_NS",
+            nanoseconds,
         ),
         Limit(
-            "no connection, 502, 503 or 504 after the rollout",
+            "how long a URL that worked may give a program's 5xx error after the rollout",
+            "cli.swarm.deploy.apply.verdict.ERROR_S",
+            seconds,
+        ),
+        Limit(
+            "how long it may give no connection, or a 502, 503 or 504",
             "cli.swarm.deploy.apply.verdict.NO_CONNECTION_S",
             seconds,
         ),
-        Limit("the stack's lock after its client was killed", "api.types.stacks.LOCK_S", seconds),
+        Limit("how long a stack stays locked after its client was killed", "api.types.stacks.LOCK_S", seconds),
         Limit("revisions that a stack keeps", "manager.stacks.history.KEPT", count),
         Limit("the specs of one revision", "manager.stacks.history.REVISION_BYTES_MAX", size),
         Limit(
-            "the revisions of a certificate's stacks, and of all others", "manager.stacks.history.TOTAL_BYTES_MAX", size
+            "the total size of revisions, counted for each stack certificate and once for all other stacks",
+            "manager.stacks.history.TOTAL_BYTES_MAX",
+            size,
         ),
-        Limit("the history of a removed stack", "manager.stacks.history.REMOVED_STACK_NS", nanoseconds),
+        Limit(
+            "how long the history of a removed stack is kept", "manager.stacks.history.REMOVED_STACK_NS", nanoseconds
+        ),
         Limit(
             "a project file or compressed directory that is copied to the nodes",
             "cli.swarm.deploy.translate.copies.SECRET_BYTES",
@@ -92,7 +102,11 @@ SECTIONS: dict[str, list[Limit]] = {
         Limit("characters in a service's name, with its stack", "manager.controlapi.validate.NAME_LENGTH_MAX", count),
         Limit("a service's spec", "manager.store.store.SPEC_BYTES_MAX", size),
         Limit("from the stop signal to SIGKILL (`stop_grace_period`)", "api.types.swarm.STOP_GRACE_NS", nanoseconds),
-        Limit("the run after which a task is restarted at once", "manager.spec.runtime.WORKED_NS", nanoseconds),
+        Limit(
+            "how long a task must have run to be restarted without a delay",
+            "manager.spec.runtime.WORKED_NS",
+            nanoseconds,
+        ),
         Limit("the delay of other restarts (`restart_policy.delay`)", "api.types.swarm.RESTART_DELAY_NS", nanoseconds),
         Limit("the longest `shoal.stop-delay`", "manager.labels.stopdelay.MAX_NS", nanoseconds),
         Limit(
@@ -139,7 +153,11 @@ SECTIONS: dict[str, list[Limit]] = {
             "manager.volumes.backups.CHECK_RETRY_NS",
             nanoseconds,
         ),
-        Limit("a copy or a restic that makes no progress", "worker.volumes.watchdog.STALL_S", seconds),
+        Limit(
+            "how long a volume's copy or backup may make no progress before it fails",
+            "worker.volumes.watchdog.STALL_S",
+            seconds,
+        ),
         Limit("the interval at which a standby copy is read completely", "worker.volumes.replica.REREAD_S", seconds),
         Limit("from a missed heartbeat to the stop of a `shoal.exclusive` task", "api.types.lease.LEASE_S", seconds),
         Limit("from that stop to SIGKILL", "api.types.lease.STOP_GRACE_S", seconds),
